@@ -1,4 +1,4 @@
-"""The deterministic simulator: runs the production Replica on simulated hosts, with all randomness drawn from one seed.
+"""The deterministic simulator: runs the agent's real state machine on simulated hosts, with randomness from one seed.
 
     from sim import draw, explore, play, show, shrink
 

@@ -4,9 +4,9 @@ Each kind is a frozen dataclass in `sim.faults` that defines its parameters, its
 (`caption`, `phrases`). `sim.actions` lists all of them.
 
 `apply` checks the action's preconditions when it is due, and does nothing if they do not hold, as when detaching a
-container that is not attached. Any subsequence of actions is therefore valid, which is what makes shrinking possible.
-Actions contain no randomness: values such as latencies, or how many unsynced writes a power failure loses, are drawn by
-the link or the host.
+container that is not attached. Any subsequence of actions is therefore valid, which lets `sim.shrink` minimize a
+failing run by removing actions. Actions contain no randomness: values such as latencies, or how many unsynced writes a
+power failure loses, are drawn by the link or the host.
 
 Do not rename action classes or their fields, because they appear in scenario files and trace hashes.
 """

@@ -1,7 +1,8 @@
-"""Exhaustive crash testing: one scenario for every point at which a host can crash between two effects.
+"""Exhaustive crash testing: one simulation scenario for every point at which a host can crash between two effects.
 
-Ordering guarantees break when an agent crashes between two effects of one event, and each event has only a few such
-points. A small scenario can therefore be run once per point, instead of relying on a random seed to hit it:
+An effect is an I/O operation, such as a disk write or a message, with which an agent responds to an event. Ordering
+guarantees break when an agent crashes between two effects of one event, and each event has only a few such points. A
+small scenario can therefore be run once per point, instead of relying on a random seed to hit it:
 
     for case in crash_points(scenario, host):
         assert not play(case).violation

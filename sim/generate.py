@@ -1,6 +1,7 @@
-"""Generates the scenario of a seed: hosts, topology, address ranges, duration, and the hosts that must converge.
+"""Generates a simulation scenario from a seed: hosts, topology, IP ranges, duration, and the hosts that must converge.
 
-`draw` returns a scenario without steps. `sim.run` adds them during the run, using the generators in `sim.faults`.
+`draw` returns a scenario without steps (timed user requests and faults). `sim.run` adds them during the run, using the
+generators in `sim.faults`.
 """
 
 from __future__ import annotations

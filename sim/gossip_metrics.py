@@ -1,6 +1,7 @@
 """Measures the cost and the latency of gossip in a simulated world: messages, bytes, duplicates and delays.
 
-A *write* is the allocation of an address to a container with a unique name, which makes its fact easy to follow.
+A *write* is the allocation of an address to a container with a unique name, so the replicated record that it creates is
+easy to follow from host to host.
 """
 
 from __future__ import annotations

@@ -1,14 +1,17 @@
 """Simulates up to a thousand hosts without kernels, to test gossip and the mesh at scale.
 
-The hosts run the production Replica, and normally discover each other as real ones do. A container is only an address.
-Only the first container of each host also has a DNS name: with ten names each, a thousand hosts need 10 GB more.
+The hosts run the agent's real state machine (`Replica`), and normally discover each other as real ones do. A container
+is only an address. Only the first container of each host also has a DNS name: with ten names each, a thousand hosts
+need 10 GB more.
 
-So many hosts fit into one process because they share their fact streams and the pages parsed from them
-(`crdt.store.Pool`), so only the first join of a stream verifies it. Messages are passed by reference, disks discard
-commits, and there is no trace. `sim.run` takes none of these shortcuts and checks all invariants, on a few hosts.
+So many hosts fit into one process because they share one copy of each host's replicated records (facts), both raw and
+parsed (`crdt.store.Pool`). Only the first host to receive an update verifies it. Messages are passed by reference,
+disks discard commits, and no event trace is kept. `sim.run` takes none of these shortcuts and checks all invariants, on
+a few hosts.
 
 Each fault scenario ends with `settle`, which fails unless all running hosts hold the same facts, reach each other, have
-few links, and resolve exactly the names of these hosts. The tests use some dozen hosts, `bench.large_network` more.
+few links, and resolve exactly the DNS names of the running hosts' containers. The tests use a few dozen hosts, and
+`bench.large_network` more.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """Simulates a live migration from Weave Net: hosts move one by one while both sides allocate, under faults.
 
-Migrated hosts run the production Replica. Weave Net is a model: each address has one owner, a router allocates its
-lowest free address, and running routers grant each other parts of their ranges. A host that moves finds its containers
-in the kernel, with MAC addresses that it would not have chosen.
+Migrated hosts run the agent's real state machine (`Replica`). Weave Net is a model: each address has one owner, a
+router allocates its lowest free address, and running routers grant each other parts of their ranges. A host that moves
+finds its containers in the kernel, with MAC addresses that it would not have chosen.
 
-`migrate` checks after every step that no address is on two interfaces and that no adopted container has changed, and at
-the end that the placeholder peer owns nothing. `make soak` runs it on fresh seeds.
+`migrate` checks after every step that no address is on two interfaces and that migrated containers are unchanged. At
+the end, it checks that the placeholder peer, which stands for the unmigrated hosts, owns no addresses. `make soak` runs
+it on fresh random seeds.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
-"""Replays a recording of `weave launch --record` by applying the same events to a Replica with the same timestamps.
+"""Replays a recording of `weave launch --record`: feeds its events and timestamps to the agent's state machine.
 
     python -m sim.recording FILE [--until SECONDS]
 
-This prints each event with its effects, and compares those with the recorded effects. Nothing is simulated, and the
-replay never sleeps. It stops at the first divergence, because all later events resulted from different effects. The
-cause is either another software version or a determinism bug: something other than events and settings influenced the
-Replica. For a recording of another version, the remaining events are printed as they were recorded.
+This prints each event with its effects (the outputs of the state machine, `Replica`), and compares those with the
+recorded effects. Nothing is simulated, and the replay never sleeps. It stops at the first divergence, because all later
+events resulted from different effects. The cause is either another software version or a determinism bug: something
+other than events and settings influenced the Replica. For a recording of another version, the remaining events are
+printed as they were recorded.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Runs a scenario: a safety phase with faults, then a liveness phase in which the cluster must converge.
+"""Runs a simulation scenario: a safety phase with faults, then a liveness phase in which the cluster must converge.
 
-Actions come from the steps of the scenario or, with a profile, from seeded generators (`sim.faults`). Generated actions
-are recorded as steps, so every run yields a scenario that reproduces the same trace.
+Actions (user requests and faults) come from the timed steps of the scenario. If a profile is given, they come instead
+from the seeded random generators that it selects (`sim.faults`). Generated actions are recorded as steps, so every run
+yields a scenario that reproduces the same sequence of events.
 
     report = play(draw(17))              # the hosts of seed 17, without workload or faults
     report = run_seed(17)                # with the workload and faults of that seed

@@ -1,7 +1,7 @@
-"""A scenario describes a whole run as data: hosts, topology, timed steps, and expected output.
+"""A scenario describes a whole simulation run as data: hosts, topology, timed steps, and expected output.
 
-A scenario determines its run completely, and produces the same trace on any machine. `generate` derives one from a
-seed, `scenario_file` reads and writes files, `run` runs it, and `shrink` minimizes it.
+A scenario determines its run completely, and produces the same sequence of events on any machine. `generate` derives
+one from a random seed, `scenario_file` reads and writes files, `run` runs it, and `shrink` minimizes it.
 """
 
 from __future__ import annotations

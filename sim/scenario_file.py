@@ -1,4 +1,4 @@
-"""Reads and writes scenario files, which are JSON.
+"""Reads and writes scenario files: JSON descriptions of a simulation run (`sim.scenario`).
 
 Files may be edited by hand or come from other versions, so every field is validated, and an error names the field.
 `core.formats.serialization` checks the types, and this module the values.

@@ -1,8 +1,9 @@
-"""Shrinks a failing scenario to fewer steps, fewer hosts, less time and rounder numbers, with the same violation.
+"""Shrinks a failing simulation scenario to fewer steps, fewer hosts, less time and rounder numbers.
 
-Every candidate is run. Any subsequence of steps is a valid scenario, and each link and host has its own random number
-generator, so removing one part barely perturbs the rest. The passes repeat until none finds a smaller scenario. This
-module does the search, and `shrink_candidates` constructs the candidates.
+Every candidate is run, and is kept only if it still fails in the same way. Any subsequence of steps is a valid
+scenario, and each link and host has its own random number generator, so removing one part barely perturbs the rest. The
+passes repeat until none finds a smaller scenario. This module does the search, and `shrink_candidates` constructs the
+candidates.
 
 Source: delta debugging (Zeller and Hildebrandt, 2002); the shrink passes of Hypothesis.
 """

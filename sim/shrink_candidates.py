@@ -1,7 +1,7 @@
 """Constructs simpler variants of a scenario for `shrink`: without a host, without a container, or with rounder numbers.
 
-This module knows no specific action. It finds numbers, flags, lists and hosts by field type, so new actions shrink
-without changes here.
+This module knows no specific action (simulated request or fault). It finds numbers, flags, lists and hosts by field
+type, so new actions shrink without changes here.
 """
 
 from __future__ import annotations

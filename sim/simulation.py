@@ -1,8 +1,9 @@
 """The state of a simulation: the world, its scenario, and the model of what users may expect.
 
-`apply` applies actions. Generators query which actions currently make sense, actions check their preconditions, and
-checks read the expected state. Faults outside the fault model are skipped unless the scenario allows them: a disk is
-wiped or rolled back only while all other hosts hold its facts, and only a powered-off machine may be declared dead.
+`apply` applies actions (user requests and faults). Generators query which actions currently make sense, actions check
+their preconditions, and checks read the expected state. Faults outside the fault model are skipped unless the scenario
+allows them: a disk is wiped or rolled back only while all other hosts hold a copy of its replicated state, and only a
+powered-off machine may be declared dead.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The invariant checkers. `invariants` lists all invariants, and calls the other modules to check them."""
+"""The simulator's invariant checkers. `invariants` lists all invariants, and calls the other modules to check them."""

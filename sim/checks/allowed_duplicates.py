@@ -1,11 +1,12 @@
-"""The exceptions to I2: addresses that may be in use twice, because a live host was declared dead.
+"""The exceptions to the simulator's invariant I2 (unique addresses) when a live host was declared dead.
 
-Such a host keeps allocating until it learns of its removal, while other hosts take over its ranges. The same applies to
-hosts that a removal skips, because they lose what the removed host donated to them. A forced removal skips hosts that
-did not respond. Any removal skips hosts that the remover has never heard of, or considers dead.
+Such a host keeps allocating until it learns of its removal (`weave rmpeer`), while other hosts take over its ranges.
+The same applies to hosts that a removal skips (does not consult), because they lose the ranges that the removed host
+granted to them. A forced removal skips hosts that did not respond. Any removal skips hosts that the removing host has
+never heard of, or considers dead.
 
-`invariants` reports every decision and every removal to this class, which adds addresses to `allowed_duplicates` in the
-expected state. As soon as a host can know of the removal, its new addresses must be unique again.
+`invariants` reports every host's outputs and every removal to this class, which adds addresses to `allowed_duplicates`
+in the expected state. As soon as a host can know of the removal, its new addresses must be unique again.
 """
 
 from __future__ import annotations

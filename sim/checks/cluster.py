@@ -1,6 +1,6 @@
-"""Checks I15 and I16 on Kubernetes nodes.
+"""Checks the simulator's invariants I15 and I16 on Kubernetes nodes.
 
-I15 The addresses of an existing node are never taken over, unless an operator requests it.
+I15 The addresses of an existing node are never taken over by another host, unless an operator requests it.
 I16 After faults end, every host knows the labels of all pods and the policies of every cluster, and no host publishes
     containers that have exited.
 """

@@ -1,7 +1,8 @@
-"""Checks I6: a host's DNS server resolves exactly the records of reachable hosts.
+"""Checks the simulator's invariant I6: a host's DNS server resolves exactly the records of reachable hosts.
 
-At every snapshot, it must resolve all records of reachable hosts, with local containers first. It may also resolve
-records of hosts that were reachable a moment ago, have just connected, or are not reachable on the data plane yet.
+At each periodic check, the server must resolve all records of reachable hosts, with local containers first. It may also
+resolve records of hosts that were reachable a moment ago, have just connected, or are not reachable on the data plane
+yet.
 
 After faults end, every acknowledged name resolves on every host that reaches its container, and names that were removed
 or are no longer published resolve nowhere.

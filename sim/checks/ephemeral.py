@@ -1,9 +1,10 @@
-"""Checks I19: vanished ephemeral hosts are removed, and no others are.
+"""Checks the simulator's invariant I19: vanished ephemeral hosts (`--ephemeral`) are removed, and no others are.
 
-- Only ephemeral hosts are removed without an operator, and such a removal is never forced.
-- An ephemeral host that is removed during a partition has stopped allocating beforehand.
+- Only ephemeral hosts are removed without an operator, and such a removal is never forced: all remaining hosts must
+  agree.
+- An ephemeral host that is removed during a partition has stopped allocating addresses beforehand.
 - If the range is never exhausted (`Scenario.plenty`), no address is ever used twice.
-- After faults end, vanished ephemeral hosts own no addresses, unless a permanent host has vanished too.
+- After faults end, vanished ephemeral hosts own no addresses, unless a permanent (non-ephemeral) host has vanished too.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks a scenario's `expect` list against a host's status lines and earlier responses.
+"""Checks the `expect` list of a simulation scenario against a host's status lines and earlier responses.
 
 `sim.run` calls `check_expectation` at the time of each expectation. A missing or forbidden line raises a `Violation`
 that quotes the actual lines.

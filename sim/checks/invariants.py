@@ -1,4 +1,7 @@
-"""The invariants of every run: safety properties that always hold, and liveness properties that hold after faults end.
+"""The invariants of every simulation: safety properties that always hold, and liveness properties once faults end.
+
+A fact is a numbered record that one host writes and all hosts replicate. A ring is the division of the IP range (the
+universe) among hosts. `docs/reference/glossary.md` defines the other terms.
 
 I1  A host never reuses a sequence number, and hosts relay facts unchanged even if they cannot parse them. No fact is
     sent before it is on disk.

@@ -1,7 +1,8 @@
-"""Checks I18: the links of a sparse graph become stable after faults end.
+"""Checks the simulator's invariant I18: in a network that is not a full mesh, links become stable after faults end.
 
-Stable means that no link fact has changed for `REST_US`, both ends report each link, and at least one end needs it, so
-no fact describes a direct path. I9 is checked on that graph, not on one that hosts are still pruning.
+Stable means that no published link has changed for `REST_US`, both ends report each link, and at least one end needs it
+for routing, so no shortcut that serves only its two ends (a direct path) is published. I9 (all containers reach each
+other) is checked on that graph, not on one that hosts are still pruning.
 """
 
 from __future__ import annotations

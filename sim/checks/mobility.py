@@ -1,11 +1,12 @@
-"""Checks I14: a container reaches an address about a second after it has moved to another interface.
+"""Checks the simulator's invariant I14: an address is reachable about a second after it moves to another interface.
 
-Containers on all hosts send to the addresses that move (`Move`), so these are in their neighbour caches. The check
-examines only those caches: a new ARP request would be answered correctly, but frames follow the cached entry.
+Containers on all hosts send to the addresses that move (`Move`), so those addresses are in the containers' neighbour
+caches. The check examines only those caches: a new ARP request would be answered correctly, but frames follow the
+cached entry.
 
 Nothing is required while agents are down, paused or partitioned, or for addresses that moved while a kernel lost
-notifications. In those cases the entries must expire. A host reports misdirected frames in a fact, which must be
-durable first, so the delay of a slow disk is added to the deadline.
+notifications. In those cases the entries must expire. A host reports misdirected frames in a replicated record, which
+must be on disk before it is sent, so the delay of a slow disk is added to the deadline.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks I17: no kernel forwards traffic that the policies known to its host deny.
+"""Checks the simulator's invariant I17: no kernel forwards traffic that the network policies known to its host deny.
 
 The kernel's maps are evaluated as the eBPF programs would, and compared with a direct evaluation of the policies. A
 change takes time to reach the kernel, especially if operations fail, so a difference is a violation only if it

@@ -1,13 +1,12 @@
-"""Checks frame forwarding: always (I5, I11), and after faults end (I9).
+"""Checks the simulator's invariants on frame forwarding: I5 and I11 always, and I9 after faults end.
 
-I5  After every operation, an endpoint passes traffic only if it is up with addresses that were granted to it. No frame
-    arrives twice or loops, even while hosts disagree. No object is removed before it is certain to be unused. A foreign
-    object that blocks a managed one is reported.
+I5  After every kernel operation, an endpoint (an overlay interface) passes traffic only if it is up with addresses that
+    were granted to it. No frame arrives twice or loops, even while hosts disagree. No kernel object is removed before
+    it is certain to be unused. A third-party object that blocks a managed one is reported.
 I11 After every operation, hosts with a password send no plaintext VXLAN, unless both trust the network.
 I9  All endpoints reach each other, and a broadcast reaches every other endpoint exactly once.
 
-Frames are symbolic (`sim.world.packets`). `invariants` calls this module after each kernel operation and at each
-snapshot.
+Frames are symbolic (`sim.world.packets`). `invariants` calls this module after each kernel operation and periodically.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Checks I20: a reinstalled first host yields to the older ring, and only its own containers are renumbered.
+"""Checks the simulator's invariant I20: a reinstalled first host yields to the address allocations of its old network.
+
+Such a host may divide the IP range again (create a new ring) before its peers reconnect. The addresses that it
+allocates until then are provisional; see `core.ipam.reinstalled_founder`.
 
 - Only containers on a reinstalled host change their address while they run.
 - After faults end, no provisional address is in use while another container has it, and no host stays in a new ring

@@ -1,10 +1,12 @@
-"""Checks individual replicas, and compares replicas that hold the same facts (I1, I4, I7).
+"""Checks the simulator's invariants I1, I4 and I7 (see `invariants`) on replicas, the state machines of the hosts.
 
-I1  Hosts relay the facts of a later version byte for byte. The reference is what a host of that version has on disk.
-    Facts that were overwritten, or belong to a superseded incarnation, are ignored.
-I4  Replicas with equal facts compute equal views. A replica updates its views incrementally, so the check rebuilds them
-    from the streams and compares. A host that has granted a fence evaluates some claims differently, so rings are
-    compared only between hosts without fences.
+I1  Hosts relay facts (replicated records) byte for byte, even those of a later software version that they cannot parse.
+    Each copy is compared with what the writer has on disk. Facts that the writer has overwritten, or wrote before it
+    lost its disk, are ignored.
+I4  Replicas with equal facts derive the same topology, short IDs and address owners. A replica updates its index of
+    facts incrementally, so the check also rebuilds that index and compares. A host that has agreed to a peer's removal
+    (a fence) ignores that peer's later grants of addresses, so address owners are compared only between hosts without
+    fences.
 I7  Every queue has a limit, which holds under all faults.
 """
 

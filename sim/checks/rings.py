@@ -1,7 +1,8 @@
-"""Checks I3, the ownership of address ranges, against the durable facts of all hosts.
+"""Checks the simulator's invariant I3, on the ownership of address ranges, against what all hosts have on disk.
 
-Hosts that are launched with different ranges or different `--ipalloc-init` options form separate rings. No range passes
-from one ring to another. An address may be in use in both, in which case every host reports the conflict.
+A ring is the division of an IP range among hosts. Hosts that are launched with different ranges or different
+`--ipalloc-init` options form separate rings. No range passes from one ring to another. An address may be in use in
+both, in which case every host reports the conflict.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks I13: after faults end, services forward to their endpoints.
+"""Checks the simulator's invariant I13: after faults end, services (`weave service`) forward to their endpoints.
 
 On every host that listens for a service, the port forwards to all healthy endpoints, up to the limit on targets, and to
 nothing else. A removed service has no listener on any host.

@@ -1,1 +1,1 @@
-"""The reference model: what users and operators may rely on, given the responses that they received."""
+"""The simulator's reference model: what users and operators may rely on, given the responses that they received."""

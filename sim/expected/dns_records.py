@@ -1,4 +1,4 @@
-"""The reference model of DNS names that were added and removed manually.
+"""Tracks which manually added DNS names must exist in a simulation, and which were removed, for the checks.
 
 Each name is added only once, so a record can have no other source.
 """

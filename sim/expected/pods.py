@@ -1,4 +1,4 @@
-"""The reference model of pod labels: the last label that each pod's host acknowledged."""
+"""Tracks the label that each simulated pod must have: the last one that its host acknowledged."""
 
 from __future__ import annotations
 

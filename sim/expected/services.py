@@ -1,4 +1,4 @@
-"""The reference model of services: which must exist, and where they forward to.
+"""Tracks which services (`weave service`) must exist in a simulation, and where they must forward to.
 
 Each service is changed on only one host, so its last change is known. The property tests of `core` cover concurrent
 changes.

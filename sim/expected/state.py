@@ -1,4 +1,4 @@
-"""The reference model of addresses and requests: who was allocated which address, and which requests are pending.
+"""Tracks what a simulation's users may expect: who was allocated which address, and which requests are pending.
 
 Allocating an address to two users is a `Violation`, unless the allocating host could not know. That happens if an
 operator declared it dead and it has not learned of that yet, or if hosts were launched with different ranges. Such

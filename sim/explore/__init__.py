@@ -1,1 +1,1 @@
-"""Campaigns: running many seeds in parallel, locally or on a cluster, and reporting their coverage."""
+"""Campaigns: many simulations, one per random seed, run in parallel locally or on a cluster, with their coverage."""

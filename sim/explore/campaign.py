@@ -1,10 +1,10 @@
-"""Runs a campaign: many seeds, with their results, coverage and failures.
+"""Runs a campaign: one simulation for each of many random seeds, with their results, coverage and failures.
 
     campaign = explore(range(300))           # one worker process per CPU
     print(campaign)                          # failures, and coverage marks that were never reached
 
-An engine determines where seeds run: in this process (required for monkey-patched bugs), in local worker processes, or
-on a Dask cluster. The results are identical, because each run is a function of its seed.
+An engine determines where seeds run: in this process (required when a test injects a bug by monkey-patching), in local
+worker processes, or on a Dask cluster. The results are identical, because each run is a function of its seed.
 """
 
 from __future__ import annotations

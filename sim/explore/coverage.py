@@ -1,6 +1,7 @@
-"""Coverage of a campaign: how many seeds reached each coverage mark and applied each kind of action.
+"""Coverage of a batch of simulations: how many runs reached each marked code path and applied each kind of action.
 
-Anything that no seed reached is listed first, because the simulator has not tested it.
+The marked paths are in `core.coverage_marks`; an action is a user request or a fault. Anything that no run reached is
+listed first, because the simulator has not tested it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""An engine that runs seeds on a Dask cluster, in shards of several seeds.
+"""Runs simulations, one per random seed, on a Dask cluster, in shards of several seeds.
 
 Dask assigns tasks to workers, and retries the tasks of workers that disappear. This module verifies that all workers
 run the same code as the client, isolates seeds that kill their worker, and submits only enough tasks to keep all

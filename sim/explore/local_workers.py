@@ -1,8 +1,8 @@
-"""An engine that runs seeds in local worker processes.
+"""Runs simulations, one per random seed, in parallel in local worker processes.
 
-Each worker runs one seed at a time, so the seed is known if the worker dies. A dead worker is replaced. Workers are
-spawned, not forked, so a campaign can start from a notebook or a script. Each has its own session, so Ctrl-C reaches
-only the parent.
+Each worker runs one simulation at a time, so if it dies, the parent can report which seed it was running. A dead worker
+is replaced. Workers are spawned, not forked, so the parent can be a notebook or a script. Each worker is in its own
+Unix session (`setsid`), so Ctrl-C reaches only the parent.
 """
 
 from __future__ import annotations

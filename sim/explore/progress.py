@@ -1,4 +1,4 @@
-"""Progress output of a campaign: a progress bar on a terminal, and an occasional line elsewhere."""
+"""Progress output for a batch of simulations: a progress bar on a terminal, and an occasional line elsewhere."""
 
 from __future__ import annotations
 

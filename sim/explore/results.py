@@ -1,7 +1,7 @@
-"""The result of a seed, its serialization, and the results file of a campaign (one JSON line per seed).
+"""The result of simulating one random seed, and the results file of a batch of seeds (a campaign), one JSON line each.
 
-Apart from `cpu_ms`, a line depends only on the seed, the profile and the code, so campaigns can be interrupted, resumed
-and merged. A seed whose worker died has no line.
+Apart from `cpu_ms`, a line depends only on the seed, the profile (the selection of workload and faults) and the code,
+so campaigns can be interrupted, resumed and merged. A seed whose worker died has no line.
 
 An interrupted campaign may leave a partial line at the end of its file. Resuming removes it and runs that seed again.
 Any other invalid line is reported with its file name and line number, and the file is left unchanged.

@@ -1,8 +1,8 @@
-"""A worker process: reads one seed per line from standard input, runs it, and writes its result.
+"""A worker process: reads one random seed per line from standard input, simulates it, and writes the result.
 
     python -m sim.explore.worker_process PROFILE
 
-It first writes `ready`. It exits at the end of its input, so it outlives its parent by at most one seed.
+The worker first writes `ready`. It exits at the end of its input, so it outlives its parent by at most one simulation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The IPAM workload: users allocate, claim and release addresses."""
+"""The simulated IPAM workload: users allocate any address, claim a specific one, and release addresses."""
 
 from __future__ import annotations
 

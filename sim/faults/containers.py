@@ -1,4 +1,4 @@
-"""The container workload: attach, detach and exit, address moves, and DNS names."""
+"""The simulated container workload: containers attach, detach and exit, addresses move, and DNS names change."""
 
 from __future__ import annotations
 

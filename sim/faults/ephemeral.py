@@ -1,4 +1,4 @@
-"""Faults for ephemeral hosts: machines that shut down or vanish, and partitions that outlast the removal timeout."""
+"""Simulated faults for `--ephemeral` hosts: shutdowns, disappearances, and partitions that outlast their timeout."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""Fault injection: selects the kinds of fault for a run, schedules them, and ends them all for the liveness phase.
+"""Fault injection: selects the kinds of fault for a simulation run, schedules them, and finally ends them all.
 
-Each seed enables only a few kinds of fault, and some enable none, because faults that always occur together mask each
+Each run enables only a few kinds of fault, and some enable none, because faults that always occur together mask each
 other. Faults stay within the fault model: a disk loses unsynced writes but not synced ones, and a host is wiped only
-while others hold all its facts.
+while others hold a copy of all its replicated state.
 
-`sim.run` creates a `FaultInjector` for each run that is generated from a seed, and calls `end_faults` at the end of the
-safety phase.
+`sim.run` creates a `FaultInjector` for each run that is generated from a random seed, and calls `end_faults` before it
+checks that the hosts converge.
 
 Source: swarm testing (Groce et al., 2012); TigerBeetle's VOPR.
 """

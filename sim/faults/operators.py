@@ -1,4 +1,4 @@
-"""Operator commands: `expose`, `hide`, `connect`, `forget`, `reset`, and launches with different IPAM options."""
+"""Simulated `weave` commands: `expose`, `hide`, `connect`, `forget`, `reset`, and launches with other IPAM options."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operator action that changes a host's password."""
+"""The simulated operator action that changes the network password on a host."""
 
 from __future__ import annotations
 

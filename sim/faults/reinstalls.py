@@ -1,4 +1,4 @@
-"""Reinstalls the first host and launches it without peers, so containers start before other hosts connect to it."""
+"""Simulates a reinstalled first host: launched without peers, it starts containers before other hosts connect."""
 
 from __future__ import annotations
 

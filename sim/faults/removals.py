@@ -1,8 +1,9 @@
-"""Removal of dead peers (`weave rmpeer`), with faults that are timed to hit its critical windows.
+"""Simulates the removal of dead peers (`weave rmpeer`), with faults that are timed to hit its critical windows.
 
-A donation of address space is in flight for tens of milliseconds, and a removal in a healthy cluster takes about 100
-ms, so uniformly random faults would almost never hit either. Instead, hosts die right after a donation, and partitions,
-crashes and restarts of the dead hosts are injected while only some hosts have responded to the remover.
+A grant of address space from one host to another is in flight for tens of milliseconds, and a removal in a healthy
+cluster takes about 100 ms, so uniformly random faults would almost never hit either. Instead, hosts die right after a
+grant, and partitions, crashes and restarts of the dead hosts are injected while only some hosts have responded to the
+removing host.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The workload generator: chooses a random mix of user requests, at random times and on random hosts.
+"""The simulator's workload generator: a random mix of user requests, at random times and on random hosts.
 
 All requests are valid: a container is detached only while it is attached, and nobody releases another's address.
-`sim.run` creates a `Workload` for each run that is generated from a seed.
+`sim.run` creates a `Workload` for each run that is generated from a random seed.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Reports of a run, as text, SVG and HTML."""
+"""Reports of a simulation run, as text, SVG and HTML."""

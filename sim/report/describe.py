@@ -1,4 +1,4 @@
-"""Describes the facts, messages, requests and kernel operations of a run in readable text.
+"""Describes the facts (replicated records), messages, requests and kernel operations of a simulation as text.
 
 Hosts appear by nickname, never by peer name or underlay address. A kind of fact that has no description here, such as
 one from a newer version, is shown by its key and fields, so nothing is omitted.

@@ -1,8 +1,8 @@
-"""Groups repetitive log entries for display: bursts of messages, and batches of kernel operations.
+"""Groups a simulation's repetitive log entries for display: bursts of messages, and batches of kernel operations.
 
 A `MessageGroup` is one message, or a burst of more than `FEW` between the same two hosts with the same delivery status.
-Messages without facts or requests are omitted, unless they hit a partition or are the last event of the run: a message
-that was sent too early can violate an invariant.
+Messages that carry no replicated records or requests are omitted, unless they hit a partition or are the last event of
+the run: a message that was sent too early can violate an invariant.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One-sentence summaries of a scenario and of its result, including the violated invariant if there is one."""
+"""One-sentence summaries of a simulation scenario and of its result, including any violated invariant."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log of a run: the entries from which transcripts and timelines are rendered.
+"""The log of a simulation run: the entries from which transcripts and timelines are rendered.
 
 `recorder` writes the log on request. `describe` turns its entries into text, and `transcript` and `picture` select and
 arrange them. All times are virtual microseconds since the start of the run.

@@ -1,6 +1,6 @@
-"""Renders a run as text, with one line per notable event and one column per host, like the log of TigerBeetle's VOPR.
+"""Renders a simulation run as text, with one line per notable event and one column per host.
 
-The output is deterministic, byte for byte.
+The layout follows the log of VOPR, TigerBeetle's simulator. The output is deterministic, byte for byte.
 """
 
 from __future__ import annotations

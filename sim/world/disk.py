@@ -1,9 +1,10 @@
-"""A model of a host's journal on disk. It loses exactly what a real disk may lose, unless it is set to ignore fsync.
+"""A model of the journal, the database in which a host saves its state on disk.
 
-Commits that arrive during a transaction are grouped into the next one. A transaction that is in progress at a crash is
-atomic. A power failure may lose a suffix of the unsynced commits. The first lost commit may be torn; recovery detects
-and drops it, as SQLite does with a WAL frame whose checksum is wrong. The contents are a `Store`, built with the same
-`join` that peers use.
+It loses exactly what a real disk may lose, unless it is set to ignore fsync. Commits that arrive during a transaction
+are grouped into the next one. A transaction that is in progress at a crash is atomic. A power failure may lose a suffix
+of the unsynced commits. The first lost commit may be torn; recovery detects and drops it, as SQLite does with a WAL
+frame whose checksum is wrong. The contents are a `Store`, built with the same merge function (`Store.join`) that gossip
+uses.
 
 A disk that ignores fsync acknowledges commits that are only in its cache. No host can recover from that on its own.
 """

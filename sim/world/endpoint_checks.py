@@ -1,4 +1,4 @@
-"""A model of the health checks that the agent's I/O shell runs on service endpoints.
+"""A model of the health checks that the agent runs on the endpoints (backends) of services.
 
 An endpoint is healthy if a container has its address, and the program in that container responds.
 """

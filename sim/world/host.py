@@ -1,4 +1,7 @@
-"""A simulated machine with its agent, disk, kernel and clocks, and the protocols for replicas and observers."""
+"""A simulated machine with its agent, disk, kernel and clocks.
+
+It also defines the interfaces (`typing.Protocol`) of the agent's state machine and of observers of a simulation.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
 """A model of the netfilter and IPsec rules that decide which VXLAN packets an encrypting host sends and accepts.
 
 The overlay firewall drops all VXLAN, except plaintext with trusted hosts and ESP with hosts that have an IPsec policy.
-A policy requires ESP in both directions, and without a security association nothing is sent. The receiver can decrypt a
-packet if the SPI, session and epoch match. `tests/kernel/test_guard.py` and `tests/vm` test real kernels.
+Such a policy requires ESP in both directions, and without a security association nothing is sent. The receiver can
+decrypt a packet if the SPI, control connection (session) and key generation (epoch) match. `tests/kernel/test_guard.py`
+and `tests/vm` test real kernels.
 """
 
 from __future__ import annotations

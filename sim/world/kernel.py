@@ -1,4 +1,4 @@
-"""An in-memory model of the kernel, which behaves like the real driver.
+"""An in-memory model of the kernel, which behaves like the agent's real interface to it (the driver in `datapath/`).
 
 `tests/kernel/test_kernel_contract.py` tests both against one contract. This module stores the kernel objects, the
 entries that the eBPF programs have learned, and out-of-band changes. `packets` uses them to forward frames.

@@ -1,8 +1,8 @@
 """The software versions that simulated hosts can run: the current one, and a future one called `next`.
 
-`next` does what a later version may do and the current one must tolerate. It adds fields to known facts, writes,
-overwrites and deletes facts of unknown kinds, offers a newer protocol version, and appends fields to messages.
-Otherwise it behaves like the current version. Hosts keep their disks across upgrades and downgrades.
+`next` does what a later version may do and the current one must tolerate. It adds fields to known facts (replicated
+records); writes, overwrites and deletes facts of unknown kinds; offers a newer protocol version; and appends fields to
+messages. Otherwise it behaves like the current version. Hosts keep their disks across upgrades and downgrades.
 
 Source: TigerBeetle's VOPR, which runs several releases in one cluster.
 """

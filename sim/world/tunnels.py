@@ -1,16 +1,17 @@
 """A model of the liveness probes that determine which transports work between two neighbours.
 
-A tunnel exists when the kernels of two hosts hold one of the same session. Each end probes both transports; one is up
-only if both ends hear each other, so the simulator checks whether both directions are currently open. It reports a
-change after the time that real probes take: silence after some 2.5 seconds, recovery after 1.5, in the sleeve after 1.
-Nothing happens in between, so an unchanged path costs nothing.
+A tunnel exists when two hosts have both configured it for the same control connection. Each end probes both transports,
+kernel VXLAN and the sleeve (UDP in userspace). A transport is up only if both ends hear each other, so the simulator
+checks whether both directions are currently open. It reports a change after the time that real probes take: a failure
+after about 2.5 seconds, and a recovery after 1.5 seconds (1 second for the sleeve). Nothing happens in between, so an
+unchanged path costs nothing.
 
 VXLAN never traverses a NAT, because there is no mapping for its port. The sleeve does if the host behind the NAT has
 dialled: its probes keep the mapping alive. When the mapping is lost, packets get a new source port, which the other end
 adopts.
 
-While neither works, the dialler opens a TCP stream, which works wherever control connections do. It stays open for a
-while after it is no longer needed.
+While neither transport works, the host that dialled opens a TCP stream, which works wherever control connections do. It
+stays open for a while after it is no longer needed.
 
 A stalled sleeve process sends no probes and carries no frames. It reports nothing about the time of the stall.
 

@@ -1,9 +1,8 @@
-"""The simulated world: a discrete-event loop that runs the production Replica on virtual hosts and executes its
-effects.
+"""The simulated world: a discrete-event loop that runs the agent's real state machine (`Replica`) on virtual hosts.
 
-All future events are in one heap, ordered by virtual time and then by insertion, so a seed determines a run completely.
-A host can crash between any two effects of an event. This module neither chooses faults (`sim.faults`) nor checks
-invariants (`sim.checks`).
+The loop executes the state machine's outputs (effects). All future events are in one heap, ordered by virtual time and
+then by insertion, so a seed determines a run completely. A host can crash between any two effects of an event. This
+module neither chooses faults (`sim.faults`) nor checks invariants (`sim.checks`).
 """
 
 from __future__ import annotations

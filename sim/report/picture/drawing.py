@@ -1,4 +1,4 @@
-"""Assembles a timeline: selects the strips to show, notes what is omitted, and renders a standalone SVG file."""
+"""Assembles a simulation's timeline as an SVG file: selects the rows (strips) to show, and notes what is omitted."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The contents of a timeline before layout: grouped events and intervals, with times but no coordinates.
+"""The contents of a simulation's timeline before layout: grouped events and intervals, with times but no coordinates.
 
-Lanes are numbered like hosts. `NETWORK` is the lane above them, for events that affect paths or all hosts.
+Each host has a horizontal lane, indexed like the host. `NETWORK` is the lane above the hosts, for events that affect
+paths or all hosts.
 """
 
 from __future__ import annotations

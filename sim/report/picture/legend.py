@@ -1,4 +1,4 @@
-"""The legend of a timeline, which explains only the symbols that occur in it."""
+"""The legend of a simulation's timeline, which explains only the symbols that occur in that timeline."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Draws messages between lanes: an arrow for a delivered message, a bundle for a burst, and a stub for a lost one."""
+"""Draws messages in a simulation's timeline: an arrow if delivered, a bundle for a burst, and a stub if lost."""
 
 from __future__ import annotations
 

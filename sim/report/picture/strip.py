@@ -1,4 +1,7 @@
-"""Draws the layers of one strip: background, time axis, lanes, kernel operations, writes, responses and captions."""
+"""Draws one row (strip) of a simulation's timeline.
+
+Its layers are the background, the time axis, the hosts' lanes, kernel operations, writes, responses and captions.
+"""
 
 from __future__ import annotations
 
