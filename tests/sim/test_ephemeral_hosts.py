@@ -207,7 +207,7 @@ def test_there_is_a_warning_when_unreachable_hosts_own_most_of_the_range() -> No
 
 
 def test_instances_come_and_vanish_under_partitions_and_all_space_returns() -> None:
-    """With `WEAVE_TEST_INSTANCES=500` this takes a quarter of an hour or more."""
+    """With `WEAVE_TEST_INSTANCES=500` this takes about seven minutes."""
     count = int(os.environ.get("WEAVE_TEST_INSTANCES", "20"))
     run = Run(autoscaling("many", count), profile="autoscaling")
     report = run.play()
