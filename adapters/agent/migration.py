@@ -1,12 +1,16 @@
-"""The agent's part in a live migration from Weave Net (`core.membership.migration`).
+"""Reports the progress of a live migration from Weave Net, and serves the migration gateway on the host that runs it.
 
-On every migrated host, it shows which hosts still run Weave Net. The first migrated host runs the migration gateway, an
-extra Weave Net router that forwards traffic between the two networks. There the agent also keeps the gateway connected
-to the bridge, publishes the list of remaining hosts, and copies DNS records in both directions. Copies are registered
-under a separate owner in both networks, so none is copied back.
+The gateway is an extra Weave Net router on the first migrated host. It forwards traffic between Weave Net and weavenet
+(`core.membership.migration`).
 
-The gateway also holds copies of Weave Net's own records. Weave Net drops the records of a router that stops, but its
-other hosts must keep resolving the containers of a host that is being migrated.
+On every migrated host, the agent's status shows which hosts still run Weave Net. On the gateway's host, the agent also:
+
+- keeps the gateway connected to the bridge;
+- publishes the list of hosts that still run Weave Net;
+- copies DNS records from each network to the other. The copies are registered under a separate owner, so no copy is
+  copied back as if it were an original;
+- registers Weave Net's own DNS records at the gateway, too. Weave Net drops the records of a router that stops, but the
+  unmigrated hosts must keep resolving the containers of a host that is being migrated.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""The common lifecycle of the Docker proxy and Docker plugin processes. The agent itself works without them.
+"""Starts, supervises and stops the process of the Docker proxy or of the Docker plugin; `DockerProcess` serves both.
 
-They are separate processes so that gigabytes of Docker API traffic do not slow down the agent. They keep running when
-the agent restarts, and the next agent adopts them (`adapters/agent/children/handover.py`). An unresponsive plugin makes
-Docker block for a long time, so while the agent is down, the plugin fails every request immediately.
+The proxy and the plugin are separate processes, so that gigabytes of Docker API traffic do not slow down the agent. The
+agent works without either process. Both processes keep running when the agent restarts, and the next agent adopts them
+(`adapters/agent/children/handover.py`). While the agent is down, the plugin fails every request immediately, because an
+unresponsive plugin would block Docker for a long time.
 
-The agent does not wait for them to become ready, which takes a while on a freshly booted host with many containers. No
-connection is refused in the meantime, because the agent opens the listening sockets and holds them open, as in socket
-activation.
+The agent's startup does not wait for these processes to become ready, which takes a while on a freshly booted host with
+many containers. No connection is refused in the meantime, because the agent opens the listening sockets and holds them
+open, as in socket activation.
 """
 
 from __future__ import annotations

@@ -1,13 +1,17 @@
 """Starts, adopts, replaces and stops the helper processes that can outlive the agent.
 
-The DNS server, the Docker proxy and the Docker plugin are each a `PersistentProcess`, and are replaced without
-downtime. If the version or the options have changed, the agent starts a new process that inherits the listening
-sockets, and tells the old one to drain only once the new one is serving. If the agent dies midway, the next agent finds
-both processes and completes the replacement. `adapters/shared/children/control_socket.py` is the process's side.
+The DNS server, the Docker proxy and the Docker plugin are each a `PersistentProcess`. A new agent adopts the running
+process if the version and the options are unchanged. Otherwise the agent replaces the process without downtime:
 
-The process of the sleeve (the userspace transport), a `ChildProcess`, is also started and stopped here. However, its
-successor takes over from it directly (`datapath/sleeve/handover.py`), because it must forward frames until the moment
-the successor can.
+1. The agent starts a new process, which inherits the listening sockets.
+2. Once the new process is serving, the agent tells the old process to drain and exit.
+
+If the agent dies between these steps, the next agent finds both processes and completes the replacement.
+`adapters/shared/children/control_socket.py` implements the helper's side of this protocol.
+
+The process of the sleeve (the userspace transport) is a plain `ChildProcess`: this module starts and stops it, but does
+not replace it. The new sleeve process takes over directly from the old one (`datapath/sleeve/handover.py`), because the
+old process must forward frames until the moment that the new one is ready.
 """
 
 from __future__ import annotations

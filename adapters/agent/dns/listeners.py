@@ -1,10 +1,12 @@
 """Opens the sockets of the unprivileged DNS server, and keeps them in sync with the host's addresses.
 
 Attached containers send queries to fixed addresses in a dedicated network namespace (`datapath/devices/dns_port.py`).
-All other clients use a host address. There, port 53 is left free for other DNS servers: the sockets bind to another
-port, and nftables rules redirect queries to it unless another program listens on port 53
-(`datapath/firewall/dns_redirect.py`). Port 53 is bound directly if the user specifies the address, or if nftables is
-unavailable.
+All other clients send queries to one of the host's addresses.
+
+On the host's addresses, port 53 is normally left free for other DNS servers. Our sockets bind to another port, and
+nftables rules redirect queries from port 53 to that port (`datapath/firewall/dns_redirect.py`). An address on which
+another program listens on port 53 is skipped. Our sockets bind to port 53 itself only if the user has specified the
+address to listen on, or if nftables is unavailable.
 
 The sockets of a previous DNS server process are reused, so queries that arrive during a restart are queued, not lost.
 """

@@ -1,7 +1,12 @@
-"""Pings hosts with ICMP echo requests, for `weave doctor`. Source: RFC 792.
+"""Pings hosts, so that `weave doctor` can tell a host that is down from one whose firewall rejects our connections.
 
-IPv4 only: with IPv6, the kernel's error already distinguishes a firewall ("permission denied") from a host that is
-down.
+In both cases, the agent's connection attempt fails with "no route to host". The doctor pings each peer that fails in
+this way. If the peer replies, it is up, and the doctor advises opening weavenet's ports on it.
+
+Only IPv4 hosts need this test. With IPv6, the error from connect(2) already distinguishes a firewall ("permission
+denied") from a host that is down.
+
+Source: RFC 792 (ICMP echo).
 """
 
 from __future__ import annotations

@@ -1,13 +1,16 @@
-"""Handles a node that joins another cluster, as after `kubeadm reset`, which leaves /var/lib/weave and the bridge.
+"""Keeps a node that has joined another Kubernetes cluster from reusing the state of its previous cluster.
 
-The journal (the agent's database) records how the previous cluster divided the address range among its nodes. A node
-that kept the journal would assign addresses that the new cluster assigns, too, and would gossip the previous cluster's
-state into the new one. So the identity of the cluster is saved beside the journal, and `prepare_node` compares it with
-that of the API server before the journal is opened:
+`kubeadm reset` leaves /var/lib/weave and the bridge in place. The journal (the agent's database) then still records how
+the previous cluster divided the address range among its nodes. With that journal, the node would assign addresses that
+other nodes of the new cluster assign, too. It would also gossip the previous cluster's state into the new cluster.
 
-- If it has changed and no pod is attached, the journal and the kernel objects are discarded. The agents of the previous
-  cluster may still dial this node, so they are remembered and refused (`Config.former_peers`).
-- If pods are attached, or the API server responds only later, nothing is discarded. `ClusterChange` raises an alarm.
+The identity of the cluster is therefore saved beside the journal. Before the journal is opened, `prepare_node` compares
+the saved identity with the identity that the API server reports. If the two differ:
+
+- With no pod attached, the journal and the kernel objects are discarded. The agents of the previous cluster may still
+  dial this node, so the node remembers those agents and refuses their connections (`Config.former_peers`).
+- With pods attached, nothing is discarded, and `ClusterChange` raises an alarm. The same applies if the API server
+  reports its identity only after the agent has started.
 """
 
 from __future__ import annotations

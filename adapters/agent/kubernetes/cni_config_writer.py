@@ -1,9 +1,13 @@
 """Writes the CNI network configuration once the node is ready for pods.
 
-Without that file, the container runtime reports that its network is not ready, and the node stays NotReady. The agent
-writes it only when it can allocate addresses and the node has an overlay address. Without that address, a node that has
-no pods yet cannot forward service traffic, and an API server on it cannot reach any pod. The file is then kept, so the
-runtime waits for an agent that is restarting.
+Without the configuration file, the container runtime reports that its network is not ready, and the node stays
+NotReady. The agent writes the file when two conditions hold:
+
+- The agent can allocate addresses.
+- The node itself has an overlay address. Otherwise a node that has no pods yet could not forward service traffic, and
+  an API server on that node could not reach any pod.
+
+The file stays in place when the agent exits, so the runtime waits for an agent that is restarting.
 """
 
 from __future__ import annotations

@@ -6,8 +6,9 @@
 - It stores the initial division of the address range in the API server (`adapters/agent/kubernetes/range_division.py`).
 - It sets the node's `NetworkUnavailable` condition to `False`.
 
-While the API server is unavailable, the last known state stays in effect. Known pods can restart: pods seen since the
-agent started are cached in memory, and those with a container are in the journal, the agent's database.
+While the API server is unavailable, the last known state stays in effect. A pod can still restart during that time if
+the agent knows the pod's metadata. The agent has two sources for it: an in-memory cache of the pods that the API server
+has reported, and the journal (the agent's database), which holds the pods that have a container.
 """
 
 from __future__ import annotations

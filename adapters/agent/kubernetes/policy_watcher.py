@@ -1,14 +1,19 @@
 """Watches the network policies and namespaces of a Kubernetes cluster, and reports them as `PoliciesListed` events.
 
-Nothing is reported until all kinds have been listed, because a partial set of policies would give different verdicts.
-ClusterNetworkPolicy is a CRD and may not be installed; the API server is then polled until it is.
+Three kinds of object are watched: Namespace, NetworkPolicy and ClusterNetworkPolicy. Nothing is reported until all
+three kinds have been listed, because a partial set of policies would give different verdicts.
 
-The total polling rate does not grow with the cluster. One node copies the policies into weavenet's replicated state
-(`core/policy/registry.py`), and only that node polls every few seconds. The others poll less often as the number of
-nodes grows, and immediately when the copy of a ClusterNetworkPolicy appears.
+ClusterNetworkPolicy is a CRD, and may not be installed. In that case the kind counts as listed and empty, and the nodes
+poll the API server until the CRD appears. The total polling rate does not grow with the cluster:
 
-If the cluster serves that CRD only in an unknown version, an alarm is raised and the policies are parsed like those of
-the known versions. A policy that cannot be parsed keeps its last known revision, or is replaced by a stricter one.
+- One node copies the policies into weavenet's replicated state (`core/policy/registry.py`). Only that node polls every
+  few seconds.
+- The other nodes poll less often as the number of nodes grows. They poll early when a ClusterNetworkPolicy appears in
+  the replicated state.
+
+If the cluster serves the CRD only in an API version that this agent does not know, the agent raises an alarm and parses
+the policies as if they had a known version. If a policy then cannot be parsed, its last known revision stays in effect.
+If there is no such revision, a stricter policy is enforced in its place.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """Cleans up a node when weavenet is removed from the cluster.
 
-`kubectl delete -f weavenet.yaml` deletes the DaemonSet and the agents' RBAC permissions. A node is cleaned up only if
-its agent sees both deletions, because the cleanup disconnects running pods, and some tools briefly delete a DaemonSet
-to replace it.
+`kubectl delete -f weavenet.yaml` deletes both the DaemonSet and the agents' RBAC permissions. An exiting agent cleans
+up its node only if both are gone. The deletion of the DaemonSet alone is not enough, because some tools briefly delete
+a DaemonSet to replace it, and the cleanup would disconnect running pods.
 
-The agent watches its DaemonSet until it exits. An established watch keeps working after its permissions are revoked, so
-it also reports the new DaemonSet after `kubectl replace --force`, which invalidates the agent's token.
+`kubectl replace --force` deletes and recreates both, which invalidates the agent's token and so looks like a removal.
+The agent therefore watches the DaemonSet until the agent exits. An established watch keeps working without permissions,
+so the agent sees the new DaemonSet and skips the cleanup.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
 """Lists and then watches one kind of Kubernetes resource, like a reflector in client-go.
 
-The list is repeated when its resource version has expired, and on request (`relist`). Otherwise the watch resumes from
-the last version. A response may be stale, because the server was restored from a backup or is a lagging replica. A list
-that is older than the known state is therefore ignored, unless the server returns no newer one for `STALE_MAX_S`.
+When a watch ends, the next watch resumes from the last resource version seen. The objects are listed again only if that
+version has expired, or if the caller requests it (`relist`).
+
+A list may be older than the state that is already known, because the API server is a lagging replica or was restored
+from a backup. Such a stale list is ignored. If the server returns only stale lists for `STALE_MAX_S`, it is assumed to
+have lost the newer data, and its list is accepted.
 """
 
 from __future__ import annotations

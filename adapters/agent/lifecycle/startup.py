@@ -1,15 +1,23 @@
 """Decides with which options, peers and encryption key an agent starts.
 
-| The agent is started by | Its options come from | Its key comes from |
-|---|---|---|
-| `weave launch`, `upgrade` or `set-password`; Docker | its arguments | the command; the key is saved |
-| the systemd unit, after `weave launch` | `/etc/default/weave`, then the launch | the launch, else that file |
-| `systemctl enable --now weave` | `/etc/default/weave`, else the saved options | that file, else the saved key |
-| another supervisor (`weave agent`) | its arguments | its password, else as for `weave launch` |
-| Kubernetes | its manifest | its Secret; the saved configuration is neither read nor written |
+The options and the key depend on what starts the agent:
 
-"The launch" is what `weave launch` has saved for the unit (`adapters/shared/saved_config.py`). A password that the
-agent itself receives is supplied again at every start, and is never saved.
+- `weave launch`, `weave upgrade`, `weave set-password` or Docker: the options are the agent's arguments. The command
+  supplies the key, which is saved for later starts.
+- The systemd unit, after `weave launch`: the options are those in `/etc/default/weave`, followed by those that
+  `weave launch` has saved for the unit. The agent uses the key of that launch, or else the password in
+  `/etc/default/weave`.
+- The systemd unit, without `weave launch` (`systemctl enable --now weave`): the agent uses the options and the password
+  in `/etc/default/weave`. If that file sets no options, the saved options apply. If it sets no password, the saved key
+  applies.
+- Another supervisor that runs `weave agent`: the options are the agent's arguments. Without a password, the agent uses
+  the saved key if it resumes, or if the host was launched with `--secure` or `--join`.
+- Kubernetes: the options come from the manifest, and the password from the Secret. The saved configuration is neither
+  read nor written.
+
+If systemd, another supervisor or Kubernetes passes a password directly to the agent, neither that password nor its key
+is saved, because the password is passed again at every start. `adapters/shared/saved_config.py` describes the saved
+configuration.
 """
 
 from __future__ import annotations

@@ -3,12 +3,13 @@
 `Transport` calls `authenticate` for each connection, before any message. The messages of the handshake are in
 `handshake.py`.
 
-A guess is counted when the other end's SPAKE2 share is answered. A share is not answered if its sender has already
-closed the connection, as the clients in the accept queue of a slow host have. Such a connection learns nothing and
-costs no computation, so it is not counted.
+The handshake uses SPAKE2, in which each end sends a share: a public value that is computed from its password. Our
+response to a share lets the sender test one password, so a guess is counted when we respond. We do not respond if the
+sender has already closed the connection, which is common for clients that have waited in the accept queue of a slow
+host. Such a client learns nothing and costs no computation, so no guess is counted.
 
-Attempts on incoming and on outgoing connections are counted separately. Otherwise an attacker could make failed
-attempts from the address of a peer, and so prevent this host from dialling that peer.
+Guesses on inbound and on outbound connections are counted separately. Otherwise an attacker could make wrong guesses
+from the address of a peer, and so prevent this host from dialling that peer.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The handshake on a new connection: both ends exchange versions and prove that they know the password.
 
-This is a state machine without I/O: it takes received bytes and returns the bytes to send.
-`authenticator.py` runs it on a connection, before the first frame.
+This is a state machine without I/O: it takes received bytes and returns the bytes to send. `authenticator.py` runs it
+on a connection, before the first frame. The caller must pass in exactly `wants` bytes at a time, and so needs no larger
+buffer.
 
     dialler                                        acceptor
     preamble [share]   ------------------------->
@@ -9,38 +10,39 @@ This is a state machine without I/O: it takes received bytes and returns the byt
     [proof]            ------------------------->
                        <-------------------------  [proof]
 
-A preamble has 40 bytes: `weave`, the lowest and the highest version, flags, and 32 random bytes. Share and proof have
-32 bytes each, and exist only if both ends have a password. At most 104 bytes are read before the other end has proved
-that it knows the password.
+A preamble has 40 bytes: `weave`, the lowest and the highest version, flags, and 32 random bytes. Shares and proofs have
+32 bytes each, and are exchanged only if both ends have a password. At most 104 bytes are read before the other end has
+proved that it knows the password.
 
-With a password, the handshake is SPAKE2 (RFC 9382; the dialler is A). The shares reveal nothing about the password.
-Each end can test one guess per connection: the one from which it made its share. The end that sends its proof first
-lets the other end test its guess unnoticed. The dialler sends first. Unauthenticated clients can connect to us at any
-time, but they learn nothing until their own proof is right, so each wrong guess is a failure that we see and count.
-Which hosts we dial, and how often, is our own decision.
+With a password, the handshake is SPAKE2 (RFC 9382; the dialler is A). A share is a public value that an end computes
+from the password and a secret random scalar. An eavesdropper learns nothing about the password from the shares. A proof
+shows that its sender has derived the same key from both shares.
 
-Proofs and secrets depend on both preambles and both shares. So if an attacker changes any byte in transit, for example
-a flag or a version to get weaker protection, the proofs fail. The secret scalars of the shares are deleted after the
-handshake. So an attacker who learns the password later cannot decrypt earlier traffic.
+- An attacker who takes part in a handshake can test one password: the one from which the attacker computed its share.
+- Anyone who receives a proof can check a guess against it without being noticed. The dialler therefore sends its proof
+  first, because we decide which hosts we dial and how often. A client that connects to us gets our proof only after its
+  own proof was correct, so we see and count each wrong guess.
+- Our response to a share can also confirm a guess. A share that is computed from the right password without a secret
+  scalar yields no key and is refused, whereas any other share gets a response. The caller must therefore apply its rate
+  limit before it passes in a share (`wants_share`). If the dialler has exceeded the limit, the acceptor replies with a
+  preamble that has the flag `THROTTLED`.
+- The proofs and the resulting secrets depend on both preambles and both shares. If an attacker changes any byte in
+  transit, such as a flag or a version to get weaker protection, the proofs fail.
+- The secret scalars are deleted after the handshake, so an attacker who learns the password later cannot decrypt
+  earlier traffic.
 
-If neither end has a password, there is no protection: anyone who reads the traffic can compute the secret, which
-then only identifies the session. If only one end has a password, both close the connection, with the messages of Weave
-Net.
+If neither end has a password, there is no protection: anyone who reads the traffic can compute the resulting secret,
+which then only identifies the session. If only one end has a password, both ends close the connection and report the
+same errors as Weave Net.
 
-Answering a share already lets its sender test a guess: a share that is built from the right password alone, without a
-secret scalar, yields no key and is refused, whereas any other share is answered. So the caller must apply its rate
-limit before it passes in a share (`wants_share`). An acceptor that is over the limit replies with a preamble that has
-the flag `THROTTLED`.
+While the password is being rotated, a host has two passwords, but uses only one of them in each handshake. The flags
+`WANTS_NEW` and `HAS_TWO` help the ends to choose the same password (`core.mesh.passwords`).
 
-An end with two passwords uses one of them in each handshake; two flags help to choose it (`core.mesh.passwords`).
-
-`wants` is the number of bytes that the state machine needs next. It must get exactly as many, so the caller needs no
-larger buffer.
+A connection that begins with `frame` instead of `weave` has no handshake. It carries container traffic over TCP
+(`datapath/sleeve/stream.py`), and this module only reads the tag that identifies its tunnel.
 
 A connection that begins with `frame` instead of `weave` belongs to the `stream` transport. Only its tunnel tag is read
 here (`datapath/sleeve/stream.py`).
-
-Source: SPAKE2 by Abdalla and Pointcheval, as implemented by the package `spake2`; proofs as in RFC 9382, section 4.
 """
 
 from __future__ import annotations

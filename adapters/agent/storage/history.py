@@ -1,17 +1,17 @@
 """Writes the history: a SQLite log of all journal commits with timestamps, for `weave why` and `weave at`.
 
-The journal (`journal.py`) holds the current state, and the history holds the changes that produced it. The journal's
-thread passes each commit to `History.append` after writing it; `history_reader.py` reads the file. A `History` is not
-thread-safe.
+The journal (`journal.py`) holds the current state, and the history holds the changes that produced that state. The
+journal's thread passes each commit to `History.append` after the commit is in the journal. `history_reader.py` reads
+the history file. A `History` is not thread-safe.
 
-The log is divided into segments. Each starts with a full snapshot of the journal, followed by later commits, so the
-oldest segments can be deleted independently. Entries are ordered by sequence number rather than by time, because the
-wall clock may step backwards.
+The history is divided into segments. Each segment starts with a full snapshot of the journal, followed by later
+commits, so deleting the oldest segments leaves the others readable. Entries are ordered by sequence number rather than
+by time, because the wall clock may step backwards.
 
-Invariant: replaying the newest segment yields the content of the journal; otherwise the next entry starts a new
-segment. Nothing depends on this file, so commits to it are not fsynced. It has a gap after a disk error, after a crash
-between the journal write and the history write, and after the journal is restored from a backup; readers are told about
-the gap. A corrupt file is replaced by an empty one.
+The agent does not need the history to operate, so the file is not fsynced, and a corrupt file is replaced by an empty
+one. The history can also miss changes: after a disk error, after a crash between the journal write and the history
+write, and after the journal is restored from a backup. In each case a new segment is started, which tells readers about
+the gap. Replaying the newest segment then yields the content of the journal again.
 """
 
 from __future__ import annotations

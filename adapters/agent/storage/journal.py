@@ -1,17 +1,18 @@
 """The journal: the database in which this host's copy of the replicated state survives a restart of the agent.
 
 `Journal.open` returns the file's contents. Afterwards the event loop submits a commit for each `Persist` request of the
-agent's state machine (`core/replica.py`), and receives the confirmations in the order of submission.
+agent's state machine (`core/replica.py`), and receives the confirmations in the order of submission. A commit that must
+survive a power failure requests a sync.
 
-A separate thread writes, with group commit: commits that arrive during a write share the next transaction and one
-fsync. Commits that need not survive a power failure wait up to `UNSYNCED_WAIT_S` for others, and never cause an fsync
-themselves. A disk error rolls back the whole transaction, but later ones are still attempted.
+A separate thread writes the commits. Commits that arrive during a write share the next transaction and one fsync (group
+commit). A commit that requests no sync waits up to `UNSYNCED_WAIT_S` for other commits, and never causes an fsync. A
+disk error rolls back the whole transaction, but later transactions are still attempted.
 
 Guarantee: no confirmed commit is lost when the process is killed, and no confirmed commit that requested a sync is lost
 in a power failure.
 
-The thread also writes the history (`adapters/agent/storage/history.py`), after the commits and only while none is
-pending.
+The same thread writes the history (`adapters/agent/storage/history.py`). To avoid delaying commits, it does so only
+when no commit is pending, or when the history has fallen `HISTORY_LAG_MAX` commits behind.
 """
 
 from __future__ import annotations

@@ -1,14 +1,16 @@
-"""Delays the agent's startup while its node runs Weave Net, and stops Weave Net when the operator requests it.
+"""Switches a Kubernetes node from Weave Net to weavenet, before the node's agent starts.
+
+The agent's startup waits here until the operator requests the migration of this node. The steps are then:
 
 1. Check that the agent is configured like Weave Net's router (its daemon). On the first node, also connect the
    migration gateway, an extra router that forwards traffic between migrated and unmigrated nodes.
 2. Replace Weave Net's CNI plugin with ours, and find out which pod each interface belongs to.
-3. Block the router's control port, so that its address ranges can no longer change, and read those ranges.
+3. Block the router's control port, so that the router's address ranges can no longer change, and read those ranges.
 4. Relabel the node, so that Kubernetes deletes the router's pod, and save the migration state (`state.py`).
 5. Block the pods' traffic, stop the router, and let the agent start. `adoption.py` unblocks the pods.
 
-A failure or a crash before the state is saved returns the node to Weave Net. After a later one, each start of the agent
-repeats the remaining steps.
+A failure or a crash before the state is saved returns the node to Weave Net. Once the state is saved, there is no
+rollback: each start of the agent repeats step 5 until the switch is complete.
 """
 
 from __future__ import annotations
