@@ -1,9 +1,11 @@
 """The command `weave ipam gc`, which releases leaked addresses.
 
-The agent itself releases the addresses of interfaces that disappear. This command handles addresses that scripts and
-plugins allocated and never released. The agent cannot identify their holders, but this command can often match them to
-a process ID, a network namespace or a Docker container. If it cannot, the address is kept until the user names the
-holder explicitly.
+The agent releases an address by itself when the interface with that address disappears. This command handles addresses
+that a script or a plugin allocated without an interface, and never released.
+
+Each address is allocated under a holder name, which means nothing to the agent. This command can often match the name
+to a process ID, a network namespace or a Docker container, and releases the address if that holder is gone. If the
+holder cannot be identified, the address is kept until the user passes the holder name as an argument.
 """
 
 from __future__ import annotations

@@ -1,13 +1,15 @@
 """Runs the agent in a Docker container (`weave launch --container`), and stops it. Uses only the standard library.
 
-The container shares the host's network and PID namespaces, and the runtime directory is mounted at the same path, so
-commands use the control socket as with any other agent. It is not privileged, but has the capabilities below. A marker
-file in the runtime directory names the container and its Docker daemon; the agent recreates it after a reboot. All
-other state is queried from Docker each time.
+The container shares the host's network and PID namespaces. The runtime directory is mounted at the same path, so
+commands reach the agent's control socket as they do without a container. The container is not privileged, and has only
+the `CAPABILITIES` listed below.
 
-The password is not in the container's arguments or environment, which `docker inspect` shows. The agent reads the
-derived key from the saved configuration, also when Docker restarts it after a reboot. Without the key, it does not
-start.
+A marker file in the runtime directory names the container and its Docker daemon. A reboot deletes that file, so the
+agent writes it again when Docker restarts the container. All other state is queried from Docker each time.
+
+The password is not in the container's arguments or environment, because `docker inspect` shows both. At every start,
+including after a reboot, the agent reads the key that was derived from the password from the saved configuration. If a
+password was set and that key is missing, the agent does not start.
 """
 
 from __future__ import annotations

@@ -1,9 +1,21 @@
-"""Decides what `weave launch` starts, from its arguments and the saved configuration, and saves the result.
+"""Decides with which options and encryption key `weave launch` starts the agent, and saves both for later launches.
 
-- `--resume` alone restores the saved options, variables and working directory. A password does not count as an option.
-- `--resume` with other options uses those, and keeps the saved key and peers.
-- A host that was launched with `--secure` or `--join` uses its saved key at every later launch.
-- A password in the arguments or the environment replaces the saved key. One in `/etc/default/weave` is never saved.
+The options and peers come from the command line and from the saved configuration of the previous launch:
+
+- `--resume` without other options restores the saved options, environment variables and working directory. It does so
+  even if a password is passed as well.
+- `--resume` with other options uses those options instead of the saved ones.
+- In both cases, the saved peers are kept.
+
+The key is derived from the network's password. The first rule that applies selects the key:
+
+1. A password on the command line or in the environment yields a new key, which replaces the saved key.
+2. A launch with `--resume` uses the saved key, if there is one.
+3. If the agent runs as the systemd unit, it uses the password in `/etc/default/weave`. The key of that password is
+   never saved.
+4. A host that was once launched with `--secure` or `--join` uses its saved key.
+
+Passing `--secure` again keeps such a host's saved key. On a new host, `--secure` without a password generates one.
 """
 
 from __future__ import annotations

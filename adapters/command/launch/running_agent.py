@@ -1,7 +1,8 @@
-"""Compares the running agent with the saved configuration, before a command stops or replaces it.
+"""Determines the configuration of the running agent and saves it, before a command stops or replaces that agent.
 
-An agent of version 0.6.0 or older has not saved its configuration, and neither has `weave agent`. The configuration is
-then reconstructed from the running process, so that `weave launch --resume` and `weave upgrade` lose nothing.
+The configuration is normally saved at launch. It is missing if the agent has version 0.6.0 or older, or was started
+directly with `weave agent`. This module then reconstructs the configuration from the running process, so that
+`weave launch --resume` and `weave upgrade` lose no options.
 """
 
 from __future__ import annotations

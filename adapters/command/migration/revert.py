@@ -1,10 +1,13 @@
 """Puts a host back on Weave Net: after a failed migration (`roll_back`), or with all migrated hosts (`revert`).
 
-Migrated hosts exchange address ranges, so a container may have an address that Weave Net still assigns to another
-host's range. That host must not allocate before the address is claimed. Each host therefore first runs a temporary
-Weave Net router, which allocates nothing because it has no Docker proxy or plugin. The host claims its containers'
-addresses through that router, and then registers a DNS record to signal that it is done. The real routers start when
-all migrated hosts have signalled.
+Migrated hosts pass address ranges to each other, and Weave Net does not learn of that. After a revert, a container may
+therefore have an address in a range that Weave Net considers another host's. That other host must not allocate any
+address until the container's address has been claimed in Weave Net. `revert` runs these steps on every host:
+
+1. Start a temporary Weave Net router. It allocates nothing, because it has no Docker proxy or plugin.
+2. Claim the addresses of this host's containers through the temporary router.
+3. Register a DNS record, which signals to the other hosts that this host is done.
+4. Wait until all migrated hosts have signalled, and then start the real router.
 """
 
 from __future__ import annotations
