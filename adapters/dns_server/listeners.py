@@ -1,7 +1,8 @@
-"""The DNS server's listening sockets. The agent opens them, and sends the whole set whenever it changes.
+"""Holds the DNS server's listening sockets, and registers them with epoll while this process serves queries.
 
-This process reads from them only between the calls `begin` and `end`. At other times, the DNS server process that it
-replaces, or that replaces it, may be reading from them.
+The agent opens the sockets, and sends the whole set again whenever it changes. While one DNS server process replaces
+another, both processes have the same sockets. This process therefore reads queries only between the calls to `begin`
+and `end`, and leaves them to the other process at all other times.
 """
 
 from __future__ import annotations

@@ -3,12 +3,15 @@
 The event loop (`worker.py`) passes queries to `ask` and epoll events to `handle`, and calls `expire` periodically. Each
 query gets exactly one response.
 
-The next server is tried immediately after an error, or after `FAILOVER_MS` without a response, because resolvers give
-up within seconds. Earlier servers may still respond. A positive answer from any server is used. A negative answer is
-accepted only from the first server, which may know private names, unless that server does not respond.
+The servers are tried in order. The next server is queried immediately after an error, or after `FAILOVER_MS` without a
+response, because clients give up within seconds. A late response from an earlier server is still accepted.
 
-A query is forwarded over the transport on which it arrived, because clients use TCP to get a complete response. If no
-server supports TCP, UDP is tried too: the response may fit even though it exceeded the client's UDP size.
+A positive answer from any server is used at once. A negative answer (NXDOMAIN or NODATA) is held back while a server
+that is listed earlier may still respond, because that server may know private names.
+
+A query is forwarded over the transport on which it arrived, because a client uses TCP to get a response that is not
+truncated. If no server answers such a query over TCP, the query is retried over UDP. That may still yield the complete
+response, because some servers send UDP responses that exceed the client's UDP size limit.
 """
 
 from __future__ import annotations
