@@ -1,8 +1,12 @@
-"""The plugin's event watcher, which reconciles the agent's state with Docker's.
+"""The Docker plugin's event watcher, which reconciles the agent's state with Docker's. The watcher:
 
-It registers DNS names for containers on our networks, recreates the default network when it is removed,
-garbage-collects addresses and interfaces that Docker no longer uses, and starts containers that Docker failed to start.
-Docker may hold locks while it waits for a plugin response, so only lock-free queries are made during that time.
+- registers DNS names for containers on our networks;
+- recreates the default network when that network is removed;
+- releases the addresses and interfaces that Docker no longer uses;
+- starts containers that Docker failed to start while the agent was down.
+
+Docker may hold locks while it waits for a response from the plugin. During that time, the watcher sends Docker only
+queries that take no lock, because any other query would block.
 """
 
 from __future__ import annotations

@@ -1,11 +1,14 @@
 """The libnetwork IPAM driver: allocates addresses for Docker networks from the agent's address range.
 
-Pools are stateless, because a pool ID encodes everything: `weave-<subnet>-<range>`. They therefore survive agent
-restarts. Docker requires a gateway, but weavenet's subnets have none, so the driver returns the subnet's network
-address, which no container can get.
+A pool is the subnet and range from which one Docker network gets its addresses. The driver stores nothing about pools,
+because the pool ID encodes both values: `weave-<subnet>-<range>`. Pools therefore survive agent restarts.
 
-Docker's requests do not identify the container, so each address is allocated under a random holder name. If this
-process does not know the holder of an address, it searches the agent's leases.
+Docker requires a gateway, but weavenet's subnets have none. The driver returns the subnet's network address as the
+gateway, because no container can get that address.
+
+The agent allocates each address under a holder name. Docker's requests do not identify the container, so the driver
+chooses a random name, which it needs again to release the address. If this process has restarted since the allocation,
+it looks the name up in the agent's list of allocations (leases).
 
 Source: Weave Net's plugin/ipam.
 """
