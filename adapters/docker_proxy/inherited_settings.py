@@ -1,12 +1,19 @@
 """Reads the settings that a new container inherits from its host and from its image.
 
-From the host come the search domains, the DNS server, and whether the daemon uses user namespaces. The DNS settings go
-into the create request only if the daemon's files are inaccessible, so that `dns_resolver.py` cannot rewrite them.
+The host determines the search domains, the address of our DNS server, and whether the daemon uses user namespaces.
+Normally `dns_resolver.py` writes the DNS settings into the container's `resolv.conf` when the container starts. If the
+proxy cannot write the daemon's files, the DNS settings go into the create request instead.
 
-Image inspection is not always reliable. With the containerd image store, Docker 28 and 29 return an empty configuration
-if any content is missing, even an unneeded compressed layer. Older daemons ignore the requested platform. Containers
-get the right settings in both cases, so when in doubt, a temporary container is created, inspected and removed without
-being started. Source: daemon/containerd/image_inspect.go of moby.
+The image determines the entrypoint, the command and the environment, but inspecting an image is not always reliable:
+
+- With the containerd image store, Docker 28 and 29 return an empty configuration if any content of the image is
+  missing, even a compressed layer that is not needed.
+- Older daemons ignore the requested platform.
+
+In both cases, Docker still gives a container the right settings. So if the inspect result is incomplete or is for
+another platform, the settings are read from a temporary container, which is never started.
+
+Source: daemon/containerd/image_inspect.go of moby.
 """
 
 from __future__ import annotations

@@ -1,9 +1,12 @@
 """Separates a container's user-defined settings from those that the proxy added. Pure functions.
 
-Tools such as Watchtower and Portainer recreate a container from its inspect result. `hide` therefore removes our
-settings from inspect results, and `strip_from_request` from create requests that still contain them. The shim (the
-entrypoint that the proxy adds) and its mount are recognised by their paths. `mark` records all other changes in one
-label, as `{FIELD: [BEFORE, AFTER]}`. A field that no longer has our value belongs to the user.
+Tools such as Watchtower and Portainer recreate a container from its inspect result, and would copy the proxy's settings
+as if the user had set them. `hide` therefore removes the proxy's settings from inspect results, and
+`strip_from_request` removes them from create requests that still contain them.
+
+The shim (the entrypoint that the proxy adds) and the shim's mount are recognised by their paths. `mark` records all
+other changes in one container label, as `{FIELD: [BEFORE, AFTER]}`. A field is reverted only if it still has the value
+AFTER. Any other value was set by the user.
 """
 
 from __future__ import annotations
