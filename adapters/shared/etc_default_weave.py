@@ -1,8 +1,10 @@
 """Reads `/etc/default/weave` as systemd does, and finds the mistakes in it that would leave a host unencrypted.
 
-systemd passes the file to the agent as its environment, and silently skips lines that a shell would accept. The agent
-never takes a value from here; the commands use the values to predict what it will get. Source: `EnvironmentFile=` in
-systemd.exec(5).
+systemd passes the file's variables to the agent as its environment, and silently skips some lines that a shell would
+accept, such as `export WEAVE_PASSWORD=…`. The agent takes its settings from that environment, never from this module.
+The `weave` commands use this module to predict which settings the agent will get.
+
+Source: `EnvironmentFile=` in systemd.exec(5).
 """
 
 from __future__ import annotations

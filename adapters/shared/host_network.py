@@ -1,7 +1,8 @@
-"""Reads this host's listening sockets from /proc, and the address and route information that the CLI needs.
+"""Reads this host's listening sockets, interface addresses and routes from /proc and with ioctls, without netlink.
 
-The CLI has to start in milliseconds and works without an agent, so it cannot use pyroute2 or `datapath`. `ipv4_of` and
-`overlap` exist only for it; the agent reads addresses and routes over netlink (`datapath.devices.interfaces`).
+The functions for addresses and routes (`ipv4_of` and `overlap`) exist only for the CLI. The CLI has to start in
+milliseconds and works without an agent, so it cannot use pyroute2 or `datapath`. The agent reads addresses and routes
+over netlink instead (`datapath.devices.interfaces`).
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
 """Derives and stores this host's peer name, which stays the same until `weave reset`.
 
 Container addresses belong to the peer name: under another name, a host would allocate different addresses. The name is
-therefore derived from the machine identity (machine ID and hardware UUID) only once, and stored next to the journal
-(the agent's database) with a hash of that identity. The journal also contains the name and is read first, because
-earlier versions did not write the file.
+therefore derived only once, from the machine identity (machine ID and hardware UUID). The name and a hash of the
+identity are stored in files next to the journal (the agent's database). The journal contains the name too, and is read
+first, because earlier versions did not write these files.
 
-If the machine identity differs from the stored hash, either the disk was cloned or `/etc/machine-id` was regenerated.
-The two cases are indistinguishable, so the host keeps its name. If that is wrong, the original host detects the
-duplicate on the network, and both report it (`core/mesh/duplicate_peers.py`). A wrong rename would be worse: running
-containers would silently lose their addresses.
+If the machine identity no longer matches the stored hash, either the disk was cloned or `/etc/machine-id` was
+regenerated. The two cases are indistinguishable, so the host keeps its name. If the disk was cloned, the original host
+detects the duplicate name on the network, and both hosts report it (`core/mesh/duplicate_peers.py`). Renaming a host
+that is not a clone would be worse, because its running containers would silently lose their addresses.
 
 Source: Weave Net stores its name in its database.
 """

@@ -1,18 +1,19 @@
-"""The saved configuration of a host: launch options, peers, key, join token and detected settings.
+"""Reads and writes a host's saved configuration: launch options, peers, key, join token and detected settings.
 
-Only this module reads and writes these files, whether the agent runs under systemd, as a daemon or in a container. They
-are readable by root only, survive `weave stop`, and are deleted by `weave reset`.
+No other module accesses these files, whether the agent runs under systemd, as a daemon or in a container. The files in
+the data directory are readable only by root, survive `weave stop`, and are deleted by `weave reset`:
 
     DATA/config.json   format version, options, peers, encryption state and detected settings
     DATA/key           the key derived from the password
     DATA/token         the join token, on hosts launched with `--secure` or `--join`
 
-`/etc/weave/launch` and `launch.key` pass the current launch to the systemd unit, and exist until `weave stop`. Their
-format must not change, because version 0.6.0 starts from them after a downgrade. That version also updates them, so
-they take precedence over the data directory while they exist.
+Two more files, `launch` and `launch.key` in `/etc/weave`, pass the options and the key of the current launch to the
+systemd unit. `weave stop` deletes these two files. Their format must not change, because version 0.6.0 starts from them
+after a downgrade. Version 0.6.0 updates these two files but not `config.json`, so they take precedence over the data
+directory while they exist.
 
-Invariants: a failed write leaves all files as they were. A missing or damaged file never turns a host that has a key
-into one without: `has_key` stays set, and the agent does not start.
+Invariants: a failed write leaves all files as they were. A missing or damaged file never makes an encrypted host start
+unencrypted: `has_key` stays set, and the agent refuses to start without the key.
 """
 
 from __future__ import annotations

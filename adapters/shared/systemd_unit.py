@@ -1,13 +1,16 @@
-"""The systemd unit `weave`: its state, and how to install it.
+"""Queries the state of the systemd unit `weave`, and provides the commands that install or update the unit.
 
-`weave launch` writes its options to a file (`saved_config.py`), starts the unit, and enables it once the agent is
-ready. The options in `/etc/default/weave` come before those in that file, and apply to every launch.
+`weave launch` starts the agent through the unit as follows:
 
-The agent reports to `weave launch` through a named pipe. An agent that finds no pipe was restarted by systemd, and
-resumes with its saved peers, including the changes of `weave connect` and `weave forget`.
+1. The command saves its options in a file (`saved_config.py`), and starts the unit.
+2. The agent takes the options in `/etc/default/weave`, which apply to every launch, followed by the saved options.
+3. The agent reports through a named pipe that it is ready, and the command then enables the unit.
 
-Only the host's own agent belongs to the unit. A launch in another network namespace or with its own runtime directory
-does not touch systemd, and neither does anything that runs inside the unit, such as its `ExecStop`.
+If the agent finds no pipe, systemd has restarted it and no command is waiting. The agent then resumes with its saved
+peers, including the changes made by `weave connect` and `weave forget`.
+
+The unit runs only the host's main agent. A launch in another network namespace, or with its own runtime directory, does
+not use systemd. Neither does a `weave` command that runs inside the unit, such as the unit's `ExecStop`.
 """
 
 from __future__ import annotations

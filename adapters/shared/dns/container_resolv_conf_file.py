@@ -1,9 +1,13 @@
-"""Reads and changes the `resolv.conf` that Docker keeps for a container; `container_resolv_conf.py` transforms its
-text.
+"""Reads and writes the `resolv.conf` file that Docker keeps for a container.
 
-Docker records the hash of what it wrote in `resolv.conf.hash`, and treats a file that differs as the container's own.
-Docker 28 then gives its embedded DNS server no upstream servers. So our changes update the hash, too, and the hash
-tells us in turn whether the container has written the file. Source: libnetwork/sandbox_dns_unix.go of moby.
+`container_resolv_conf.py` computes the new text.
+
+Docker records a hash of the file in `resolv.conf.hash`. If the file no longer matches the hash, Docker assumes that the
+container has edited the file, and Docker 28 then gives its embedded DNS server no upstream servers. This module
+therefore updates the hash together with the file. A mismatch then means that the container has really edited the file,
+and in that case the hash is left unchanged.
+
+Source: libnetwork/sandbox_dns_unix.go of moby.
 """
 
 from __future__ import annotations

@@ -1,11 +1,15 @@
 """The protocol between the agent and the DNS server: a stream of MessagePack arrays, `[type, …]`.
 
-The agent sends `sockets` with all socket names and their descriptors, `upstreams` with the upstream servers, and
-`names` with the records of some names. For a full sync, it sends `begin`, all `names`, and `end`, at which the new
-table takes effect. Between `partial` and `complete`, records of other hosts may be missing.
+The agent sends these types of message:
 
-The DNS server sends `status`: whether it is serving, and how many names it has dropped at its record limit. Both ends
-run the same version, so an invalid message is a bug.
+    sockets             The names and file descriptors of all listening sockets.
+    upstreams           The upstream servers.
+    names               The records of one or more DNS names.
+    begin, end          Enclose the `names` messages of a full sync. The new table takes effect at `end`.
+    partial, complete   Enclose a period in which the records of other hosts may still be missing.
+
+The DNS server sends only `status`: whether it is serving, and how many DNS names it has dropped at its record limit.
+Both ends run the same version, so an invalid message is a bug.
 """
 
 from __future__ import annotations

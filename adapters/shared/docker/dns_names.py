@@ -1,10 +1,12 @@
-"""The naming rule: which DNS names a container gets through the proxy, a plugin or `--all-containers`. Pure functions.
+"""Decides which DNS names a container gets through the proxy, a plugin or `--all-containers`. Pure functions.
 
-It follows Docker's own networks, where a container is found by its name, hostname, Compose service and aliases. A
-container whose domain is below ours, such as `shop.weave.local`, is in the group `shop`. Only its container name is
-also registered directly under our domain, so that a lookup of `db` never falls through to another group's database.
+As on Docker's own networks, a container is found by its container name, hostname, Compose service and aliases.
 
-`container` is always a container's inspect result, and `domain` is our DNS domain.
+A user can put containers into a group by giving them a subdomain of our domain, such as `shop.weave.local`. Their
+hostnames, services and aliases are then registered only in that subdomain, so a lookup of `db` never falls through to
+another group's database. The container name, which is unique on its host, is registered directly under our domain.
+
+In all functions, `container` is a container's inspect result, and `domain` is our DNS domain.
 """
 
 from __future__ import annotations

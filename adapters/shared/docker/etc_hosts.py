@@ -1,13 +1,15 @@
 """Writes a container's /etc/hosts, so that its hostname resolves to its weavenet address.
 
-Docker keeps the file on the host, bind-mounts it into the container, and keeps updating it for links, `--add-host` and
-other networks. We therefore prepend our own block and keep Docker's lines, except the one that maps the hostname to the
-address on Docker's network. The file is modified in place, because a bind mount does not follow a rename. Docker
-recognises its lines by their tab, so ours have none. Source: libnetwork/etchosts of moby.
+Docker keeps the file on the host and bind-mounts it into the container. Docker also keeps updating the file for links,
+`--add-host` and other networks. This module therefore prepends a block of its own and keeps Docker's lines, except the
+line that maps the hostname to the address on Docker's network. Docker recognises its lines by a tab character, so our
+lines contain none. The file is modified in place, because a bind mount does not follow a rename.
 
-The file is written on the host, at the path that the daemon reports, which avoids a helper container. If the daemon's
-mount namespace hides its files, they are left unchanged with a warning, because a path through /proc/PID/root would
-follow the container's symbolic links.
+The file is written on the host, at the path that the daemon reports, so no helper container is needed. If the daemon
+has its own mount namespace and that path is not visible here, the file is left unchanged and a warning is logged.
+Writing through /proc/PID/root instead would be unsafe, because it would follow the container's symbolic links.
+
+Source: libnetwork/etchosts of moby.
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
-"""TLS settings for the proxy's TCP listeners and for its connections to a Docker daemon on TCP.
+"""Finds the TLS settings for the Docker proxy's TCP listeners, and for the proxy's connections to a daemon on TCP.
 
-Unless options override them, the listeners copy the local daemon's settings, so that the proxy does not bypass its
-client certificate check. Towards the daemon, the proxy is an ordinary client, configured by Docker's variables.
+Unless options override them, the listeners use the same TLS settings as the local Docker daemon. Otherwise a client
+could use the proxy to bypass the daemon's check of client certificates.
+
+When the proxy connects to the daemon, it is an ordinary Docker client, configured by the environment variables
+DOCKER_TLS, DOCKER_TLS_VERIFY and DOCKER_CERT_PATH.
 """
 
 from __future__ import annotations
