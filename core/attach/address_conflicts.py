@@ -1,18 +1,22 @@
-"""Resolves conflicts when the same IP address is assigned to containers on several hosts.
+"""Decides which container keeps an IP address that is assigned to containers on several hosts.
 
-This happens when a container is restarted elsewhere after its host failed and that host returns, or when a user assigns
-an address twice.
+Such a conflict arises when a user assigns an address twice. It also arises when a host fails, its container is
+restarted on another host, and the failed host returns.
 
-A host that assigns an already assigned address stores a counter with it, the turn (`TurnRecord`). If none of the other
-holders is reachable, it picks a higher turn and takes the address over. Otherwise, it picks a lower turn, so that an
-address in use is never taken away. The highest turn wins. A tie occurs when hosts assign an address without knowing of
-each other, and is won by the lowest peer name. The exception is an address in the allocator's range: on a tie, all
-holders keep it and a conflict is reported. All hosts compute the result from the same replicated records (facts), so
-the address does not flap. The loser keeps the address in its record, and regains it when the others release it.
+Each host that has assigned the address has a counter for it, called the turn (`TurnRecord`, 0 by default). Turns are
+replicated, so all hosts compute the same winner and the address does not flap:
+- The host with the highest turn wins.
+- Turns are equal if the hosts assigned the address without knowing of each other. For an address outside the allocation
+  range, the lowest peer name then wins. Inside that range, all tied hosts keep the address and a conflict is reported.
+- A losing host removes the address from the container's interface, but remembers the assignment. The container regains
+  the address when the other hosts release it.
 
-A host that has just failed still appears reachable for a few seconds. The address is therefore also probed
-(`ProbeAddresses`), repeatedly while the container waits, and is taken over if nothing responds. A container that is
-waiting for this result is stored with a negative turn, so probing resumes after an agent restart.
+When this host assigns an address that other hosts have already assigned, it chooses its turn as follows:
+- If none of those hosts is reachable, this host picks a higher turn, and so takes the address over.
+- Otherwise this host picks a lower, negative turn, so that an address in use is never taken away. However, a host that
+  has just failed still appears reachable for a few seconds. This host therefore keeps probing the address
+  (`ProbeAddresses`), and takes it over if nothing responds. The negative turn is saved, so probing resumes after an
+  agent restart.
 
 The hosts' own addresses (`weave expose`) are exempt, because several hosts may intentionally share a gateway address.
 

@@ -1,13 +1,13 @@
-"""Removes bridge addresses that belong to a previous `--ipalloc-range`, and with them the routes to that range.
+"""Removes or updates this host's bridge addresses (`weave expose`) after `--ipalloc-range` has changed.
 
-The range is usually changed because it overlaps another network, so its route must not remain. An address is outdated
-in two cases:
-- It was allocated from the previous range and lies outside the new one. It is removed. Manually assigned addresses
-  outside any range have no lease, and are kept.
-- It is still in the range, but has the previous range's prefix length, and gets the new one. If the range has grown,
-  this happens only on Kubernetes nodes, because elsewhere the old range may now be an intentional subnet.
-
-An outdated address is kept for as long as a local container uses it as its gateway.
+A bridge address gives the host a route to the address's subnet. The range is usually changed because it overlaps
+another network, so the route to the old range must not remain. The rules are:
+- An allocated address that lies outside the new range is removed.
+- An allocated address that lies inside the new range, but has the old range's prefix length, gets the new prefix
+  length. If the new range contains the whole old range, only Kubernetes nodes make this change. On other hosts, the
+  operator may now intend the old range as a subnet.
+- An address that was assigned manually, outside any range, is kept.
+- No address is changed while a local container still needs it as its gateway.
 """
 
 from __future__ import annotations

@@ -1,26 +1,28 @@
-"""Announces the location of addresses with gratuitous ARP and unsolicited neighbour advertisements.
+"""Announces newly assigned addresses with gratuitous ARP and unsolicited neighbour advertisements.
 
-After an address moves, neighbour caches keep the old MAC address for up to a minute, so every newly assigned address is
-announced. The kernel driver (`datapath/`) does this itself when it brings an interface up or adds an address to the
-bridge. This module emits `Announce` in the remaining cases:
+After an address moves, neighbour caches keep the old MAC address for up to a minute. A host cannot always know whether
+an address had a previous holder, so every address is announced, and counts as new for `CACHED_MS`.
 
-- An address is added to an interface that is already up.
-- A host that was unreachable during the announcement returns. It gets two announcements, because the previous holder
-  may need a moment to remove the address.
-- Frames may have been lost. While neighbour caches could still hold a stale entry, a new address is announced twice
-  more whenever any host writes a link fact: the replicated record that a link between two hosts failed, recovered,
-  changed transport or lost frames. This applies to all new addresses, because a host cannot always know whether one had
-  a previous holder. Announcements are also repeated when a transport to a neighbouring host comes up, because no fact
-  can report that while the two agents are not connected.
-- This host's bridge was missing. Once the overlay port is back in the bridge, the host repeats its own announcements,
-  and rewrites a link fact to make the other hosts repeat theirs.
-- The agent has restarted. It does not know which announcements of the previous run arrived, so all addresses are new.
-- A few seconds have passed since the first announcement, in case a path had just failed undetected.
+The kernel driver (`datapath/`) sends the first announcement when it brings an interface up or adds an address to the
+bridge. This module sends the first announcement (`Announce`) when an address is added to an interface that is already
+up. This module also repeats announcements that may have been missed:
 
-Announcements are rate-limited, so flapping links cost little: rounds start at most every `ROUND_MS`, with at most
-`BURST_MAX` interfaces per `BURST_MS` (256 per second). In a large network, some link is always changing and every
-announcement reaches every host. The interval between repetitions therefore grows with the number of hosts, and a
-returning host triggers announcements only for addresses that are new or may have moved from it.
+- Every announcement is repeated after a few seconds, in case a path had just failed undetected.
+- When a host that was unreachable during an announcement returns, the announcement is repeated twice, because the
+  previous holder may need a moment to remove the address.
+- When any host writes a link fact, all new addresses are announced twice more. A link fact is the replicated record
+  that a link between two hosts failed, recovered, changed transport or lost frames.
+- When a transport to a neighbouring host comes up, all new addresses are announced again. No link fact can report that
+  event while the two agents are not connected.
+- When the overlay port is back in a bridge that was missing, this host announces its new addresses again. This host
+  also rewrites a link fact, which makes the other hosts do the same.
+- After a restart, the agent treats all addresses as new, because it does not know which announcements arrived.
+
+Announcements are rate-limited, so that flapping links cost little. A round of repetitions starts at most every
+`ROUND_MS`, and covers at most `BURST_MAX` interfaces per `BURST_MS` (256 per second). In a large network, some link is
+always changing and every announcement reaches every host, so two more limits apply. The interval between repetitions
+grows with the number of hosts. A returning host triggers announcements only for addresses that are new or may have
+moved away from that host.
 
 Source: RFC 5227 §3 (ARP), RFC 4861 §7.2.6 (IPv6).
 """

@@ -1,10 +1,11 @@
-"""Tracks the owner of each MAC address, for anti-spoofing.
+"""Tracks which host or container owns each MAC address, so that the datapath can drop spoofed frames.
 
-A host owns the address that is its peer name (its ID on the network), and a container the one it was attached with.
+A host owns the MAC address that serves as its peer name (its ID on the network). A container owns the MAC address that
+it was attached with.
 
-The datapath drops frames that a container sends from another owner's address (`ReservedMacs`). Unowned addresses are
-allowed, so bridges, virtual machines and keepalived work inside containers. If two containers are attached with the
-same address, both keep it and an alarm names them.
+The datapath drops a container's frame if the source address belongs to another owner (`ReservedMacs`). Source addresses
+without an owner are allowed, so bridges, virtual machines and keepalived work inside containers. If two containers are
+attached with the same MAC address, both keep the address, and an alarm names the two containers.
 """
 
 from __future__ import annotations

@@ -1,20 +1,24 @@
-"""Adopts orphans: weavenet interfaces that exist in the kernel but that no fact (replicated record) describes.
+"""Adopts orphans: weavenet interfaces that exist in the kernel, but of which the agent has no record.
 
-Orphans appear when the journal, which stores the facts on disk, was lost or rolled back while containers kept running.
-The host then recovers its state from two sources: the neighbouring hosts, which hold its earlier facts, and its own
-kernel. Addresses that only the kernel knows are requested from the allocator (claimed) here, before it serves any other
-request, and are recorded as attachments again. Until then the interface is left untouched. If its address now belongs
-to another container, the interface is removed.
+Orphans appear when the journal (the agent's database on disk) was lost or rolled back while containers kept running.
+The agent first recovers its earlier records from the neighbouring hosts. This module then adopts each interface that
+still has no record:
+1. It claims the interface's addresses from the allocator, before the allocator serves any other request. The interface
+   is left untouched meanwhile.
+2. If the claim succeeds, the interface is recorded as attached again. If an address now belongs to another container,
+   the interface is removed.
 
-The host's own addresses (`weave expose`) are adopted in the same way. An interface that libnetwork manages is adopted
-without a claim, because Docker holds the leases of its addresses under other IDs than the container's.
+The host's own addresses (`weave expose`) are adopted in the same way. An interface that Docker's libnetwork manages
+skips step 1, because Docker leases such addresses under IDs other than the container's.
 
-The interfaces that `weave import` takes over from Weave Net are orphans too. They keep their MAC addresses, so a
-migrated host adopts any MAC address, and claims the addresses of libnetwork's interfaces on Docker's behalf.
+Two restrictions keep adoption safe:
+- Only the first kernel dump after startup is searched. In a later dump, an interface without a record is being removed.
+- The interface must have been created under this host's peer name (its ID on the network). The MAC address shows this,
+  because it is derived from the peer name. libnetwork chooses its own MAC addresses, so its interfaces are exempt.
 
-Two restrictions keep this safe. Only the first kernel dump after startup counts, because later an interface without a
-record is one that is being removed. And only interfaces created under this host's peer name (its ID on the network) are
-adopted, which their MAC address shows unless libnetwork chose it.
+The interfaces that `weave import` takes over from Weave Net are orphans too, with two differences. They keep their MAC
+addresses, so a migrated host skips the MAC address check. A migrated host also claims the addresses of libnetwork's
+interfaces, on Docker's behalf.
 
 Source: Weave Net also reclaims the addresses on its bridge at startup.
 """

@@ -1,17 +1,20 @@
-"""Gives a container a new address if its provisional address is in use on another host.
+"""Gives a local container a new IP address if its provisional address is in use on another host.
 
-Addresses are provisional if a reinstalled host allocated them before it found its former network again
-(`core.ipam.reinstalled_founder`).
+An address is provisional if this host allocated it after being reinstalled, and before finding its former network again
+(`core.ipam.reinstalled_founder`). The address stays provisional even if no conflict is known, because a host that uses
+the same address may return later.
 
-The other container takes precedence if it is running and its host is alive. This host's previous installation may still
-appear reachable, because other hosts keep a link for a minute after its connection ends. A host therefore counts as
-alive only if it is connected to this one, has published new facts (replicated records), or stays reachable for longer
-than such links are kept. An address stays provisional in case a host that uses it returns later. If both leases are
-provisional, the host with the higher peer name yields.
+The local container gives up the address only if all of these conditions hold:
+- The container that has the address on the other host is running.
+- The other container's address is not provisional, or the other host has a lower peer name than this host.
+- The other host is alive: it is connected to this host, has published new records, or has stayed reachable for
+  `HELD_LINKS_MS`. Being reachable for a shorter time proves nothing. Hosts keep a link for a minute after its
+  connection ends, so this host's own previous installation may still appear reachable.
 
-One commit adds the new address to the interface, with the DNS records and routes of the old one. The old address is
-detached once the kernel has the new one, so the interface stays up and a restarted agent resumes where it stopped.
-Addresses that a script or Docker has configured cannot be changed from here, and are reported as conflicts.
+One disk commit adds the new address to the interface, with the DNS records and routes of the old address. The old
+address is detached once the kernel has the new address. The interface therefore stays up, and a restarted agent resumes
+where it stopped. An address that a script or Docker has configured cannot be replaced here, and is reported as a
+conflict.
 """
 
 from __future__ import annotations
