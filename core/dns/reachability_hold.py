@@ -1,13 +1,16 @@
-"""Decides whose DNS records are served: those of reachable hosts, with a hold-down timer for hosts that were just lost.
+"""Decides which hosts' DNS records are served: those of reachable hosts, and of hosts that were reachable just now.
 
-The records of an unreachable host are served for another `HOLD_DOWN_MS`, because most outages are short. After that
-they are withheld but not deleted, so they are served again as soon as the host is reachable, without any gossip. A host
-that has reconnected, or has published a change to its links, has its records served for the same period, because its
-data path follows within a second or two.
+A host is reachable here if container traffic has a path to it. The records of a host without such a path are served in
+three cases:
+- For `HOLD_DOWN_MS` after the path was lost, because most outages are short.
+- For `HOLD_DOWN_MS` after the host has reconnected or has published a change to its links, because a path follows
+  within a second or two.
+- While this agent is starting, if its control messages reach the host. On a busy machine the datapath takes a while to
+  start, and names should resolve as soon as `weave launch` returns. This case ends when the first path to any host is
+  up, or after `START_MS`.
 
-After a start, the agent serves the records of all hosts that its control messages reach, until the first data path is
-up but for at most `START_MS`. On a busy host the datapath takes a while to start, and names should resolve as soon as
-`weave launch` returns.
+Otherwise the host's records are withheld. They are not deleted, so they are served again as soon as the host is
+reachable, without being sent again.
 
 `Zone` calls this module when reachability or the published links change.
 """

@@ -1,9 +1,12 @@
 """Remembers removed DNS records, so that a host that is recovering its lost state does not restore them.
 
-After a host has lost its saved state, its peers send it the records that it had published, and it publishes them again
-(`core.membership.incarnations`). A record that is removed in the meantime leaves a tombstone here, and is skipped.
-Tombstones are kept in memory only. This is safe, because a removal is acknowledged only once no older records can
-arrive, and if an exited container's attachment reappears after a crash, its exit is reported again.
+A host that has lost its saved state receives its earlier DNS records from its peers, and publishes the records again
+(`core.membership.incarnations`). A record that is removed during this recovery leaves a tombstone here, and is not
+published again.
+
+Tombstones are kept in memory only, so a crash loses them. That is safe for both kinds of removal:
+- A user's removal is acknowledged only after recovery, when no earlier record can arrive any more.
+- If a crash brings back the records of an exited container, the container's exit is reported again.
 """
 
 from __future__ import annotations
