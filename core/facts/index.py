@@ -1,14 +1,17 @@
 """An index of all current facts (replicated records) in parsed form, which components query by kind, peer and key.
 
-`core.replica` updates it (`absorb`, `preview`): local facts appear when they are written, before they are durable, and
-remote facts when they are merged into the store. The index is derived state: rebuilding it from the hosts' logs of
-facts (streams) must give the same result. Rules:
-- A peer that loses its disk starts a new stream (an incarnation), and only the newest is visible. Older claims, the
-  facts that name the owner of an address range, remain until the new incarnation has republished them, because no
-  address may lose its owner when a host loses its disk.
-- While this host's vote for a peer's removal (its fence) is in force, any range that the peer has granted to this host
-  since the vote is void, and appears as a claim for `NOBODY`; see `core.ipam.takeover_votes`.
-- Views cache their results and compare `version(kind)`, so a change only invalidates the views that depend on it.
+`core.replica` updates the index (`absorb`, `preview`). A fact of this host appears as soon as it is written, before it
+is on disk. A fact of another host appears when it is received and merged. The index is derived state: rebuilding it
+from the hosts' logs of facts (streams) must give the same result.
+
+A peer that loses its disk starts a new stream, called an incarnation. The index shows the facts of each peer's newest
+incarnation. Claims, the facts that name the owner of an address range, have two special rules:
+- The claims of an older incarnation stay visible until the new incarnation has republished them. Otherwise addresses
+  would lose their owner when a host loses its disk.
+- After this host has voted to remove a peer, the peer's later grants of address ranges to this host are void. While the
+  vote (a fence) is in force, the index shows such a grant as a claim for `NOBODY`; see `core.ipam.takeover_votes`.
+
+Code that caches a result compares `version(kind)`, so a change invalidates only the results that depend on that kind.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Tracks the peers whose addresses were taken over (`weave rmpeer`), and detects when they come back.
 
-A takeover leaves a `RetiredRecord` with the last known position in the peer's stream, the log of the replicated records
-that it has written. Until the peer publishes anything beyond that, it counts as removed: it owns no ranges and holds no
-leases.
+Each peer publishes a numbered log of records, its stream. A takeover writes a `RetiredRecord`, which holds the last
+known position in the removed peer's stream. The peer counts as removed until it publishes a record beyond that
+position. A removed peer owns no address ranges and holds no leases.
 """
 
 from __future__ import annotations
