@@ -1,30 +1,34 @@
 """Initialises the ring: the hosts agree once on the peers among which the allocation range is first divided.
 
 The ring is the map of which host owns which addresses. The allocator calls `need` on its first request, and `step`
-whenever facts (replicated records) have changed. Once the peers are known, `ring` is set. The peers' sorted names and
-the range determine the ring ID and the initial division.
+whenever facts (replicated records) have changed. Once the peers are decided, `ring` is set. The peers' sorted names and
+the range determine the ring ID and the initial division. Rings with different IDs are never merged; see
+`ring_membership`.
 
-`--ipalloc-init` selects the method. With `seed`, the names are configured. With `consensus`, the hosts run
-single-decree Paxos when one of them first needs a ring. The Paxos messages are facts: each proposer and acceptor writes
-only its own, gossip delivers them, and a fact is durable before any other host sees it. An `observer` never votes. It
-requests a ring with a proposal of round 0, which acceptors ignore but which makes the voting hosts start a ballot.
+`--ipalloc-init` selects this host's mode:
+- `seed`: the operator has configured the peers' names.
+- `consensus`: the hosts run single-decree Paxos when any of them first needs a ring. The Paxos messages are facts. Each
+  host writes its own messages to disk, and gossip then delivers them.
+- `observer`: this host never votes. It requests a ring by writing a proposal with round 0. The voting hosts do not vote
+  on that proposal, but start a round of their own.
 
-Rules:
-- An acceptor that has lost its saved state (the journal) neither votes nor counts towards the quorum, because it may
-  have voted before.
+Rules of the vote:
+- A host that has lost its saved state (the journal) neither votes nor counts towards the quorum, because it may have
+  voted before.
+- A proposer never reuses a round, even after losing its journal. The low bits of a round hold the proposer's
+  incarnation, a number that changes with each such loss.
 - Ephemeral hosts (`--ephemeral`) vote, but get no share of the range if a permanent host also votes.
-- The low bits of a round hold the proposer's incarnation, a number that changes when it loses its journal, so a host
-  never reuses a ballot.
-- A few hosts record the decision (`seed/decided/…`), and a recorded decision overrides everything else. A copy takes up
-  to 9 KB, so in a large network most hosts wait before they write one, and surplus copies are deleted.
-- Kubernetes nodes do not vote. The API server stores the decision, and the first write wins
-  (`adapters/agent/kubernetes/range_division.py`). A vote would be unsafe there: two nodes may see different node lists,
-  so their majorities need not overlap, and a node that decides alone after a timeout may be the one that is
-  partitioned.
-- Rings with different IDs are never merged; see `ring_membership`.
-- Each allocation range has its own Paxos instance, because the range is part of every key. Votes of hosts with another
-  range are therefore ignored, whether they belong to another network or to this one during a change of range. A host
-  that returns to its old range finds its old votes.
+- Each allocation range has a separate vote, because the range is part of the key of every Paxos message. Votes for
+  another range are ignored, whether they come from another network or from this network during a change of range. A
+  host that returns to its old range finds its old votes.
+
+A few hosts record the decision (`seed/decided/…`), and a recorded decision takes precedence over any vote. Each record
+takes up to 9 KB, so in a large network most hosts wait before they write a record, and surplus records are deleted.
+
+Kubernetes nodes do not vote. The API server stores the decision, and the first write wins
+(`adapters/agent/kubernetes/range_division.py`). A vote would be unsafe there for two reasons. Two nodes may see
+different node lists, so their majorities need not overlap. A node that decides alone after a timeout may itself be
+partitioned from the others.
 
 Source: Lamport, "Paxos Made Simple" (2001). Weave Net's `ipam/paxos` does the same, but keeps acceptor state in memory.
 """

@@ -1,16 +1,17 @@
-"""Transfers all address ranges of this host to a successor before the host is reset (`weave reset`).
+"""Transfers all address ranges of this host to another host, the successor, before this host is reset (`weave reset`).
 
-`leave` starts the handover, `facts_changed` and `timer` advance it, and the response is sent at the end. There are
-three steps:
-1. Find a successor. A reachable peer that shares the allocation range (the same ring) is granted one free address, and
-   must confirm that by publishing its own record of ownership (a claim). If it does not within `SUCCESSOR_MS`, the next
-   peer is tried.
-2. Grant all free addresses to the successor. Its claim proves that it has received everything that this host has
-   published, including grants that other hosts have not claimed yet, so no state is lost. Until then containers keep
-   their addresses, and the reset can be cancelled.
-3. Remove all container interfaces. Once the last address has left the kernel, the remaining addresses are granted to
-   the successor, which may allocate them immediately. This host also deletes its records of the ring, so that its next
+A range is transferred by a grant. The recipient confirms the grant by publishing a claim, a replicated record that it
+owns the range. The handover has three steps:
+1. Find a successor. This host grants one free address to a reachable peer that allocates from the same ring
+   (`core.ipam.ring`). If the peer does not confirm within `SUCCESSOR_MS`, the next peer is tried.
+2. Grant all free addresses to the successor. The confirmation proves that the successor has received everything that
+   this host has published, including unconfirmed grants to other hosts, so no state is lost. Until that confirmation,
+   containers keep their addresses and the reset can be cancelled.
+3. Remove all container interfaces. Once the last address has left the kernel, grant the remaining addresses to the
+   successor, which may allocate them immediately. This host also deletes its records of the ring, so that its next
    launch starts from scratch.
+
+`leave` starts the handover, and `facts_changed` and `timer` advance it. The reset request gets its response at the end.
 """
 
 from __future__ import annotations

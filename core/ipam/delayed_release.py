@@ -1,18 +1,25 @@
 """Releases the addresses of exited containers after a grace period, so that a restarted container keeps its address.
 
-The allocator calls it when a container exits (`container_ended`), when one requests addresses again
-(`container_restarted`), when a container's timer fires (`expired`), and after the agent has started (`resume`).
+The grace period starts when an address is left behind. An address is left behind if it is on no interface, and one of
+these cases applies:
+- The address's container has exited.
+- The agent allocated the address for an interface, but died before recording the interface.
 
-The grace period starts when an address is left behind: it is on no interface, and either its container has exited, or
-the agent died between allocating the address and recording the interface. Addresses allocated directly by scripts and
-plugins are not left behind until a container of that name exits, because only the client knows whether they are in use.
-The lease records this, so a restarted agent resumes with a full grace period.
+Scripts and plugins can also allocate an address directly, and then only the client knows whether the address is in use.
+Such an address is left behind only once a container with the ID given in the request exits.
 
-A container that restarts in time keeps its addresses, except those that another host now owns or uses. Restarting a
-container therefore resolves an address conflict. Source: Weave Net has the same grace period.
+Rules:
+- A container that restarts in time keeps its addresses, except any that another host now owns or uses. Restarting a
+  container therefore resolves an address conflict.
+- A request for a specific address ends that address's grace period immediately (`is_held_for_restart`).
+- The saved lease shows whether an address was left behind. A restarted agent starts the full grace period again.
+- Docker's containers cannot restart while the Docker daemon is down. Their grace period starts again when the daemon
+  responds.
 
-A request for a specific address ends that address's grace period immediately (`is_held_for_restart`). Docker's
-containers cannot restart while the Docker daemon is down, so their grace period starts again when the daemon responds.
+The allocator calls this module when a container exits (`container_ended`) or requests addresses again
+(`container_restarted`), when a grace period ends (`expired`), and after the agent has started (`resume`).
+
+Source: Weave Net has the same grace period.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Returns the free addresses of a host launched with `--ephemeral` to another host when its machine shuts down.
+"""Gives the free addresses of an ephemeral host (`--ephemeral`) to another host when the ephemeral host shuts down.
 
-The allocator calls `start`, and then `facts_changed` until the other host has published that it owns them. Unlike a
-reset (`decommission`), this changes nothing else: containers keep their addresses, and the host remains a member of the
-ring (`core.ipam.ring`) so that it can come back.
+The allocator calls `start`, and then calls `facts_changed` until the recipient has published that it owns the
+addresses. Unlike a reset (`decommission`), a hand-back changes nothing else. Containers keep their addresses, and the
+ephemeral host remains a member of the ring (`core.ipam.ring`), so that it can come back.
 """
 
 from __future__ import annotations

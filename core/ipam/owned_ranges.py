@@ -1,17 +1,25 @@
-"""The address ranges that this host owns: finds free addresses in them, and grants ranges to other hosts.
+"""Manages the address ranges that this host owns: finds free addresses in them, and grants ranges to other hosts.
 
-A claim is a replicated record that names the owner of a range; where claims overlap, the highest-ranked one wins
-(`core.ipam.ring`). This module reads the resulting ring view and all leases, and writes this host's claims. These are
-disjoint, and are of two kinds: claims for this host, with a hint of the free space, and grants, which name another
-owner. Invariants:
-- A new claim never ranks lower at any address than an earlier claim of this host: `_rewrite_claims` takes the pointwise
-  maximum.
-- An address is used only if the view assigns it to this host and none of this host's grants ranks as high as that
-  claim. A grant is therefore irrevocable, whichever claims of other hosts have been received.
+Ownership is recorded in claims. A claim is a replicated record that names the owner of an address range. A claim's rank
+is its generation, then its epoch, then the owner's name. The generation is a counter that a takeover (`weave rmpeer`)
+increments. The epoch is a counter that the owner raises, for example to give the range away. Where claims overlap, the
+highest rank wins; `core.ipam.ring` computes the winners.
 
-The recipient of a range writes its own claim for it, merged with adjacent ranges, so eventually every owner publishes
-its own claims. Grants that higher claims have superseded may be compacted into one grant to `NOBODY`. That still
-excludes this host from the range, and changes no other view, because it ranks below the owners' claims.
+This module writes this host's claims, which never overlap each other. There are two kinds:
+- An ownership claim names this host as the owner. It includes an estimate of the free addresses in the range.
+- A grant names another host as the owner. The recipient then writes an ownership claim of its own, merged with its
+  adjacent ranges, so that eventually every owner publishes the claims for its own ranges.
+
+Two invariants keep this host from using a range that it has given away, even if some claims of other hosts have not
+arrived yet:
+- This host never replaces one of its claims with a lower-ranked claim. `_rewrite_claims` keeps the higher rank at each
+  address.
+- This host uses an address only if the winning claim names this host, and outranks any grant that this host has written
+  for the address.
+
+To save space, adjacent grants that higher claims have superseded may be merged into one grant to `NOBODY`. The merged
+grant still keeps this host from using the range. It does not affect other hosts, because the claims of the real owners
+outrank it.
 """
 
 from __future__ import annotations

@@ -1,19 +1,21 @@
-"""Lets a reinstalled first host abandon its new ring and rejoin the ring of its former network.
+"""Lets the first host of a network rejoin that network's address allocation after the host was reinstalled.
 
-A ring is the division of the allocation range among hosts. The first host of a network is launched without peers. If
-that host is reinstalled, and a container starts before any peer has reconnected, it founds a second ring. It cannot
-wait for peers, because it may really be the first host. Instead it abandons that ring later, if all of these conditions
-hold:
-- It was launched without peers and without `--ipalloc-init` (`Config.may_give_way`), and founded the ring alone.
-- That was less than `WINDOW_MS` ago.
-- It has never shared the ring: no other host has joined it or was granted a part of it.
-- It reaches a host in a ring of the same range that has had several owners.
+The first host of a network is launched without peers, and founds the ring: the division of the allocation range among
+hosts. After a reinstallation, the host founds a second ring if a container starts before any peer has reconnected. The
+host cannot wait for peers, because it cannot tell a reinstallation from a new network. Instead, the host later abandons
+the new ring for the older ring, if all of these conditions hold:
+- The host was launched without peers and without `--ipalloc-init` (`Config.may_give_way`), and founded the new ring
+  alone.
+- The new ring is less than `WINDOW_MS` old.
+- No other host has joined the new ring or was granted a part of it.
+- A member of the older ring is reachable. The older ring covers the same range, and has had several owners.
 
-A host that has kept its peer name may also have founded the older ring alone. Both rings then have the same ID, and the
-host only learns from its earlier records, which its peers send back, that other hosts own parts of it.
+The two rings have the same ID if the host has kept its peer name and also founded the older ring alone. There is then
+no ring to abandon. The host's peers send back its earlier records, which show that other hosts own parts of the ring.
 
-In both cases its leases are kept and marked as provisional. Other hosts do not allocate addresses that are known to be
-in use, and `core.attach.renumbering` replaces those that they had already allocated.
+Whether or not the IDs differ, the host keeps the addresses that it has allocated since the reinstallation, and marks
+them as provisional. Other hosts do not allocate an address that they know to be in use. If another host had already
+allocated a provisional address, `core.attach.renumbering` gives the local container a new address.
 """
 
 from __future__ import annotations

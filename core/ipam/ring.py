@@ -1,25 +1,25 @@
-"""The ring: which host owns which address ranges, computed from the claims of all hosts.
+"""Computes the ring: the map of which host owns which address ranges.
 
-A claim is a fact (a replicated record) that names the owner of a range. Each host publishes its claims in its own log
-of facts, its stream. `Ring.view` reads the claims and returns a `RingView`, which looks up the owner of an address or
-range. The view is updated only when claims have changed.
+The allocation range is first divided among the initial hosts, by their names alone (see `bootstrap`). Every later
+change of ownership is a claim: a replicated record that names the owner of a range. `Ring.view` reads the claims of all
+hosts and returns a `RingView`, which looks up the owner of an address or range. The view is updated only when claims
+have changed.
 
-An address belongs to the owner named in the highest claim that covers it. Claims are ordered by generation (a counter
-that only a takeover by `weave rmpeer` increments), then by epoch (a second counter), then by owner. Only the owner
-writes the next epoch, and no host ever lowers a claim in its own stream, so a host that has granted an address never
-considers itself the owner again, whichever streams it has received. Two claims with the same generation and epoch but
-different owners are a conflict, caused by two concurrent takeovers. The higher peer name wins, and the status reports
-it.
+An address belongs to the owner named in the highest-ranked claim that covers the address. Claims are ranked by these
+fields, in order:
+1. The generation, a counter that only a takeover (`weave rmpeer`) increments. It is 0 in the initial division.
+2. The epoch, a counter that the current owner raises, for example to grant the range to another host. It is also 0 in
+   the initial division.
+3. The owner's peer name, where the higher name wins. The name decides only after two concurrent takeovers have written
+   the same generation and epoch. The status reports that as a conflict.
 
-A host that grants a range to another host keeps that claim forever, as a record that it no longer owns the range.
-Streams arrive independently, so a reader may see the recipient's next grant before it sees who the recipient was. Old
-grants may be compacted into a single claim for `NOBODY`; see `owned_ranges`.
+Each host's claims are replicated independently, so a host may see a later transfer of a range before it sees an earlier
+transfer. A host therefore keeps a record of every range that it has granted, and never lowers the rank of its own
+claims. Whichever claims are still missing, the host cannot mistake a range that it gave away for its own. Old grants
+may be merged into one claim for `NOBODY`, which serves the same purpose; see `owned_ranges`.
 
-The initial division needs no claims. It follows from the names of the initial hosts (see `bootstrap`), and has
-generation 0 and epoch 0.
-
-Ranges are half-open intervals rather than Weave Net's tokens, because the end of a token's range depends on streams
-that may not have arrived.
+A claim holds both ends of its range, as a half-open interval. Weave Net's tokens hold only the start, so here the end
+of a token's range would depend on records that may not have arrived.
 """
 
 from __future__ import annotations

@@ -1,33 +1,41 @@
 """Takes over the address ranges of dead peers (`weave rmpeer`), once every host that may own addresses has agreed.
 
-`remove` starts a takeover, `step` advances it whenever facts (replicated records) have changed, and timers end it.
+The peers that the operator declares dead are the targets. The host that runs the command is the remover, and the other
+hosts that must agree are the voters (`quorum`). A takeover has three steps:
+1. The remover publishes a `TakeoverRecord`, which asks each voter for a fence. A fence is a vote, with a promise to
+   accept no more ranges from the targets (see `takeover_votes`).
+2. The remover waits until it has every fence, and every fact (replicated record) of the targets that any voter holds.
+   The remover then knows every range that a target granted to a live host. Those ranges stay with their recipients.
+3. The remover records itself as the owner of the targets' remaining ranges, with the next generation number (see
+   `ring`). That record outranks anything that a target can write.
 
-With `weave rmpeer`, the operator declares peers dead; these are the targets. The host that runs the command, the
-remover, first publishes a `TakeoverRecord`. This requests a fence from every other host: a vote, with a promise to
-accept no more ranges from the targets (see `takeover_votes`). Once the remover has all fences, and all facts of the
-dead peers that the other hosts hold, it knows every range that the dead peers granted to a live host; those ranges stay
-with their owners. It records itself as the owner of the rest with the next generation number (see `ring`), which
-outranks anything that the dead peers can write. A removed peer that comes back learns of the takeover and stops
-allocating. Addresses that its containers still use are not allocated again; see `owned_ranges`.
+A removed peer that comes back learns of the takeover and stops allocating. Addresses that the peer's containers still
+use are not allocated again; see `owned_ranges`.
 
-Rules:
-- If a target turns out to be alive, the takeover is aborted without changes.
-- A host runs one takeover at a time. Further requests are queued while a client is waiting for the current one.
-- If two hosts remove the same peer, the one with the lower peer name continues and the other aborts.
-- Without `force`, the takeover is aborted if any host does not respond within `ANSWER_MS`.
-- In a large network a takeover has no timeout, and waits until each host has responded once
-  (`TakeoverRecord.attempts`). Peers that die in the meantime cannot respond, so they are added as targets, and other
-  hosts start no takeover. A target is dropped once it is removed or comes back. After a restart all hosts are queried
-  again, because their fences may have passed to another remover.
-- The takeover of ephemeral hosts (`core.membership.ephemeral_hosts`) waits in the same way, in a network of any size. A
-  target that was added only because it cannot respond is not removed until its own timeout expires.
-- With `force`, it proceeds after `FORCE_MS` without the missing hosts. The operator accepts the risk that addresses
-  which the dead peers granted to a missing host are allocated twice.
+If a voter does not respond, the outcome depends on the kind of takeover:
+- By default, the takeover is aborted after `ANSWER_MS`.
+- With `force`, the takeover completes after `FORCE_MS` without the missing voters. The operator accepts the risk that
+  addresses which a target granted to a missing voter are allocated twice.
+- Without `force` in a large network (`waits_indefinitely`), the takeover has no timeout. Neither has the automatic
+  removal of ephemeral hosts (`core.membership.ephemeral_hosts`), in a network of any size.
 
-Limitation: a host is not queried if no voter knows it, or if the voters consider it dead after an earlier removal.
-Addresses that the dead peers granted to such a host may be allocated twice, and are then reported as a conflict.
+A takeover without a timeout (`TakeoverRecord.attempts`) waits until each voter has responded once. Meanwhile:
+- Other hosts start no takeover.
+- A voter that dies can be added as a target. An ephemeral host that was added only because it cannot vote is not
+  removed until its own timeout expires.
+- A target leaves the list once it is removed or comes back.
+- A remover that restarts asks all voters again, because their fences may have passed to another remover.
 
-Weave Net's `rmpeer` relies on a single peer's view, and is documented as unsafe.
+Rules for every takeover:
+- If a target turns out to be alive, its removal is aborted without changes.
+- A host runs one takeover at a time. Further requests are queued while a client is waiting for the current takeover.
+- If two removers have the same target, the remover with the lower peer name continues and the other aborts.
+
+Limitation: a host is not asked to vote if no voter knows it, or if the voters consider it dead after an earlier
+removal. Addresses that a target granted to such a host may be allocated twice, and are then reported as a conflict.
+
+`remove` starts a takeover, `step` advances it whenever facts have changed, and timers end it. Weave Net's `rmpeer`
+relies on a single peer's view, and is documented as unsafe.
 """
 
 from __future__ import annotations

@@ -1,25 +1,32 @@
-"""Votes on other hosts' takeovers of dead peers' address ranges (`weave rmpeer`; see `core.ipam.takeover`).
+"""Casts this host's vote when another host takes over the address ranges of a dead peer (`weave rmpeer`).
 
-`core.replica` calls `facts_changed` whenever facts (replicated records) have changed. That method reads
-`TakeoverRecord`s, writes `FenceRecord`s, and updates the fenced peers in the fact index.
+The host that runs the takeover (`core.ipam.takeover`) is the remover, and the dead peer is the target. A vote is called
+a fence. The fence reports how much of the target's log of facts (replicated records) the voter holds. Until the
+takeover ends, the voter also promises:
+- to ignore any grant of addresses that comes later in the target's log;
+- to grant no addresses to the target;
+- to give no other remover a fence for the target, with one exception below.
 
-A fence is a vote with a promise, given to the host that runs the takeover (the remover). The voter reports how much of
-the dead peer's log of facts (its stream) it holds. Until the takeover ends, it accepts no later grant of addresses from
-that peer, grants nothing to it, and gives no other remover a fence for it. Once the remover has fences from all hosts
-that may own addresses, and holds as much of the stream as they do, it knows every grant that a live host may use. Later
-grants cannot be used before the remover's own claims to the ranges arrive, and those outrank them. The peer's other
-facts, such as links and DNS records, remain valid, because it may be alive after all.
+The remover waits for a fence from every host that may own addresses, and until it holds as much of the target's log as
+each voter. The remover then knows every grant that a live host may use. A later grant stays ignored until the remover's
+own claim to the range arrives, and that claim outranks the grant. The target's other facts, such as links and DNS
+records, remain valid, because the target may be alive after all.
 
 Rules:
-- A host votes only if it computes the same set of voters as the remover (their hashes of it, the ballots, are equal).
-- There is one fence per dead peer. A second remover gets none, unless it is also removing the first remover, which can
-  then only finish with the grants that are visible now.
+- Every host votes, even if it allocates no addresses.
+- A host votes only if it computes the same set of voters as the remover. The hosts compare a hash of the set, called
+  the ballot. The remover publishes a new ballot whenever the set changes.
+- A voter holds one fence per target. The fence passes to a second remover only if the second remover is also removing
+  the first. The first remover can then finish only with the grants that are already visible.
 - A fence is lifted when the remover publishes that the takeover has completed or was aborted, or when the remover
   itself is removed.
-- A fence with an attempt number is written once and is valid for all later ballots with that number, so its writer may
-  be down when the takeover completes. A fence without one, as written by versions up to 0.4.0, advances with each
-  ballot and lets later grants through; it is valid only for its own ballot.
-- Every host votes, even if it allocates no addresses.
+- A takeover without a timeout has an attempt number for each target. A fence with that number is written once and stays
+  valid for all later ballots, so the voter may be down when the takeover completes.
+- A fence without an attempt number is valid for one ballot only. Versions up to 0.4.0 write only this kind. The voter
+  rewrites the fence for each new ballot, and thereby accepts the grants that have arrived in between.
+
+`core.replica` calls `facts_changed` whenever facts have changed. That method reads `TakeoverRecord`s, writes
+`FenceRecord`s, and updates the fenced peers in the fact index.
 
 Source: promises as in Lamport's Paxos; fences as in Hunt et al., ZooKeeper (2010).
 """
