@@ -1,31 +1,32 @@
-"""The kernel objects that enforce network policy.
+"""Defines the kernel objects that enforce network policy: eBPF map entries and an nftables table.
 
-`core/policy` compiles them from policies, labels and addresses; `datapath/` writes, reads and removes them. The verdict
-for a packet depends on two IDs:
-- A **set** is the group of policies that select a container in one direction. With `NO_SET`, none does and all traffic
-  is allowed.
+`core/policy` compiles the objects from policies, labels and addresses; `datapath/` writes, reads and removes them. The
+verdict for a packet depends on two IDs:
+- A **set** is the group of policies that select a container in one direction. `NO_SET` means that no policy selects the
+  container, so all traffic is allowed.
 - A **class** is a group of addresses that no active policy distinguishes, like a security identity in Cilium.
   `ANY_CLASS` is the class of addresses that no policy mentions. Two addresses of one container can have different
   classes, because policies also match CIDRs.
 
-`verdict` defines the lookup: the set's rule for the class, then its rule for `ANY_CLASS`, and otherwise the packet is
-dropped. A set without rules therefore denies everything. A rule for a port takes precedence over a rule for all ports.
+`verdict` defines the lookup. It first tries the set's rules for the class of the remote address, and then the set's
+rules for `ANY_CLASS`. In each step, a rule for a port takes precedence over a rule for all ports. If no rule matches,
+the packet is dropped, so a set without rules denies everything.
 
 Both IDs are hashes of the content that they represent, so a restarted agent computes the IDs that are already in the
-kernel. They have no meaning on other hosts.
+kernel. No host relies on the IDs of another host.
 
 The objects are written in three ways:
 - `PolicyPort` belongs to one container interface. `core.kernel.plan` creates it before `ContainerLinkUp`, so a new
   container cannot send or receive before its policies apply.
 - `EgressFirewall` is the host's nftables table, which is replaced in one transaction.
-- `PolicyEntry` is one of up to about 50,000 map entries for the whole cluster. The reconciler reads them once, as
-  `PolicyTables`, and then writes only differences, as a `PolicyChange`.
+- `PolicyEntry` is one of up to about 50,000 map entries for the whole cluster. The reconciler reads all entries once,
+  as `PolicyTables`, and then writes only differences, as a `PolicyChange`.
 
-Every packet sees either the old or the new policy, because rules are added before any address or interface refers to
-their class or set, and removed after the last reference. The driver applies a `PolicyChange` in order and stops at the
-first failure; every prefix is safe.
+During an update, every packet sees either the old or the new policy. The rules of a class or set are added before any
+address or interface refers to that class or set, and are removed after the last reference. The driver applies a
+`PolicyChange` in order and stops at the first failure; stopping at any point is safe.
 
-Tracked connections are re-evaluated after the entries of a `PolicyChange` are written, and after a `PolicyPort` is.
+Tracked connections are re-evaluated after the driver has written a `PolicyPort` or the entries of a `PolicyChange`.
 """
 
 from __future__ import annotations
