@@ -1,18 +1,23 @@
 """Removes ephemeral hosts (`--ephemeral`) that stay unreachable, and stops partitioned ones from allocating addresses.
 
-A dead peer cannot be distinguished from a partition. An ephemeral host therefore holds a time-limited lease on its
-address ranges. It renews the lease while it is on the main side of any partition: while it reaches a permanent
-(non-ephemeral) host or, in a network without any, a majority of the hosts.
-- Once it has been cut off from the main side for half of its timeout, it stops allocating. The second half covers the
-  time that both sides need to detect a partition, and clock drift.
-- Another host removes it after the full timeout. That timer runs only while the removing host reaches all permanent
-  hosts, because the ephemeral host may be connected to an unreachable one. Any new replicated record from the ephemeral
-  host restarts the timer.
+Other hosts cannot tell whether an unreachable host is dead or partitioned. An ephemeral host may therefore use its
+address ranges only under a time-limited lease. The host renews the lease while it is on the main side of any partition.
+The main side is any side with a permanent (non-ephemeral) host. In a network without permanent hosts, the main side is
+the side with a majority of the hosts.
+
+Each ephemeral host has a timeout, which both sides apply:
+- After half of the timeout away from the main side, the ephemeral host stops allocating. The second half allows for
+  clock drift, and for the time that both sides need to detect the partition.
+- After the full timeout, another host removes the ephemeral host. The removing host counts that time only while it
+  reaches all permanent hosts, because the ephemeral host may still be connected to an unreachable permanent host. Any
+  new replicated record from the ephemeral host restarts the count.
 
 The removal works like `weave rmpeer` without `--force` (`core.ipam.takeover`): all remaining hosts must agree before
-the ranges are taken over. Other unreachable ephemeral hosts cannot agree, so they are included in the removal, but each
-is removed only when its own timeout has expired. Permanent hosts are never included. Hosts start the removal at
-staggered times, permanent ones first, in case the first one runs a version without this feature.
+the ranges are taken over. Other unreachable ephemeral hosts cannot agree, so they are added to the removal. Each added
+host is still removed only after its own timeout. A permanent host is never added.
+
+Hosts start the removal at staggered times, permanent hosts first. The next host therefore steps in if the first host
+runs a version without this feature.
 
 Source: Gray and Cheriton, "Leases" (1989); Tailscale's ephemeral nodes.
 """

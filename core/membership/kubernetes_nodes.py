@@ -1,24 +1,25 @@
 """Uses the Kubernetes node list to discover peers, to initialise IPAM, and to reclaim the addresses of deleted nodes.
 
-On `NodesListed`, this host publishes its own node identity (`NodeRecord`), connects to the other nodes, and takes over
-the addresses of deleted nodes. The takeover is that of `weave rmpeer` (`core.ipam.takeover`), with the API server in
-the role of the operator. Manually configured peers and connection targets are not affected.
+On `NodesListed`, this host publishes which node it is (`NodeRecord`), connects to the other nodes, and removes the
+peers whose nodes were deleted. A removal takes over the peer's addresses as `weave rmpeer` does (`core.ipam.takeover`),
+with the API server in the role of the operator. Manually configured peers and connection targets are not affected.
 
-Nodes are identified by UID, because a name can be reused by another machine, or by the same one when it is added again.
+Nodes are identified by UID, because a name can be reused by another machine, or by the same machine when it is added
+again.
 
 A peer is removed only if all of these conditions hold:
-- It has published that it is a node of this cluster, and the server no longer lists that node. The list is newer than
-  the one in which the peer found itself, and contains this host, so a server with stale or lost data cannot trigger a
-  removal.
-- No listed node with the same name is still unaccounted for, because that may be the same machine.
-- It has been unreachable for `GONE_MS`. A cloud provider deletes the node first and terminates the machine shortly
-  after.
-- All other peers that must agree to the takeover are reachable. Otherwise the removal waits, and `alarms` reports that.
-  In a large network the removal starts without them, and each responds when it is back.
-- The list has just been fetched again.
+- The peer has published that it is a node of this cluster, and the node list no longer contains that node.
+- The list has just been fetched again, contains this host, and is no older than the list in which the peer found
+  itself. An API server with stale or lost data therefore cannot trigger a removal.
+- If the list has a new node with the same name, some peer has published that it is the new node. Until then, the new
+  node may be the same machine as the deleted node.
+- The peer has been unreachable for `GONE_MS`. A cloud provider deletes the node first, and terminates the machine
+  shortly after.
+- In a small network, all hosts that must agree to the removal are reachable. In a large network, the removal starts
+  without the unreachable hosts, and completes once each has returned and agreed. `alarms` reports the wait.
 
-The reachable node with the lowest peer name performs the removal. The next one starts `TURN_MS` later, in case the
-first one fails or cannot reach the API server.
+The reachable node with the lowest peer name performs the removal. The next node starts `TURN_MS` later, in case the
+first node fails or cannot reach the API server.
 
 Source: Weave Net's `kube-utils` does the same with locks in annotations.
 """

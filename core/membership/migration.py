@@ -1,13 +1,13 @@
-"""Live migration from Weave Net: which hosts remain, which DNS records cross the gateway, and how it ends.
+"""Tracks a live migration from Weave Net: the hosts that still run Weave Net, their DNS records and their addresses.
 
-For migrated hosts, the whole IP range initially belongs to a placeholder peer, `WEAVE_NET`. Each host takes from the
-placeholder the ranges that the host owned in Weave Net (`core.ipam.owned_ranges`), so no consensus is needed, and
-running containers keep their addresses without waiting for another host. Both sides see the other's ranges as those of
-an unreachable peer, and leave them alone.
+On migrated hosts, the whole IP range initially belongs to a placeholder peer, `WEAVE_NET`. Each migrated host takes
+from the placeholder the ranges that the host owned in Weave Net (`core.ipam.owned_ranges`). No consensus is needed, so
+running containers keep their addresses without waiting for another host. Weave Net and weavenet each see the other
+network's ranges as belonging to an unreachable peer, and do not allocate from those ranges.
 
 The first migrated host runs the migration gateway, a Weave Net router that forwards traffic between the two networks.
-That host's agent reads Weave Net's state through the router, and publishes which hosts have not migrated yet. Only
-`FinishMigration` takes over what the placeholder still owns.
+That host's agent reads Weave Net's state through the gateway, and publishes which hosts have not migrated yet. Ranges
+that no migrated host has taken stay with the placeholder until `FinishMigration` takes them over.
 """
 
 from __future__ import annotations
