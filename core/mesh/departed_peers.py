@@ -1,9 +1,11 @@
-"""Finds out whether the host at an address that we dial has left the network: it ran `weave reset`, or was removed.
+"""Detects that the host at a dialled address has left the network, through `weave reset` or `weave rmpeer`.
 
-Every member publishes the fact (replicated record) `home/self`, and deletes it in a reset. The result follows from
-facts alone, so it survives a restart of this agent, and ends when the host publishes facts again. It only affects the
-status: an address that the operator has configured is still dialled, because a host that is launched there again
-without peers has no other way back.
+Every member of the network publishes the fact (replicated record) `home/self`, and deletes that fact in a reset. A
+removal is recorded in facts too. This module reads only facts, so a departure is still known after this agent restarts.
+A host stops counting as departed when it publishes facts again.
+
+A departure only affects the status output. An address that the operator has configured is still dialled, because a host
+that is relaunched at that address without peers has no other way to rejoin.
 """
 
 from __future__ import annotations

@@ -1,27 +1,28 @@
 """Decides which peer addresses (targets) to dial and when to retry: configured ones, and those found by discovery.
 
-A target is dialled for as long as it is wanted and the peer at that address has no session (control connection) with
-this host.
+A target is dialled while it is configured or discovered, unless the peer at that address already has a session (control
+connection) with this host.
 
-**Backoff.** Each failure multiplies the delay by 1.5, from 2 seconds up to 15 seconds times the number of targets that
-are down. So a host dials one unreachable target every 15 seconds, however many there are, but each at least every 6
-minutes. Delays are jittered from half to one and a half times their value, so that the hosts of a cluster do not dial
-simultaneously. A peer that was lost recently is dialled about once a second.
+**Backoff.** The delay between dials starts at 2 seconds, and each failure multiplies it by 1.5. The delay is capped at
+15 seconds times the number of targets that are down, so a host makes about one dial every 15 seconds in total. The cap
+is never more than 6 minutes. Delays are jittered from half to one and a half times their value, so that the hosts of a
+cluster do not dial simultaneously. A peer that was lost recently has no backoff, and is dialled about once a second.
 
-**Fast retry.** A new session may mean that a partition has healed, so it resets all backoffs. New facts (replicated
-records) from an unreachable peer prove that it is up and has some path to this host, so it is dialled at once. That
-happens only once in a row, because the direct path may be the broken one.
+**Fast retry.** A new session resets all backoffs, because a partition may have healed. A disconnected peer is dialled
+at once when new facts (replicated records) from that peer arrive, because they prove that the peer is up. If that dial
+fails, the next dial waits for the normal backoff, because only an indirect path to the peer may be working.
 
-**Forgotten peers.** After `weave forget`, once the peer is unreachable, neither it nor any peer on its side of the
-partition is dialled. Otherwise two networks that were split on purpose would merge again. The request to forget is a
-fact, so the other side observes it, too. It is withdrawn when the operator names that peer again.
+**Forgotten peers.** Once a peer named in `weave forget` is unreachable, discovery skips that peer and every peer on its
+side of the partition. Otherwise two networks that were split on purpose would merge again. The request to forget is a
+fact, so the hosts on the other side obey the request too. The request is withdrawn when the operator configures the
+forgotten peer again.
 
-**Large networks.** There `core.mesh.sparse_graph` selects the peers to discover. Targets that the operator has
-configured or that Kubernetes lists serve only as entry points: one whose peer is reachable is not dialled, and of a
-long list only a few are dialled at a time.
+**Large networks.** In a large network, `core.mesh.sparse_graph` selects the peers to discover. Targets that the
+operator has configured or that Kubernetes lists serve only as entry points. Such a target is not dialled if its peer is
+reachable through other hosts. Only a few targets of a long list are dialled at a time.
 
-**IPv6.** If others see a peer at IPv4 and IPv6 addresses, the IPv6 addresses are dialled only when no IPv4 address
-responds. The IPv4 header is smaller, and version 0.1.0 sends VXLAN over IPv4 only.
+**IPv6.** If a peer is discovered at both IPv4 and IPv6 addresses, the IPv6 addresses are dialled only when no IPv4
+address responds. The IPv4 header is smaller, and version 0.1.0 sends VXLAN over IPv4 only.
 
 Source: Weave Net's `mesh/connection_maker.go`.
 """

@@ -1,15 +1,16 @@
 """Detects two hosts with the same peer name (host ID), which happens when a machine is cloned with its saved state.
 
-A restarted host and a clone look alike: both connect under a known name with a new agent UID. The existing connection
-tells them apart. After a restart it is dead; with a clone, the original still responds to a heartbeat on it. Then the
-newcomer is refused, so it never synchronises with the network and allocates no addresses. While the original is briefly
-down, its name stays reserved for it.
+A restarted host and a clone look alike: both connect under a known name with a new agent UID. This host tells them
+apart by sending a heartbeat on its existing connection to that name. After a restart, the existing connection is dead.
+If the heartbeat gets a response, the original is still running, and the newcomer is refused as a clone. Once a clone
+has been refused, the name stays reserved for the original even while the original is briefly down.
 
-If two clones connect to each other, neither can tell which is the original. Both raise an alarm and close the
-connection. A clone that has already initialised its address allocator (has a ring) continues with the remaining hosts.
+A refused clone receives no replicated state and allocates no addresses. It rejects address requests at once, and gives
+the duplicate name as the reason (`Context.barred`).
 
-A host that the others refuse receives no replicated state from them. It rejects address requests at once with that
-reason (`Context.barred`).
+If two hosts with the same name connect to each other, neither can tell which is the original. Both raise an alarm and
+close the connection. Each of the two keeps working with the remaining hosts if it has already initialised its address
+allocator (has a ring).
 
 `Sessions` calls this module when a Hello arrives, when a session ends, and when a neighbour refuses this host.
 """

@@ -1,22 +1,22 @@
 """Replicates state between hosts: each host sends its neighbours the facts (numbered records) that they lack.
 
-A host announces a new fact by its sequence number (`Have`); a neighbour that lacks it requests it (`Need`) and receives
-it (`Deltas`). So each change is sent to each peer once. It costs about one announcement per link: each side delays its
-announcement by a short random time, and omits what the other side has announced meanwhile. Announcements may be lost,
-so a host periodically compares digests with one neighbour (anti-entropy). The store, a host's copy of all facts, holds
-only facts that are on disk, so only durable facts are announced.
+A host announces a new fact by its sequence number (`Have`). A neighbour that lacks the fact requests it (`Need`) and
+receives it (`Deltas`), so each fact is sent to each host once. A host announces its own facts only once they are on
+disk. Each end of a link delays its announcement by a short random time, and omits what the other end has announced
+meanwhile, so a fact costs about one announcement per link. Announcements may be lost, so a host also periodically
+compares a digest of all its facts with one neighbour (anti-entropy).
 
-Two rules keep this cheap while many hosts are being added, when every host writes facts about its new links:
-- In a full mesh of more than `TINY_MAX` hosts, a host sends its own facts without announcing them first. The others
-  relay them at once only to hosts that have no link to the writer, and to the rest some seconds later, in case a link
-  has failed.
-- Announcements of links that were added or withdrawn back off (`core.mesh.topology_throttle`). All other facts are
-  urgent.
+While many hosts are being added, every host writes facts about its new links. Two rules limit that traffic:
+- In a full mesh of more than `TINY_MAX` hosts, the writer of a fact sends it to its neighbours without an announcement.
+  A recipient announces the fact at once only to hosts that have no link to the writer. The recipient announces it to
+  the other hosts some seconds later, in case a link has failed.
+- Facts that only add or withdraw a link are announced with a growing delay (`core.mesh.topology_throttle`). All other
+  facts are announced promptly.
 
-Besides the merged facts there are two results:
-- `has_caught_up`: this host holds everything that one neighbour held when their connection came up.
-- `rolled_back_to`: other hosts hold newer facts of this host than it does. Its disk has lost commits, so it must start
-  a new sequence of facts (`core.membership.incarnations`).
+Gossip also reports two conditions to other components:
+- `has_caught_up`: this host holds every fact that one neighbour held when the connection to that neighbour came up.
+- `rolled_back_to`: other hosts hold facts that this host wrote but no longer has. This host's disk has lost commits, so
+  the host must start a new sequence of facts (`core.membership.incarnations`).
 
 Source: Scuttlebutt (van Renesse et al., 2008), push-pull by version; Dynamo's anti-entropy.
 """

@@ -1,8 +1,16 @@
-"""The mesh of one host: its connections to other hosts, gossip, dialling, routes and the hosts' datapath IDs.
+"""Creates and connects the components through which this host talks to other hosts, together called the mesh.
 
-It implements `Context.network`. Events and timers go directly to these parts (`core/replica.py`). This module decides
-what concerns all of them: whether this host is in sync, which means that it has caught up with its peers, and, after it
-has lost its saved state, which of its earlier links it resumes.
+The components manage control connections, dialling, gossip, transports, routes and the hosts' short datapath IDs.
+`core/replica.py` sends most events and timers directly to each component. The rest of the agent uses `Mesh` as
+`Context.network`, to find out which peers are reachable and to send them messages.
+
+`Mesh` itself has two more jobs:
+- It decides when this host is in sync (`in_sync`). The host is in sync once it has received all replicated records that
+  one neighbour holds, or has given up waiting for a neighbour. Until then, the host does not save or publish its own
+  records.
+- It restores connectivity after this host has lost its saved state. The peers send back this host's earlier records,
+  and `Mesh` reads from those records which transport each link used. With `Config.resume`, it also dials the peer
+  addresses that were configured before the loss.
 """
 
 from __future__ import annotations

@@ -1,13 +1,15 @@
 """Chooses which hosts connect to each other in a network too large for a full mesh, with the same result on every host.
 
-The functions are pure. All hosts are placed on several hash rings ("circles") by their peer names. A host wants a link
-to its predecessor and its successor on each circle. So both ends choose the same links, and adding or removing a host
-changes only the links around it. Such a graph is an expander: it stays connected when any third of the hosts fails.
+The functions are pure. All hosts are placed on several hash rings ("circles") by their peer names. A host chooses a
+link to its predecessor and to its successor on each circle. Both ends of a link therefore choose it, and adding or
+removing a host changes only the links around that host. Such a graph is an expander: it stays connected when any third
+of the hosts fails.
 
-Not every host can connect to every other, so a link that no host has chosen may be the only one between two sites. The
-length of a link is the smallest distance between its ends on any circle. A link may be dropped only if shorter links
-connect its ends. Those are in turn dropped only for still shorter ones, so hosts that decide simultaneously, or on
-stale information, never partition the network.
+A link that was not chosen cannot always be dropped. Not every host can connect to every other, so that link may be the
+only connection between two sites. `has_detour` decides by the length of a link, which is the smallest distance between
+the link's two ends on any circle. A link may be dropped only if a path of shorter links connects its two ends. A link
+on that path can in turn be dropped only in favour of still shorter links, so some path always remains. Hosts that
+decide simultaneously, or on stale information, therefore never partition the network.
 
 Source: Law and Siu, distributed construction of random expander networks (2003); the cycle rule of minimum spanning
 trees.

@@ -1,9 +1,11 @@
-"""Finds the links that must be dropped without a grace period, because the operator has split the network there.
+"""Finds the links to drop without a grace period, because the operator has split the network with `weave forget`.
 
-Normally a link is kept for routing (held) for a while after its control connection ends, since the neighbour is
-probably restarting (`sessions.py`). Hosts that are configured to connect to each other, directly or transitively, form
-a group. After `weave forget` of a host in another group, no link between the two groups is held. `Dialler` uses this
-module.
+Normally a link stays in use for routing for a while after its control connection ends, because the neighbour is
+probably restarting (`sessions.py`). After a deliberate split, the neighbour will not return.
+
+To recognise a split, this module groups the hosts that are configured to connect to each other, directly or
+transitively. If a host has forgotten a host of another group, no link between those two groups gets the grace period.
+`Dialler` uses this module.
 """
 
 from __future__ import annotations

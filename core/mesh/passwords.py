@@ -1,9 +1,11 @@
-"""Chooses the password for each handshake during a password rotation. The old or the new one may be "no password".
+"""Chooses the password for each handshake while the network changes from an old password to a new password.
 
-A handshake tries one password at each end, so that an attacker gets only one guess per handshake. The dialler indicates
-whether the acceptor should use its new password, and reconnects with the next `Attempt` if it is refused. Versions up
-to 0.4.0 cannot indicate that, and are matched against the old password. The agent and the simulator both follow these
-rules; the state machine (`core.replica`) never sees a key.
+Either of the two may be "no password". Each end uses only one password per handshake, so that an attacker gets only one
+guess per handshake. The dialling end sends a hint whether the accepting end should use its new password. If the
+handshake fails, the dialling end reconnects with the next `Attempt`. Versions up to 0.4.0 send no hint, so the
+accepting end uses its old password with them.
+
+The agent and the simulator both follow these rules. The state machine (`core.replica`) never sees a key.
 """
 
 from __future__ import annotations

@@ -1,29 +1,34 @@
-"""Manages sessions with neighbours: identifies the peer on each control connection, and detects dead peers.
+"""Manages sessions, the control connections to neighbours: identifies the peer on each, and detects dead peers.
 
-A session is up once both sides have sent a Hello and neither has rejected it. The table shows the transitions of each
-state (`SessionState`):
+A session is up once both ends have sent a Hello and neither has rejected the other's. A connection goes through these
+states (`SessionState`):
 
-| State | Hello arrives | Another message arrives | Something else happens |
-|---|---|---|---|
-| `GREETING` | to `UP` or `WAITING`, or closed | closed | closed after `HANDSHAKE_MS` |
-| `WAITING` | kept | kept | the neighbour of that name answers: closed; it is gone: to `GREETING`, with all messages |
-| `UP` | closed | `NameTaken`: closed; `Heartbeat`, `Renew`: stays; others: to `ACCEPTED` | closed after `SILENCE_MS` |
-| `ACCEPTED` | closed | `NameTaken`: closed; all others: stays | closed after `SILENCE_MS` |
+- `GREETING`: the peer's Hello is awaited. A valid Hello leads to `UP` or `WAITING`. The connection is closed if the
+  Hello is rejected, if another message comes first, or after `HANDSHAKE_MS`.
+- `WAITING`: the Hello has the peer name of a current neighbour, but comes from another agent process, which may be a
+  restart or a clone (see `duplicate_peers`). Messages are queued while the current neighbour is checked. If that
+  neighbour responds, the new connection is closed. If that neighbour is gone, the new connection returns to `GREETING`
+  and its queued messages are processed.
+- `UP`: the session is up, but the peer may still refuse this host. Any message other than `Hello`, `NameTaken`,
+  `Heartbeat` and `Renew` leads to `ACCEPTED`.
+- `ACCEPTED`: the peer has shown that it accepts this host.
 
-If two sessions with one peer are up, both ends keep the same one: the one that the host with the lower peer name has
-dialled, and of several such the newest. So the end that has dialled renews a session by dialling again
-(`core.mesh.reauthentication`).
+In `UP` and `ACCEPTED`, the connection is closed on a second Hello, on `NameTaken`, or after `SILENCE_MS` without a
+message. Time during which this agent was not running does not count as a neighbour's silence.
 
-Other hosts see a session as the replicated record `link/<peer>`. If the neighbour was heard shortly before the
-connection ended, the link stays published (is held) for `HOLD_MS`: probably its agent was stopped or killed, its kernel
-still forwards, and it will be back. So neither routes nor kernels change when agents restart. If the connection had
-been silent, the link is down at once; only the kernels may keep using it (`core.mesh.stalled_neighbours`). Time during
-which this agent did not run is not counted as a neighbour's silence.
+If two sessions with one peer are up, both ends keep the same session. They prefer a session dialled by the host with
+the lower peer name, and then the newest session. The end that dialled a session can therefore renew it by dialling
+again (`core.mesh.reauthentication`).
 
-A Hello with the name of a neighbour that already has a session must wait; `duplicate_peers` explains why.
+Other hosts see a session as a link, the replicated record `link/<peer>`. When the session ends, there are two cases:
+- If the neighbour was heard shortly before, the link stays published (is held) for `HOLD_MS`. The neighbour's agent was
+  probably stopped or killed and will be back, and the neighbour's kernel still forwards. An agent restart therefore
+  changes no routes and no kernel state.
+- If the connection had been silent, the link is down at once. Only the kernels may keep using the link
+  (`core.mesh.stalled_neighbours`).
 
-`core.replica` reports connections, messages and timers here. `Gossip` and `Dialler` are told when a session comes up or
-ends.
+`core.replica` reports connections, messages and timers here. `Gossip` and `Dialler` are notified when a session comes
+up or ends.
 
 Source: Weave Net's `mesh/connection.go` (heartbeat, handshake); graceful restart as in BGP (RFC 4724).
 """

@@ -1,20 +1,20 @@
-"""Decides which peers this host dials in a large network, and what each connection is for. Idle in a small network.
+"""Decides which peers this host dials in a network too large for a full mesh, and what each connection is used for.
 
-A large network is not a full mesh. All hosts route over published connections (links); private ones carry traffic only
-between their two ends. Each end announces what it needs a connection for (`Heartbeat.need`), and the stronger need
-applies:
+A connection is either published or private. All hosts route over the published connections, which are called links. A
+private connection carries traffic only between its two ends. Each end announces what it needs the connection for
+(`Heartbeat.need`). If the two ends differ, the need that comes first in this list applies:
 
-| Need | When | The connection is |
-|---|---|---|
-| `LINK` | the peer was chosen (`neighbour_choice`); there is no other route to it; too few links exist | published |
-| `PATH` | containers send frames to the peer (`direct_paths`) | private |
-| `NOTHING` | otherwise | private, and closed after `UNNEEDED_MS` |
+1. `LINK`: the connection is published. A host needs a link if `neighbour_choice` chose the peer, if there is no other
+   route to the peer, or if the host has too few links.
+2. `PATH`: the connection is private. A host needs a path if its containers send frames to the peer (`direct_paths`).
+3. `NOTHING`: the connection is private, and is closed after `UNNEEDED_MS`.
 
-A neighbour that announces nothing needs a link. That applies to older versions, to hosts without discovery, and in
-small networks, so all of these interoperate with a sparse graph.
+A neighbour that sends no announcement is assumed to need `LINK`, so older versions interoperate. Hosts without
+discovery, and all hosts of a small network, also need `LINK` for every connection.
 
-Unreachable peers are dialled by their neighbours on the hash rings of `neighbour_choice`, by the hosts that had links
-to them, and by a few others in turn. So a partition heals as long as any pair of hosts can connect across it.
+An unreachable peer is dialled by its neighbours on the hash rings of `neighbour_choice`, by the hosts that had links to
+that peer, and by a changing sample of the other hosts. A partition therefore heals as long as any pair of hosts can
+connect across it.
 """
 
 from __future__ import annotations

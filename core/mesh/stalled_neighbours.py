@@ -1,21 +1,22 @@
-"""Keeps forwarding to a host whose processes are stalled, because its kernel still forwards.
+"""Keeps forwarding frames to a host whose processes are stalled, because that host's kernel still forwards.
 
-Probes are answered in userspace, so a stalled host looks like a failed link to each of its neighbours. In both cases
-the link is no longer established, and DNS, services and `weave rmpeer` treat it as down. But if the link used the fast
-datapath (kernel VXLAN), its replicated record stores the reason in `LinkRecord.silence`, and the kernels may keep using
-the link for up to a minute:
+Probes are answered in userspace, so a host whose probes go unanswered cannot tell a stalled neighbour from a failed
+link. In both cases the host reports the link as not established, and DNS, services and `weave rmpeer` treat the link as
+down. If the link used the fast datapath (kernel VXLAN), the host also sets `LinkRecord.silence` in its replicated
+record of the link, to `UNRESPONSIVE` or `DISCONNECTED`. The kernels may then keep using the link for up to a minute.
+The other end's record of the link decides how:
 
-| This end reports | The other end reports | Meaning | Frames use the link |
-|---|---|---|---|
-| `UNRESPONSIVE` or `DISCONNECTED` | established | the other host may be stalled | to reach that host |
-| `UNRESPONSIVE` or `DISCONNECTED` | any `silence` | both hosts run; the link has failed | if no other route exists |
+- If the other end still reports the link as established, with no `silence`, the other host may be stalled. Frames for
+  that host keep using the link.
+- If the other end has set any `silence`, both hosts are running and the link has failed. Frames use the link only if no
+  other route exists.
 
-A running host sets its own `silence` to `ACKNOWLEDGED` as soon as gossip brings it the other end's report, so a failed
-link is still avoided within a gossip round trip. A stalled host sets nothing, so no route to it changes. That matters
-because its neighbours notice the silence at different times: if each switched to a neighbour that has not noticed yet,
-their routes could form loops.
+A running host sets its own `silence` to `ACKNOWLEDGED` as soon as it receives the neighbour's report, so routes still
+avoid a failed link within one gossip round trip. A stalled host sets nothing, so no route to the stalled host changes.
+Changing those routes could create loops: the stalled host's neighbours notice the silence at different times, and each
+might route through another that has not noticed yet.
 
-`TransportSelection` writes the field, and `Topology` calls `fallback_of`.
+`TransportSelection` writes `silence`, and `Topology` calls `fallback_of`.
 
 Source: the helper mode of OSPF's graceful restart (RFC 3623).
 """

@@ -1,17 +1,18 @@
-"""Reads the graph of links between hosts, and derives next hops, broadcast trees and reachable peers for this host.
+"""Builds the graph of links between hosts, and derives next hops, broadcast trees and reachable peers for this host.
 
-There are two graphs. In the graph for frames, a link counts if both ends report it as established. In the graph for
-messages, it counts if both ends report a connection. Mostly both graphs are equal, and then they are one object.
+There are two graphs. The graph for control messages has a link if both ends report a connection. The graph for
+container frames has a link only if both ends also report the link as established, which means that it carries frames.
+Usually the two graphs are equal, and then they are one object.
 
-While this host cannot write its state to disk, other hosts do not learn of this host's new links. The graph for frames
-then omits them too: a host drops broadcasts that do not arrive along the tree that it has computed, so all hosts must
-agree.
+All hosts must use the same graph for frames, because a host drops a broadcast that does not arrive along the tree that
+the host has computed. While this host cannot write to its disk, other hosts do not learn of this host's new links. This
+host therefore omits the unsaved links from its own graph for frames.
 
-The graphs are read from the replicated records of links and peers when those have changed, but with a minimum interval.
-While many hosts are being added, the records change constantly, so the interval then grows
-(`core.mesh.topology_throttle`), unless a link has failed. Hosts with a datapath, and hosts that discover peers, read
-the graphs as soon as they may; other hosts read them on demand. All derived values come from the same reading of the
-graphs, and are computed on first use.
+The graphs are rebuilt when the replicated records of links or peers change, with a minimum interval between rebuilds.
+The interval grows while the records change constantly, as when many hosts are being added
+(`core.mesh.topology_throttle`). A link failure waits only for the minimum interval. A host that has a datapath or
+discovers peers rebuilds as soon as the interval allows; any other host rebuilds on demand. Next hops, trees and
+reachable peers all come from the same rebuild, and are computed on first use.
 """
 
 from __future__ import annotations

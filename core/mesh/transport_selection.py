@@ -1,29 +1,31 @@
-"""Selects the transport that carries frames to each neighbour, and records why no faster one is used.
+"""Selects the transport that carries frames to each neighbour, and records why no faster transport is used.
 
 The transports are, in order of preference, the fast datapath (kernel VXLAN), the sleeve (UDP in userspace), and a TCP
 stream, which is tried only where UDP is blocked. The prober, which is part of the sleeve's process, tests each
-transport and reports every change (`PathUp`, `PathDown`). This module tracks the states (`core.mesh.path_state` has the
-transition tables) and publishes the choice in the fact (replicated record) `link/<peer>`. A link without a working
-transport is not established, so routes avoid it; its session (control connection) stays up, and the link returns with
-the first transport. The prober dampens flapping, so reports take effect at once, with two exceptions:
+transport and reports every change (`PathUp`, `PathDown`). This module tracks the state of each transport
+(`core.mesh.path_state`), and publishes the best working transport in the replicated record `link/<peer>`.
 
-**After a restart or with a new session** nothing has been probed yet, but the kernels still forward. So the transport
-in the link's fact is assumed to work until the prober reports on it. The assumption expires after `ASSUMED_MS`, or
-after twice that time if no other transport is up. It also survives a first report of lost probes, because the
-neighbour's prober may still be starting.
+A link is established while any of its transports works, and routes avoid a link that is not established. The session
+(control connection) stays up either way. A link is established at once, without probing, if this host has no datapath
+or the handshake with the neighbour produced no shared secret.
 
-**While a prober is unavailable** (it has died, hangs or starts late, at either end), lost probes say nothing about the
-fast datapath, which the kernels carry. So the fast datapath keeps its state for as long as this host's prober is
-unavailable. The agent also notifies its neighbours once a second (`Heartbeat.is_unprobed`), so that they do not mistake
-the silence for a failure. Each notice is valid for `PROBER_DOWN_VALID_MS`, so a simultaneous link failure is still
-detected. The fast datapath also keeps its state while there is no session, because the neighbour's agent is restarting
-then.
+The prober already dampens flapping, so its reports normally take effect at once. The exceptions are:
 
-When the fast datapath was the last transport to work, the kernels keep using it for a while, because the neighbour's
-processes may only be stalled (`core.mesh.stalled_neighbours`).
+**After a restart or with a new session**, nothing has been probed yet, but the kernels still forward. The transport
+named in `link/<peer>` is therefore assumed to work until the prober reports on it. The assumption expires after
+`ASSUMED_MS`, or after twice that time if no other transport is up. The assumption survives an early report of lost
+probes, because the neighbour's prober may still be starting.
 
-On a host without a datapath, or if the handshake with a neighbour produced no shared secret, a link is established at
-once.
+**While the prober at either end is unavailable** (dead, hung or not yet started), lost probes say nothing about the
+fast datapath, which needs only the kernels. The fast datapath therefore keeps its state. An agent whose prober is
+unavailable notifies its neighbours once a second (`Heartbeat.is_unprobed`). Each notice is valid only for
+`PROBER_DOWN_VALID_MS`, so a simultaneous link failure is still detected.
+
+**While there is no session**, the fast datapath also keeps its state, because the neighbour's agent is probably
+restarting.
+
+**When the fast datapath was the last transport to work**, the link stops being established, but the kernels keep using
+the link for a while. The neighbour's processes may only be stalled (`core.mesh.stalled_neighbours`).
 
 Source: Weave Net's `router/overlay_switch.go` (all transports start in parallel, and the best that is up is used).
 """
