@@ -1,12 +1,14 @@
-"""Compiles policies, labels and addresses into the kernel's policy tables. Pure and incremental.
+"""Compiles network policies, labels and addresses into the kernel's policy tables. It is pure and incremental.
 
-`core/policy/enforcement.py` reports policies, namespaces and containers, looks up the policy sets of local containers,
-and takes the difference as a `PolicyChange`. A set is the group of policies that select a container in one direction,
-and a class is a group of addresses that no policy distinguishes (`core/kernel/policy_objects.py`).
+The tables hold rules for each pair of a set and a class (`core/kernel/policy_objects.py`). A set is the group of
+policies that select a container in one direction. A class is a group of addresses that no policy distinguishes.
 
-A set is immutable, and exists for as long as a local container needs it or an interface in the kernel still refers to
-it (`hold`). Until then its policies stay in force unchanged, for that set only. So a policy update is atomic for every
-packet.
+`core/policy/enforcement.py` passes in policies, namespaces and containers. It then looks up the sets of the local
+containers, and collects the changes to the tables as a `PolicyChange`.
+
+A set never changes: updating a policy creates a new set, and each affected container switches to the new set. The old
+set keeps enforcing the old policies for as long as a local container needs it or an interface in the kernel refers to
+it (`hold`). Every packet therefore sees either the old or the new policies, never a mixture.
 """
 
 from __future__ import annotations

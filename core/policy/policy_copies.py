@@ -1,8 +1,9 @@
-"""Packs a policy's JSON into a replicated record of limited size, and unpacks it.
+"""Packs a network policy's JSON document into a replicated record of limited size, and unpacks it.
 
-A long document is compressed, and stored with a short deny-all placeholder. Version 0.2.0 cannot decompress documents
-and enforces the placeholder. If a document is too large even when compressed, only the placeholder is stored, so that
-every host fails closed instead of ignoring the policy.
+A document that exceeds the limit is compressed, and stored together with a placeholder: a short policy that selects the
+same containers and denies their traffic. Version 0.2.0 cannot decompress documents, and enforces the placeholder
+instead. If a document is too large even when compressed, only the placeholder is stored, so that every host fails
+closed instead of ignoring the policy.
 """
 
 from __future__ import annotations

@@ -1,14 +1,21 @@
-"""The current policies and namespace labels, merged from all hosts' facts (replicated records) and the API server.
+"""Tracks the network policies and namespace labels in force on this host, and replicates changes to other hosts.
 
-Any host may change any policy: the highest revision number wins. A removal is a revision with an empty document (a
-tombstone).
+Policies and namespace labels follow the same rules, and have two sources: `weave policy apply`, and the Kubernetes API
+server. Both sources are replicated as facts (records that every host receives).
 
-On a Kubernetes node, the API server is authoritative. The reachable node with the lowest peer name copies its policies
-into facts, so they remain in force when nodes restart without the API server, and on hosts that are not nodes.
+Each change to a policy is a fact with the next revision number. Any host may write such a fact, and the highest
+revision wins. A removal is a revision with an empty document (a tombstone).
 
-Several clusters may share a network. Each has its own policies and namespaces, even if their names are equal. Copies
-carry their cluster's ID, and a cluster changes only its own. A policy that a user applies is in force in every cluster
-that has no higher revision of its own.
+On a Kubernetes node, once the API server has listed its policies:
+- A policy from the API server wins over any fact with the same name, whatever the fact's revision.
+- `weave policy` commands that change policies are rejected; the operator uses kubectl instead.
+- The cluster's reachable node with the lowest peer name copies the API server's policies into facts. The copies are
+  enforced by hosts that are not nodes, and by nodes that restart while the API server is down.
+
+Several clusters may share a network. Each copy carries the ID of its cluster, so two clusters can have different
+policies or namespaces with the same name. A node never changes the copies of another cluster. A policy from
+`weave policy apply` has no cluster ID. It is in force in every cluster, unless the cluster's own policy of that name
+wins by the rules above.
 """
 
 from __future__ import annotations
