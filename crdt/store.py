@@ -1,23 +1,26 @@
-"""The replicated state: one log (stream) of key-value records (facts) per writer (origin). Every host has a full copy.
+"""The store: a host's full copy of the replicated state, with one log of records for each writer.
 
-The store has only two inputs. `write` appends this host's own facts, and `join` merges a batch of facts (a delta) from
-another host by keeping the stream with the higher sequence number.
+A record is called a fact, a writer an origin, and an origin's log a stream. Facts enter the store in two ways. `write`
+appends this host's own facts. `join` merges a delta, which is a batch of one origin's facts received from another host.
 
 Rules:
-- This module is independent of fact types. If a merge seems to need them, the key or the writer is wrong.
-- The store is a join-semilattice, because sequence numbers are never reused and a stream's content is determined
-  by `(origin, seq)`.
-- Every join verifies its result against the checksum (fingerprint) in the delta's header (`head`), so corruption,
-  incorrect compaction and reused sequence numbers are detected at the first exchange.
+- An origin never reuses a sequence number, so the origin and the sequence number determine a stream's content. A merge
+  therefore just keeps the version with the higher sequence number, and the order of merges does not matter. In CRDT
+  terms, the store is a join-semilattice.
+- A merge never depends on the type of a fact. If a feature seems to need that, change the fact's key or writer instead.
+- `join` verifies its result against the checksum (fingerprint) in the delta's header. Corruption, incorrect compaction
+  and reused sequence numbers are therefore detected at the first exchange.
 
-Results of `join`, where `h` is the local sequence number and the delta holds the facts after `since`:
+A delta holds the facts after sequence number `since`, up to `head.seq`. With `held` as the newest sequence number of
+the local stream, `join` returns:
 
-    head.seq < h, or = h with equal fingerprint     Stale
-    head.seq = h, fingerprint differs               Equivocation
-    since = 0                                       replace, verify: Joined
-    since > h                                       Gap
-    0 < since <= h                                  patch, verify: Joined
-    malformed, or wrong fingerprint                 Corrupt
+    head.seq < held                            Stale
+    head.seq = held, same fingerprint          Stale
+    head.seq = held, different fingerprint     Equivocation
+    head.seq > held, since = 0                 Joined: the delta replaces the stream
+    head.seq > held, 0 < since <= held         Joined: the delta extends the stream
+    head.seq > held, since > held              Gap
+    malformed delta, or verification fails     Corrupt
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """A stream: an immutable snapshot of the facts (replicated records) of one writer (origin) at one sequence number.
 
 Rules:
-- A stream's content is a function of `(origin, seq)`. The floor, the sequence number below which deletions are
-  forgotten, therefore advances only together with an append, and batches of facts (deltas) are applied atomically.
-- Only the newest fact for each key is kept. A deletion is a tombstone (a fact without a body), which is kept until the
-  floor passes it.
-- Facts are stored in sequence order, so those newer than a given number are found at the end.
+- Only the newest fact for each key is kept.
+- Facts are stored in sequence order, so the facts newer than a given number are found at the end.
+- A deletion is stored as a tombstone, a fact without a body. Old tombstones are discarded: the stream's floor is the
+  sequence number up to which no tombstone is kept.
+- Two streams with the same origin and sequence number must have the same content, on every host. The floor therefore
+  advances only when facts are appended, and a received batch of facts (a delta) is applied completely or not at all.
 """
 
 from __future__ import annotations
