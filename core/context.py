@@ -1,12 +1,16 @@
-"""The state that the components of the agent's state machine (`core.replica`) share.
+"""Defines `Context`, the object through which the components of the agent read shared state and produce output.
 
-It holds the time, the facts (replicated records), the pending effects (requests for I/O), and views of the mesh and the
-kernel. Components do not return effects. They `emit` them and `write` changes to this host's facts, in the order that
-`core.replica` specifies. After each event, the replica turns the changes into one disk commit (`Persist`), ahead of
-every effect that depends on it.
+The components are the parts of the agent's state machine, the replica (`core.replica`). All components share one
+`Context`, from which they read:
+- the configuration, and the time of the current event;
+- the facts, which are the key-value records that all hosts replicate;
+- `network`, which reports the reachable peers, and `kernel`, which reports the observed kernel state.
 
-`network` and `kernel` serve the common queries: which peers are reachable, and what the kernel holds. A component with
-other dependencies receives them in its constructor.
+A component's handlers return nothing. A handler calls `write` to change one of this host's facts, and `emit` to add an
+effect, which is a request for I/O. After each event, the replica collects the written changes into one disk commit
+(`Persist`). An effect that depends on the commit, such as a response (`answer`), waits until the commit is confirmed.
+
+Any other dependency of a component is passed to the component's constructor, not added to the `Context`.
 """
 
 from __future__ import annotations
