@@ -1,12 +1,12 @@
 """Maps the underlay addresses of neighbours to the 32-bit numbers that the eBPF programs use.
 
-An IPv4 address is its own number. An IPv6 address gets a number in 224.0.0.0/4, which cannot collide with a host's
-address because kernels drop packets with a multicast source (RFC 1122 §3.2.1.3). The maps `ipv6_numbers` and
-`ipv6_addresses` translate in both directions. `Programs` requests the number of each address that it writes into
-another map, and calls `forget` when no next hop uses the address any more.
+An IPv4 address is its own number. An IPv6 address gets a number in the multicast range 224.0.0.0/4. Such a number
+cannot collide with a host's IPv4 address, because kernels drop packets with a multicast source (RFC 1122 §3.2.1.3). The
+number is a hash of the IPv6 address, so an address that is forgotten and added again gets the same number. Hash
+collisions are resolved by linear probing.
 
-The number of an IPv6 address is its hash, so it is stable even after the address has been forgotten. Collisions are
-resolved by linear probing.
+The eBPF maps `ipv6_numbers` and `ipv6_addresses` translate in both directions. `Programs` calls `number` for each
+address that it writes into any other map, and `forget` when no next hop uses the address any more.
 """
 
 from __future__ import annotations

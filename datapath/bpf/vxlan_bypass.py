@@ -1,19 +1,22 @@
-"""Selects the peers whose VXLAN packets bypass the VXLAN device, which takes a third of per-packet CPU time.
+"""Selects the neighbours (directly connected peers) whose VXLAN packets bypass the kernel's VXLAN device.
 
-`underlay.h` describes the eBPF programs. This module fills their map `direct` and attaches the receive program.
-`datapath.driver` calls `refresh` on every dump of the kernel state, `note` for each next hop, `add_pending` shortly
-afterwards, and `stop` before it creates the overlay firewall, which drops unencrypted VXLAN. Neighbours (directly
-connected peers) that are not in the map use the VXLAN device.
+The device accounts for a third of the CPU time per packet, so the eBPF programs in `underlay.h` can encapsulate and
+decapsulate packets themselves. They do so for the neighbours in the map `direct`. This module fills that map, and
+attaches the receive program to the underlay devices. All other neighbours use the VXLAN device.
 
-Bypassed packets also skip the host's IP stack and firewall, so a neighbour is added only if:
+Bypassed packets also skip the host's IP stack and firewall, so a neighbour is added only if all of these hold:
 
-- The sleeve (the userspace transport) is running. Its probes use the VXLAN device and traverse both hosts' firewalls.
-  If either drops them, traffic falls back to the sleeve within seconds.
-- There is no overlay firewall and no IPsec policy.
-- The route uses an Ethernet device, and no SNAT rule changes the source address.
+- The sleeve (the userspace transport) is running. Its liveness probes still use the VXLAN device, and so traverse both
+  hosts' firewalls. If either firewall drops the probes, traffic falls back to the sleeve within seconds.
+- This host has no IPsec policy, and no overlay firewall (the table that drops unencrypted VXLAN).
+- The route to the neighbour uses an Ethernet device, and no SNAT rule changes the source address.
 
-The receive program is attached with a tcx link (Linux 6.6), so it is detached when the agent exits, and runs after
-other tcx programs. It is not attached to devices with tc filters, which run later and would miss packets.
+`datapath.driver` calls `refresh` on every dump of the kernel state, `note` for each next hop, and `add_pending` shortly
+afterwards. It calls `stop` before it creates the overlay firewall.
+
+The receive program is attached with a tcx link (Linux 6.6), so it runs after other tcx programs and is detached when
+the agent exits. It is not attached to a device that has tc filters, because tc filters run after tcx programs and would
+miss the bypassed packets.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""Detects and breaks layer 2 loops, which form when two hosts bridge the network to the same LAN.
+"""Detects and breaks layer 2 loops, which form when two hosts bridge the overlay network to the same LAN.
 
-The agent calls `LoopDetector.check` once a second. It broadcasts a probe from each external port, that is, each port
-added by `weave attach-bridge` or by hand. If the probe returns to the bridge, it has entered the network through
-another port on some host, so the sending port is blocked. A blocked port keeps probing, and is unblocked when its
-probes stop returning.
+The agent calls `LoopDetector.check` once a second. Each check broadcasts a probe out of every external port, that is,
+every bridge port that was added by `weave attach-bridge` or by hand. If the probe returns to the bridge, it has
+re-entered the overlay through another external port on some host, so the sending port is blocked. A blocked port keeps
+sending probes, and is unblocked when they stop returning.
 
-Hosts do not coordinate, so the other host needs no running agent. If two block at once, each waits for a random time,
-and the first to unblock keeps the other blocked. Port states are in the kernel and survive an agent restart.
+Hosts do not coordinate, so a loop is broken even if only one of the two hosts has a running agent. If both hosts block
+their ports at once, each waits for a random time before it unblocks. Once the first port is unblocked, the other host's
+probes return again, so that host's port stays blocked. Port states are kept in the kernel and survive an agent restart.
 """
 
 from __future__ import annotations

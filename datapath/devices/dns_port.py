@@ -1,13 +1,15 @@
-"""The bridge port through which containers reach the DNS server: a veth pair into a dedicated network namespace.
+"""Creates the veth pair through which containers reach the DNS server, in a dedicated network namespace.
 
     container ── from_container ──▶ [ 169.254.53.53, sockets ] ── from_names ──▶ container
 
-`from_container` and `from_names` are eBPF programs. This path avoids the host's firewall, its port 53 and Docker's
-bridge. The eBPF programs redirect packets for the DNS addresses to the local port, so all hosts can use the same IP and
-MAC addresses. The port is attached to the bridge only to send ARP requests and to receive gratuitous ARP.
+`from_container` and `from_names` are eBPF programs. They redirect packets between containers and this host's veth pair,
+so all hosts can use the same IP and MAC addresses for their DNS servers. This path avoids the host's firewall, the
+host's port 53 and Docker's bridge. The host end of the pair is a port of our bridge only so that the namespace can send
+ARP requests and receive gratuitous ARP.
 
-The DNS server runs in the host's namespace, from which it queries upstream servers. Only its listening sockets are
-created in this namespace. They keep it alive, so it needs no bind mount and disappears when the server exits.
+The DNS server process runs in the host's namespace, from which it queries upstream servers. Only its listening sockets
+are created in the dedicated namespace. Those sockets keep the namespace alive, so the namespace needs no bind mount and
+disappears when the server exits.
 """
 
 from __future__ import annotations

@@ -6,12 +6,16 @@
 
 Both chains run after DNAT, so a service or a published port cannot bypass them.
 
-Containers are recognised by their bridge: ours, those with Docker's and Podman's default names, and those that a
-runtime reports (`adapters.agent.runtimes.bridges`). A bridge stays in the table while it exists, even if its runtime is
-down.
+A packet counts as coming from a container if it arrives on one of these bridges:
 
-Uplink bridges are excluded: any bridge with a default route, and any reported bridge that has a non-veth port or routes
-to a known host, since the administrator may have created it.
+- our own bridge;
+- a bridge whose name follows Docker's or Podman's default pattern;
+- a bridge that a container runtime reports (`adapters.agent.runtimes.bridges`). Such a bridge stays in the table for as
+  long as it exists, even if the runtime is down.
+
+A bridge that may be the host's uplink is never filtered. That applies to any bridge with a default route. It also
+applies to a reported bridge that has a port other than a veth, or that carries the route to a known host, because the
+administrator may have created that bridge.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
 """The nftables maps and rules that forward local ports to backends (DNAT), for services and for published ports.
 
-Each IP version has two maps. `addresses<version>` holds the ports of specific local addresses and takes precedence;
-`ports<version>` holds the ports of all addresses. A new connection therefore costs at most two lookups, regardless of
-the number of ports.
+Each IP version has two maps from ports to backends. `addresses<version>` holds the ports that are bound to one local
+address, and takes precedence. `ports<version>` holds the ports that are open on all local addresses. A new connection
+therefore costs at most two lookups, regardless of the number of ports.
 
-With load balancing, the key also contains a random slot number, and a port's slots are spread evenly over its backends.
-Backends beyond the number of slots get elements that no random number selects, so that the map can be read back.
+For load balancing, each port has a fixed number of map elements, called slots, which are spread evenly over the port's
+backends. The rule picks a random slot for each new connection. If a port has more backends than slots, the surplus
+backends get no traffic. They still get elements, with slot numbers that are never picked, so that the complete list of
+backends can be read back from the map.
 
 Scripts use nft's native syntax, because its JSON format lacks `typeof`.
 """

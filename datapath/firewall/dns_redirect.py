@@ -1,13 +1,15 @@
 """Redirects DNS queries for the host's addresses to the DNS server: the nftables table `weave-names`.
 
-A socket bound to port 53 of any one address would keep Pi-hole, dnsmasq and similar servers from starting, because they
-bind the wildcard address. The DNS server therefore listens on another port.
+Pi-hole, dnsmasq and similar servers bind port 53 on the wildcard address, which fails if any socket is bound to port 53
+of a specific address. Our DNS server therefore listens on another port.
 
-    input, output   Rewrite the port after all other rules on input, and back before them on output, so that firewalls
-                    and conntrack see only port 53.
-    prerouting      A Docker container that is not attached sends queries for the fixed DNS addresses to its default
-                    gateway, from where they would leave the host. DNAT sends them to the host's address instead, or to
-                    a closed port if the container has other DNS servers, so that it fails over at once.
+    input        Rewrites destination port 53 to our port, after all other rules.
+    output       Rewrites our source port back to 53, before all other rules. Firewalls and conntrack therefore see only
+                 port 53 in both directions.
+    prerouting   Handles queries that unattached Docker containers send to our fixed DNS addresses. Such a query goes to
+                 the container's default gateway, and would leave the host. DNAT sends the query to the host's own
+                 address instead. If the container has other DNS servers too, DNAT sends the query to a closed port, so
+                 that the container fails over to those servers at once.
 """
 
 from __future__ import annotations

@@ -1,23 +1,27 @@
 """Enforces egress network policy for packets routed through the host's IP stack: the nftables table `weave-policy`.
 
-`datapath.driver` calls `ensure` with an `EgressFirewall` (`core.kernel.policy_objects`), `observe` to read it back, and
-`remove`. The final destination of such a packet is known only after DNAT by kube-proxy, Docker or the administrator, so
-the eBPF programs cannot decide. They set the mark `PENDING` if a policy selects the sender, and this table clears the
-mark on allowed packets:
+The final destination of such a packet is known only after DNAT by kube-proxy, Docker or the administrator, so the eBPF
+programs cannot decide whether to allow it. If a policy selects the sender, the programs set the bit `PENDING` in the
+packet mark. This table clears the bit on allowed packets, and drops the others. Its chains are:
 
-    judge      Runs after DNAT (-100) and before routing. Allows replies, packets for this host, and packets for other
-               containers; the eBPF programs check the latter when they leave the stack.
-    leaving    Checks the same packets again in postrouting (85, before SNAT). IPVS, as used by kube-proxy, translates
-               only after routing, so `judge` sees a packet for this host.
-    set<id>    The rules of one policy set for external addresses.
+    judge      Checks packets with `PENDING` in prerouting, after DNAT (priority -100). Allows replies and packets for
+               this host. Also allows packets for containers, which the eBPF programs check when those packets leave the
+               IP stack. Sends all other packets to the sender's `set<id>`.
+    leaving    Repeats the check in postrouting (priority 85, before SNAT). This is needed for kube-proxy's IPVS mode:
+               IPVS translates only after routing, so `judge` sees this host as the destination.
+    set<id>    Holds the rules for external addresses of one policy set (the policies that select a container).
     refused    Counts and drops.
-    answers    Marks replies to containers (`VOUCHED`), because the eBPF programs cannot tell which side opened a
-               translated connection.
+    answers    Sets the bit `VOUCHED` on replies to containers, so that the eBPF programs allow them. The programs
+               cannot tell which side opened a translated connection.
 
-Cilium and Calico use the same mark bits, so `PENDING` counts only on packets from our bridge.
+Cilium and Calico use the same mark bits, so `PENDING` is ignored on packets that do not come from our bridge.
 
-A blackhole routing rule drops packets that still have `PENDING`, so deleting the table fails closed until the agent
-restores it. Only connections that IPVS forwards to external addresses are unfiltered in the meantime.
+A blackhole routing rule drops packets that still have `PENDING` when they are routed. If the table is deleted, egress
+therefore fails closed until the agent restores the table. The exception is a connection that IPVS forwards to an
+external address, which is unfiltered in the meantime.
+
+`datapath.driver` calls `ensure` with an `EgressFirewall` (`core.kernel.policy_objects`), `observe` to read the table
+back, and `remove`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Lets clients on 127.0.0.0/8 reach containers: the sysctl and rules that services and published ports share.
 
-The kernel routes such packets to the bridge only with `route_localnet`. That also lets containers reach programs that
-listen on loopback and spoof local clients (CVE-2020-8558), so a table must contain `guard_rules` before it is enabled.
+The kernel routes packets with a loopback source address to the bridge only if the sysctl `route_localnet` is on. That
+sysctl also lets containers reach programs that listen on loopback, and pose as local clients (CVE-2020-8558). A caller
+must therefore add `guard_rules` to its nftables table before it turns the sysctl on.
 """
 
 from __future__ import annotations

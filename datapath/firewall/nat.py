@@ -1,32 +1,43 @@
 """NAT and forwarding rules for a host that has an overlay address (`weave expose`): the nftables table `weave-edge`.
 
-The table filters and masquerades traffic between the overlay and other networks. While the host is exposed,
+The table filters and masquerades traffic between the overlay and other networks. While the host has such an address,
 `datapath.driver` calls `ensure` with the desired `NatRules` (`core.kernel.nat_objects`) and reads the table back with
-`observe`. A closed subnet is one in which the host has an address only for `weave service`.
+`observe`. `NatRules` lists three kinds of subnet:
 
-The rules correspond to those of Weave Net (net/bridge.go, chains WEAVE and WEAVE-EXPOSE). Each is identified by its
-comment, so the comments must not change between versions.
+- In an exposed subnet, the host has an address from `weave expose`.
+- A masqueraded subnet is an exposed subnet for which masquerading has not been turned off.
+- In a closed subnet, the host has an address only for `weave service`.
 
-    forward      Accepts packets to the bridge if they belong to an established connection, have been through DNAT (for
-                 a service, or by a user's rule), or are addressed to an exposed subnet. From Docker's bridge, only DNAT
-                 traffic is accepted. Accepts packets from the bridge. Drops packets in conntrack state INVALID that
-                 enter or leave a masqueraded subnet, because the kernel does not apply NAT to them.
-    unmark       Exists only if iptables would drop packets that this table accepts. Those packets are marked so that
-                 iptables accepts them (`datapath.firewall.iptables_accept`), and this chain clears the mark afterwards.
-    postrouting  Masquerades traffic to and from masqueraded and closed subnets, except multicast and, optionally,
-                 traffic to the address ranges of local containers. DNAT connections within a subnet are masqueraded
-                 only if replies would otherwise bypass this host: if the client is on another host, or connects to
-                 itself (hairpin).
-    input        Keeps containers from reaching services that listen on loopback.
+The chains are:
 
-A container therefore sees the real address of a local client, whether the DNAT rule belongs to kube-proxy, Docker or
-the administrator. The eBPF programs mark packets from local containers (`FOLLOWED`) and steer the replies back through
-this host's IP stack. Unmarked packets come from other hosts, or from a bridge port without our programs. Their replies
-would go directly to the client and miss the reverse translation.
+    forward      Accepts packets from our bridge. Accepts packets to our bridge if they belong to an established
+                 connection, have been through DNAT (for a service, or by a user's rule), or are addressed to an exposed
+                 subnet. From Docker's bridge, only DNAT traffic is accepted. Drops packets in conntrack state INVALID
+                 that enter or leave a masqueraded or closed subnet, because the kernel does not apply NAT to such
+                 packets.
+    unmark       Exists only if iptables would drop packets that this table accepts. `forward` then marks those packets
+                 so that iptables accepts them (`datapath.firewall.iptables_accept`), and this chain clears the mark
+                 afterwards.
+    postrouting  Masquerades traffic that enters or leaves a masqueraded or closed subnet. Multicast is exempt, and so
+                 is traffic to the optional address ranges of local containers (`NatRules.local`).
+    input        Keeps containers from reaching programs that listen on loopback.
 
-The table is replaced in one transaction, so the host is never without rules, and other tables are never modified. The
-chains run before the standard priorities (0 for filter, 100 for source NAT), so other rules cannot change what is
-masqueraded here.
+A DNAT connection between two containers of one subnet is a special case, because its replies must pass through this
+host's IP stack for the reverse translation. It makes no difference whether the DNAT rule belongs to kube-proxy, Docker
+or the administrator.
+
+- If the client is a local container, the eBPF programs mark its packets (`FOLLOWED`) and steer the replies back through
+  the IP stack. The connection is not masqueraded, so the server sees the client's real address.
+- An unmarked packet comes from another host, or from a bridge port without our programs. `postrouting` masquerades the
+  connection, because the replies would otherwise go directly to the client.
+- `postrouting` also masquerades the connection of a container to itself (hairpin).
+
+The table is replaced in one transaction, so the host is never without rules. The chains run before the standard
+priorities (0 for filter, 100 for source NAT), so other programs' rules cannot change what is masqueraded here. Those
+rules are never modified. Each of our rules is identified by its comment, so the comments must not change between
+versions.
+
+Source: the chains WEAVE and WEAVE-EXPOSE in Weave Net's net/bridge.go.
 """
 
 from __future__ import annotations

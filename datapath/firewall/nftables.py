@@ -1,14 +1,16 @@
 """A wrapper around the `nft` command: lists tables and applies scripts as transactions. One call takes about 10 ms.
 
-Scripts and output use JSON, except where JSON cannot express a rule. Some distributions build nft without JSON support
-(Buildroot, and Gentoo by default). It then exits with status 1 for `-j`, and `nft -V` prints `json: no`. This is
-treated like a missing nft.
+Scripts and output use JSON, except where JSON cannot express a rule. Some distributions (Buildroot, and Gentoo by
+default) build nft without JSON support. Such an nft exits with status 1 for `-j`, and prints `json: no` for `-V`. This
+module treats it like a missing nft.
 
-nft reads the sets of all tables before it runs a script. Versions up to 1.1.1 crash on any set created by 1.1.2 or
-later (kubernetes/kubernetes#136786), and shipping a newer nft would crash the host's older one instead
-(istio/istio#58492). However, if a script ends with `list table`, nft 1.0.2 and later read only that table. After the
-first crash, every script is limited to its own table in this way. Source: `nft_cache_evaluate` in src/cache.c of
-nftables.
+This module also works around a crash. nft reads the sets of all tables before it runs a script, and versions up to
+1.1.1 crash on any set that version 1.1.2 or later has created (kubernetes/kubernetes#136786). Shipping a newer nft is
+no solution, because our sets would then crash the host's older nft (istio/istio#58492). However, if a script ends with
+`list table`, nft 1.0.2 and later read only the listed table. After the first crash, this module therefore appends that
+command to every script.
+
+Source: `nft_cache_evaluate` in src/cache.c of nftables.
 """
 
 from __future__ import annotations

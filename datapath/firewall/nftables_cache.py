@@ -1,14 +1,19 @@
-"""Cache of this network namespace's nftables tables; each entry is valid for as long as its table stays the same.
+"""Caches the contents of this network namespace's nftables tables, so that an unchanged table is not read again.
 
-`datapath.driver` calls `recall` with a function that reads a table. Reading runs `nft` and takes 10 ms, more for large
-tables. Checking for changes takes about 0.1 ms: the kernel has a generation ID for the whole ruleset, and notifies
-subscribers of the table that each change affects. Other programs' changes to their own tables therefore invalidate
-nothing.
+`datapath.driver` calls `recall` with a function that reads a table. Reading runs `nft` and takes 10 ms, or more for a
+large table. Checking for changes takes about 0.1 ms, and relies on two kernel features:
 
-Invariant: a cached table is up to date, or a notification about it waits to be read. Therefore notifications are read
-before a table, and whenever the generation has changed. The kernel increments the generation a moment before a change
-becomes visible, then sends the notification, and then starts the next change. So after a new generation, this class
-sends an empty transaction and waits for it. Once that is done, the change is visible and its notification has arrived.
+- The generation ID of the ruleset increases with every change to any table.
+- A netlink notification names the table that a change affects. Other programs' changes to their own tables therefore
+  invalidate nothing.
+
+Whenever the generation ID has changed, `recall` reads the pending notifications and evicts the tables that they name.
+It does so before it reads a table, so a change during that read leaves a notification for the next call.
+
+The kernel increments the generation ID a moment before the change becomes visible and its notification is sent. To
+close that race, `recall` first sends an empty transaction. The kernel runs transactions one at a time, so when the
+empty transaction returns, the earlier change is visible and its notification has arrived.
+
 Source: `nf_tables_commit`, `nf_tables_valid_genid` in net/netfilter/nf_tables_api.c.
 """
 

@@ -1,10 +1,16 @@
 """Analyses the host's firewall rules to decide whether our VXLAN packets need conntrack to be accepted.
 
-VXLAN flows have no replies, so a tracked packet is always in state `new`. Each rule is reduced to its possible actions
-on a tracked and on an untracked packet. Matches other than protocol, port and state are assumed to be possibly true.
-Tracking is needed if a rule that distinguishes the two may drop the untracked packet, may accept only the tracked one
-in a chain that drops anything, or has any other effect. It is also assumed to be needed if a rule cannot be read or
-parsed.
+A VXLAN flow has no replies, so its packets are always in the state `new` if conntrack tracks them, and in the state
+`untracked` otherwise. For each firewall rule, this module works out what the rule may do to a packet in either state.
+It evaluates matches on protocol, port and state, and assumes that other matches may be true.
+
+Tracking is needed if a rule treats the two states differently, and one of the following holds:
+
+- The rule may drop the untracked packet.
+- The rule may accept only the tracked packet, and another rule or the chain's policy may drop packets.
+- The rule does something other than accept, drop, return or log.
+
+Tracking is also assumed to be needed if a rule cannot be read or parsed.
 
 This module changes nothing and ignores NAT, which `datapath.firewall.untracked_vxlan` tests with a probe packet.
 """

@@ -1,19 +1,19 @@
 """IPsec for the fast datapath: manages the XFRM policies and security associations (SAs) that encrypt VXLAN with ESP.
 
 `datapath.driver` calls `ensure_association` to install the SA of one direction, and `ensure_esp_policy` to require ESP
-from then on. `ensure_esp_policy` installs a neighbour's policies and then allows that neighbour in the overlay
-firewall, which drops unencrypted VXLAN. The `observe_…` and `remove_…` methods read and delete both kinds of object.
+for a neighbour. The `observe_…` and `remove_…` methods read and delete SAs and policies.
 
-This order guarantees that no packet is sent in plaintext: the policies are installed before the firewall exception and
-removed after it. While a policy has no SA, the kernel drops the packets that match it.
+The overlay firewall drops all VXLAN traffic with a neighbour until it has an exception for that neighbour. The
+neighbour's policies are installed before the exception is added, and removed after the exception is removed, so no
+packet is sent in plaintext. While a policy has no SA, the kernel drops the packets that match the policy.
 
-Our policies and SAs are identified by their `reqid`, which contains the UDP port, and by a selector for that port and
+Our policies and SAs are recognised by their `reqid`, which contains the VXLAN port, and by a selector for that port and
 exactly one neighbour.
 
-The kernel cannot report which secret a key was derived from, so `Esp` remembers the SAs that it has installed. Those of
-a previous agent are reported with an empty session name and key epoch -1. That never matches the desired state, so the
-reconciler replaces them. A key is never installed twice, because the new SA would restart at sequence number 0 and
-accept replayed packets.
+Each key is derived from the secret of a session (a connection between two agents) and an epoch (a key generation). The
+kernel stores neither, so `Esp` remembers both for the SAs that it has installed. An SA of a previous agent is reported
+with an empty session name and epoch -1. Those values never match the desired state, so the agent replaces that SA. A
+key is never installed twice, because the new SA would restart at sequence number 0 and accept replayed packets.
 """
 
 from __future__ import annotations

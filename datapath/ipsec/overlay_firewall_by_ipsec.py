@@ -1,12 +1,12 @@
-"""A fallback overlay firewall made of XFRM block policies, for kernels without the nftables `inet` family.
+"""Drops unencrypted VXLAN with XFRM block policies, on kernels without the nftables `inet` family.
 
-`datapath.firewall.overlay_firewall`, which drops unencrypted VXLAN, uses this module when it cannot create its nftables
-table. There are three differences:
+The overlay firewall (`datapath.firewall.overlay_firewall`) normally does this with an nftables table, and falls back to
+this module if it cannot create that table. The fallback differs from the table in three ways:
 
-* VXLAN is not accepted inside ESP, so encrypted traffic uses the sleeve. Otherwise, flushing the IPsec policies would
-  remove the encryption and the firewall at the same time.
-* VXLAN packets that this host forwards for other hosts are dropped as well.
-* Drops are not counted.
+* It does not accept VXLAN inside ESP either, so encrypted traffic uses the sleeve (the userspace transport). With ESP,
+  flushing the XFRM policies would remove the encryption and the firewall at the same time.
+* It also drops VXLAN packets that this host forwards for other hosts.
+* It does not count drops.
 
 Our policies are identified by their priorities. Source: ip-xfrm(8); `__xfrm_policy_check` and `xfrm_lookup` in the
 kernel, which check every UDP packet, including those of the VXLAN device.

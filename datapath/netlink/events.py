@@ -1,15 +1,18 @@
 """Monitors netlink notifications for changes to our kernel objects, so that only the affected part is dumped again.
 
-The agent polls `Monitor.fileno`, and `read` returns the part that has changed:
+The agent polls `Monitor.fileno`, and `read` returns the part of the kernel state to dump. These changes count:
 
-- Links; deleted IPv4 addresses and bridge addresses; and IP forwarding being disabled on the host.
-- Deletions from our nftables tables, and deletions of our routing rule and of IPsec policies and SAs. Additions are
-  ignored, except for IPsec policies: they may require encryption of packets that bypass the IP stack
+- One of our links has changed. The kernel also reports link changes that are irrelevant to us, so each link is compared
+  with its last known state.
+- An IPv4 address was deleted from any interface, or any address was deleted from our bridge.
+- IP forwarding was disabled on the host.
+- Something was deleted from our nftables tables, or our routing rule was deleted.
+- An IPsec policy or SA was deleted.
+- An IPsec policy was added. The new policy may require encryption of packets that bypass the IP stack
   (`datapath.bpf.vxlan_bypass`).
 
-Our own changes also cause notifications. Those for a container's veth are ignored until it is fully configured for the
-first time. The kernel also reports link changes that are irrelevant to us, so each link is compared with its last known
-state.
+Our own changes also cause notifications. The notifications for a container's veth pair are therefore ignored until the
+pair is fully configured for the first time.
 
 The legacy iptables backend sends no notifications; see `iptables_accept.legacy_fingerprint`.
 """

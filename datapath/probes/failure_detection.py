@@ -1,22 +1,26 @@
-"""Bidirectional liveness detection for one transport to one neighbour, using probes as in BFD.
+"""Decides from probes, as in BFD, whether one transport to one neighbour works in both directions.
 
-`Neighbour` has one `Liveness` for each transport. It calls `heard` for each probe received and `tick` as time passes,
-and sends a probe when `is_due`. Time is always an argument.
+`Neighbour` has one `Liveness` for each transport. `Neighbour` calls `heard` for each probe received and `tick` as time
+passes, and sends a probe when `is_due` returns true. The current time is always passed as an argument.
 
-Both ends send probes. Each probe says whether its sender receives the other's probes, and when the next one will come
-at the latest. A transport is up while we receive the neighbour's probes and it says that it receives ours. After a
-silence of ten intervals beyond the announced time it is down, and comes up only after several new probes. So the state
-does not flap even at 30 % packet loss.
+Both ends send probes. Each probe reports whether its sender receives the other end's probes, and announces when the
+next probe will come at the latest. A transport is up while we receive the neighbour's probes and the neighbour reports
+that it receives ours. The transport goes down when a probe is overdue by `Pace.silent_ms`, which is ten probe intervals
+for a transport in use. It comes up again only after several new probes. The state therefore does not flap even at 30 %
+packet loss.
 
-The pace is the probe rate. An end that needs a transport sends four probes a second on it. If the neighbour probes less
-often, each of these probes requests a reply, and then only replies count. So one end can monitor a path that the other
-end does not need, and a path that nobody uses costs almost nothing. An end that misses probes requests replies as well,
-at twice the pace.
+Each end chooses its own probe rate, called its pace:
 
-Time during which this process did not run does not count as silence (`excuse`).
+- An end that uses the transport sends four probes a second. An end that does not use it probes rarely, so an unused
+  path costs almost nothing.
+- If we use the transport and the neighbour probes less often, each of our probes requests a reply. Only those replies
+  then count as a sign of life. One end can thus monitor a path closely while the other end does not use it.
+- If the neighbour's probe is late, we send eight probes a second, and each requests a reply.
 
-Version 0.1.0 does not announce its pace. It expects four probes a second, or one a second on a standby transport, and
-gets them.
+Time during which this process did not run does not count towards the timeout (`excuse`).
+
+A neighbour with version 0.1.0 does not announce its pace and expects a fixed rate. We send it four probes a second, or
+one a second on a standby transport.
 
 Source: BFD (RFC 5880 §6.8, asynchronous mode with its remote state; §6.6, demand mode).
 """

@@ -1,4 +1,4 @@
-"""Hands the sleeve over from the previous agent's worker to the new one without losing frames.
+"""Hands the sleeve over from the previous agent's worker to the new agent's worker without losing frames.
 
 A worker (the process of the sleeve, the userspace transport) keeps forwarding after its agent has exited. It listens on
 a Unix socket in the agent's runtime directory, which only root can enter. The next agent starts a worker of its own
@@ -10,12 +10,13 @@ version:
     3. The new worker resumes the tunnels (`restore`). Meanwhile, frames are queued in the kernel for a few
        milliseconds.
 
-Secrets exist only in memory and on that socket, never on disk. No counter is reused, because the new worker moves each
-tunnel to a new range of counters (its next incarnation). If the old worker does not respond or uses a different message
-format, the new one kills it, and the agent recreates all tunnels.
+Secrets exist only in memory and on that socket, never on disk. Datagram counters serve as nonces and must not be
+reused, so the new worker moves each tunnel to a new range of counters (the tunnel's next incarnation). If the old
+worker does not respond or uses a different message format, the new worker kills it, and the agent recreates all
+tunnels.
 
-The agent starts and stops workers like its other helper processes (`adapters/agent/children/handover.py`). It takes no
-part in the handover, so that the old worker can forward until the moment that the new one is ready.
+The agent starts and stops workers like its other helper processes (`adapters/agent/children/handover.py`). The agent
+takes no part in the handover, so that the old worker can forward until the moment that the new worker is ready.
 """
 
 from __future__ import annotations
