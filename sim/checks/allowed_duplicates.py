@@ -1,12 +1,18 @@
-"""The exceptions to the simulator's invariant I2 (unique addresses) when a live host was declared dead.
+"""Tracks which addresses are exempt from the simulator's invariant I2 (unique addresses) after a `weave rmpeer`.
 
-Such a host keeps allocating until it learns of its removal (`weave rmpeer`), while other hosts take over its ranges.
-The same applies to hosts that a removal skips (does not consult), because they lose the ranges that the removed host
-granted to them. A forced removal skips hosts that did not respond. Any removal skips hosts that the removing host has
-never heard of, or considers dead.
+Two kinds of host can allocate an address that another host allocates, too:
 
-`invariants` reports every host's outputs and every removal to this class, which adds addresses to `allowed_duplicates`
-in the expected state. As soon as a host can know of the removal, its new addresses must be unique again.
+- A removed host that is in fact alive. It keeps allocating until it learns of its removal, while other hosts take over
+  its ranges.
+- A host that was skipped, that is, not consulted about the removal. It loses any range that it has received from the
+  removed host, but keeps allocating from that range until it learns of the removal.
+
+A removal skips the hosts that the removing host has never heard of, or considers dead. A forced removal also skips the
+hosts that did not respond.
+
+`invariants` reports every host's outputs and every removal to `AllowedDuplicates`, which adds the exempt addresses to
+`allowed_duplicates` in the expected state. As soon as a host can know of the removal, the addresses that it allocates
+must be unique again.
 """
 
 from __future__ import annotations

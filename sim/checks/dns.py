@@ -1,11 +1,11 @@
-"""Checks the simulator's invariant I6: a host's DNS server resolves exactly the records of reachable hosts.
+"""Checks the simulator's invariant I6: a host's DNS server resolves the records of reachable hosts, and no others.
 
-At each periodic check, the server must resolve all records of reachable hosts, with local containers first. It may also
-resolve records of hosts that were reachable a moment ago, have just connected, or are not reachable on the data plane
-yet.
+At each periodic check, the server must resolve all records of reachable hosts, and list local containers first. The
+records of any other host are tolerated only for a short time after that host was last reachable, or after its control
+connection has come up or changed. In the latter case, its data plane may not work yet.
 
-After faults end, every acknowledged name resolves on every host that reaches its container, and names that were removed
-or are no longer published resolve nowhere.
+After faults end, every name whose registration was acknowledged must resolve on every host that reaches the name's
+container. A name that was removed, or that no reachable host publishes, must resolve nowhere.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Checks the simulator's invariant I19: vanished ephemeral hosts (`--ephemeral`) are removed, and no others are.
 
-- Only ephemeral hosts are removed without an operator, and such a removal is never forced: all remaining hosts must
-  agree.
-- An ephemeral host that is removed during a partition has stopped allocating addresses beforehand.
-- If the range is never exhausted (`Scenario.plenty`), no address is ever used twice.
-- After faults end, vanished ephemeral hosts own no addresses, unless a permanent (non-ephemeral) host has vanished too.
+- Only ephemeral hosts are removed without an operator. Such a removal is never forced: all remaining hosts must agree.
+- If an ephemeral host is removed during a partition, it must have stopped allocating addresses before the removal.
+- In a scenario whose address range is never exhausted (`Scenario.plenty`), no address is ever used twice.
+- After faults end, vanished ephemeral hosts own no addresses. This is not required while a non-ephemeral host is down,
+  because that host cannot agree to the removal.
 """
 
 from __future__ import annotations

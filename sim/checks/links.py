@@ -1,8 +1,13 @@
 """Checks the simulator's invariant I18: in a network that is not a full mesh, links become stable after faults end.
 
-Stable means that no published link has changed for `REST_US`, both ends report each link, and at least one end needs it
-for routing, so no shortcut that serves only its two ends (a direct path) is published. I9 (all containers reach each
-other) is checked on that graph, not on one that hosts are still pruning.
+A link is a connection that a host publishes to all other hosts for routing. The links are stable if all of these hold:
+
+- No link has changed for `REST_US`.
+- Both ends publish each link.
+- At least one end needs each link for routing. A direct path, which is a shortcut that carries only the traffic of its
+  two ends, must not be published.
+
+I9 (all containers reach each other) is checked on the stable links, not while hosts are still pruning links.
 """
 
 from __future__ import annotations

@@ -1,12 +1,14 @@
 """Checks the simulator's invariant I14: an address is reachable about a second after it moves to another interface.
 
-Containers on all hosts send to the addresses that move (`Move`), so those addresses are in the containers' neighbour
-caches. The check examines only those caches: a new ARP request would be answered correctly, but frames follow the
-cached entry.
+Containers on all hosts send to the addresses that move (the action `Move`), so those addresses are in the containers'
+neighbour caches. After a move, a stale cache entry sends frames to the old interface, although a new ARP request would
+get the right answer. The check fails if an entry stays stale for `LIMIT_US`.
 
-Nothing is required while agents are down, paused or partitioned, or for addresses that moved while a kernel lost
-notifications. In those cases the entries must expire. A host reports misdirected frames in a replicated record, which
-must be on disk before it is sent, so the delay of a slow disk is added to the deadline.
+The deadline does not apply while the agents involved are down, paused or partitioned, or if the address moved while a
+kernel was losing netlink notifications. In those cases, a stale entry is left to expire by itself.
+
+A slow disk extends the deadline by its delay. The reason is that a host reports misdirected frames in a replicated
+record, and must write that record to disk before sending it.
 """
 
 from __future__ import annotations

@@ -1,9 +1,12 @@
 """Checks the simulator's invariants on frame forwarding: I5 and I11 always, and I9 after faults end.
 
-I5  After every kernel operation, an endpoint (an overlay interface) passes traffic only if it is up with addresses that
-    were granted to it. No frame arrives twice or loops, even while hosts disagree. No kernel object is removed before
-    it is certain to be unused. A third-party object that blocks a managed one is reported.
-I11 After every operation, hosts with a password send no plaintext VXLAN, unless both trust the network.
+An endpoint is an interface on the overlay network.
+
+I5  An endpoint is up only if it has addresses, and only addresses that were assigned to it. No frame arrives twice or
+    loops, even while hosts disagree about the topology. An agent removes no kernel object before it has synchronised
+    with its peers and knows that the object is unused. If another program's kernel object blocks one of ours, the
+    agent's status reports that.
+I11 Hosts with a password send each other no plaintext VXLAN, unless both trust the underlay network.
 I9  All endpoints reach each other, and a broadcast reaches every other endpoint exactly once.
 
 Frames are symbolic (`sim.world.packets`). `invariants` calls this module after each kernel operation and periodically.

@@ -1,11 +1,12 @@
 """Checks the simulator's invariant I20: a reinstalled first host yields to the address allocations of its old network.
 
-Such a host may divide the IP range again (create a new ring) before its peers reconnect. The addresses that it
-allocates until then are provisional; see `core.ipam.reinstalled_founder`.
+The first host is the one that was launched without peers. After a reinstall, that host may divide the IP range again
+(create a new ring) before its former peers reconnect. The addresses that it allocates until then are provisional, and
+may be in use in the old network (`core.ipam.reinstalled_founder`). The checks are:
 
-- Only containers on a reinstalled host change their address while they run.
-- After faults end, no provisional address is in use while another container has it, and no host stays in a new ring
-  that it is allowed to abandon.
+- A running container's address changes only on a reinstalled host.
+- After faults end, no container keeps a provisional address that another container has, too.
+- After faults end, a host that may still yield has given up its new ring for the ring of the other hosts.
 """
 
 from __future__ import annotations

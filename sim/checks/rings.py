@@ -1,8 +1,9 @@
-"""Checks the simulator's invariant I3, on the ownership of address ranges, against what all hosts have on disk.
+"""Checks the simulator's invariant I3: every address has an owner, according to what all hosts have on disk.
 
-A ring is the division of an IP range among hosts. Hosts that are launched with different ranges or different
-`--ipalloc-init` options form separate rings. No range passes from one ring to another. An address may be in use in
-both, in which case every host reports the conflict.
+A ring is the division of an IP range among hosts, and must cover that range without gaps. There must be only one ring,
+unless the scenario launches hosts with different IP ranges or different `--ipalloc-init` options. Such hosts form
+separate rings, and no addresses may pass from a host in one ring to a host in another. Two rings may each allocate the
+same address, and every host must then report the conflict.
 """
 
 from __future__ import annotations

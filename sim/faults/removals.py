@@ -1,9 +1,11 @@
 """Simulates the removal of dead peers (`weave rmpeer`), with faults that are timed to hit its critical windows.
 
-A grant of address space from one host to another is in flight for tens of milliseconds, and a removal in a healthy
-cluster takes about 100 ms, so uniformly random faults would almost never hit either. Instead, hosts die right after a
-grant, and partitions, crashes and restarts of the dead hosts are injected while only some hosts have responded to the
-removing host.
+There are two such windows, and uniformly random faults would almost never hit either:
+
+- A grant of address space from one host to another is in flight for tens of milliseconds. This module powers off the
+  granting host within that time, and then removes it.
+- A removal in a healthy cluster takes about 100 ms. While only some hosts have responded to the removing host, this
+  module partitions the network, crashes a running host, or restarts the hosts that are being removed.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
 """Groups a simulation's repetitive log entries for display: bursts of messages, and batches of kernel operations.
 
-A `MessageGroup` is one message, or a burst of more than `FEW` between the same two hosts with the same delivery status.
-Messages that carry no replicated records or requests are omitted, unless they hit a partition or are the last event of
-the run: a message that was sent too early can violate an invariant.
+A `MessageGroup` is either one message or a burst. A burst is more than `FEW` messages in quick succession, with the
+same sender, receiver and delivery status.
+
+Messages that carry neither replicated records nor requests are omitted, with two exceptions. A message is shown if it
+hit a partition. A message is also shown if it is the last event of the run, because sending it too early may be what
+violated an invariant.
 """
 
 from __future__ import annotations

@@ -1,12 +1,16 @@
 """A model of the journal, the database in which a host saves its state on disk.
 
-It loses exactly what a real disk may lose, unless it is set to ignore fsync. Commits that arrive during a transaction
-are grouped into the next one. A transaction that is in progress at a crash is atomic. A power failure may lose a suffix
-of the unsynced commits. The first lost commit may be torn; recovery detects and drops it, as SQLite does with a WAL
-frame whose checksum is wrong. The contents are a `Store`, built with the same merge function (`Store.join`) that gossip
-uses.
+Commits that arrive during a transaction are grouped into the next transaction. The contents are a `Store`, built with
+the same merge function (`Store.join`) that gossip uses.
 
-A disk that ignores fsync acknowledges commits that are only in its cache. No host can recover from that on its own.
+The model loses only what a real disk may lose:
+
+- If the agent crashes during a transaction, the transaction is either written completely or lost.
+- A power failure may also lose any number of the newest unsynced commits. The first lost commit may be partly written
+  (torn). Recovery detects and drops that commit, as SQLite does with a WAL frame whose checksum is wrong.
+
+As a fault, a disk can be set to ignore fsync. It then acknowledges commits that are only in its cache, so a power
+failure can lose synced commits, too. No host can recover from that on its own.
 """
 
 from __future__ import annotations

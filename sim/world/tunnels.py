@@ -1,19 +1,20 @@
 """A model of the liveness probes that determine which transports work between two neighbours.
 
-A tunnel exists when two hosts have both configured it for the same control connection. Each end probes both transports,
-kernel VXLAN and the sleeve (UDP in userspace). A transport is up only if both ends hear each other, so the simulator
-checks whether both directions are currently open. It reports a change after the time that real probes take: a failure
-after about 2.5 seconds, and a recovery after 1.5 seconds (1 second for the sleeve). Nothing happens in between, so an
-unchanged path costs nothing.
+A tunnel exists when two hosts have both configured it for the same control connection. Each end probes two transports:
+kernel VXLAN, and the sleeve (UDP in userspace). The model sends no probes. Instead, it checks whether the transport is
+currently open in both directions, and reports a change after the time that real probes would take. A failure is
+reported after about 2.5 seconds, and a recovery after 1.5 seconds (1 second for the sleeve). A path that does not
+change causes no events.
 
-VXLAN never traverses a NAT, because there is no mapping for its port. The sleeve does if the host behind the NAT has
-dialled: its probes keep the mapping alive. When the mapping is lost, packets get a new source port, which the other end
-adopts.
+VXLAN never traverses a NAT, because the NAT has no mapping for the VXLAN port. The sleeve traverses a NAT if the host
+behind the NAT has dialled, because that host's probes keep the mapping alive. When the mapping is lost, packets get a
+new source port, which the other end adopts.
 
-While neither transport works, the host that dialled opens a TCP stream, which works wherever control connections do. It
-stays open for a while after it is no longer needed.
+While neither transport works, the host that dialled opens a third transport, a TCP stream, which works wherever control
+connections do. The stream stays open for a while after it is no longer needed.
 
-A stalled sleeve process sends no probes and carries no frames. It reports nothing about the time of the stall.
+A stalled sleeve process sends no probes and carries no frames. When it resumes, it does not count the duration of the
+stall as a failure of its paths.
 
 Not modelled: packet loss, which probes tolerate, and the probe format.
 """
