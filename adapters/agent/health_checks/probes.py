@@ -1,13 +1,14 @@
-"""The two kinds of health check that `Checker` runs: a half-open TCP connect, and an external program.
+"""Implements the two kinds of health check for service endpoints: a half-open TCP connect, and an external program.
 
-A TCP check is invisible to the listening application. The SYN-ACK is enough: the connection is reset before the final
-ACK is sent, so it is never accepted, nothing is logged, and no state remains at either end. HAProxy's health checks
-work the same way. A check costs about 20 µs using epoll directly; an asyncio future and timer for each would cost ten
-times as much.
+A TCP check is invisible to the listening application. The check succeeds when the SYN-ACK arrives, and then resets the
+connection instead of sending the final ACK. The application therefore never accepts or logs the connection, and no
+state remains at either end. HAProxy's health checks work the same way. TCP checks use epoll directly and cost about 20
+µs each; an asyncio future and timer per check would cost ten times as much.
 
-The host's administrator installs check programs in one directory, `CHECKS_DIRECTORY`, and `Checker` runs them on
-threads. The program is selected by a replicated record, which any peer can write. That record therefore contains only a
-program name, never a path, and a program runs only if root alone can modify it.
+The host's administrator installs check programs in `CHECKS_DIRECTORY`, and `Checker` (`checker.py`) runs them on
+threads. A service selects its program in a replicated record, which any peer can write. To keep a peer from running
+arbitrary code here, the record contains only a program name, never a path, and a program runs only if root alone can
+modify it.
 """
 
 from __future__ import annotations

@@ -1,13 +1,15 @@
-"""Stores in the API server the peers among which the address range is initially divided.
+"""Stores the initial division of the address range in the API server, so that all nodes use the same division.
 
-All nodes must use the same division, or two pods could get the same address. The first write wins, because the server
-rejects an update of an object that has changed since it was read. The division is stored in the ConfigMap
-`kube-system/weave-net`, which is created and deleted with the manifest.
+The division is the list of peers that each get a share of the range. If nodes used different divisions, two pods could
+get the same address. `core.membership.kubernetes_nodes.ClusterNodes` computes the division that this node proposes. The
+first proposal to be written wins, because the server rejects an update of an object that has changed since it was read.
+`core.ipam.bootstrap` explains why the nodes do not vote instead.
 
-`node_agent` runs a `RangeDivision`, which retries until it gets a response. It checks again after every new node list:
-a server that was restored from a backup may have lost the division, and the nodes then write it back.
-`core.membership.kubernetes_nodes.ClusterNodes` computes the proposal, and `core.ipam.bootstrap` explains why nodes do
-not vote.
+The division is stored in the ConfigMap `kube-system/weave-net`, which is created and deleted with the manifest.
+
+`node_agent` runs a `RangeDivision`, which retries until it has read or stored a division. It reads the ConfigMap again
+after every new list of nodes, because a server that was restored from a backup may have lost the division. The nodes
+then write the division back.
 
 Source: kubernetes.io/docs/reference/using-api/api-concepts, "Resource versions"; `kube-utils` of Weave Net.
 """
