@@ -1,10 +1,12 @@
 """Reads a file of policies for `weave policy apply`: YAML or JSON, in UTF-8 or UTF-16.
 
-The agent validates the policies. This module refuses the mistakes that are hard to find without a line number.
+The agent validates the policies themselves. This module rejects only the mistakes that are hard to find without a line
+number, such as duplicate keys.
 
-YAML 1.1 guesses the type of an unquoted value: `53:53` is 3233, `053` is 43, `no` is false, `1.10` is 1.1. Here the
-field decides instead. The fields in `NUMBERS` take integers in a notation that means the same in every version of YAML.
-Every other value is the string that was written, or null.
+YAML 1.1 guesses the type of an unquoted value: `53:53` is 3233, `053` is 43, `no` is false, `1.10` is 1.1. This module
+takes the type from the field that holds the value instead. The fields in `NUMBERS` hold integers, and accept only
+notations that mean the same in every version of YAML. In any other field, a value is either null or the string as it
+was written.
 """
 
 from __future__ import annotations
