@@ -1,9 +1,12 @@
 """Delays the agent's startup until `weave import` has stopped Weave Net's router (its daemon).
 
-Loading the agent's code and checking the host take most of the startup time. Doing both while the router still forwards
-shortens the traffic interruption, and detects an agent that cannot run before anything has changed. `weave import`
-listens on a socket; an agent that can connect to it waits for one byte. If the command dies instead of sending that
-byte, the agent does not start.
+Loading the agent's code and checking the host take most of the agent's startup time. `weave import` therefore starts
+the agent while the router still forwards traffic. That shortens the traffic interruption, and reveals an agent that
+cannot run before anything has changed.
+
+`weave import` listens on a Unix socket. If the agent can connect to that socket, it waits for one byte, which the
+command sends after it has stopped the router. If the command dies first, the agent does not start. If nothing listens
+on the socket, no migration is in progress, and the agent starts at once.
 """
 
 from __future__ import annotations
