@@ -1,24 +1,28 @@
 """Adds ACCEPT rules to the iptables FORWARD chain on hosts where that chain would drop weavenet's traffic.
 
-In netfilter, a packet must be accepted by every base chain of a hook. The FORWARD chain of either iptables backend can
-therefore drop what our own table accepts, and Docker sets its policy to DROP. Only a rule in that chain can prevent
-this. Our rules are appended, so they override the policy and nothing else: packets that Docker, kube-proxy or
-DOCKER-USER drop explicitly are still dropped. If the chain ends with a catch-all DROP or REJECT, they go just before
-it.
+In netfilter, a packet must be accepted by every base chain of a hook. The FORWARD chain of either iptables backend
+(legacy or nft) can therefore drop what our own nftables table accepts, and Docker sets that chain's policy to DROP.
+Only a rule in the FORWARD chain itself can prevent such drops.
+
+Our rules are appended to the chain, so they override only its policy: packets that Docker, kube-proxy or DOCKER-USER
+drop explicitly are still dropped. If the chain ends with a catch-all DROP or REJECT rule, our rules are inserted just
+before that rule.
 
 Each rule is added only where it is needed:
 
-    marked(bridge)  Two rules that accept packets to and from the bridge if they carry the mark that `nat` sets on an
-                    exposed host. The mark alone is not enough, because Cilium and Calico use the same bit.
-    TRANSLATED      Accepts marked packets after DNAT. It exists only while a service has an endpoint outside the
-                    overlay (`datapath.firewall.services`), because those packets never cross the bridge.
-    within(bridge)  Accepts packets that are bridged between ports. They traverse FORWARD only if
-                    `bridge-nf-call-iptables` is set, as it is by Docker. This affects only broadcast and multicast,
+    marked(bridge)  Two rules that accept packets to and from the bridge if the packets carry `MARK`, which
+                    `datapath.firewall.nat` sets on a host with an overlay address. The rules also match the bridge,
+                    because Cilium and Calico use the same mark bit.
+    TRANSLATED      Accepts packets with `MARK` after DNAT. It exists only while a service has an endpoint outside the
+                    overlay (`datapath.firewall.services`), because packets to such an endpoint may never cross the
+                    bridge.
+    within(bridge)  Accepts packets that are bridged between ports. Such packets traverse FORWARD only if
+                    `bridge-nf-call-iptables` is set, as it is by Docker. Only broadcast and multicast need this rule,
                     because the eBPF programs redirect unicast past the bridge.
 
-Each backend is managed with its own command: nothing else can change iptables-legacy, and iptables-nft may be unable to
-parse rules that nft adds. Chains of other nftables users, such as firewalld, cannot be changed by third parties, so
-`weave doctor` prints instructions for those.
+Each backend is changed with its own iptables command rather than with nft: nft cannot change iptables-legacy, and
+iptables-nft may be unable to parse rules that nft adds. The chains of other nftables users, such as firewalld, cannot
+be changed by third parties, so `weave doctor` prints instructions for those chains instead.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
 """Reads how many packets the kernel has sent to each neighbour (directly connected peer).
 
-`traffic_detection` calls this twice a second, so requests and buffers are prepared in advance. The counters are in an
-eBPF map and cover all transports. The sleeve process (`datapath.sleeve.worker`) opens the map read-only before it drops
-root privileges. Once is enough, because an agent that loads other eBPF programs also starts a new sleeve process.
-Netlink is not used after that, because it waits for the RTNL lock.
+The counters are in an eBPF map and cover all transports. `traffic_detection` reads them twice a second, so the requests
+and buffers are prepared in advance.
+
+The sleeve process (`datapath.sleeve.worker`) opens the map read-only before it drops root privileges. The map never has
+to be reopened, because an agent that loads other eBPF programs also starts a new sleeve process. Only opening the map
+uses netlink, so reading the counters never waits for the RTNL lock.
 
 Source: linux/bpf.h.
 """

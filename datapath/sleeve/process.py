@@ -3,12 +3,13 @@
 The sleeve is the userspace transport. `datapath.driver` calls `start`, `set_tunnel` and `remove_tunnel`. The agent
 polls `fileno`, and `read` then returns `PathUp` and `PathDown` events.
 
-If the worker dies or hangs, it is restarted without tunnels. `tunnels` then shows that they are missing, and the agent
-recreates them. The tunnels' secrets are not stored here. The methods are thread-safe, and only `close` and
-`close_worker` wait for the worker.
+If the worker dies or hangs, it is restarted without any tunnels. This module does not store the tunnels' secrets, so it
+cannot restore them. Instead, `tunnels` no longer lists the lost tunnels, and the agent sets them again.
 
-The worker outlives its agent, and the next agent's worker takes over from it (`handover`). `tunnels` omits inherited
-tunnels, because they are kept only until this agent has set its own tunnel to the same neighbour.
+The worker outlives its agent, and the next agent's worker inherits the tunnels (`handover`). `tunnels` does not list
+inherited tunnels, because each is kept only until the new agent has set its own tunnel to the same neighbour.
+
+The methods are thread-safe, and only `close` and `close_worker` wait for the worker.
 """
 
 from __future__ import annotations

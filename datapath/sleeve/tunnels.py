@@ -1,9 +1,9 @@
-"""The sleeve process's tunnels, indexed by each identifier with which frames, datagrams and probes refer to them.
+"""Holds the sleeve process's tunnels, finds the tunnel for each frame, datagram or probe, and replaces old tunnels.
 
 Two hosts may briefly have two tunnels, because a restarted agent negotiates a new session with each neighbour. The rule
-is **make before break**: both tunnels receive, and the old one keeps sending until the new one is confirmed to work in
-both directions. The old one then lingers for `LINGER_MS`, because the neighbour may take longer to confirm that. Both
-ends follow this rule, so no frame has to wait for a new session.
+is **make before break**: both tunnels receive, but frames are sent through the old tunnel until the new tunnel is
+confirmed to work in both directions. The old tunnel then keeps receiving for `LINGER_MS`, because the neighbour may
+switch to the new tunnel later. Both ends follow this rule, so no frame has to wait for a new session.
 """
 
 from __future__ import annotations
