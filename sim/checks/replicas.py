@@ -1,12 +1,12 @@
 """Checks the simulator's invariants I1, I4 and I7 (see `invariants`) on replicas, the state machines of the hosts.
 
-I1  Hosts relay facts (replicated records) byte for byte, even those of a later software version that they cannot parse.
-    Each copy is compared with what the writer has on disk. Facts that the writer has overwritten, or wrote before it
-    lost its disk, are ignored.
+I1  Hosts relay facts (replicated records) byte for byte, even facts from a later software version that they cannot
+    parse. Each host's copy is compared with what the fact's author has on disk. A fact is ignored if its author has
+    since overwritten it, or has lost its disk.
 I4  Replicas with equal facts derive the same topology, short IDs and address owners. A replica updates its index of
-    facts incrementally, so the check also rebuilds that index and compares. A host that has agreed to a peer's removal
-    (a fence) ignores that peer's later grants of addresses, so address owners are compared only between hosts without
-    fences.
+    facts incrementally, so the check also compares that index with one that it builds from scratch. Address owners are
+    not compared on a host that has agreed to a peer's removal (a fence), because such a host ignores that peer's later
+    grants of addresses.
 I7  Every queue has a limit, which holds under all faults.
 """
 

@@ -1,8 +1,8 @@
 """Tracks what a simulation's users may expect: who was allocated which address, and which requests are pending.
 
-Allocating an address to two users is a `Violation`, unless the allocating host could not know. That happens if an
-operator declared it dead and it has not learned of that yet, or if hosts were launched with different ranges. Such
-duplicates are recorded, and every host must eventually report them.
+Allocating one address to two users is a `Violation`, unless the allocating host could not know of the other allocation.
+That is the case if an operator has declared the host dead and the host has not learned of that yet, or if hosts were
+launched with different IP ranges. Such duplicates are recorded, and every host must eventually report them.
 """
 
 from __future__ import annotations
