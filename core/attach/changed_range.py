@@ -3,9 +3,9 @@
 A bridge address gives the host a route to the address's subnet. The range is usually changed because it overlaps
 another network, so the route to the old range must not remain. The rules are:
 - An allocated address that lies outside the new range is removed.
-- An allocated address that lies inside the new range, but has the old range's prefix length, gets the new prefix
-  length. If the new range contains the whole old range, only Kubernetes nodes make this change. On other hosts, the
-  operator may now intend the old range as a subnet.
+- An allocated address that lies inside the new range gets the new range's prefix length instead of the old range's.
+- If the new range contains the whole old range, the old prefix length stays, because the operator might now use the old
+  range as a subnet. This exception does not apply to Kubernetes nodes.
 - An address that was assigned manually, outside any range, is kept.
 - No address is changed while a local container still needs it as its gateway.
 """

@@ -1,13 +1,11 @@
 """Decides from probes, as in BFD, whether one transport to one neighbour works in both directions.
 
-`Neighbour` has one `Liveness` for each transport. `Neighbour` calls `heard` for each probe received and `tick` as time
-passes, and sends a probe when `is_due` returns true. The current time is always passed as an argument.
+A transport is a way to carry frames to a host: VXLAN in the kernel (fastdp), or the userspace tunnel (the sleeve).
 
 Both ends send probes. Each probe reports whether its sender receives the other end's probes, and announces when the
 next probe will come at the latest. A transport is up while we receive the neighbour's probes and the neighbour reports
-that it receives ours. The transport goes down when a probe is overdue by `Pace.silent_ms`, which is ten probe intervals
-for a transport in use. It comes up again only after several new probes. The state therefore does not flap even at 30 %
-packet loss.
+that it receives ours. A transport in use goes down when a probe is overdue by ten probe intervals. It comes up again
+only after several new probes. The state therefore does not flap even at 30 % packet loss.
 
 Each end chooses its own probe rate, called its pace:
 
@@ -20,7 +18,10 @@ Each end chooses its own probe rate, called its pace:
 Time during which this process did not run does not count towards the timeout (`excuse`).
 
 A neighbour with version 0.1.0 does not announce its pace and expects a fixed rate. We send it four probes a second, or
-one a second on a standby transport.
+one a second on an unused (standby) transport.
+
+`Neighbour` has one `Liveness` for each transport. It calls `heard` for each probe received and `tick` as time passes,
+and sends a probe when `is_due` returns true.
 
 Source: BFD (RFC 5880 §6.8, asynchronous mode with its remote state; §6.6, demand mode).
 """

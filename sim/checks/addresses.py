@@ -1,11 +1,11 @@
-"""Checks the simulator's invariants I2, I8 and I12 (see `invariants`) on the addresses of individual hosts.
+"""Checks the simulator's invariants I2, I8 and I12 (see `invariants`) on the addresses of containers.
 
-I2  No host newly allocates an address while an unmanaged device on its bridge responds to probes for it. A device that
-    appears later, or between the probe and the allocation, cannot be detected.
+I2  No host newly allocates an address while an unmanaged device on its bridge responds to ARP probes for it. A device
+    that appears later, or between the probe and the allocation, cannot be detected.
 I8  After faults end, no host holds an address for an interface that no longer exists.
-I12 An address that was assigned manually on several hosts ends up on exactly one. IPAM does not manage such addresses,
-    so nothing prevents duplicates while hosts are unaware of each other. `core.attach.address_conflicts` decides which
-    container keeps the address.
+I12 An address that was assigned manually to several containers ends up on exactly one. IPAM does not manage such
+    addresses, so nothing prevents duplicates while hosts are unaware of each other. `core.attach.address_conflicts`
+    decides which container keeps the address.
 
 `invariants` runs the first check after each event, and the others at the end of a run, after faults have ended.
 """

@@ -1,13 +1,13 @@
 """Checks the simulator's invariant I18: in a network that is not a full mesh, links become stable after faults end.
 
-A link is a connection that a host publishes to all other hosts for routing. The links are stable if all of these hold:
+In a large network, each host connects to only a few others. It advertises the connections that routing needs, which are
+called links, and withdraws the others. The links are stable if all of these hold:
 
 - No link has changed for `REST_US`.
-- Both ends publish each link.
-- At least one end needs each link for routing. A direct path, which is a shortcut that carries only the traffic of its
-  two ends, must not be published.
+- A link that one end advertises is advertised by the other end too.
+- At least one end needs each link for routing, and not merely as a shortcut for its own traffic.
 
-I9 (all containers reach each other) is checked on the stable links, not while hosts are still pruning links.
+I9 (all containers reach each other) is checked only once the links are stable.
 """
 
 from __future__ import annotations

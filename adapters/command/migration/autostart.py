@@ -1,7 +1,7 @@
 """Keeps Weave Net from starting at boot, and moves two of its files out of weavenet's way; `restore` undoes all of it.
 
-Weave Net's manual has users install its script as `/usr/local/bin/weave`, which shadows our command, and write a unit
-`weave.service`, which shadows our unit. Both are renamed, and every change is recorded before it is made.
+A host that was set up by Weave Net's manual has the script `/usr/local/bin/weave`, which shadows our command, and the
+unit `weave.service`, which shadows ours. Both are renamed, and every change is recorded before it is made.
 """
 
 from __future__ import annotations
