@@ -58,14 +58,14 @@ def test_the_same_password_makes_the_same_key_everywhere_and_another_another() -
     assert len(stretched("")) == 32
 
 
-def test_the_process_begins_anew_without_the_password_in_words_and_environment() -> None:
+def test_the_process_is_executed_again_without_the_password_in_arguments_and_environment() -> None:
     script = (
         "import sys; from adapters.shared import password\n"
         "import os\n"
         "def show(path, words, env): print(os.getpid(), words, sorted(env)); "
         "print(password.from_pipe(int(words[words.index('--password-fd') + 1])) == 'hunter2')\n"
         "os.execve = show\n"
-        "password.begin_anew('adapters.command.cli', 'launch', ['peer'], 'hunter2')\n"
+        "password.reexec_with_pipe('adapters.command.cli', 'launch', ['peer'], 'hunter2')\n"
     )
     env = {"PYTHONPATH": str(ROOT), "WEAVE_PASSWORD": "hunter2", "PATH": os.environ["PATH"]}
     done = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, text=True, check=True)
