@@ -66,6 +66,7 @@ from adapters.agent.runtimes.cni.plugin import CniPlugin
 from adapters.agent.runtimes.connector import Connector
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
+from adapters.agent.stale_flows import StaleFlows
 from adapters.agent.status_reader import StatusReader
 from adapters.agent.storage.journal import HISTORY_FILE, Journal
 from adapters.agent.storage.recorder import RecordedReplica, Recorder, Recording
@@ -108,6 +109,7 @@ from datapath.firewall.overlay_firewall import unsupported_reason as why_no_guar
 from datapath.firewall.published_ports import PortsTable
 from datapath.migration import adopted_connections, gateway_uplink, pod_adoption
 from datapath.netlink.events import Monitor
+from datapath.netns import run_in
 from datapath.sleeve.process import Sleeve
 
 READY_TIMEOUT_S = 15.0
@@ -297,6 +299,8 @@ def user_facing_parts(
     others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
     others += more
     others.append(MigrationPart(settings, replica, requests, partial(gateway_link.ensure, driver.program_fds), note))
+    if config.runs_gateway:
+        others.append(StaleFlows(gateway_socket(settings.data), replica.facts.peers, run_in, note))
     node = None
     cluster = settings.of(KubernetesOptions)
     if cluster is not None:

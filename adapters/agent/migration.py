@@ -20,6 +20,7 @@ import socket
 import struct
 import time
 from collections.abc import Callable, Iterable
+from pathlib import Path
 
 from aiohttp import web
 
@@ -195,7 +196,12 @@ class MigrationPart(AgentPart):
 
 
 def gateway_netns(api: RouterApi) -> str:
-    """Return the network namespace of the process that serves the gateway's API. Raises: OSError."""
+    """Return the gateway's network namespace. Raises: OSError."""
+    return str(gateway_process(api) / "ns/net")
+
+
+def gateway_process(api: RouterApi) -> Path:
+    """Return the directory in `/proc` of the process that serves the gateway's API. Raises: OSError."""
     with connected(api.address, TIMEOUT_S) as connection:
         credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, PEER_CREDENTIALS.size)
-    return f"/proc/{PEER_CREDENTIALS.unpack(credentials)[0]}/ns/net"
+    return Path(f"/proc/{PEER_CREDENTIALS.unpack(credentials)[0]}")

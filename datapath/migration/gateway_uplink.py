@@ -58,6 +58,8 @@ def remove() -> None:
 
 
 def _configure_inner_end() -> None:
+    # The agent connects to the gateway over it.
+    changes.set_link(find_created("lo").index, state="up")
     index = find_created(INNER).index
     changes.add_address(index, f"{GATEWAY}/{PREFIX}")
     changes.set_link(index, state="up")

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from adapters.agent.stale_flows import ROUNDS
 from tests.docker.systemd_host import NEEDS
 from tests.migration.hosts import namespace_hosts
 from tests.migration.network import IMAGE, PASSWORD, Host, Network, on_all
@@ -95,8 +96,10 @@ def test_hosts_move_one_by_one_beside_an_old_side(network: Network) -> None:
     network.migrate(host1, "--first")
     host1.run(f"echo host1 >{GATEWAY}/stopped; set -e{OLD_SIDE}")
     network.wait_for(host1, "docker exec p1 ping -c1 -W2 p3.weave.local", "bytes from 10.36.0.0:")
+    network.wait_for_flushes(1)
 
     network.migrate(host2)
+    network.wait_for_flushes(ROUNDS + 1)
     host1.run(f"echo host1 host2 >{GATEWAY}/stopped")
     network.start(host2, "unnamed", "--label n=new")
     assert network.address("unnamed") == "10.40.0.224", "the lowest address of the ranges that it owned"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -109,6 +110,11 @@ class MigratingCluster(NetworkedCluster):
                 is_over.set()
             work.result()
 
+    def has_flushed_flows(self) -> bool:
+        """Return whether the gateway has accepted a connection that makes Weave Net flush its flows."""
+        log = self.kubectl("logs", "daemonset/weave-net-gateway", *SYSTEM)
+        return bool(re.search(r"127\.0\.0\.1.*connection added", log))
+
     def old_peers(self) -> list[str]:
         """Return the nodes whose ranges Weave Net would reclaim if they were deleted."""
         (config_map,) = self.get("configmaps", "--field-selector=metadata.name=weave-net", *SYSTEM)
@@ -166,6 +172,7 @@ def migrate_under_probes(cluster: MigratingCluster, pods: dict[str, Pod], dead: 
             lines.append(f"{node}: {own:.2f} s, other nodes {others:.2f} s, load {os.getloadavg()[0]:.1f}")
             assert node not in cluster.old_peers()
             if node == first:
+                eventually(cluster.has_flushed_flows, "the agent has connected to the gateway")
                 assert f"not migrated yet: {second}, {third}" in cluster.migrate("finish").stderr
                 assert "the only way is forward" in cluster.migrate("abort").stderr
         since_s = time.monotonic()

@@ -126,6 +126,11 @@ class Network:
             script = f"docker exec {source} ping -c1 -W2 {name}.weave.local"
             self.wait_for(self.containers[source][0], script, f"bytes from {self.address(name)}:")
 
+    def wait_for_flushes(self, count: int) -> None:
+        """Wait until the gateway has accepted so many of the connections that make Weave Net flush its flows."""
+        script = "docker logs weave-gateway 2>&1 | grep -c '127.0.0.1.*connection added'"
+        eventually(lambda: int(self.hosts[0].try_run(script).stdout) >= count, script, timeout_s=self.timeout_s)
+
     def wait_for(self, host: Host, script: str, pattern: str) -> None:
         try:
             eventually(lambda: re.search(pattern, host.try_run(script).stdout), pattern, timeout_s=self.timeout_s)

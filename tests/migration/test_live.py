@@ -104,6 +104,7 @@ def test_containers_keep_addresses_names_and_connections(network: Network, order
     host1, host2, host3 = network.hosts
     populate(network)
     migrate_probed(network, (host1,), "--first")
+    network.wait_for_flushes(1)
     start_everywhere(network, "x")
     network.wait_for(host1, "weave status", r"OnWeaveNet: 2 \(host\d, host\d\)")
     for hosts in ((host2,), (host3,)) if order == "one by one" else ((host2, host3),):

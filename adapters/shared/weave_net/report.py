@@ -12,6 +12,8 @@ from core.types import address_of
 
 GATEWAY_NICKNAME = "weavenet-gateway"
 """Identifies the migration gateway in Weave Net's topology."""
+TRANSIENT_NICKNAME = "weavenet-transient"
+"""Identifies the peer of `handshake.py`, which is not a host."""
 MALFORMED = (ValueError, KeyError, TypeError, AttributeError)
 """What the parsers raise for anything but a report."""
 
@@ -134,7 +136,7 @@ def _topology(router: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     peers = router.get("Peers") or ()
     links = ((str(peer["Name"]), str(one["Name"])) for peer in peers for one in peer.get("Connections") or ())
     reached = _reachable(str(router["Name"]), links)
-    return [peer for peer in peers if peer["Name"] in reached]
+    return [peer for peer in peers if peer["Name"] in reached and peer.get("NickName") != TRANSIENT_NICKNAME]
 
 
 def _reachable(start: str, links: Iterable[tuple[str, str]]) -> set[str]:

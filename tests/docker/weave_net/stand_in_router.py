@@ -1,6 +1,7 @@
 """Stands in for Weave Net's router in a container: serves a recorded report and the DNS routes, and forwards nothing.
 
-As the migration gateway it creates a bridge, and reports the hosts in /gateway/stopped as disconnected.
+As the migration gateway it creates a bridge and logs handshakes. It reports the hosts in /gateway/stopped as
+disconnected.
 """
 
 import json
@@ -8,6 +9,7 @@ import signal
 import socketserver
 import subprocess
 import sys
+import threading
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
@@ -29,6 +31,13 @@ def current_report():
     origins = [own["Name"], *(peer["Name"] for peer in peers)]
     dns = {**report["DNS"], "Entries": [entry for entry in entries if entry["Origin"] in origins]}
     return {**report, "Router": {**router, **own, "Peers": [*peers, {**own, "Connections": links}]}, "DNS": dns}
+
+
+class Mesh(socketserver.StreamRequestHandler):
+    def handle(self):
+        self.wfile.write(b"weave\x01\x02\x01" + bytes(range(32)))
+        if self.rfile.read().startswith(b"weave\x02\x02\x01"):
+            print(f"->[{self.client_address[0]}] connection added", flush=True)
 
 
 class Api(BaseHTTPRequestHandler):
@@ -55,6 +64,8 @@ class Api(BaseHTTPRequestHandler):
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 if is_gateway:
     subprocess.run("ip link add weave type bridge && ip link set weave up", shell=True, check=True)
+    mesh = socketserver.TCPServer(("", int(options["--port"])), Mesh)
+    threading.Thread(target=mesh.serve_forever, daemon=True).start()
     Path(options["--http-addr"]).unlink(missing_ok=True)
     socketserver.UnixStreamServer(options["--http-addr"], Api).serve_forever()
 socketserver.TCPServer.allow_reuse_address = True

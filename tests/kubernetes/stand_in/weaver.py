@@ -60,6 +60,13 @@ def allocate(holder):
         return leases.setdefault(holder, next(cidr for cidr in cidrs if cidr not in leases.values()))
 
 
+class Mesh(socketserver.StreamRequestHandler):
+    def handle(self):
+        self.wfile.write(b"weave\x01\x02\x01" + bytes(range(32)))
+        if self.rfile.read().startswith(b"weave\x02\x02\x01"):
+            print(f"->[{self.client_address[0]}] connection added", flush=True)
+
+
 class Api(BaseHTTPRequestHandler):
     def do_GET(self):
         _, verb, holder = f"{self.path.partition('?')[0]}/".split("/")[:3]
@@ -119,6 +126,8 @@ udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 udp.bind(("", int(options["--port"])))
 signal.signal(signal.SIGTERM, leave)
 if is_gateway:
+    mesh = socketserver.TCPServer(("", int(options["--port"])), Mesh)
+    threading.Thread(target=mesh.serve_forever, daemon=True).start()
     server = socketserver.ThreadingUnixStreamServer(options["--http-addr"], Api)
 else:
     set_up_node()

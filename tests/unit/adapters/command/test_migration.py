@@ -98,6 +98,14 @@ def test_a_router_whose_udp_is_blocked_is_connected() -> None:
     assert all(peer.is_connected for peer in parse_report(document).peers)
 
 
+def test_the_peer_that_flushes_flows_is_not_a_host() -> None:
+    document = recorded()
+    peers, transient = document["Router"]["Peers"], {"Name": "02:77:65:61:76:65", "NickName": "weavenet-transient"}
+    peers[0]["Connections"].append({**transient, "Address": "127.0.0.1:55476", "Established": False})
+    peers.append(transient)
+    assert parse_report(document) == parse_report(recorded())
+
+
 def test_only_the_rules_of_weave_net_are_removed() -> None:
     users = [
         "-A FORWARD -s 198.51.100.0/24 -o weave -j ACCEPT",
