@@ -93,10 +93,6 @@ class SystemdHost(Machine):
         self._weave = WEAVE
         self._group = Path(str(GROUPS), f"weavenet-test-{os.getpid()}")
 
-    @property
-    def _pid(self) -> int:
-        return self.pid
-
     def add_unit(self, name: str, text: str) -> None:
         """Write a unit's file, or a file beside it."""
         file = self.disk / "units" / name

@@ -91,7 +91,7 @@ class NamespaceHost:
     def power_on(self) -> None:
         self._host.boot()
         self._boots += 1
-        port, pid = f"{self.name}-{self._boots}", str(self._host._pid)
+        port, pid = f"{self.name}-{self._boots}", str(self._host.pid)
         mac = f"52:54:00:00:00:0{self.name[-1]}"
         _ip("-n", self._switch, "link", "add", port, "type", "veth", "peer", "eth0", "address", mac, "netns", pid)
         _ip("-n", self._switch, "link", "set", port, "master", "br0", "up")
