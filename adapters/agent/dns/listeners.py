@@ -50,6 +50,9 @@ class Redirect(Protocol):
     def is_supported(self) -> bool:
         """Return whether this host supports such rules."""
 
+    def alarm(self) -> str:
+        """Return why the rules could not be installed, or an empty string."""
+
     def ensure(self, hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> None:
         """Install the rules for exactly these addresses. Raises: OSError."""
 
@@ -91,8 +94,8 @@ class Listeners:
 
     @property
     def needs_polling(self) -> bool:
-        """Whether other programs can affect the result of `update` without changing an address."""
-        return bool(self._hosts or self._docker or self.problem)
+        """Whether the result of `update` can change without a change of an address."""
+        return bool(self._hosts or self._docker or self.problem or self._redirect.alarm())
 
     def update(self, *, is_serving: bool, has_new_addresses: bool) -> None:
         """Reconcile the sockets with the host's addresses, which are read again if they may be new. Raises: OSError.

@@ -104,7 +104,8 @@ def test_a_poll_of_the_dns_listeners_reads_no_addresses() -> None:
 
     host: Any = SimpleNamespace(read=read)
     unused: Any = None
-    with contextlib.closing(Listeners(ServerOptions(port=0), (), unused, unused, host)) as listeners:
+    redirect: Any = SimpleNamespace(alarm=lambda: "")
+    with contextlib.closing(Listeners(ServerOptions(port=0), (), unused, redirect, host)) as listeners:
         listeners.update(is_serving=False, has_new_addresses=True)
         assert not listeners.needs_polling
         addresses.append("127.0.0.1")
@@ -113,6 +114,12 @@ def test_a_poll_of_the_dns_listeners_reads_no_addresses() -> None:
         reads.clear()
         listeners.update(is_serving=False, has_new_addresses=False)
         assert (reads, listeners.addresses) == ([], (("127.0.0.1", 0),))
+
+
+def test_dns_listeners_without_addresses_are_polled_until_their_table_can_be_written() -> None:
+    unused: Any = None
+    redirect: Any = SimpleNamespace(alarm=lambda: "cannot write the nftables table")
+    assert Listeners(ServerOptions(port=0), (), unused, redirect, unused).needs_polling
 
 
 def test_periodic_checks_wake_up_together(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -61,6 +61,9 @@ def is_gone(pid: int) -> bool:
 class NoRules:
     """Leaves the firewall of this machine alone."""
 
+    def alarm(self) -> str:
+        return ""
+
     def ensure(self, *_: object) -> None:
         return
 
