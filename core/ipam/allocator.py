@@ -347,7 +347,11 @@ class Allocator(Component):
         else:
             if body.exact:
                 self._reclaim_from_exited(body.lo)
-            why = "it is cut off or shutting down" if self.is_suspended else parts.space_grants.answer(source, body)
+            wants = (want for allocation in self._pending.values() for want in allocation.wants)
+            is_wanted = any(not isinstance(want, Cidr) and body.lo in want for want in wants)
+            why = "it is cut off or shutting down"
+            if not self.is_suspended:
+                why = parts.space_grants.answer(source, body, is_wanted_here=is_wanted)
             if why:
                 self._context.network.send_to(source, SpaceRefused(body.lo, body.hi, why))
             self.has_granted = self.has_granted or not why

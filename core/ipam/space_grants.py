@@ -36,12 +36,16 @@ class SpaceGrants:
         self._space = space
         self._leases = leases
 
-    def answer(self, requester: PeerName, request: SpaceAsk) -> str:
+    def answer(self, requester: PeerName, request: SpaceAsk, *, is_wanted_here: bool) -> str:
         """Grant free space to a peer. Return the reason for a refusal; empty if a grant was made or none is needed.
 
         The request names the peer's ring, because it may arrive before the peer's facts. A peer with an unclaimed grant
         gets no second one, because the first is still in transit. A request for an address that this host does not own
         is ignored: the peer's facts are stale, and it will learn the owner from newer ones.
+
+        `is_wanted_here` means that a local request waits for an address in the same subnet. It may also need one from
+        an exhausted subnet, so the last free address goes only to a peer with a lower name. Otherwise, waiting hosts
+        would take that address from each other endlessly.
         """
         if self._membership.is_on_other_ring(requester) or request.ring not in ("", self._ring.ring_id):
             return "you share another range, or in another way"
@@ -62,7 +66,8 @@ class SpaceGrants:
             self._space.grant(request.lo, request.hi, requester)
             return ""
         runs = [(hi - lo, lo, hi) for lo, hi in self._spare_runs(request.lo, request.hi)]
-        if not runs:
+        is_reserved = is_wanted_here and requester > self._context.me and sum(run[0] for run in runs) == 1
+        if not runs or is_reserved:
             return "nothing is free here"
         (_, lo, hi), size = max(runs), self._need(requester, request)
         # Blocks that ephemeral hosts have handed back are used again, because each costs a claim while it lies idle.

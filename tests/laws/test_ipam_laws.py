@@ -352,11 +352,11 @@ def test_the_laws_catch_a_giver_that_gives_what_is_in_use(monkeypatch: pytest.Mo
 
     answer = SpaceGrants.answer
 
-    def giving(self, asker, ask) -> str:
+    def giving(self, asker, ask, **options) -> str:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Space, "free_runs", careless)
             patch.setattr(Space, "free_count", lambda self, lo, hi: sum(end - at for at, end in careless(self, lo, hi)))
-            return answer(self, asker, ask)
+            return answer(self, asker, ask, **options)
 
     monkeypatch.setattr(SpaceGrants, "answer", giving)
     assert finds_a_double_owner(monkeypatch, first=10)
