@@ -4,6 +4,9 @@ Two hosts may briefly have two tunnels, because a restarted agent negotiates a n
 is **make before break**: both tunnels receive, but frames are sent through the old tunnel until the new tunnel is
 confirmed to work in both directions. The old tunnel then keeps receiving for `LINGER_MS`, because the neighbour may
 switch to the new tunnel later. Both ends follow this rule, so no frame has to wait for a new session.
+
+A third session may begin when only one end has switched to the second tunnel. Each end then keeps sending through the
+tunnel that it was using, and the other one keeps receiving for `LINGER_MS`.
 """
 
 from __future__ import annotations
@@ -16,6 +19,8 @@ from datapath.sleeve.neighbour import SLEEVE, STREAM, Neighbour
 
 LINGER_MS = 10_000
 """How long the old tunnel keeps receiving after the new one has replaced it."""
+LINGERING_MAX = 2
+"""The maximum number of tunnels to one neighbour, besides the newest and the one in use."""
 HOLD_MS = 70_000
 """How long a tunnel of an earlier agent waits for a new session with its neighbour. That is a little longer than the
 neighbour's agent keeps the link (`core.mesh.sessions.HOLD_MS`)."""
@@ -24,7 +29,7 @@ GROW_MS = 1_000
 
 
 class Tunnels:
-    """The newest tunnel to each neighbour, and the previous one while it exists."""
+    """The newest tunnel to each neighbour, and earlier ones while they exist."""
 
     def __init__(self) -> None:
         self.by_number: dict[int, Neighbour] = {}
@@ -86,18 +91,22 @@ class Tunnels:
         else:
             self._working.pop((path.session, path.transport), None)
 
-    def add(self, tunnel: Neighbour, secret: bytearray) -> tuple[Neighbour, ...]:
+    def add(self, tunnel: Neighbour, secret: bytearray, now_ms: int) -> tuple[Neighbour, ...]:
         """Add a new tunnel to a neighbour; return the old ones that are no longer needed."""
-        peer = tunnel.wanted.peer
-        older = [item for item in (self._previous.pop(peer, None), self._newest.pop(peer, None)) if item is not None]
-        # If there are two old tunnels, only the one in use carries frames.
+        peer, session = tunnel.wanted.peer, tunnel.wanted.session
+        older = self.of(peer)
         kept = next((item for item in older if self._is_worth_keeping(item, tunnel)), None)
-        self._newest[peer] = tunnel
-        self._register(tunnel, secret)
+        lingering: list[Neighbour] = []
+        self._previous.pop(peer, None)
         if kept is not None:
             self._previous[peer] = kept
+            lingering = [item for item in older if item is not kept and item.wanted.session != session][-LINGERING_MAX:]
+        for item in lingering:
+            self._until_ms.setdefault(item, now_ms + LINGER_MS)
+        self._newest[peer] = tunnel
+        self._register(tunnel, secret)
         self._use(tunnel if kept is None else kept, tunnel.wanted.number)
-        return tuple(item for item in older if item is not kept)
+        return tuple(item for item in older if item is not kept and item not in lingering)
 
     def add_inherited(self, tunnel: Neighbour, secret: bytearray, now_ms: int) -> None:
         """Add a tunnel of the previous worker. It stays until the agent sets a new one to that neighbour. If there are

@@ -54,7 +54,7 @@ from datapath.sleeve.spare_sockets import SpareSockets
 from datapath.sleeve.stream import Stream
 from datapath.sleeve.streams import Streams
 from datapath.sleeve.tap import open_tap, restrict_to_root
-from datapath.sleeve.tunnels import Tunnels
+from datapath.sleeve.tunnels import LINGERING_MAX, Tunnels
 
 TICK_MS = 25
 """The minimum interval between two timer ticks."""
@@ -328,9 +328,9 @@ class Worker:
             self._tunnels.renumber(existing, wanted.number)
             return
         neighbour = Neighbour(wanted, bytearray(secret), self._host, self._port, now_ms)
-        for gone in self._tunnels.add(neighbour, bytearray(secret)):
+        for gone in self._tunnels.add(neighbour, bytearray(secret), now_ms):
             self._drop_tunnel(gone)
-        assert len(self._tunnels) <= 2 * TUNNELS_MAX, "more tunnels than numbers"
+        assert len(self._tunnels) <= (2 + LINGERING_MAX) * TUNNELS_MAX, "more tunnels than short IDs allow"
         self._decoder.tunnels[neighbour.receiving.receiver] = neighbour.receiving
         old = self._tunnels.previous_in_use(wanted.session)
         if old is None or old.endpoint.socket is None:

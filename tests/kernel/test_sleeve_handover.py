@@ -22,7 +22,8 @@ from datapath.sleeve.tunnels import LINGER_MS
 from tests.kernel.worker_world import SECRET, SleeveHost, pair, tunnel
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
-NEXT_SESSION, NEXT_SECRET = "fedcba9876543210", bytes(range(32, 64))
+NEXT_SESSION, THIRD_SESSION = "fedcba9876543210", "0011223344556677"
+DROP_MTU_PROBES = "table ip mtu { chain input { type filter hook input priority 0; udp length > 1450 drop; }; }"
 EVERY_S = "0.005"
 BUSY_S = 2.0
 """How long a worker waits for a processor."""
@@ -70,10 +71,10 @@ class Pings:
         return max(0, sent - got - 1)
 
 
-def renew(host: SleeveHost, other: int, *, outbound: bool, is_sealed: bool) -> None:
+def renew(host: SleeveHost, other: int, *, outbound: bool, is_sealed: bool, session: str = NEXT_SESSION) -> None:
     """Set the tunnel of a new session."""
-    wish = replace(tunnel(other, f"198.18.0.{other}", outbound=outbound, is_sealed=is_sealed), session=NEXT_SESSION)
-    host.run(lambda: host.sleeve.set_tunnel(wish, NEXT_SECRET))
+    wish = replace(tunnel(other, f"198.18.0.{other}", outbound=outbound, is_sealed=is_sealed), session=session)
+    host.run(lambda: host.sleeve.set_tunnel(wish, session.encode() * 2))
 
 
 def test_no_frame_is_lost_when_an_agent_goes_and_another_one_comes(hosts: tuple[SleeveHost, SleeveHost]) -> None:
@@ -99,6 +100,28 @@ def test_no_frame_is_lost_when_an_agent_goes_and_another_one_comes(hosts: tuple[
         for host in hosts:
             host.wait(lambda host=host: host.mtu() > 1300)  # type: ignore[misc]  # as above
         time.sleep(LINGER_MS / 1000 + 1)
+    assert pings.lost == 0, pings.said
+
+
+def test_no_frame_is_lost_when_a_third_session_begins_after_only_one_end_has_switched(
+    sealed: tuple[SleeveHost, SleeveHost],
+) -> None:
+    """A clock jump just after a restart does this. Here, lost path MTU probes delay the switch of the second host."""
+    one, two = sealed
+    for host in sealed:
+        host.wait(lambda host=host: host.mtu() > 1300)
+    nft = ("ip", "netns", "exec", one.name, "nft")
+    with Pings(one) as pings:
+        subprocess.run((*nft, DROP_MTU_PROBES), check=True)
+        one.events.clear()
+        renew(one, 2, outbound=True, is_sealed=True)
+        renew(two, 1, outbound=False, is_sealed=True)
+        # The first report only repeats the MTU of the old tunnel.
+        one.wait(lambda: len(one.events) > 1 and one.mtu() > 1300)
+        renew(one, 2, outbound=True, is_sealed=True, session=THIRD_SESSION)
+        renew(two, 1, outbound=False, is_sealed=True, session=THIRD_SESSION)
+        subprocess.run((*nft, "delete table ip mtu"), check=True)
+        time.sleep(1)
     assert pings.lost == 0, pings.said
 
 

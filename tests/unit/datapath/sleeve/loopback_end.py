@@ -32,7 +32,7 @@ class End:
         if is_sealed:
             self.neighbour.sending.keys.use(cipher)
         self.tunnels = Tunnels()
-        self.tunnels.add(self.neighbour, bytearray(SECRET))
+        self.tunnels.add(self.neighbour, bytearray(SECRET), 0)
         self.kernel, self.tap = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.udp.bind(("127.0.0.1", 0))

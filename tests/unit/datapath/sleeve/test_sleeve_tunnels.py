@@ -5,9 +5,11 @@ from __future__ import annotations
 import socket
 from dataclasses import replace
 
+import pytest
+
 from datapath.sleeve.control import Path, SetTunnel
 from datapath.sleeve.neighbour import SLEEVE, Neighbour
-from datapath.sleeve.tunnels import GROW_MS, HOLD_MS, LINGER_MS, Tunnels
+from datapath.sleeve.tunnels import GROW_MS, HOLD_MS, LINGER_MS, LINGERING_MAX, Tunnels
 
 PEER, NUMBER = "02:00:00:00:00:02", 7
 OLD, NEW, NEWEST = "old", "new", "newest"
@@ -35,7 +37,7 @@ def neighbour(session: str, number: int = NUMBER) -> Neighbour:
 
 def add(tunnels: Tunnels, session: str, number: int = NUMBER) -> tuple[Neighbour, tuple[Neighbour, ...]]:
     made = neighbour(session, number)
-    gone = tunnels.add(made, bytearray(b"x" * 32))
+    gone = tunnels.add(made, bytearray(b"x" * 32), NOW_MS)
     for one in gone:
         tunnels.remove(one)
     return made, gone
@@ -77,15 +79,31 @@ def test_a_tunnel_that_does_not_work_is_replaced_at_once() -> None:
     assert tunnels.by_number[NUMBER] is newest
 
 
-def test_of_three_tunnels_the_one_in_use_and_the_newest_stay() -> None:
+@pytest.mark.parametrize("has_switched", [False, True])
+def test_a_third_session_does_not_remove_the_tunnel_that_the_neighbour_may_be_using(has_switched: bool) -> None:
+    """The two ends do not switch to the second tunnel at the same moment."""
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
     goes(tunnels, OLD)
     new, _ = add(tunnels, NEW)
+    goes(tunnels, NEW, is_up=has_switched)
+    tunnels.settle(NOW_MS)
+    used, unused = (new, old) if has_switched else (old, new)
     newest, gone = add(tunnels, NEWEST)
-    assert gone == (new,)
-    assert set(tunnels) == {old, newest}
-    assert tunnels.by_number == {NUMBER: old}, "the newest is not proved yet"
+    assert gone == ()
+    assert set(tunnels.by_receiver.values()) == {old, new, newest}
+    assert tunnels.settle(NOW_MS + LINGER_MS - 1) == ()
+    assert tunnels.settle(NOW_MS + LINGER_MS) == (unused,)
+    assert tunnels.by_number == {NUMBER: used}, "the newest is not confirmed yet"
+
+
+def test_a_neighbour_that_keeps_reconnecting_has_a_limited_number_of_tunnels() -> None:
+    tunnels = Tunnels()
+    old, _ = add(tunnels, OLD)
+    goes(tunnels, OLD)
+    made = [add(tunnels, f"session {number}")[0] for number in range(20)]
+    assert set(tunnels) == {old, *made[-1 - LINGERING_MAX :]}
+    assert tunnels.by_number == {NUMBER: old}
 
 
 def test_small_datagrams_are_not_taken_in_place_of_large_ones_before_it_was_tried() -> None:
