@@ -16,6 +16,8 @@ up. This module also repeats announcements that may have been missed:
   event while the two agents are not connected.
 - When the overlay port is back in a bridge that was missing, this host announces its new addresses again. This host
   also rewrites a link fact, which makes the other hosts do the same.
+- When this host has caught up with its peers, new addresses are announced again. After a reinstall, the other hosts
+  learn this host's short ID only then, and drop its frames until they do.
 - After a restart, the agent treats all addresses as new, because it does not know which announcements arrived.
 
 Announcements are rate-limited, so that flapping links cost little. A round of repetitions starts at most every
@@ -93,6 +95,7 @@ class GratuitousArp(Component):
         self._interfaces = interfaces
         self._links = context.facts.watch(LinkRecord)
         self._reached: frozenset[PeerName] | None = None
+        self._was_in_sync = False
         attachments = [read_attachment_key(key) for key, _ in context.facts.of(context.me, AttachmentRecord)]
         all_peers = frozenset((context.me, *context.facts.peers()))
         self._missed_by: dict[AttachmentId, frozenset[PeerName]] = dict.fromkeys(
@@ -182,7 +185,8 @@ class GratuitousArp(Component):
         if before is not reached and self._missed_by:
             back = reached | {self._context.me} if before is None else reached - before
             self._rounds_left_of.update(dict.fromkeys(sorted(back), ROUNDS))
-        if self._links:
+        was_in_sync, self._was_in_sync = self._was_in_sync, self._context.in_sync
+        if self._links or (self._was_in_sync and not was_in_sync):
             self._links.clear()
             self._repeat_new()
         self._plan_round(AFTER_MS)
