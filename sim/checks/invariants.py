@@ -91,7 +91,7 @@ class Checks:
         # The global observer, which has every fact from the moment at which it is durable on its writer's disk.
         self._store, self._facts = Store(), FactIndex(Origin("", 0))
         self._rings = RingChecks(simulation, self._facts)
-        self._reachability = ReachabilityChecks(simulation, self._store, self._facts)
+        self._reachability = ReachabilityChecks(simulation, self._store)
         self._differs: dict[int, tuple[dict[tuple[str, ...], KernelObject], int]] = {}
         self._relayed = RelayedFacts()
         self._foreign_addresses = ForeignAddressChecks()

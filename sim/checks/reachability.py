@@ -17,7 +17,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.config import Recovered
-from core.facts.index import FactIndex
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, parse
 from core.kernel.nat_objects import NatRules
@@ -55,12 +54,12 @@ REPORT_US = (10_000_000, 75_000_000)
 class ReachabilityChecks:
     """Sends frames and checks where they are delivered."""
 
-    def __init__(self, simulation: Simulation, store: Store, facts: FactIndex) -> None:
-        """`store` and `facts` are those of the global observer."""
+    def __init__(self, simulation: Simulation, store: Store) -> None:
+        """`store` is that of the global observer."""
         self._simulation = simulation
         self._hosts = simulation.world.hosts
         self._traffic = simulation.world.traffic
-        self._store, self._facts = store, facts
+        self._store = store
         self._snapshots = 0
         self._incarnations: dict[int, int] = {}
         self._blockers: dict[int, dict[tuple[str, ...], tuple[KernelObject, int, bool]]] = {}
@@ -203,13 +202,12 @@ class ReachabilityChecks:
                 raise Violation(f"I11: {host.name} sends unencrypted VXLAN to {other.name}")
 
     def _granted(self, host: Host, endpoint: EndpointId) -> tuple[str, ...]:
-        """Return the durable addresses of an attachment, falling back to the facts of earlier incarnations."""
+        """Return the durable addresses of an attachment, falling back to the facts of other incarnations."""
         key = attachment_key(*endpoint)
-        record = self._facts.get(host.config.peer, key, AttachmentRecord)
-        if record is not None:
-            return record.addresses
         incarnations = [origin for origin in self._store.origins() if origin.peer == host.config.peer]
-        for origin in sorted(incarnations, key=lambda origin: -origin.incarnation):
+        # The running incarnation is not the highest if the clock was set back before a reinstall.
+        running = None if host.replica is None else host.replica.facts.me
+        for origin in sorted(incarnations, key=lambda origin: (origin != running, -origin.incarnation)):
             stream = self._store.stream(origin)
             fact = None if stream is None else stream.get(key)
             if fact is not None:
