@@ -4,15 +4,16 @@
 - If an ephemeral host is removed during a partition, it must have stopped allocating addresses before the removal.
 - In a scenario whose address range is never exhausted (`Scenario.plenty`), no address is ever used twice.
 - After faults end, vanished ephemeral hosts own no addresses. This is not required while a non-ephemeral host is down,
-  because that host cannot agree to the removal.
+  because that host cannot agree to the removal. Nor is it required if all hosts are ephemeral and the remaining ones
+  cannot prove that they are the majority.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.facts.keys import RETIRED_PREFIX, read_retired_key, retired_key
-from core.facts.types import AddressRecord, RetiredRecord, parse
+from core.facts.keys import RETIRED_PREFIX, read_link_key, read_retired_key, retired_key
+from core.facts.types import AddressRecord, LinkRecord, RetiredRecord, parse
 from core.replica import Replica
 from core.types import PeerName
 from crdt.fact import Delta
@@ -53,11 +54,21 @@ class EphemeralChecks:
             return
         for host, replica in replicas:
             ring = replica.allocator.ring
-            for peer in () if ring is None else ring.view().shares():
+            for peer in () if ring is None or self._has_too_few_witnesses(replica) else ring.view().shares():
                 owner = self._ephemeral.get(peer)
                 if owner is not None and owner.replica is None:
                     yield f"I19: {owner.name} has vanished, but still owns addresses according to {host.name}"
                     break
+
+    def _has_too_few_witnesses(self, replica: Replica) -> bool:
+        """Return whether, without permanent hosts, the vanished hosts had links to fewer others than their number.
+
+        The remaining hosts then look like a minority that has grown since a partition began.
+        """
+        vanished = [peer for peer, host in self._ephemeral.items() if host.replica is None]
+        linked = {read_link_key(key) for peer in vanished for key, _ in replica.facts.of(peer, LinkRecord)}
+        is_all_ephemeral = len(self._ephemeral) == len(self._simulation.world.hosts)
+        return is_all_ephemeral and 0 < len(linked.difference(vanished)) < len(vanished)
 
     def _removed(self, remover: Host, peer: PeerName, record: RetiredRecord) -> None:
         if peer in self._simulation.called_dead:

@@ -165,6 +165,19 @@ def test_without_permanent_hosts_the_majority_goes_on_and_newcomers_do_not_make_
     assert network.owners(H1).keys() == {"h1", "h2"}
 
 
+def test_a_majority_that_cannot_prove_it_waits_for_the_operator() -> None:
+    """Of the three remaining hosts, only h2 was connected to the two that vanish."""
+    walls = tuple((one, other) for one in range(5) for other in range(5) if abs(one - other) > 1)
+    network = Network("eeeee", walls=walls)
+    network.do(*(Take(host, (f"c{host}",)) for host in (H0, H3, H4)), then_s=30)
+    network.do(CutPower(H3), CutPower(H4), then_s=TIMEOUT_S + 2 * NOTICE_S)
+    network.do(Take(H0, ("web",)))
+    assert not network.address(H0, "web")
+    network.do(RemovePeers(H0, (H3, H4), False), then_s=60)
+    assert network.address(H0, "web")
+    assert network.owners().keys() <= {"h0", "h1", "h2"}
+
+
 def test_addresses_that_a_removed_host_had_in_use_come_last() -> None:
     network = with_containers("peP", "10.32.0.0/28")
     doubtful = network.address(H1, "c1")
