@@ -1,16 +1,9 @@
-"""Reports the progress of a live migration from Weave Net, and serves the migration gateway on the host that runs it.
+"""The agent's part in a live migration from Weave Net: reports progress, and keeps the migration gateway in sync.
 
-The gateway is an extra Weave Net router on the first migrated host. It forwards traffic between Weave Net and weavenet
-(`core.membership.migration`).
-
-On every migrated host, the agent's status shows which hosts still run Weave Net. On the gateway's host, the agent also:
-
-- keeps the gateway connected to the bridge;
-- publishes the list of hosts that still run Weave Net;
-- copies DNS records from each network to the other. The copies are registered under a separate owner, so no copy is
-  copied back as if it were an original;
-- registers Weave Net's own DNS records at the gateway, too. Weave Net drops the records of a router that stops, but the
-  unmigrated hosts must keep resolving the containers of a host that is being migrated.
+Hosts are migrated one at a time. Meanwhile, the first migrated host runs the gateway: an extra Weave Net daemon that
+forwards traffic between migrated and unmigrated hosts (`core.membership.migration`). The agent on that host keeps the
+gateway connected to its bridge, and copies DNS records between Weave Net and weavenet in both directions. It also
+publishes which hosts still run Weave Net, and every agent shows that list in its status.
 """
 
 from __future__ import annotations
@@ -155,6 +148,13 @@ class MigrationPart(AgentPart):
             await self._command(SetRemainingHosts(tuple(sorted(hosts))))
 
     async def _copy_records(self, gateway: str) -> None:
+        """Copy DNS records from each network to the other.
+
+        The copies are registered under a separate owner, so no copy is copied back as if it were an original.
+
+        Weave Net's own records are registered at the gateway, too. Weave Net drops the records of a router that stops,
+        but the unmigrated hosts must keep resolving the containers of a host that is being migrated.
+        """
         entries = await asyncio.to_thread(self._api.entries)
         old = {(one.name, one.address) for one in entries if one.origin != gateway and not one.is_deleted}
         deleted = {(one.name, one.address) for one in entries if one.origin != gateway and one.is_deleted}

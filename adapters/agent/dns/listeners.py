@@ -1,12 +1,10 @@
-"""Opens the sockets of the unprivileged DNS server, and keeps them in sync with the host's addresses.
+"""Opens the listening sockets of weavenet's DNS server, and keeps them in sync with the host's addresses.
 
-Attached containers send queries to fixed addresses in a dedicated network namespace (`datapath/devices/dns_port.py`).
-All other clients send queries to one of the host's addresses.
+The DNS server runs as a separate, unprivileged process, so the agent opens the sockets for it. There are two groups:
 
-On the host's addresses, port 53 is normally left free for other DNS servers. Our sockets bind to another port, and
-nftables rules redirect queries from port 53 to that port (`datapath/firewall/dns_redirect.py`). An address on which
-another program listens on port 53 is skipped. Our sockets bind to port 53 itself only if the user has specified the
-address to listen on, or if nftables is unavailable.
+- Sockets on fixed addresses in a dedicated network namespace, for containers on the overlay network
+  (`datapath/devices/dns_port.py`).
+- Sockets on the host's own addresses, for all other clients.
 
 The sockets of a previous DNS server process are reused, so queries that arrive during a restart are queued, not lost.
 """
@@ -58,7 +56,13 @@ class Redirect(Protocol):
 
 
 class Listeners:
-    """All sockets of the DNS server. Methods may block, and must not run concurrently."""
+    """All sockets of the DNS server. Methods may block, and must not run concurrently.
+
+    On the host's addresses, port 53 is normally left free for other DNS servers. Our sockets bind to another port, and
+    nftables rules redirect queries from port 53 to that port (`datapath/firewall/dns_redirect.py`). An address on which
+    another program listens on port 53 is skipped. Our sockets bind to port 53 itself only if the user has specified the
+    address to listen on, or if nftables is unavailable.
+    """
 
     def __init__(
         self,

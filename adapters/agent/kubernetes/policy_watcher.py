@@ -1,19 +1,11 @@
-"""Watches the network policies and namespaces of a Kubernetes cluster, and reports them as `PoliciesListed` events.
+"""Watches the network policies and namespaces of a Kubernetes cluster, so that the agent can enforce the policies.
 
-Three kinds of object are watched: Namespace, NetworkPolicy and ClusterNetworkPolicy. Nothing is reported until all
-three kinds have been listed, because a partial set of policies would give different verdicts.
+Three kinds of object are watched: Namespace, NetworkPolicy and ClusterNetworkPolicy. They are reported to the agent's
+state machine (`core/replica.py`) as `PoliciesListed` events. Nothing is reported until all three kinds have been
+listed, because a partial set of policies could allow or deny the wrong traffic.
 
-ClusterNetworkPolicy is a CRD, and may not be installed. In that case the kind counts as listed and empty, and the nodes
-poll the API server until the CRD appears. The total polling rate does not grow with the cluster:
-
-- One node copies the policies into weavenet's replicated state (`core/policy/registry.py`). Only that node polls every
-  few seconds.
-- The other nodes poll less often as the number of nodes grows. They poll early when a ClusterNetworkPolicy appears in
-  the replicated state.
-
-If the cluster serves the CRD only in an API version that this agent does not know, the agent raises an alarm and parses
-the policies as if they had a known version. If a policy then cannot be parsed, its last known revision stays in effect.
-If there is no such revision, a stricter policy is enforced in its place.
+ClusterNetworkPolicy is a CRD, and may not be installed. In that case, the watcher assumes that there are no such
+policies, and polls the API server until the CRD appears.
 """
 
 from __future__ import annotations
@@ -125,7 +117,11 @@ class PolicyWatch:
         )
 
     async def _follow_extension(self) -> None:
-        """Watch ClusterNetworkPolicy in the version that the server serves, if any."""
+        """Watch ClusterNetworkPolicy in the version that the server serves, if any.
+
+        If the server has only versions that this agent does not know, `alarm` reports that, and the policies are parsed
+        as if they had a known version.
+        """
         while True:
             followed, copies = self._version, self._hints().copies
             await self._follow_version()
@@ -141,7 +137,12 @@ class PolicyWatch:
                 await self._wait_for_next_poll(copies)
 
     async def _wait_for_next_poll(self, copies: tuple[str, ...]) -> None:
-        """Wait for the poll interval, or until the copies in the facts have changed since the last poll."""
+        """Wait for the poll interval, or until the copies in the facts have changed since the last poll.
+
+        The total polling rate does not grow with the cluster. One node copies the policies into facts
+        (`core/policy/registry.py`), and only that node polls every `MISSING_S`. The other nodes poll less often as the
+        number of nodes grows.
+        """
         waited_s, jitter = 0.0, random.uniform(1, 2)
         while True:
             await asyncio.sleep(MISSING_S)
@@ -193,7 +194,10 @@ class PolicyWatch:
             self._kind_listed(CLUSTER_POLICY, (), 0)
 
     def _text(self, kind: str, item: Json) -> str:
-        """Return an object's JSON, or its last known revision if it has an unknown version and cannot be parsed."""
+        """Return an object's JSON, or its last known revision if it has an unknown version and cannot be parsed.
+
+        If there is no earlier revision, the JSON is returned as it is, and a stricter policy is enforced in its place.
+        """
         key, text = key_of(kind, item), text_of(kind, item)
         if kind == CLUSTER_POLICY and self._version not in VERSIONS:
             try:

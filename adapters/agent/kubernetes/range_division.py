@@ -1,15 +1,9 @@
-"""Stores the initial division of the address range in the API server, so that all nodes use the same division.
+"""Stores in a ConfigMap how a new cluster's pod address range is divided among its nodes.
 
-The division is the list of peers that each get a share of the range. If nodes used different divisions, two pods could
-get the same address. `core.membership.kubernetes_nodes.ClusterNodes` computes the division that this node proposes. The
-first proposal to be written wins, because the server rejects an update of an object that has changed since it was read.
-`core.ipam.bootstrap` explains why the nodes do not vote instead.
-
-The division is stored in the ConfigMap `kube-system/weave-net`, which is created and deleted with the manifest.
-
-`node_agent` runs a `RangeDivision`, which retries until it has read or stored a division. It reads the ConfigMap again
-after every new list of nodes, because a server that was restored from a backup may have lost the division. The nodes
-then write the division back.
+Each node allocates pod addresses from its own share of the range. The initial shares follow from one list of nodes,
+called the division. All nodes must use the same list, or two pods could get the same address. Any node may propose a
+list, and the first one that is written to the ConfigMap `kube-system/weave-net` wins: the API server rejects an update
+of an object that has changed since it was read.
 
 Source: kubernetes.io/docs/reference/using-api/api-concepts, "Resource versions"; `kube-utils` of Weave Net.
 """
@@ -39,7 +33,12 @@ PEER = re.compile(rf"[0-9a-f:]{{1,64}}|{WEAVE_NET}")
 
 
 class RangeDivision:
-    """Reads the division of the range from the API server, or stores the one that this node knows or proposes."""
+    """Reads the division of the range from the API server, or stores the one that this node knows or proposes.
+
+    `node_agent` runs it, and `core.membership.kubernetes_nodes.ClusterNodes` computes the proposal.
+    `core.ipam.bootstrap` explains why the nodes do not vote instead. The ConfigMap is created and deleted with the
+    manifest.
+    """
 
     def __init__(
         self,
@@ -65,7 +64,10 @@ class RangeDivision:
         """Why the division cannot be stored; empty if it can."""
 
     def recheck(self) -> None:
-        """Check again after a new node list, because the server may have lost the division."""
+        """Check again after a new node list, because the server may have lost the division.
+
+        That happens when the server is restored from a backup. The nodes then write the division back.
+        """
         self._is_doubted.set()
 
     async def run(self) -> None:

@@ -1,23 +1,9 @@
-"""Decides with which options, peers and encryption key an agent starts.
+"""Determines the options, peers and encryption key with which the agent starts.
 
-The options and the key depend on what starts the agent:
-
-- `weave launch`, `weave upgrade`, `weave set-password` or Docker: the options are the agent's arguments. The command
-  supplies the key, which is saved for later starts.
-- The systemd unit, after `weave launch`: the options are those in `/etc/default/weave`, followed by those that
-  `weave launch` has saved for the unit. The agent uses the key of that launch, or else the password in
-  `/etc/default/weave`.
-- The systemd unit, without `weave launch` (`systemctl enable --now weave`): the agent uses the options and the password
-  in `/etc/default/weave`. If that file sets no options, the saved options apply. If it sets no password, the saved key
-  applies.
-- Another supervisor that runs `weave agent`: the options are the agent's arguments. Without a password, the agent uses
-  the saved key if it resumes, or if the host was launched with `--secure` or `--join`.
-- Kubernetes: the options come from the manifest, and the password from the Secret. The saved configuration is neither
-  read nor written.
-
-If systemd, another supervisor or Kubernetes passes a password directly to the agent, neither that password nor its key
-is saved, because the password is passed again at every start. `adapters/shared/saved_config.py` describes the saved
-configuration.
+The agent can be started by a command such as `weave launch`, by systemd, by Docker, by Kubernetes or by another
+supervisor. Depending on which of these starts it, the settings come from its arguments, from `/etc/default/weave`, or
+from the configuration that an earlier launch has saved (`adapters/shared/saved_config.py`). `resolve` picks the source,
+and lists the rules for each case.
 """
 
 from __future__ import annotations
@@ -110,6 +96,16 @@ def open_ready_fd(internal: Mapping[str, str], env: Mapping[str, str]) -> int | 
 def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool) -> Start:
     """Return how this agent starts, and apply the variables and the working directory of its launch.
 
+    The options and the key depend on what starts the agent:
+
+    - `weave launch`, `weave upgrade`, `weave set-password` or Docker: the options are the agent's arguments. The
+      command supplies the key, which is saved for later starts.
+    - The systemd unit: see `_unit_start`.
+    - Another supervisor that runs `weave agent`: the options are the agent's arguments. Without a password, the agent
+      uses the saved key if it resumes, or if the host was launched with `--secure` or `--join`.
+    - Kubernetes: the options come from the manifest, and the password from the Secret. The saved configuration is
+      neither read nor written.
+
     `is_awaited`: a command is waiting for the result. Raises: Failure, LaunchError, PasswordError, OSError.
     """
     if is_unit(env):
@@ -131,6 +127,15 @@ def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[st
 def _unit_start(
     args: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool
 ) -> Start:
+    """Return how the agent of the systemd unit starts.
+
+    After `weave launch`, the options are those in `/etc/default/weave`, followed by those that the launch has saved for
+    the unit. The agent uses the key of that launch, or else the password in `/etc/default/weave`.
+
+    Without `weave launch` (`systemctl enable --now weave`), the agent uses the options and the password in
+    `/etc/default/weave`. If that file sets no options, the saved options apply. If it sets no password, the saved key
+    applies.
+    """
     defaults = etc_default_weave.read()
     args = defaults.without_comment(args, value_options())
     key, _ = _key(internal)
@@ -176,7 +181,11 @@ def _apply(launch: Launch | None, args: list[str], env: MutableMapping[str, str]
 
 
 def _key(internal: Mapping[str, str]) -> tuple[bytes | None, bool]:
-    """Return the key that the agent was given, and whether it may be saved. Raises: Failure, PasswordError, OSError."""
+    """Return the key that the agent was given, and whether it may be saved. Raises: Failure, PasswordError, OSError.
+
+    If systemd, another supervisor or Kubernetes passes a password directly, neither the password nor its key is saved,
+    because the password is passed again at every start.
+    """
     if not {KEY_FILE_OPTION, KEY_FD_OPTION, FD_OPTION} & internal.keys():
         return None, False
     protect_process()

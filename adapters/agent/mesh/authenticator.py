@@ -1,15 +1,8 @@
-"""Runs the handshake on a new connection, with a timeout and a rate limit on password guesses.
+"""Authenticates new connections between agents, with a timeout and a rate limit on password guesses.
 
-`Transport` calls `authenticate` for each connection, before any message. The messages of the handshake are in
-`handshake.py`.
-
-The handshake uses SPAKE2, in which each end sends a share: a public value that is computed from its password. Our
-response to a share lets the sender test one password, so a guess is counted when we respond. We do not respond if the
-sender has already closed the connection, which is common for clients that have waited in the accept queue of a slow
-host. Such a client learns nothing and costs no computation, so no guess is counted.
-
-Guesses on inbound and on outbound connections are counted separately. Otherwise an attacker could make wrong guesses
-from the address of a peer, and so prevent this host from dialling that peer.
+`transport.py` calls `authenticate` for each inbound and outbound connection, before any message is exchanged. This
+module does the socket I/O for the handshake protocol in `handshake.py`. Each handshake lets the other end test one
+password, so failed handshakes are rate-limited per remote IP address.
 """
 
 from __future__ import annotations
@@ -42,7 +35,16 @@ ADDRESSES_MAX = 4096
 
 
 class Authenticator:
-    """Authenticates the peers of one agent."""
+    """Authenticates the peers of one agent.
+
+    A guess is counted when we respond to the other end's SPAKE2 share, because the response lets that end test one
+    password. We do not respond if the other end has already closed the connection, which is common for clients that
+    have waited in the accept queue of a slow host. Such a client learns nothing and costs no computation, so no guess
+    is counted.
+
+    Guesses on inbound and on outbound connections are counted separately. Otherwise an attacker could make wrong
+    guesses from the address of a peer, and so prevent this host from dialling that peer.
+    """
 
     def __init__(self, key: bytes | None) -> None:
         """`key` is what was derived from one password or two (`password.stretched`); None without a password."""

@@ -1,48 +1,17 @@
-"""The handshake on a new connection: both ends exchange versions and prove that they know the password.
+"""The handshake on a new TCP connection between two agents: agrees on a version and a secret, and checks the password.
 
-This is a state machine without I/O: it takes received bytes and returns the bytes to send. `authenticator.py` runs it
-on a connection, before the first frame. The caller must pass in exactly `wants` bytes at a time, and so needs no larger
-buffer.
+The password is checked with SPAKE2 (RFC 9382), a password-authenticated key exchange. Each end sends a share, which is
+a public value computed from the password and a random scalar. Both ends derive a key from the two shares, and each
+sends a proof that it has this key. Without a password, only the preambles are exchanged, and nothing is protected.
 
-    dialler                                        acceptor
-    preamble [share]   ------------------------->
-                       <-------------------------  preamble [share]
-    [proof]            ------------------------->
-                       <-------------------------  [proof]
+    dialler (A in SPAKE2)                          acceptor (B)
+    preamble, share    ------------------------->
+                       <-------------------------  preamble, share
+    proof              ------------------------->
+                       <-------------------------  proof
 
-A preamble has 40 bytes: `weave`, the lowest and the highest version, flags, and 32 random bytes. Shares and proofs have
-32 bytes each, and are exchanged only if both ends have a password. At most 104 bytes are read before the other end has
-proved that it knows the password.
-
-With a password, the handshake is SPAKE2 (RFC 9382; the dialler is A). A share is a public value that an end computes
-from the password and a secret random scalar. An eavesdropper learns nothing about the password from the shares. A proof
-shows that its sender has derived the same key from both shares.
-
-- An attacker who takes part in a handshake can test one password: the one from which the attacker computed its share.
-- Anyone who receives a proof can check a guess against it without being noticed. The dialler therefore sends its proof
-  first, because we decide which hosts we dial and how often. A client that connects to us gets our proof only after its
-  own proof was correct, so we see and count each wrong guess.
-- Our response to a share can also confirm a guess. A share that is computed from the right password without a secret
-  scalar yields no key and is refused, whereas any other share gets a response. The caller must therefore apply its rate
-  limit before it passes in a share (`wants_share`). If the dialler has exceeded the limit, the acceptor replies with a
-  preamble that has the flag `THROTTLED`.
-- The proofs and the resulting secrets depend on both preambles and both shares. If an attacker changes any byte in
-  transit, such as a flag or a version to get weaker protection, the proofs fail.
-- The secret scalars are deleted after the handshake, so an attacker who learns the password later cannot decrypt
-  earlier traffic.
-
-If neither end has a password, there is no protection: anyone who reads the traffic can compute the resulting secret,
-which then only identifies the session. If only one end has a password, both ends close the connection and report the
-same errors as Weave Net.
-
-While the password is being rotated, a host has two passwords, but uses only one of them in each handshake. The flags
-`WANTS_NEW` and `HAS_TWO` help the ends to choose the same password (`core.mesh.passwords`).
-
-A connection that begins with `frame` instead of `weave` has no handshake. It carries container traffic over TCP
-(`datapath/sleeve/stream.py`), and this module only reads the tag that identifies its tunnel.
-
-A connection that begins with `frame` instead of `weave` belongs to the `stream` transport. Only its tunnel tag is read
-here (`datapath/sleeve/stream.py`).
+`Handshake` is a state machine without I/O: it takes received bytes and returns the bytes to send. `authenticator.py`
+runs it on a socket.
 """
 
 from __future__ import annotations
@@ -67,6 +36,7 @@ HAS_PASSWORD, WANTS_NEW, HAS_TWO, THROTTLED = 0x01, 0x02, 0x04, 0x08
 RANDOM_SIZE = 32
 VERSIONS_SIZE = 2
 PREAMBLE_SIZE = len(MAGIC) + VERSIONS_SIZE + 1 + RANDOM_SIZE
+"""A preamble has 40 bytes: `weave`, the lowest and the highest version, the flags, and 32 random bytes."""
 SHARE_SIZE = 32
 PROOF_SIZE = 32
 SECRET_SIZE = 32
@@ -123,14 +93,40 @@ class Refused:
 
 @dataclass(frozen=True, slots=True)
 class StreamRequested:
-    """The dialler, which has not proved anything yet, asks to use the connection as a TCP stream of frames."""
+    """The dialler, which has not proved anything yet, asks to use the connection as a TCP stream of frames.
+
+    Such a connection begins with `frame` instead of `weave`, and has no handshake. It carries container traffic
+    (`datapath/sleeve/stream.py`), and this module reads only its tag.
+    """
 
     tag: bytes
     """Identifies the tunnel, 8 bytes."""
 
 
 class Handshake:
-    """The state of one end of one handshake."""
+    """The state of one end of one handshake.
+
+    The caller passes in exactly `wants` bytes at a time, and so needs no larger buffer. At most 104 bytes are read
+    before the other end has proved that it knows the password.
+
+    With a password, the handshake has these properties:
+
+    - An eavesdropper learns nothing about the password from the shares.
+    - An attacker who takes part in a handshake can test one password: the one from which it computed its share.
+    - Anyone who receives a proof can check a guess against it without being noticed. The dialler therefore sends its
+      proof first, because we decide which hosts we dial and how often. A client that connects to us gets our proof only
+      after its own proof was correct, so we see and count each wrong guess.
+    - The proofs and the resulting secrets depend on both preambles and both shares. If an attacker changes any byte in
+      transit, such as a flag or a version to get weaker protection, the proofs fail.
+    - The secret scalars are deleted after the handshake, so an attacker who learns the password later cannot decrypt
+      earlier traffic.
+
+    If neither end has a password, anyone who reads the traffic can compute the resulting secret, which then only
+    identifies the session. If only one end has a password, both ends close the connection.
+
+    While the password is being rotated, a host has two passwords, but uses only one of them in each handshake. The
+    flags `WANTS_NEW` and `HAS_TWO` help the ends to choose the same password (`core.mesh.passwords`).
+    """
 
     def __init__(
         self, *, is_dialler: bool, key: bytes | None, old: Keys = (), attempt: int = 0, entropy: Entropy = os.urandom
@@ -165,7 +161,13 @@ class Handshake:
 
     @property
     def wants_share(self) -> bool:
-        """Return whether the next bytes are the other end's share, with which it tries a password."""
+        """Return whether the next bytes are the other end's share, with which it tries a password.
+
+        The caller must apply its rate limit before it passes in a share, because our response can confirm a guess: a
+        share that is computed from the right password without a secret scalar yields no key and is refused, whereas any
+        other share gets a response. If the dialler has exceeded the limit, the acceptor calls `throttle` instead of
+        `receive`.
+        """
         return self._next == self._on_share
 
     def begin(self) -> bytes:

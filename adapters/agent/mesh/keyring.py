@@ -1,11 +1,8 @@
-"""Stores the secret of each session (a connection to another agent), from which the datapath derives its keys.
+"""An in-memory store for the secrets that handshakes with other agents produce.
 
-`Transport` adds the secret of each new connection, together with the connection's local address, to which the neighbour
-sends. `datapath/driver.py` looks up both by session name. Secrets exist only in memory: events, replicated state, logs
-and recordings contain only the names. All methods are thread-safe.
-
-A secret is kept while a connection uses it and for `GRACE_S` afterwards, because frames may still be in flight, and
-tunnels outlive the connection until their replacement is ready.
+`transport.py` adds the secret of each new connection, and gets a name for it, the session name. Events, replicated
+state, logs and recordings contain only that name, never the secret. When `datapath/driver.py` sets up encryption for
+container traffic to a peer, it looks up the secret by name and derives the keys from it.
 """
 
 from __future__ import annotations
@@ -24,7 +21,13 @@ UNUSED_MAX = 1024
 
 
 class Keyring:
-    """The secrets of all sessions, by name."""
+    """The secrets of all sessions, by name.
+
+    Each session also records the local IP address of its connection, which is the address that the peer sends to.
+
+    A secret is kept while a connection uses it and for `GRACE_S` afterwards, because frames may still be in flight, and
+    tunnels outlive the connection until their replacement is ready. All methods are thread-safe.
+    """
 
     def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
         """`now` returns seconds of a monotonic clock."""

@@ -1,18 +1,8 @@
-"""The TCP connections to other agents, which carry control messages.
+"""Dials and accepts the TCP connections to other agents, and sends and receives control messages on them.
 
-The event loop calls `dial`, `send` and `hangup` on behalf of the replica, the agent's state machine
-(`core/replica.py`). Connection events are reported to the replica as `LinkUp`, `Received`, `ProtocolViolated`,
-`LinkDown` and `DialFailed`. No decisions are made here.
-
-A connection is reported after its handshake has succeeded. Both ends then share a secret, which is in the keyring under
-the session name in `LinkUp`. A failed handshake is reported as `DialFailed` for an outbound connection, and as `LinkUp`
-followed by `LinkDown` for an inbound one, so that the status shows the reason.
-
-Unauthenticated clients cannot lock out peers: when there are too many handshakes, the oldest is aborted.
-
-Backpressure: the replica has handled an event when `report` returns, so messages are not read faster than they are
-handled, and TCP flow control slows down the sender. A peer that does not read is disconnected when more than
-`UNSENT_SIZE_MAX` bytes are queued for it.
+This module only does the I/O. The agent's state machine (`core/replica.py`) decides which peers to dial, what to send
+and when to disconnect. `Transport` executes those requests, authenticates each new connection (`authenticator.py`), and
+reports connections, received messages and failures back to the state machine as events.
 """
 
 from __future__ import annotations
@@ -83,7 +73,19 @@ class _Connection:
 
 
 class Transport(AgentPart):
-    """All connections of one agent. Used on the asyncio thread."""
+    """All connections of one agent. Used on the asyncio thread.
+
+    The events are `LinkUp`, `Received`, `ProtocolViolated`, `LinkDown` and `DialFailed`. A connection is reported after
+    its handshake has succeeded. Both ends then share a secret, which is in the keyring under the session name in
+    `LinkUp`. A failed handshake is reported as `DialFailed` for an outbound connection, and as `LinkUp` followed by
+    `LinkDown` for an inbound one, so that the status shows the reason.
+
+    Unauthenticated clients cannot lock out peers: when there are too many handshakes, the oldest is aborted.
+
+    Backpressure: the replica has handled an event when `report` returns, so messages are not read faster than they are
+    handled, and TCP flow control slows down the sender. A peer that does not read is disconnected when more than
+    `UNSENT_SIZE_MAX` bytes are queued for it.
+    """
 
     def __init__(
         self,

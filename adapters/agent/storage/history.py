@@ -1,17 +1,11 @@
-"""Writes the history: a SQLite log of all journal commits with timestamps, for `weave why` and `weave at`.
+"""Writes the history: a SQLite log of timestamped changes to the replicated state, for `weave why` and `weave at`.
 
-The journal (`journal.py`) holds the current state, and the history holds the changes that produced that state. The
-journal's thread passes each commit to `History.append` after the commit is in the journal. `history_reader.py` reads
-the history file. A `History` is not thread-safe.
-
-The history is divided into segments. Each segment starts with a full snapshot of the journal, followed by later
-commits, so deleting the oldest segments leaves the others readable. Entries are ordered by sequence number rather than
-by time, because the wall clock may step backwards.
+The agent's main database, the journal (`journal.py`), holds only the current state. Every commit to the journal is
+afterwards appended to the history, from which `history_reader.py` can reconstruct past states. The log is divided into
+segments that each start with a full snapshot, so the oldest segments can be deleted to limit its size.
 
 The agent does not need the history to operate, so the file is not fsynced, and a corrupt file is replaced by an empty
-one. The history can also miss changes: after a disk error, after a crash between the journal write and the history
-write, and after the journal is restored from a backup. In each case a new segment is started, which tells readers about
-the gap. Replaying the newest segment then yields the content of the journal again.
+one.
 """
 
 from __future__ import annotations
@@ -57,6 +51,13 @@ class History:
     """The history file, open for writing.
 
     Disk errors are never raised: they are stored in `problem`, and the next commit retries.
+
+    The journal's thread calls `append`; the methods are not thread-safe. Entries are ordered by sequence number rather
+    than by time, because the wall clock may step backwards.
+
+    The history can miss changes: after a disk error, after a crash between the journal write and the history write, and
+    after the journal is restored from a backup. In each case a new segment is started, which tells readers about the
+    gap. Replaying the newest segment then yields the content of the journal again.
     """
 
     def __init__(self, path: Path, streams: Callable[[], Iterable[Delta]], *, size_max: int) -> None:

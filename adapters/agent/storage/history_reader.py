@@ -1,12 +1,12 @@
-"""Queries a host's history file: the facts at a past time, and every version of the facts with certain keys.
+"""Queries the history file, in which `history.py` logs every change to this host's copy of the replicated state.
 
-A fact is one replicated record, and a fact stream is all facts of one host.
+The replicated state consists of key-value records, called facts. There are three queries:
 
-`past` serves `weave at`, `learnt` serves `weave why`, and `timeline` serves the web UI. They open the file read-only,
-can run on any thread, and do not block the agent's writes.
+- `past` reconstructs the state at a given time, for `weave at`.
+- `learnt` lists every version of the facts with matching keys, for `weave why`.
+- `timeline` counts the changes over time, for the web UI.
 
-Entries are replayed in the same way as in the journal (`journal_file.py`). Each replayed fact stream is verified
-against its fingerprint, so a corrupt entry is detected.
+Each query opens the file read-only, can run on any thread, and does not block the agent's writes.
 """
 
 from __future__ import annotations
@@ -167,7 +167,10 @@ def _facts_about(number: int, body: bytes, key_parts: Sequence[str]) -> Iterator
 
 
 def _apply_entries(bodies: Sequence[bytes]) -> tuple[Delta, ...]:
-    """Replay entries as the journal applied them; return the resulting fact streams. Raises: HistoryError."""
+    """Replay entries as the journal applied them; return the resulting fact streams. Raises: HistoryError.
+
+    Each resulting stream is verified against its fingerprint, so a corrupt entry is detected.
+    """
     streams: dict[Origin, _Stream] = {}
     for body in bodies:
         deltas, dropped = _deltas(0, body)

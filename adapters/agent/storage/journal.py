@@ -1,18 +1,11 @@
-"""The journal: the database in which this host's copy of the replicated state survives a restart of the agent.
+"""The journal: the database that keeps this host's copy of the replicated state across restarts of the agent.
 
-`Journal.open` returns the file's contents. Afterwards the event loop submits a commit for each `Persist` request of the
-agent's state machine (`core/replica.py`), and receives the confirmations in the order of submission. A commit that must
-survive a power failure requests a sync.
+`Journal.open` loads the state at startup. Afterwards, the agent submits each change as a commit. A separate thread
+writes the commits to SQLite (`journal_file.py`), so that the event loop never waits for the disk, and confirms them in
+the order of submission.
 
-A separate thread writes the commits. Commits that arrive during a write share the next transaction and one fsync (group
-commit). A commit that requests no sync waits up to `UNSYNCED_WAIT_S` for other commits, and never causes an fsync. A
-disk error rolls back the whole transaction, but later transactions are still attempted.
-
-Guarantee: no confirmed commit is lost when the process is killed, and no confirmed commit that requested a sync is lost
-in a power failure.
-
-The same thread writes the history (`adapters/agent/storage/history.py`). To avoid delaying commits, it does so only
-when no commit is pending, or when the history has fallen `HISTORY_LAG_MAX` commits behind.
+A confirmed commit survives a crash of the agent. It is guaranteed to survive a power failure only if it was submitted
+with the `sync` flag, which requests an fsync.
 """
 
 from __future__ import annotations
@@ -72,7 +65,15 @@ class _Entry:
 
 
 class Journal:
-    """Accepts commits on the asyncio thread, and writes them on a dedicated thread."""
+    """Accepts commits on the asyncio thread, and writes them on a dedicated thread.
+
+    Commits that arrive during a write share the next transaction and one fsync (group commit). A commit that requests
+    no sync waits up to `UNSYNCED_WAIT_S` for other commits, and never causes an fsync. A disk error rolls back the
+    whole transaction, but later transactions are still attempted.
+
+    The same thread writes the history (`adapters/agent/storage/history.py`). To avoid delaying commits, it does so only
+    when no commit is pending, or when the history has fallen `HISTORY_LAG_MAX` commits behind.
+    """
 
     def __init__(
         self,

@@ -1,18 +1,10 @@
-"""The journal's storage: a SQLite database with one row per fact and one per fact stream.
+"""Reads, writes and verifies the SQLite file of the journal, which holds this host's copy of the replicated state.
 
-A fact is one replicated record, a stream is all facts of one host, and the store is the streams of all hosts.
-`journal.py` opens the database, commits to it and closes it, and has the thread, the queue and the lock. With one row
-per fact, the cost of a commit depends on the size of the change, not on the size of the store.
+The replicated state consists of key-value records, called facts. The facts that one host has written form that host's
+stream. The file has one row per fact, so the cost of a commit depends on the size of the change, not on the size of the
+state. It also has one row per stream, with checksums that detect corruption when the file is opened.
 
-Invariant: after the same deltas, the file holds the same facts of a stream as the in-memory merge (`Store.join`) would.
-A delta that would leave a gap is therefore rejected, together with the rest of its commit.
-
-When the file is opened, every stream is verified against its summary row (the head), and the head against a checksum. A
-corrupt stream of another host is deleted, because gossip will restore it. If this host's own stream is corrupt, the
-host starts a new incarnation: a fresh stream that supersedes the old one.
-
-If the disk is full or read-only, the agent still starts from an in-memory copy (`UnwritableJournalFile`), and each
-commit fails until the file can be opened for writing.
+All calls block on disk I/O. `journal.py` locks the file, and runs the commits on a dedicated thread.
 """
 
 from __future__ import annotations
@@ -101,7 +93,11 @@ class OpenedJournal:
 
 
 class JournalFile:
-    """An open journal file. Only one thread may use it at a time."""
+    """An open journal file. Only one thread may use it at a time.
+
+    Invariant: after the same deltas, the file holds the same facts of a stream as the in-memory merge (`Store.join`)
+    would. A delta that would leave a gap is therefore rejected, together with the rest of its commit.
+    """
 
     def __init__(self, path: Path, *, is_in_memory: bool = False) -> None:
         self._path = path
@@ -224,8 +220,11 @@ class JournalFile:
     def recover(self, peer: PeerName, new_incarnation: int, notes: tuple[str, ...]) -> OpenedJournal:
         """Verify all streams, delete damaged ones, and write peer name and incarnation. Synced on return.
 
-        `new_incarnation` is the number of the incarnation if a new one begins and the file contains no higher number.
+        Every stream is verified against its summary row (the head), and the head against a checksum. Gossip restores
+        the deleted stream of another host. If this host's own stream is damaged, the host starts a new incarnation: a
+        fresh stream that supersedes the old one.
 
+        `new_incarnation` is the number of the incarnation if a new one begins and the file contains no higher number.
         Raises: _Damaged when the file belongs to another peer, or its peer name is damaged.
         """
         database = self._database
@@ -285,7 +284,11 @@ class JournalFile:
 
 
 class UnwritableJournalFile:
-    """Stands in for a file that could be read at the start, but not written. Each commit tries to open it again."""
+    """Stands in for a file that could be read at the start, but not written. Each commit tries to open it again.
+
+    If the disk is full or read-only, the agent still starts, from an in-memory copy of the file. Each commit fails
+    until the file can be opened for writing.
+    """
 
     def __init__(self, path: Path, copy: OpenedJournal) -> None:
         self._path = path

@@ -1,9 +1,9 @@
-"""Completes a node's switch from Weave Net once its agent runs.
+"""Takes over the running pods of a node that is being migrated from Weave Net, and unblocks their traffic.
 
-At this point `switch.py` has blocked the pods' traffic. The agent finds their interfaces in the kernel and takes them
-over (`core/attach/orphans.py`). It first publishes the pods' labels to the other hosts, so that no host ever sees one
-of these pods without its labels. The traffic is unblocked only when the kernel enforces all policies of the cluster for
-these pods.
+This is the second half of a node's migration. The first half (`switch.py`) has blocked the pods' traffic, stopped Weave
+Net and let the agent start. The agent then finds the pods' interfaces in the kernel and adopts them
+(`core/attach/orphans.py`). This module waits until the kernel enforces the cluster's network policies for these pods,
+unblocks them, removes what Weave Net has left behind, and reports the node as migrated.
 """
 
 from __future__ import annotations
@@ -114,6 +114,7 @@ class Adoption(AgentPart):
                 return
 
     async def _publish_labels(self) -> None:
+        """Publish the pods' labels before the pods are adopted, so that no host sees a pod without its labels."""
         pods = [pod for pod in self._state.pods if self._kernel.pods.exists(pod.interface)]
         for reply in await asyncio.gather(*(self._ask(pod.workload) for pod in pods)):
             if isinstance(reply, Refusal):
