@@ -1,27 +1,11 @@
-"""Decides from probes, as in BFD, whether one transport to one neighbour works in both directions.
+"""Detects whether the path to another host works in both directions, by exchanging probes as in BFD.
 
-A transport is a way to carry frames to a host: VXLAN in the kernel (fastdp), or the userspace tunnel (the sleeve).
+Frames can reach a host over several transports: VXLAN in the kernel, or a userspace tunnel over UDP or TCP. Each
+transport to each host has one `Liveness`, a state machine without I/O that decides when to send a probe and whether the
+transport is up. The agent uses the result to fail over between transports.
 
-Both ends send probes. Each probe reports whether its sender receives the other end's probes, and announces when the
-next probe will come at the latest. A transport is up while we receive the neighbour's probes and the neighbour reports
-that it receives ours. A transport in use goes down when a probe is overdue by ten probe intervals. It comes up again
-only after several new probes. The state therefore does not flap even at 30 % packet loss.
-
-Each end chooses its own probe rate, called its pace:
-
-- An end that uses the transport sends four probes a second. An end that does not use it probes rarely, so an unused
-  path costs almost nothing.
-- If we use the transport and the neighbour probes less often, each of our probes requests a reply. Only those replies
-  then count as a sign of life. One end can thus monitor a path closely while the other end does not use it.
-- If the neighbour's probe is late, we send eight probes a second, and each requests a reply.
-
-Time during which this process did not run does not count towards the timeout (`excuse`).
-
-A neighbour with version 0.1.0 does not announce its pace and expects a fixed rate. We send it four probes a second, or
-one a second on an unused (standby) transport.
-
-`Neighbour` has one `Liveness` for each transport. It calls `heard` for each probe received and `tick` as time passes,
-and sends a probe when `is_due` returns true.
+A transport is up while we receive the other host's probes, and those probes confirm that the other host receives ours.
+Probes are frequent while the transport carries traffic and rare otherwise, so an unused path costs almost nothing.
 
 Source: BFD (RFC 5880 §6.8, asynchronous mode with its remote state; §6.6, demand mode).
 """
@@ -86,7 +70,25 @@ PATIENT = Pace(1_000, 1_000, SLOW_SILENT_MS)
 
 
 class Liveness:
-    """One transport to one neighbour."""
+    """One transport to one neighbour.
+
+    `Neighbour` calls `heard` for each probe received and `tick` as time passes, and sends a probe when `is_due` returns
+    true.
+
+    Each probe reports whether its sender receives the other end's probes, and announces when the next probe will come
+    at the latest. A transport in use goes down when a probe is overdue by ten probe intervals. It comes up again only
+    after several new probes. The state therefore does not flap even at 30 % packet loss.
+
+    Each end chooses its own probe rate, called its pace:
+
+    - An end that uses the transport sends four probes a second. An end that does not use it probes rarely.
+    - If we use the transport and the neighbour probes less often, each of our probes requests a reply. Only those
+      replies then count as a sign of life. One end can thus monitor a path closely while the other end does not use it.
+    - If the neighbour's probe is late, we send eight probes a second, and each requests a reply.
+
+    A neighbour with version 0.1.0 does not announce its pace and expects a fixed rate. We send it four probes a second,
+    or one a second on an unused (standby) transport.
+    """
 
     def __init__(self, now_ms: int, heard_again: int = HEARD_AGAIN) -> None:
         self._heard_again = heard_again

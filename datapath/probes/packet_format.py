@@ -1,17 +1,17 @@
-"""The wire format of the liveness probes that the sleeve processes of two hosts exchange over each transport.
+"""Encodes and decodes the liveness probes with which two hosts test the paths between them.
 
-Probes of the userspace transports (the sleeve over UDP, and the TCP stream) are messages in encrypted datagrams. Probes
-of the fast datapath are Ethernet frames of their own, which the kernel sends by VXLAN. Nothing else authenticates those
-frames, so each contains a keyed hash:
+A probe of the userspace transport (the sleeve) is a short message, which is authenticated like any other datagram. A
+probe of the kernel's VXLAN path is an Ethernet frame of its own. VXLAN does not authenticate frames, so the payload of
+that frame includes a keyed hash:
 
-    byte 0      1
+    byte 0      version: 1
     byte 1      flags
-    byte 2-3    total size in bytes, big-endian
-    byte 4-11   session and direction: `keys.tag`
+    byte 2-3    size of the payload in bytes, big-endian
+    byte 4-11   identifies the tunnel and the direction (`datapath.sleeve.keys.tag`)
     byte 12-19  counter, ascending
-    byte 20-35  BLAKE2b with a key, over all other bytes
-    byte 36-37  milliseconds until the next probe at the latest, big-endian; 0 from version 0.1.0
-    then zeros, so that the frame is as large as the largest that must get through
+    byte 20-35  keyed BLAKE2b hash of all other bytes
+    byte 36-37  maximum time until the next probe in milliseconds, big-endian; weavenet 0.1.0 sends 0
+    byte 38-    zero padding; a full-size probe tests whether the largest frames get through
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
-"""Detects which neighbours traffic is sent to, so that only the paths in use are probed at the fast rate.
+"""Detects which peers this host is sending traffic to, so that only the paths in use get frequent liveness probes.
 
-The sleeve process (`datapath.sleeve.worker`) calls `Usage.look` from its loop, and `look` tells each `Neighbour`
-whether it is in use.
-
-The kernel counts unicast packets by next hop, and broadcasts in one counter for all neighbours. If the counters cannot
-be read, every neighbour counts as in use.
+The process that sends the probes (`datapath.sleeve.worker`) does not see traffic that the kernel forwards over VXLAN.
+It therefore calls `Usage.look` periodically, which reads the per-peer packet counters of the eBPF programs
+(`counters.py`) and marks a path as in use if its counter has increased. If the counters cannot be read, all paths count
+as in use.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ STEADY_LOOKS, STEADY_MS = 3, 5_000
 """A neighbour that got frames at this many checks within this time counts as in use for as long again. After a single
 frame, the path is only checked once."""
 BROADCAST = 0
-"""The short ID under which broadcast and multicast frames are counted."""
+"""The short ID under which broadcast and multicast frames are counted, in one counter for all neighbours."""
 BROADCASTS_MIN = 5
 """This many broadcasts between checks mark all paths as used. With fewer, such as ARP requests, fast probes would cost
 more than the traffic that they protect."""

@@ -1,6 +1,8 @@
-"""Fixed buffers that are shared by system calls, C code and Python, for the frames and datagrams of the sleeve.
+"""A packet buffer at a fixed memory address, which Python, C code and system calls can all access without copying.
 
-Creating a `memoryview` takes as long as encrypting a small datagram, so views are cached by their spacing (stride).
+The sleeve, the userspace transport, keeps its frames and datagrams in such buffers. A buffer often holds a batch of
+equally sized datagrams. The `memoryview` of each position in a batch is cached, because creating a view takes as long
+as encrypting a small datagram.
 """
 
 from __future__ import annotations

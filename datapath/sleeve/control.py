@@ -1,11 +1,10 @@
-"""The control protocol between the agent and the sleeve worker, and between an old and a new worker during handover.
+"""The messages with which the agent controls the sleeve process (the worker), which tunnels frames in userspace.
 
-Each message is one packet on a Unix socket: a 32-byte secret (zeros if there is none), followed by `[type, field, …]`
-in MessagePack. The secret is kept outside the MessagePack so that it can be wiped in place. `decode` checks the type of
-every field.
+The agent configures tunnels, and the worker reports the state of its paths and its counters. An old worker uses the
+same protocol to pass its tunnels to its replacement (`handover.py`).
 
-Class names are sent on the wire. If the names or fields of `Place`, `SetTunnel` or `Way` change, a worker cannot take
-over from one of an earlier version (`handover.FORMAT`).
+Each message is one packet on a Unix socket: a 32-byte field for a tunnel's secret (zeros if there is none), followed by
+`[class name, field, …]` in MessagePack. The secret is kept outside the MessagePack so that it can be wiped in place.
 """
 
 from __future__ import annotations
@@ -184,6 +183,11 @@ class Done:
 
 _Handover = Succeed | Place | Way | Done
 Message = SetTunnel | TakeStream | Spare | RemoveTunnel | Path | Epochs | Counters | Failed | Beat | _Handover
+"""Class names are sent on the wire, and `decode` checks the type of every field.
+
+If the names or fields of `Place`, `SetTunnel` or `Way` change, a worker cannot take over from one of an earlier version
+(`handover.FORMAT`).
+"""
 _TYPES: dict[str, type[Message]] = {kind.__name__: kind for kind in get_args(Message)}
 
 

@@ -1,21 +1,15 @@
-"""The wire format of sleeve datagrams: a 16-byte header, a body, and a tag that authenticates both.
+"""The format of the datagrams in which the sleeve, the userspace transport, carries Ethernet frames between hosts.
 
-    byte 0      kind (bits 0-2), cipher (3-5), epoch (6-7)
-    byte 1      SEG: size of the template; otherwise 0
-    byte 2-5    the receiver's tunnel ID: the first half of `keys.tag`
-    byte 6      SEG, FRAG: index of the datagram in its run, from 0
-    byte 7      SEG, FRAG: number of datagrams in the run; otherwise 1
-    byte 8-15   counter, little-endian; never reused within a session
+A datagram consists of a 16-byte header, a body and an authentication tag. The body holds several small frames (PACK),
+one segment of a GSO frame (SEG), one fragment of another large frame (FRAG), or a control message (CONTROL). The
+datagrams that together carry one large frame have consecutive counters, and are called a run. The header is:
 
-A run is a series of datagrams with consecutive counters that carry one frame. There are four kinds of datagram:
-
-    SEG      A segment of a TCP or UDP super-frame (GSO). Each body has the template, which is a copy of all headers
-             (virtio-net, Ethernet, tags, IP, TCP or UDP), and a slice of the payload, so it can be delivered alone.
-    PACK     Several small frames: `size (2 bytes), frame`, until a size of 0 or the end of the body.
-    FRAG     A fragment of a frame, which is delivered only after all fragments have arrived.
-    CONTROL  A message between two workers (`packet_format`).
-
-The encoder uses this module to build headers, and the decoder to find runs among the received datagrams.
+    byte 0      bits 0-2: the kind of body; bits 3-5: the cipher; bits 6-7: the low bits of the key generation (epoch)
+    byte 1      SEG: the size of the frame's headers, which every segment repeats (the template); otherwise 0
+    byte 2-5    the ID by which the receiver looks up the tunnel: the first half of `keys.tag`
+    byte 6      SEG, FRAG: the index of the datagram in its run, from 0
+    byte 7      SEG, FRAG: the number of datagrams in the run; otherwise 1
+    byte 8-15   the counter, little-endian; never reused within a session
 """
 
 from __future__ import annotations
@@ -26,6 +20,14 @@ from typing import NamedTuple
 from datapath.sleeve.aead import HEADER_SIZE, TAG_SIZES
 
 SEG, PACK, FRAG, CONTROL = 1, 2, 3, 4
+"""The kinds of datagram.
+
+    SEG      A segment of a TCP or UDP super-frame (GSO). Each body has the template, which is a copy of all headers
+             (virtio-net, Ethernet, VLAN, IP, TCP or UDP), and a slice of the payload, so it can be delivered alone.
+    PACK     Several small frames: `size (2 bytes), frame`, until a size of 0 or the end of the body.
+    FRAG     A fragment of a frame, which is delivered only after all fragments have arrived.
+    CONTROL  A message between the sleeve processes of two hosts (`datapath.probes.packet_format`).
+"""
 KIND_MASK = 7
 """Selects the kind in the first byte."""
 KEY_MASK = 0xFFFF_FFFF_00F8

@@ -1,14 +1,9 @@
-"""The sleeve's receive path: authenticates and decrypts datagrams into frames and control messages.
+"""The receive path of the sleeve, the userspace transport: authenticates and decrypts datagrams into Ethernet frames.
 
-`datagram` describes the format. The sleeve process (the worker) receives into `Decoder.inbox` and calls `open`. Frames
-go to the `deliver` callback, which writes them to the TAP device, and control messages go to `on_message`. Datagrams
-that are forged, replayed or malformed are dropped and counted by reason (`Drop`).
-
-A super-frame (a GSO frame) arrives as a run of consecutive datagrams, and is reassembled without copying the payload.
-The datagrams are decrypted from last to first: each writes its copy of the frame's headers (the template) in front of
-its slice of the payload, and the next decryption overwrites that copy with the end of the preceding slice. Without
-encryption, the slices stay in place and are passed to the kernel as an iovec. If only part of a run arrives, that part
-is delivered with corrected headers (`frame.fix_run`).
+The caller receives a batch of datagrams into `Decoder.inbox` and calls `Decoder.open`. The decoder reassembles frames
+that were split across datagrams, and passes each frame to a callback that writes it to the TAP device. Control
+messages, such as liveness probes, go to a second callback. Datagrams that are forged, replayed or malformed are dropped
+and counted by reason. `datagram.py` describes the wire format.
 """
 
 from __future__ import annotations
@@ -59,7 +54,14 @@ class ReceiveState:
 
 
 class Decoder:
-    """Decodes batches of equally sized datagrams, as delivered by UDP GRO, for all tunnels."""
+    """Decodes batches of equally sized datagrams, as delivered by UDP GRO, for all tunnels.
+
+    A super-frame (a GSO frame) arrives as a run of consecutive datagrams, and is reassembled without copying the
+    payload. The datagrams are decrypted from last to first: each writes its copy of the frame's headers (the template)
+    in front of its slice of the payload, and the next decryption overwrites that copy with the end of the preceding
+    slice. Without encryption, the slices stay in place and are passed to the kernel as an iovec. If only part of a run
+    arrives, that part is delivered with corrected headers (`frame.fix_run`).
+    """
 
     def __init__(
         self,

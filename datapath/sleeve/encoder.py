@@ -1,18 +1,13 @@
-"""The sleeve's transmit path: encapsulates and encrypts frames into datagrams (`datagram` describes the format).
+"""The transmit path of the sleeve, the userspace transport: packs Ethernet frames into datagrams and encrypts them.
 
-The sleeve process (the worker) reads a frame from the TAP device into `Encoder.frame`, and calls the method for its
-kind:
+The caller (`frame_sender.py`) reads a frame from the TAP device into `Encoder.frame`, and picks a method by its size:
 
-* Small frames for one neighbour are bundled into one datagram (`bundle`, `close`).
-* A super-frame (GSO) is split into one datagram per slice of its payload (`seal_super_frame`).
-* Any other frame that is too large is fragmented (`seal_fragments`).
+- `bundle` and `close` combine small frames for the same host into one datagram.
+- `seal_super_frame` splits a GSO frame (a super-frame) into segments that can each be delivered alone.
+- `seal_fragments` fragments any other frame that does not fit into one datagram.
 
-The result is always a batch of equally sized datagrams, of which the last may be shorter. The kernel splits the batch
-with UDP GSO (`UDP_SEGMENT`).
-
-The payload is never copied. The slices of a super-frame are encrypted from first to last, and before each one the
-headers (the template) are written over the end of the previous slice, which is already encrypted. Without encryption,
-the super-frame stays in place, and each datagram's header, template, slice and token are passed as an iovec.
+The result is a batch of equally sized datagrams, of which the last may be shorter, so that the caller can send them
+with UDP GSO (`UDP_SEGMENT`). `datagram.py` describes the wire format.
 """
 
 from __future__ import annotations
@@ -102,7 +97,13 @@ class _Gather(NamedTuple):
 
 
 class Encoder:
-    """Encrypts one batch of datagrams at a time. Each batch must be sent before the next is started."""
+    """Encrypts one batch of datagrams at a time. Each batch must be sent before the next is started.
+
+    The payload of a super-frame is never copied. Its slices are encrypted from first to last, and before each one the
+    headers (the template) are written over the end of the previous slice, which is already encrypted. Without
+    encryption, the super-frame stays in place, and each datagram's header, template, slice and token are passed as an
+    iovec.
+    """
 
     def __init__(self) -> None:
         self.out = Buffer(OUT_SIZE)

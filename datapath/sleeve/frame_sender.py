@@ -1,8 +1,8 @@
-"""Reads frames from the TAP device and sends them to neighbours.
+"""Reads frames from the TAP device, and sends each to its next hop through the sleeve, the userspace transport.
 
-The sleeve process (the worker) calls `FrameSender.read` when the TAP device is readable. Small frames that are queued
-for the same neighbour share datagrams. An empty read costs as much as sending a frame, so while frames arrive one at a
-time they are sent immediately, and the sender only occasionally checks whether more are queued.
+The main loop (`worker.py`) calls `FrameSender.read` when the TAP device is readable. The sender looks up the tunnel for
+each frame, has `encoder.py` turn the frame into datagrams, and sends those over UDP or TCP. If several small frames for
+the same host are waiting, they share one datagram.
 """
 
 from __future__ import annotations
@@ -21,7 +21,11 @@ from datapath.sleeve.tunnels import Tunnels
 FRAMES_MAX = 64
 """The maximum number of frames read from the TAP device before the sockets are served."""
 SINGLE_FRAMES = 15
-"""After a frame has arrived alone, this many are sent without polling for more."""
+"""After a frame has arrived alone, this many are sent without polling for more.
+
+A read that finds no frame costs as much as sending one. While frames arrive one at a time, the sender therefore sends
+each immediately, and only occasionally checks whether more are queued.
+"""
 
 
 class SenderActions(Protocol):

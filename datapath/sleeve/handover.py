@@ -1,22 +1,14 @@
-"""Hands the sleeve over from the previous agent's worker to the new agent's worker without losing frames.
+"""Transfers the tunnels of a running sleeve process to its replacement, so that an agent restart loses no frames.
 
-A worker (the process of the sleeve, the userspace transport) keeps forwarding after its agent has exited. It listens on
-a Unix socket in the agent's runtime directory, which only root can enter. The next agent starts a worker of its own
-version:
+The sleeve is the userspace transport between hosts. The sleeve's process, the worker, keeps forwarding after the agent
+has exited. The next agent starts a new worker, which takes over directly from the old one through a root-only Unix
+socket:
 
-    1. The new worker imports all its modules first, to keep the pause short, and then connects (`take_over`).
-    2. The old worker accepts (`accept_successor`), passes its TAP device, sockets and streams, and each tunnel with
-       its secret (`hand_over`), and exits.
-    3. The new worker resumes the tunnels (`restore`). Meanwhile, frames are queued in the kernel for a few
-       milliseconds.
+1. The new worker connects to the old worker (`take_over`).
+2. The old worker passes its TAP device, its sockets, and the state and secret of each tunnel (`hand_over`), and exits.
+3. The new worker resumes the tunnels (`restore`). Meanwhile, the kernel queues frames for a few milliseconds.
 
-Secrets exist only in memory and on that socket, never on disk. Datagram counters serve as nonces and must not be
-reused, so the new worker moves each tunnel to a new range of counters (the tunnel's next incarnation). If the old
-worker does not respond or uses a different message format, the new worker kills it, and the agent recreates all
-tunnels.
-
-The agent starts and stops workers like its other helper processes (`adapters/agent/children/handover.py`). The agent
-takes no part in the handover, so that the old worker can forward until the moment that the new worker is ready.
+If the old worker hangs or uses a different message format, it is killed, and the agent recreates the tunnels.
 """
 
 from __future__ import annotations
@@ -78,7 +70,10 @@ leading number if only their meaning changes."""
 
 @dataclass(slots=True)
 class TunnelState:
-    """One tunnel, in the form in which it is handed over."""
+    """One tunnel, in the form in which it is handed over.
+
+    Secrets exist only in memory and on the handover socket, never on disk.
+    """
 
     wanted: SetTunnel
     """The agent's settings, with the current state of keys and counters."""
@@ -135,6 +130,10 @@ def take_over(directory: str) -> WorkerState | None:
     """Return the state of the previous worker, which then exits.
 
     Return None if there is none. If it hangs or uses a different message format, kill it and return None.
+
+    The new worker imports all its modules before it calls this, to keep the pause short. The agent only starts and
+    stops workers (`adapters/agent/children/handover.py`). It takes no part in the handover, so that the old worker can
+    forward until the moment that the new worker is ready.
     """
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
         connection.settimeout(ANSWER_S)
@@ -232,6 +231,11 @@ def restore(neighbour: Neighbour, way: Way, now_ms: int, worker: WorkerActions) 
 
 
 def _receive_state(connection: socket.socket) -> WorkerState:
+    """Receive the previous worker's state.
+
+    Datagram counters serve as nonces and must not be reused, so each tunnel moves to a new range of counters (the
+    tunnel's next incarnation).
+    """
     place, _, fds = _receive(connection)
     if not isinstance(place, Place) or len(fds) < 3:
         raise ControlError("a worker begins with its place")

@@ -1,12 +1,8 @@
-"""Bindings for the sleeve's fast path in C (`ordinary_frames.c`), which forwards the common kinds of frame.
+"""Python bindings for `ordinary_frames.c`, the fast path of the sleeve (the userspace transport between hosts).
 
 Python's per-packet overhead would double the cost of MTU-sized packets, and dominate that of small ones. The sleeve
-process (the worker) therefore leaves these "ordinary" frames to C. `NativeForwarder.carry` polls and forwards until a
-frame or datagram needs Python.
-
-C uses a tunnel for one call at a time: a pointer to the tunnel's key, and its datagram counter, are copied into a
-`struct lane` before the call, and the counter is copied back afterwards. No counter is reused, and Python may change
-keys, sockets and tunnels between calls.
+process therefore forwards the common, "ordinary" kinds of frame in C. `NativeForwarder.carry` runs the C loop, which
+returns when it meets a packet or an event that only the Python code can handle.
 
 The package includes binaries for x86-64 and ARM64. On other architectures, `load` returns None and Python forwards
 everything.
@@ -49,7 +45,12 @@ _IN_AT = _OUT_AT + LANES_MAX * _LANE.size
 
 
 class NativeForwarder:
-    """Forwards ordinary frames in C, for the tunnels that have had such frames recently."""
+    """Forwards ordinary frames in C, for the tunnels that have had such frames recently.
+
+    A tunnel is lent to C for one call at a time: a pointer to the tunnel's key, and its datagram counter, are copied
+    into a `struct lane` before the call, and the counter is copied back afterwards. No counter is reused, and Python
+    may change keys, sockets and tunnels between calls.
+    """
 
     def __init__(
         self,

@@ -1,15 +1,10 @@
-"""The agent's side of the sleeve: configures tunnels in the worker process, and reads which transports work.
+"""The agent's client for the sleeve process (the worker), which tunnels frames between hosts in userspace.
 
-The sleeve is the userspace transport. `datapath.driver` calls `start`, `set_tunnel` and `remove_tunnel`. The agent
-polls `fileno`, and `read` then returns `PathUp` and `PathDown` events.
+`datapath.driver` uses `Sleeve` to start the worker, and to add and remove tunnels. The worker probes the paths to other
+hosts, and `Sleeve.read` returns the results to the agent as `PathUp` and `PathDown` events.
 
-If the worker dies or hangs, it is restarted without any tunnels. This module does not store the tunnels' secrets, so it
-cannot restore them. Instead, `tunnels` no longer lists the lost tunnels, and the agent sets them again.
-
-The worker outlives its agent, and the next agent's worker inherits the tunnels (`handover`). `tunnels` does not list
-inherited tunnels, because each is kept only until the new agent has set its own tunnel to the same neighbour.
-
-The methods are thread-safe, and only `close` and `close_worker` wait for the worker.
+If the worker dies or hangs, `Sleeve` restarts it without any tunnels. The agent then finds that the tunnels are
+missing, and configures them again.
 """
 
 from __future__ import annotations
@@ -91,7 +86,11 @@ class Process(Protocol):
 
 
 class Sleeve:
-    """Communicates with the worker, and restarts it when it dies."""
+    """Communicates with the worker, and restarts it when it dies.
+
+    The agent polls `fileno`, and then calls `read`. The methods are thread-safe, and only `close` and `close_worker`
+    wait for the worker.
+    """
 
     def __init__(self, process: Process, directory: FilePath) -> None:
         """`process` runs the module `datapath.sleeve`. `directory` holds the handover socket, and only root may enter
@@ -177,7 +176,14 @@ class Sleeve:
         return True
 
     def tunnels(self) -> tuple[Tunnel, ...]:
-        """Return the tunnels that the worker has."""
+        """Return the tunnels that the worker has.
+
+        Tunnels that were lost with a worker are not listed. This object cannot restore them, because it does not store
+        their secrets.
+
+        Tunnels that the worker has inherited from the previous agent's worker (`handover`) are not listed either,
+        because each is kept only until this agent has set its own tunnel to the same neighbour.
+        """
         with self._lock:
             return tuple(self._tunnels.values())
 

@@ -1,12 +1,9 @@
-"""Holds the sleeve process's tunnels, finds the tunnel for each frame, datagram or probe, and replaces old tunnels.
+"""The table of tunnels in the sleeve process, which carries frames between hosts in userspace.
 
-Two hosts may briefly have two tunnels, because a restarted agent negotiates a new session with each neighbour. The rule
-is **make before break**: both tunnels receive, but frames are sent through the old tunnel until the new tunnel is
-confirmed to work in both directions. The old tunnel then keeps receiving for `LINGER_MS`, because the neighbour may
-switch to the new tunnel later. Both ends follow this rule, so no frame has to wait for a new session.
-
-A third session may begin when only one end has switched to the second tunnel. Each end then keeps sending through the
-tunnel that it was using, and the other one keeps receiving for `LINGER_MS`.
+The table finds the tunnel for each outgoing frame and for each incoming datagram or probe. It also replaces tunnels
+without losing frames. When an agent restarts, it negotiates new keys with each peer, so two tunnels to the same peer
+exist for a while. Both of them receive, but frames are sent through the old tunnel until the new one is confirmed to
+work in both directions (make before break).
 """
 
 from __future__ import annotations
@@ -29,7 +26,11 @@ GROW_MS = 1_000
 
 
 class Tunnels:
-    """The newest tunnel to each neighbour, and earlier ones while they exist."""
+    """The newest tunnel to each neighbour, and earlier ones while they exist.
+
+    After the switch to a new tunnel, the old one keeps receiving for `LINGER_MS`, because the neighbour may switch
+    later. Both ends follow this rule, so no frame has to wait for a new session.
+    """
 
     def __init__(self) -> None:
         self.by_number: dict[int, Neighbour] = {}
@@ -92,7 +93,11 @@ class Tunnels:
             self._working.pop((path.session, path.transport), None)
 
     def add(self, tunnel: Neighbour, secret: bytearray, now_ms: int) -> tuple[Neighbour, ...]:
-        """Add a new tunnel to a neighbour; return the old ones that are no longer needed."""
+        """Add a new tunnel to a neighbour; return the old ones that are no longer needed.
+
+        A third session may begin when only one end has switched to the second tunnel. Each end then keeps sending
+        through the tunnel that it was using, and its unused tunnel keeps receiving for `LINGER_MS`.
+        """
         peer, session = tunnel.wanted.peer, tunnel.wanted.session
         older = self.of(peer)
         kept = next((item for item in older if self._is_worth_keeping(item, tunnel)), None)
