@@ -1,7 +1,8 @@
-"""The eBPF maps with which the program `from_container` detects containers that spoof a MAC address.
+"""Maintains the two eBPF maps that keep a container from spoofing the MAC address of another container or of a host.
 
-`taken_macs` holds the MAC addresses of all containers and hosts, and `own_macs` that of each local container interface.
-Only the agent writes these maps, so it reads them once at startup.
+`taken_macs` is the set of the MAC addresses of all containers and hosts. `own_macs` maps each local container interface
+to its own MAC address. The eBPF program `from_container` treats a frame as spoofed if its source address is in
+`taken_macs` and is not the sending interface's own.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ TAKEN, OWN = NAMES = ("taken_macs", "own_macs")
 
 
 class MacMaps:
-    """Manages both maps. All methods can raise OSError."""
+    """Manages both maps. All methods can raise OSError.
+
+    Only the agent writes the maps, so `taken_macs` is read once at startup and then tracked in memory.
+    """
 
     def __init__(self, maps: Mapping[str, int], taken: Iterable[bytes]) -> None:
         """`taken` are the keys left by a previous agent."""

@@ -1,8 +1,8 @@
-"""Reports the utilisation of the eBPF map `flows`, which tracks DNAT connections between containers.
+"""Counts the active DNAT connections in the eBPF map `flows`, for metrics and `weave doctor`.
 
-The programs use that map to steer replies back through this host's IP stack. `datapath.driver` calls `usage` for
-metrics. `weave doctor` has no loaded programs, so it finds the map through the VXLAN device. The map is an LRU cache
-that fills up in normal operation, so only recently active connections are counted.
+When the host applies DNAT to a connection between two containers, the eBPF programs record the connection in this map.
+They then send its replies through the host's IP stack, which reverses the translation (`bpf/flows.h`). The map evicts
+its least recently used entries and is often full in normal operation, so only recently active connections are counted.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ class Usage:
 
 
 def usage(map_fd: int) -> Usage:
-    """Count the recently active connections; this takes a few milliseconds. Raises: OSError."""
+    """Count the recently active connections; this takes a few milliseconds. Raises: OSError.
+
+    `weave doctor` has no loaded programs, so it finds the map through the VXLAN device.
+    """
     since = (time.clock_gettime_ns(time.CLOCK_MONOTONIC) >> SECONDS_SHIFT) - RECENT_SECONDS
     by_time: Counter[int] = Counter()
     for values in syscall.map_values(map_fd, KEY_SIZE, FLOW_SIZE):

@@ -1,22 +1,11 @@
-"""Selects the neighbours (directly connected peers) whose VXLAN packets bypass the kernel's VXLAN device.
+"""Decides for which peers the eBPF programs encapsulate VXLAN themselves, bypassing the kernel's VXLAN device.
 
-The device accounts for a third of the CPU time per packet, so the eBPF programs in `underlay.h` can encapsulate and
-decapsulate packets themselves. They do so for the neighbours in the map `direct`. This module fills that map, and
-attaches the receive program to the underlay devices. All other neighbours use the VXLAN device.
+The VXLAN device accounts for a third of the CPU time per packet. The programs in `underlay.h` avoid that cost by
+sending and receiving VXLAN packets directly on the underlay device. However, those packets also skip the host's IP
+stack, and with it the firewall, NAT and IPsec. The bypass is therefore used only where that is safe.
 
-Bypassed packets also skip the host's IP stack and firewall, so a neighbour is added only if all of these hold:
-
-- The sleeve (the userspace transport) is running. Its liveness probes still use the VXLAN device, and so traverse both
-  hosts' firewalls. If either firewall drops the probes, traffic falls back to the sleeve within seconds.
-- This host has no IPsec policy, and no overlay firewall (the table that drops unencrypted VXLAN).
-- The route to the neighbour uses an Ethernet device, and no SNAT rule changes the source address.
-
-`datapath.driver` calls `refresh` on every dump of the kernel state, `note` for each next hop, and `add_pending` shortly
-afterwards. It calls `stop` before it creates the overlay firewall.
-
-The receive program is attached with a tcx link (Linux 6.6), so it runs after other tcx programs and is detached when
-the agent exits. It is not attached to a device that has tc filters, because tc filters run after tcx programs and would
-miss the bypassed packets.
+This module writes the eligible peers to the eBPF map `direct`, and attaches the receive program to the underlay
+devices. Traffic with all other peers uses the VXLAN device.
 """
 
 from __future__ import annotations
@@ -63,7 +52,19 @@ class Route:
 
 
 class DirectNeighbours:
-    """The map `direct`, and the receive programs on the egress devices of its neighbours."""
+    """The map `direct`, and the receive programs on the egress devices of its neighbours.
+
+    A neighbour is added to the map only if all of these hold:
+
+    - The sleeve is enabled. Its liveness probes still use the VXLAN device, and so traverse both hosts' firewalls. If
+      either firewall drops the probes, traffic falls back to the sleeve within seconds.
+    - This host has no IPsec policy, and no overlay firewall (the table that drops unencrypted VXLAN).
+    - The neighbour has an IPv4 address, the route to it uses an Ethernet device, and no SNAT rule changes the source
+      address.
+
+    `datapath.driver` calls `refresh` when it dumps the kernel state, `note` for each next hop, and `add_pending`
+    shortly afterwards. It calls `stop` before it creates the overlay firewall.
+    """
 
     def __init__(self, maps: Mapping[str, int], load_receiver: Callable[[], int]) -> None:
         """`maps` are descriptors by name. `load_receiver` returns the receive program's descriptor."""
@@ -153,6 +154,12 @@ class DirectNeighbours:
             return None
 
     def _set(self, address: str, route: Route) -> None:
+        """Write a neighbour's route to the map, and attach the receive program to the route's device.
+
+        The program is attached with a tcx link (Linux 6.6), so it runs after other tcx programs and is detached when
+        the agent exits. It is not attached to a device that has tc filters, because tc filters run after tcx programs
+        and would miss the bypassed packets.
+        """
         _allow_lookups(self._port)
         value = DIRECT.pack(route.index, socket.inet_aton(route.source), self._port.to_bytes(2, "big"))
         if syscall.map_lookup(self._maps["direct"], _key(address), DIRECT.size) != value:

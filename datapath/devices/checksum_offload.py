@@ -1,8 +1,9 @@
-"""Turns off transmit checksum offload, and with it segmentation offload, on one interface.
+"""Turns off transmit checksum offload, and with it segmentation offload, on an interface that sends to Weave Net.
 
-Weave Net's userspace router captures frames with pcap and forwards them as they are. So every interface that sends to
-it must compute checksums and segment in software. `python -m datapath.devices.checksum_offload IFNAME` does that for a
-container that goes back to Weave Net.
+Weave Net, the overlay that weavenet replaces, can capture frames with pcap and forward them unchanged. Their checksums
+must then be complete, and they must fit the MTU. This matters in two places during a migration: on the link to Weave
+Net (`gateway_link.py`), and in a container whose host is reverted to Weave Net. For such a container, the module runs
+as a program: `python -m datapath.devices.checksum_offload IFNAME`.
 """
 
 from __future__ import annotations

@@ -1,16 +1,11 @@
-"""Container interfaces: veth pairs with the host end on the bridge and the container end in the container's namespace.
+"""Creates, reads and removes the veth pairs that connect containers to the bridge, and their addresses and routes.
 
-`datapath.driver` calls `observe` for each host end, and `ensure` and `remove` for whole pairs. The container end's
-addresses, routes and link state are separate kernel objects with their own functions.
+`datapath.driver` calls these functions to bring each container's interface to its desired state. The host end of a pair
+has an interface alias with the container ID, the interface name and the namespace path, by which a restarted agent
+recognises the pair. A pair with any other alias is never touched.
 
-Setup order: create the pair, set its alias, record its subnets, attach the eBPF programs, add the host end to the
-bridge and bring it up. Addresses follow; finally, the container end is brought up and sends gratuitous ARP.
-
-The host end's alias holds the container ID, interface name and namespace path, which is how a later agent recognises
-the pair. A pair with a foreign alias is never touched. A pair without an alias was left by an agent that crashed while
-creating it, and is recreated.
-
-Containers may add their own addresses and routes. Only ours are observed, so only ours are ever removed.
+Containers may add addresses and routes of their own. This module reports only those that weavenet has added, so the
+agent never removes the others.
 """
 
 from __future__ import annotations
@@ -109,7 +104,12 @@ def observe(link: Interface, bridge_index: int | None, programs: Programs) -> It
 
 
 def ensure(wanted: ContainerVeth, bridge: str, programs: Programs) -> None:
-    """Create or repair a pair; its container end stays down. Raises: ObjectConflict, OSError."""
+    """Create or repair a pair; its container end stays down. Raises: ObjectConflict, OSError.
+
+    The order is: create the pair, set its alias, record its subnets, attach the eBPF programs, add the host end to the
+    bridge and bring it up. `add_address` and `bring_up` follow. A pair without an alias was left by an agent that
+    crashed while creating it, and is recreated.
+    """
     alias = alias_of(wanted.container, wanted.ifname, wanted.netns)
     master = find_bridge(bridge)
     link, limits = find(wanted.host_ifname), tuple[int, ...]()

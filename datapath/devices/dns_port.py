@@ -1,15 +1,11 @@
-"""Creates the veth pair through which containers reach the DNS server, in a dedicated network namespace.
+"""Creates the network namespace and the veth pair through which containers reach their host's DNS server.
 
-    container ── from_container ──▶ [ 169.254.53.53, sockets ] ── from_names ──▶ container
+Containers on every host send DNS queries to the same fixed address, 169.254.53.53. On each host, that address is in a
+dedicated network namespace. eBPF programs redirect packets between the local containers and the namespace's veth pair,
+so queries never leave the host, and do not depend on the host's firewall, its port 53 or Docker's bridge.
 
-`from_container` and `from_names` are eBPF programs. They redirect packets between containers and this host's veth pair,
-so all hosts can use the same IP and MAC addresses for their DNS servers. This path avoids the host's firewall, the
-host's port 53 and Docker's bridge. The host end of the pair is a port of our bridge only so that the namespace can send
-ARP requests and receive gratuitous ARP.
-
-The DNS server process runs in the host's namespace, from which it queries upstream servers. Only its listening sockets
-are created in the dedicated namespace. Those sockets keep the namespace alive, so the namespace needs no bind mount and
-disappears when the server exits.
+Only the listening sockets of the DNS server are in the namespace. The server process itself runs in the host's
+namespace, from which it queries upstream servers.
 """
 
 from __future__ import annotations
@@ -40,7 +36,10 @@ SIOCGSKNS = 0x894C
 
 
 class Namespace:
-    """The DNS server's network namespace, created when it is first needed. Thread-safe."""
+    """The DNS server's network namespace, created when it is first needed. Thread-safe.
+
+    The server's sockets keep the namespace alive, so it needs no bind mount and disappears when the server exits.
+    """
 
     def __init__(self) -> None:
         self._fd: int | None = None
@@ -83,7 +82,12 @@ def observe(link: Interface | None, namespace: Namespace, programs: Programs) ->
 
 
 def ensure(wanted: DnsPort, namespace: Namespace, programs: Programs) -> None:
-    """Create or repair the port. Raises: ObjectConflict, OSError."""
+    """Create or repair the port. Raises: ObjectConflict, OSError.
+
+    The eBPF program `from_container` redirects queries to the pair, and `from_names` redirects the responses back. All
+    hosts can therefore use the same IP and MAC addresses. The host end is a port of our bridge only so that the
+    namespace can send ARP requests and receive gratuitous ARP.
+    """
     bridge, link = find_bridge(wanted.bridge), find(wanted.name)
     if link is not None and not is_port(link):
         raise ObjectConflict(f"{wanted.name} exists but was not created by weave")

@@ -1,21 +1,12 @@
-"""Blocks containers from the agents' mesh and VXLAN ports: the nftables table `weave-agent-ports`.
+"""Keeps containers from sending packets to weavenet's own ports, with the nftables table `weave-agent-ports`.
 
-    input     Drops packets from containers to these ports on any local address.
-    forward   Drops packets from containers to these ports on known hosts. Traffic between containers is exempt, because
-              hosts may be containers themselves (kind, Docker in Docker).
+Hosts use these TCP and UDP ports for control connections and tunnels. A container that could reach them could pose as a
+peer. The table therefore drops packets for these ports that arrive on a container bridge, whether that bridge belongs
+to weavenet, Docker or another runtime. It has two chains:
 
-Both chains run after DNAT, so a service or a published port cannot bypass them.
-
-A packet counts as coming from a container if it arrives on one of these bridges:
-
-- our own bridge;
-- a bridge whose name follows Docker's or Podman's default pattern;
-- a bridge that a container runtime reports (`adapters.agent.runtimes.bridges`). Such a bridge stays in the table for as
-  long as it exists, even if the runtime is down.
-
-A bridge that may be the host's uplink is never filtered. That applies to any bridge with a default route. It also
-applies to a reported bridge that has a port other than a veth, or that carries the route to a known host, because the
-administrator may have created that bridge.
+    input     Drops such packets if they are addressed to this host.
+    forward   Drops such packets if they are addressed to a known peer. Traffic between containers is exempt, because
+              peers may be containers themselves (kind, Docker in Docker).
 """
 
 from __future__ import annotations
@@ -38,6 +29,7 @@ FAMILY, TABLE = "inet", "weave-agent-ports"
 RUNTIME_BRIDGE = re.compile(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+")
 RULE_COUNT = 6
 PRIORITY = -20
+"""Both chains run after DNAT, so a service or a published port cannot bypass them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +85,19 @@ def _only_adds_peers(wanted: AgentPortFirewall, table: AgentPortFirewall) -> boo
 
 
 def _bridges_to_filter(bridges: ContainerBridges, filtered: Iterable[str], peers: Collection[str]) -> list[str]:
-    """Return the names of all bridges of containers, sorted. `filtered` are those that the table has now."""
+    """Return the names of all bridges of containers, sorted. `filtered` are those that the table has now.
+
+    These bridges count as bridges of containers:
+
+    - our own bridge;
+    - a bridge whose name follows Docker's or Podman's default pattern;
+    - a bridge that a container runtime reports (`adapters.agent.runtimes.bridges`). Such a bridge stays in the table
+      for as long as it exists, even if the runtime is down.
+
+    A bridge that may be the host's uplink is never filtered. That applies to any bridge with a default route. It also
+    applies to a reported bridge that has a port other than a veth, or that carries the route to a known host, because
+    the administrator may have created that bridge.
+    """
     present = {name: index for index, name in socket.if_nameindex()}
     families = (socket.AF_INET, socket.AF_INET6)
     uplinks = [route.index for family in families for route in interfaces.default_routes(family)]

@@ -1,15 +1,11 @@
-"""Redirects DNS queries for the host's addresses to the DNS server: the nftables table `weave-names`.
+"""Redirects DNS queries from port 53 of the host to weavenet's DNS server, with the nftables table `weave-names`.
 
 Pi-hole, dnsmasq and similar servers bind port 53 on the wildcard address, which fails if any socket is bound to port 53
-of a specific address. Our DNS server therefore listens on another port.
+of a specific address. To let such servers start, weavenet's DNS server listens on another port, and this table rewrites
+the port in queries and responses.
 
-    input        Rewrites destination port 53 to our port, after all other rules.
-    output       Rewrites our source port back to 53, before all other rules. Firewalls and conntrack therefore see only
-                 port 53 in both directions.
-    prerouting   Handles queries that unattached Docker containers send to our fixed DNS addresses. Such a query goes to
-                 the container's default gateway, and would leave the host. DNAT sends the query to the host's own
-                 address instead. If the container has other DNS servers too, DNAT sends the query to a closed port, so
-                 that the container fails over to those servers at once.
+The table also serves Docker containers that are configured to use weavenet's DNS server but are not attached to the
+overlay network. It redirects their queries to an address of the host.
 """
 
 from __future__ import annotations
@@ -90,6 +86,16 @@ def _is_supported() -> bool:
 
 
 def _chains(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Iterator[str]:
+    """Yield the lines that define the chains.
+
+    input        Rewrites destination port 53 to our port, after all other rules.
+    output       Rewrites our source port back to 53, before all other rules. Firewalls and conntrack therefore see
+                 only port 53 in both directions.
+    prerouting   Handles queries that unattached Docker containers send to our fixed DNS addresses. Such a query
+                 goes to the container's default gateway, and would leave the host. DNAT sends the query to the
+                 host's own address instead. If the container has other DNS servers too, DNAT sends the query to a
+                 closed port, so that the container fails over to those servers at once.
+    """
     listeners = [("ip6" if ":" in host else "ip", host, protocol) for host in hosts for protocol in ("udp", "tcp")]
     if listeners:
         yield "chain input { type filter hook input priority 1000;"

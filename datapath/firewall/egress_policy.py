@@ -1,27 +1,11 @@
-"""Enforces egress network policy for packets routed through the host's IP stack: the nftables table `weave-policy`.
+"""Enforces egress network policy for container traffic that the host routes, with the nftables table `weave-policy`.
 
-The final destination of such a packet is known only after DNAT by kube-proxy, Docker or the administrator, so the eBPF
-programs cannot decide whether to allow it. If a policy selects the sender, the programs set the bit `PENDING` in the
-packet mark. This table clears the bit on allowed packets, and drops the others. Its chains are:
+Network policy is normally enforced by eBPF programs on each container's interface. When a container sends a packet to
+the host's IP stack, however, kube-proxy or Docker may still change its destination (DNAT), so the programs cannot
+decide yet. If a policy applies to the sender, they set the bit `PENDING` in the packet mark instead. This table checks
+the marked packets after DNAT: it clears the bit on allowed packets, and drops the others.
 
-    judge      Checks packets with `PENDING` in prerouting, after DNAT (priority -100). Allows replies and packets for
-               this host. Also allows packets for containers, which the eBPF programs check when those packets leave the
-               IP stack. Sends all other packets to the sender's `set<id>`.
-    leaving    Repeats the check in postrouting (priority 85, before SNAT). This is needed for kube-proxy's IPVS mode:
-               IPVS translates only after routing, so `judge` sees this host as the destination.
-    set<id>    Holds the rules for external addresses of one policy set (the policies that select a container).
-    refused    Counts and drops.
-    answers    Sets the bit `VOUCHED` on replies to containers, so that the eBPF programs allow them. The programs
-               cannot tell which side opened a translated connection.
-
-Cilium and Calico use the same mark bits, so `PENDING` is ignored on packets that do not come from our bridge.
-
-A blackhole routing rule drops packets that still have `PENDING` when they are routed. If the table is deleted, egress
-therefore fails closed until the agent restores the table. The exception is a connection that IPVS forwards to an
-external address, which is unfiltered in the meantime.
-
-`datapath.driver` calls `ensure` with an `EgressFirewall` (`core.kernel.policy_objects`), `observe` to read the table
-back, and `remove`.
+A blackhole routing rule drops packets that still have the bit, so egress fails closed if the table is deleted.
 """
 
 from __future__ import annotations
@@ -126,7 +110,11 @@ def drops() -> Iterator[PolicyDrop]:
 
 
 def ensure_routing_rule(bridge: str) -> None:
-    """Install the rule that drops packets that are still marked `PENDING`. Raises: OSError."""
+    """Install the rule that drops packets that are still marked `PENDING`. Raises: OSError.
+
+    If the table is deleted, this rule blocks egress until the agent restores the table. The exception is a connection
+    that IPVS forwards to an external address, which is unfiltered in the meantime.
+    """
     for family in _families():
         devices = _devices_of_rules(family)
         if devices != [bridge]:
@@ -194,7 +182,21 @@ def _script(wanted: EgressFirewall, bridge: str) -> str:
 
 
 def _rules(wanted: EgressFirewall, bridge: str) -> dict[str, list[tuple[str, str]]]:
-    """Return comment and text of each rule, by chain. Chains come before those that jump to them."""
+    """Return comment and text of each rule, by chain. Chains come before those that jump to them.
+
+        judge      Checks packets with `PENDING` in prerouting, after DNAT. Allows replies and packets for this host.
+                   Also allows packets for containers, which the eBPF programs check when those packets leave the IP
+                   stack. Sends all other packets to the sender's `set<id>`.
+        leaving    Repeats the check in postrouting, before SNAT. This is needed for kube-proxy's IPVS mode: IPVS
+                   translates only after routing, so `judge` sees this host as the destination.
+        set<id>    Holds the rules for external addresses of one policy set (the policies that select a container).
+        allowed    Clears `PENDING`.
+        refused    Counts and drops.
+        answers    Sets the bit `VOUCHED` on replies to containers, so that the eBPF programs allow them. The programs
+                   cannot tell which side opened a translated connection.
+
+    Cilium and Calico use the same mark bits, so `PENDING` is ignored on packets that do not come from our bridge.
+    """
     allowed, update = "goto allowed", "update @{} {{ meta l4proto . {} saddr . {} daddr{} counter }}"
     refused = []
     for version, ip in VERSIONS.items():

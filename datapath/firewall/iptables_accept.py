@@ -1,28 +1,12 @@
 """Adds ACCEPT rules to the iptables FORWARD chain on hosts where that chain would drop weavenet's traffic.
 
-In netfilter, a packet must be accepted by every base chain of a hook. The FORWARD chain of either iptables backend
-(legacy or nft) can therefore drop what our own nftables table accepts, and Docker sets that chain's policy to DROP.
-Only a rule in the FORWARD chain itself can prevent such drops.
+In netfilter, a packet must be accepted by every base chain of a hook. The iptables FORWARD chain can therefore drop
+packets that weavenet's own nftables tables accept, and Docker sets that chain's policy to DROP. Only a rule in the
+FORWARD chain itself can prevent such drops.
 
-Our rules are appended to the chain, so they override only its policy: packets that Docker, kube-proxy or DOCKER-USER
-drop explicitly are still dropped. If the chain ends with a catch-all DROP or REJECT rule, our rules are inserted just
-before that rule.
-
-Each rule is added only where it is needed:
-
-    marked(bridge)  Two rules that accept packets to and from the bridge if the packets carry `MARK`, which
-                    `datapath.firewall.nat` sets on a host with an overlay address. The rules also match the bridge,
-                    because Cilium and Calico use the same mark bit.
-    TRANSLATED      Accepts packets with `MARK` after DNAT. It exists only while a service has an endpoint outside the
-                    overlay (`datapath.firewall.services`), because packets to such an endpoint may never cross the
-                    bridge.
-    within(bridge)  Accepts packets that are bridged between ports. Such packets traverse FORWARD only if
-                    `bridge-nf-call-iptables` is set, as it is by Docker. Only broadcast and multicast need this rule,
-                    because the eBPF programs redirect unicast past the bridge.
-
-Each backend is changed with its own iptables command rather than with nft: nft cannot change iptables-legacy, and
-iptables-nft may be unable to parse rules that nft adds. The chains of other nftables users, such as firewalld, cannot
-be changed by third parties, so `weave doctor` prints instructions for those chains instead.
+The rules go at the end of the chain, so they override only its default: packets that Docker, kube-proxy or the
+administrator drop explicitly are still dropped. Both iptables backends, legacy and nft, are supported. Other firewalls,
+such as firewalld, do not allow changes to their chains, so `weave doctor` prints instructions for them instead.
 """
 
 from __future__ import annotations
@@ -85,12 +69,20 @@ class Rule:
 
 HAS_MARK = ("-m", "mark", "--mark", f"{MARK:#x}/{MARK:#x}")
 TRANSLATED = Rule((*HAS_MARK, "-m", "conntrack", "--ctstate", "DNAT"), "weave: to external endpoints of services")
+"""Accepts packets with `MARK` after DNAT.
+
+The rule exists only while a service has an endpoint outside the overlay (`datapath.firewall.services`), because packets
+to such an endpoint may never cross the bridge.
+"""
 MARK_ALONE = Rule(HAS_MARK, "weave: passed by table inet weave-edge")
 """The rule that versions up to 0.6.0 installed. It is removed when found."""
 
 
 def marked(bridge: str) -> tuple[Rule, Rule]:
-    """Return the rules that accept packets marked by the NAT table of an exposed host."""
+    """Return the rules that accept packets marked by the NAT table of an exposed host.
+
+    `datapath.firewall.nat` sets `MARK`. The rules also match the bridge, because Cilium and Calico use the same bit.
+    """
     return (
         Rule(("-o", bridge, *HAS_MARK), f"weave: marked, to {bridge}"),
         Rule(("-i", bridge, *HAS_MARK), f"weave: marked, from {bridge}"),
@@ -98,7 +90,11 @@ def marked(bridge: str) -> tuple[Rule, Rule]:
 
 
 def within(bridge: str) -> Rule:
-    """Return the rule that accepts packets bridged between ports of `bridge`."""
+    """Return the rule that accepts packets bridged between ports of `bridge`.
+
+    Such packets traverse FORWARD only if `bridge-nf-call-iptables` is set, as it is by Docker. Only broadcast and
+    multicast need this rule, because the eBPF programs redirect unicast past the bridge.
+    """
     return Rule(("-i", bridge, "-o", bridge), f"weave: within {bridge}")
 
 
@@ -132,7 +128,13 @@ def missing(rule: Rule, versions: Iterable[int]) -> tuple[str, ...]:
 
 
 def ensure(versions: Iterable[int], *rules: Rule, obsolete: tuple[Rule, ...] = ()) -> None:
-    """Add rules to each chain that needs them and lacks them, then remove the obsolete ones. Raises: OSError."""
+    """Add rules to each chain that needs them and lacks them, then remove the obsolete ones. Raises: OSError.
+
+    A rule is appended, or inserted just before a catch-all DROP or REJECT rule if the chain has one.
+
+    Each backend is changed with its own iptables command rather than with nft: nft cannot change iptables-legacy, and
+    iptables-nft may be unable to parse rules that nft adds.
+    """
     for program, listing in chains(versions):
         for rule in rules:
             if is_missing(rule, listing):

@@ -1,41 +1,11 @@
-"""NAT and forwarding rules for a host that has an overlay address (`weave expose`): the nftables table `weave-edge`.
+"""Filters and masquerades traffic between the overlay and other networks, with the nftables table `weave-edge`.
 
-The table filters and masquerades traffic between the overlay and other networks. While the host has such an address,
-`datapath.driver` calls `ensure` with the desired `NatRules` (`core.kernel.nat_objects`) and reads the table back with
-`observe`. `NatRules` lists three kinds of subnet:
+A host routes between containers and other networks once it has an overlay address of its own, which `weave expose` or
+`weave service` assigns. The table decides which packets are forwarded to containers, and masquerades connections that
+enter or leave the overlay, so that their replies return through this host.
 
-- In an exposed subnet, the host has an address from `weave expose`.
-- A masqueraded subnet is an exposed subnet for which masquerading has not been turned off.
-- In a closed subnet, the host has an address only for `weave service`.
-
-The chains are:
-
-    forward      Accepts packets from our bridge. Accepts packets to our bridge if they belong to an established
-                 connection, have been through DNAT (for a service, or by a user's rule), or are addressed to an exposed
-                 subnet. From Docker's bridge, only DNAT traffic is accepted. Drops packets in conntrack state INVALID
-                 that enter or leave a masqueraded or closed subnet, because the kernel does not apply NAT to such
-                 packets.
-    unmark       Exists only if iptables would drop packets that this table accepts. `forward` then marks those packets
-                 so that iptables accepts them (`datapath.firewall.iptables_accept`), and this chain clears the mark
-                 afterwards.
-    postrouting  Masquerades traffic that enters or leaves a masqueraded or closed subnet. Multicast is exempt, and so
-                 is traffic to the optional address ranges of local containers (`NatRules.local`).
-    input        Keeps containers from reaching programs that listen on loopback.
-
-A DNAT connection between two containers of one subnet is a special case, because its replies must pass through this
-host's IP stack for the reverse translation. It makes no difference whether the DNAT rule belongs to kube-proxy, Docker
-or the administrator.
-
-- If the client is a local container, the eBPF programs mark its packets (`FOLLOWED`) and steer the replies back through
-  the IP stack. The connection is not masqueraded, so the server sees the client's real address.
-- An unmarked packet comes from another host, or from a bridge port without our programs. `postrouting` masquerades the
-  connection, because the replies would otherwise go directly to the client.
-- `postrouting` also masquerades the connection of a container to itself (hairpin).
-
-The table is replaced in one transaction, so the host is never without rules. The chains run before the standard
-priorities (0 for filter, 100 for source NAT), so other programs' rules cannot change what is masqueraded here. Those
-rules are never modified. Each of our rules is identified by its comment, so the comments must not change between
-versions.
+`datapath.driver` calls `ensure` with the subnets to serve (`NatRules` in `core.kernel.nat_objects`), and reads the
+table back with `observe`. The chains are described at `_CHAINS`.
 
 Source: the chains WEAVE and WEAVE-EXPOSE in Weave Net's net/bridge.go.
 """
@@ -111,7 +81,10 @@ def needs_marks(rules: NftablesCache) -> bool:
 
 
 def ensure(desired: NatRules, docker_bridge: str = DOCKER_BRIDGE) -> None:
-    """Replace the table, and enable IP forwarding on this host. Raises: OSError."""
+    """Replace the table, and enable IP forwarding on this host. Raises: OSError.
+
+    The table is replaced in one transaction, so the host is never without rules.
+    """
     versions = _versions(desired)
     nftables.define_table(TABLE, _script(desired, docker_bridge, with_marks=iptables_accept.is_needed(versions)))
     for version in versions:
@@ -173,7 +146,34 @@ _CHAINS: dict[str, tuple[str, str, int]] = {
     "postrouting": ("nat", "postrouting", NAT_PRIORITY),
     "input": ("filter", "input", FORWARD_PRIORITY),
 }
-"""The type, hook and priority of each chain."""
+"""The type, hook and priority of each chain.
+
+`NatRules` defines the exposed, masqueraded and closed subnets.
+
+    forward      Accepts packets from our bridge. Accepts packets to our bridge if they belong to an established
+                 connection, have been through DNAT (for a service, or by a user's rule), or are addressed to an exposed
+                 subnet. From Docker's bridge, only DNAT traffic is accepted. Drops packets in conntrack state INVALID
+                 that enter or leave a masqueraded or closed subnet, because the kernel does not apply NAT to them.
+    unmark       Exists only if iptables would drop packets that this table accepts. `forward` then marks those packets
+                 so that iptables accepts them (`datapath.firewall.iptables_accept`), and this chain clears the mark
+                 afterwards.
+    postrouting  Masquerades traffic that enters or leaves a masqueraded or closed subnet. Multicast is exempt, and so
+                 is traffic to the address ranges in `NatRules.local`.
+    input        Keeps containers from reaching programs that listen on loopback.
+
+A DNAT connection between two containers of one subnet is a special case, because its replies must pass through this
+host's IP stack for the reverse translation. It makes no difference whether the DNAT rule belongs to kube-proxy, Docker
+or the administrator.
+
+- If the client is a local container, the eBPF programs mark its packets (`FOLLOWED`) and steer the replies back through
+  the IP stack. The connection is not masqueraded, so the server sees the client's real address.
+- An unmarked packet comes from another host, or from a bridge port without our programs. `postrouting` masquerades the
+  connection, because the replies would otherwise go directly to the client.
+- `postrouting` also masquerades the connection of a container to itself (hairpin).
+
+`forward` and `postrouting` run before the standard priorities, so other programs' rules cannot change what is
+masqueraded here. Those rules are never modified.
+"""
 
 
 def _chains(*, with_marks: bool) -> dict[str, tuple[str, str, int]]:
@@ -181,7 +181,10 @@ def _chains(*, with_marks: bool) -> dict[str, tuple[str, str, int]]:
 
 
 Rule = tuple[str, str, tuple[dict[str, Any], ...]]
-"""The chain, comment and expressions of a rule."""
+"""The chain, comment and expressions of a rule.
+
+An installed rule is identified by its comment, so the comments must not change between versions.
+"""
 
 
 def _rules(desired: NatRules, docker_bridge: str, *, with_marks: bool) -> list[Rule]:

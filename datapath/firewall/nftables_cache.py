@@ -1,18 +1,9 @@
-"""Caches the contents of this network namespace's nftables tables, so that an unchanged table is not read again.
+"""Caches the contents of nftables tables, so that `nft` is run again only for a table that has changed.
 
-`datapath.driver` calls `recall` with a function that reads a table. Reading runs `nft` and takes 10 ms, or more for a
-large table. Checking for changes takes about 0.1 ms, and relies on two kernel features:
-
-- The generation ID of the ruleset increases with every change to any table.
-- A netlink notification names the table that a change affects. Other programs' changes to their own tables therefore
-  invalidate nothing.
-
-Whenever the generation ID has changed, `recall` reads the pending notifications and evicts the tables that they name.
-It does so before it reads a table, so a change during that read leaves a notification for the next call.
-
-The kernel increments the generation ID a moment before the change becomes visible and its notification is sent. To
-close that race, `recall` first sends an empty transaction. The kernel runs transactions one at a time, so when the
-empty transaction returns, the earlier change is visible and its notification has arrived.
+The agent repeatedly reads its tables to check that they are intact. Each read runs `nft` and takes 10 ms or more,
+whereas validating the cache takes about 0.1 ms. The cache first asks the kernel for the generation ID of the ruleset,
+which increases with every change to any table. If the ID has changed, netlink notifications show which tables were
+affected, and only those are evicted.
 
 Source: `nf_tables_commit`, `nf_tables_valid_genid` in net/netfilter/nf_tables_api.c.
 """
@@ -104,6 +95,11 @@ class NftablesCache:
             self._forget(changed)
 
     def _update(self) -> None:
+        """Evict the tables that have changed.
+
+        `recall` does this before it reads a table, so a change during that read leaves a notification for the next
+        call.
+        """
         now = self._read_generation()
         if now is None or now == self._generation:
             return
@@ -141,6 +137,11 @@ class NftablesCache:
         return None
 
     def _wait_for_commit(self) -> None:
+        """Wait until the change that has incremented the generation ID is visible and its notification has arrived.
+
+        The kernel increments the ID a moment before that. It runs transactions one at a time, so an empty transaction
+        returns only after the earlier one is complete.
+        """
         assert self._requests is not None, "there is a generation"
         self._requests.send(transaction())
 

@@ -1,24 +1,13 @@
-"""The overlay firewall: the nftables table `weave-guard`, which drops unencrypted VXLAN if a password is set.
+"""The overlay firewall: the nftables table `weave-guard`, which drops unencrypted VXLAN if the network has a password.
 
-VXLAN is accepted only to and from neighbours that are in one of two sets. `datapath.driver` creates the table with
-`ensure`, and updates the sets with `allow` and `disallow`. Each set has an IPv6 counterpart with the suffix `-ipv6`.
+VXLAN has no authentication, so anyone who can reach the VXLAN port could inject frames into the overlay. The table
+drops all packets to that port, inbound and outbound, unless the remote address is in one of two sets:
 
-    trusted   Plaintext VXLAN is accepted.
-    sealed    VXLAN is accepted only inside our own ESP, identified by its `reqid`. The rule checks the SA that
-              decrypted an inbound packet, or the one that will encrypt an outbound packet.
+    sealed    Peers whose VXLAN packets are accepted only inside weavenet's own IPsec (ESP).
+    trusted   Peers whose VXLAN packets are accepted in plaintext.
 
-All other packets to the VXLAN port are dropped in both directions. The kernel enforces this on its own, so the port
-stays closed while no agent is running, and after the IPsec policies or other tables are flushed (`iptables -F`).
-
-Outbound packets must also have the `MARK` bit, which only our eBPF programs set. Otherwise an unprivileged local user,
-or a container that is masqueraded to the host's address, could inject VXLAN packets that appear to come from this host.
-The bit is checked in postrouting, after source NAT. If another program clears the mark, the fast datapath fails and
-traffic falls back to the sleeve, the userspace transport.
-
-If the kernel does not support this table, XFRM policies are used instead (`datapath.ipsec.overlay_firewall_by_ipsec`).
-
-Each change is one transaction, so the host is never without rules. Rules are identified by their comments, because the
-output of `nft` differs between versions.
+The table stays in effect while no agent is running, and after IPsec policies or iptables rules are flushed. If the
+kernel does not support the table, XFRM policies are used instead (`datapath.ipsec.overlay_firewall_by_ipsec`).
 """
 
 from __future__ import annotations
@@ -174,6 +163,11 @@ def _uses_xfrm_fallback() -> bool:
 
 
 def _rules(port: int, *, with_esp: bool) -> list[Command]:
+    """Return the commands that create the table, its sets, and the rules for both directions.
+
+    Our own ESP is identified by its `reqid`. The rule checks the SA that decrypted an inbound packet, or the one that
+    will encrypt an outbound packet.
+    """
     commands: list[Command] = [{"add": {"table": {"family": FAMILY, "name": TABLE}}}]
     for name in (TRUSTED, SEALED) if with_esp else (TRUSTED,):
         commands.append({"add": {"set": _in_table(table=TABLE, name=name, type="ipv4_addr")}})
@@ -201,6 +195,12 @@ def _rules(port: int, *, with_esp: bool) -> list[Command]:
 
 
 def _mark_rules(port: int, *, is_supported: bool) -> list[Command]:
+    """Return the commands that drop outbound VXLAN packets without the `MARK` bit, which only our eBPF programs set.
+
+    Otherwise an unprivileged local user, or a container that is masqueraded to the host's address, could inject VXLAN
+    packets that appear to come from this host. The bit is checked in postrouting, after source NAT. If another program
+    clears the mark, the fast datapath fails and traffic falls back to the sleeve.
+    """
     base = {"type": "filter", "hook": LAST, "prio": PRIORITY, "policy": "accept"}
     to_port = match({"payload": {"protocol": "udp", "field": "dport"}}, port)
     # Packets that this host forwards for another host have a non-local source address, and need no mark.
@@ -217,6 +217,7 @@ def _mark_rules(port: int, *, is_supported: bool) -> list[Command]:
 
 
 def _parse(items: list[dict[str, Any]]) -> Table:
+    """Parse the table. Rules are identified by their comments, because the output of `nft` differs between versions."""
     sets: dict[str, tuple[str, ...]] = {}
     rules: dict[str, list[str]] = {}
     hooks: list[str] = []

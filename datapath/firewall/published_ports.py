@@ -1,16 +1,10 @@
-"""Ports published with `podman run -p`: the nftables table `weave-ports`.
+"""Forwards the host ports that are published with `podman run -p` to containers, with the nftables table `weave-ports`.
 
-Each port is a `Listener` with at most one backend per IP version, in the DNAT maps of
-`datapath.firewall.dnat_load_balancing`.
+The table applies DNAT from each port to the container's address (`datapath.firewall.dnat_load_balancing`). The rules in
+`datapath.firewall.nat` then accept the translated packets and masquerade external clients.
 
-    prerouting, output    DNAT to the container.
-    postrouting, input    Rules for clients on loopback (`datapath.firewall.loopback`).
-
-`datapath.firewall.nat` accepts the translated packets and masquerades external clients. The chains run before those of
-services and of netavark.
-
-The table is separate from `weave-services` because it is the only record of these ports: a new agent reads them back
-with `PortsTable.observe`, whereas the reconciler overwrites the services table from the replicated state.
+`weave-ports` is the only record of these ports, and a restarted agent reads them back from it. It is therefore separate
+from the table of `weave service`, which the agent overwrites from the replicated state.
 """
 
 from __future__ import annotations
@@ -32,7 +26,13 @@ CHAINS = {
     "postrouting": ("nat", 85),
     "input": ("filter", -15),
 }
-"""Type and priority of the chain at each hook."""
+"""Type and priority of the chain at each hook.
+
+    prerouting, output    DNAT to the container.
+    postrouting, input    Rules for clients on loopback (`datapath.firewall.loopback`).
+
+The chains run before those of services and of netavark.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,10 @@ class _Content:
 
 
 class PortsTable:
-    """The table of this host. Not thread-safe."""
+    """The table of this host. Not thread-safe.
+
+    Each port is a `Listener` with at most one backend per IP version.
+    """
 
     def __init__(self, bridge: str) -> None:
         """`bridge` is the name of the containers' bridge."""

@@ -1,20 +1,11 @@
-"""Load balancing for `weave service`: the nftables table `weave-services`, which forwards local ports to endpoints.
+"""Implements the port forwarding and load balancing of `weave service`, with the nftables table `weave-services`.
 
-`datapath.driver` calls `ensure` with all service ports (listeners, `core.kernel.nat_objects`), `observe` to read them
-back, and `remove`. The DNAT maps are those of `datapath.firewall.dnat_load_balancing`; a random slot selects the
-endpoint for each new connection.
+A service forwards a TCP or UDP port on this host to one or more backends, called endpoints, which may be inside or
+outside the container network. The table picks a random endpoint for each new connection and applies DNAT
+(`datapath.firewall.dnat_load_balancing`). When an endpoint is removed, established TCP connections keep using it, and
+UDP flows are moved to the remaining endpoints.
 
-    prerouting, output    DNAT. A port on a specific address serves only this host and clients in the container network.
-                          Clients on loopback are forwarded only for the ports in the set `loopback`.
-    postrouting           Masquerades connections that enter through a wildcard port and go to an endpoint outside the
-                          container network, so that replies return through this host. `datapath.firewall.nat` does the
-                          same for connections into the network.
-    input                 Blocks containers from loopback addresses (`datapath.firewall.loopback`).
-    forward, unmark       Exist only if another firewall would drop these packets. They set and clear a mark that our
-                          iptables rule accepts (`datapath.firewall.iptables_accept`).
-
-The chains run before the standard NAT priorities, -100 and 100. Established TCP connections keep their endpoint. UDP
-flows are reset when their endpoint is removed.
+`datapath.driver` calls `ensure` with all service ports of this host, and reads them back with `observe`.
 """
 
 from __future__ import annotations
@@ -188,7 +179,19 @@ def _chains(*, with_marks: bool) -> dict[str, tuple[str, str, int]]:
 
 
 def _rules(chain: str, bridge: str) -> Iterator[tuple[str, str]]:
-    """Yield comment and text of each rule in a chain."""
+    """Yield comment and text of each rule in a chain.
+
+        prerouting, output    DNAT. A port on a specific address serves only this host and clients in the container
+                              network. Clients on loopback are forwarded only for the ports in the set `loopback`.
+        postrouting           Masquerades connections that enter through a wildcard port and go to an endpoint outside
+                              the container network, so that replies return through this host. `datapath.firewall.nat`
+                              does the same for connections into the network.
+        input                 Blocks containers from loopback addresses (`datapath.firewall.loopback`).
+        forward, unmark       Exist only if another firewall would drop these packets. They set and clear a mark that
+                              our iptables rule accepts (`datapath.firewall.iptables_accept`).
+
+    The NAT chains run before the standard NAT priorities, -100 and 100.
+    """
     if chain == "input":
         yield from (("guard", rule) for rule in loopback.guard_rules(bridge))
     elif chain in OUTBOUND_ACTIONS:

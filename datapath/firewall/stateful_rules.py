@@ -1,18 +1,9 @@
-"""Analyses the host's firewall rules to decide whether our VXLAN packets need conntrack to be accepted.
+"""Analyses the host's firewall rules to decide whether VXLAN packets can safely be exempted from conntrack.
 
-A VXLAN flow has no replies, so its packets are always in the state `new` if conntrack tracks them, and in the state
-`untracked` otherwise. For each firewall rule, this module works out what the rule may do to a packet in either state.
-It evaluates matches on protocol, port and state, and assumes that other matches may be true.
-
-Tracking is needed if a rule treats the two states differently, and one of the following holds:
-
-- The rule may drop the untracked packet.
-- The rule may accept only the tracked packet, and another rule or the chain's policy may drop packets.
-- The rule does something other than accept, drop, return or log.
-
-Tracking is also assumed to be needed if a rule cannot be read or parsed.
-
-This module changes nothing and ignores NAT, which `datapath.firewall.untracked_vxlan` tests with a probe packet.
+`datapath.firewall.untracked_vxlan` exempts these packets so that they do not fill the conntrack table. That changes
+their state from `new` to `untracked`, so a rule that accepts only `ct state new` would stop matching them. This module
+reads the iptables and nftables rules of other programs, and looks for a rule that makes such a difference. In case of
+doubt, it reports that tracking is needed. It changes nothing, and does not examine NAT rules.
 """
 
 from __future__ import annotations
@@ -29,6 +20,7 @@ HOOKS = ("prerouting", "input", "output", "postrouting")
 IPTABLES_TABLES = ("filter", "mangle", "security")
 VERSIONS = {"ip": 4, "ip6": 6}
 STATES = ("new", "untracked")
+"""The states of a tracked and of an untracked packet. A VXLAN flow has no replies, so it is never `established`."""
 ACCEPT, DROP, RETURN, OTHER = "accept", "drop", "return", "other"
 JUMP = "jump "
 """An action is one of the four above, or this prefix and the name of a chain."""
@@ -52,7 +44,10 @@ Json = Any
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What a rule may do to one of our packets."""
+    """What a rule may do to one of our packets.
+
+    Matches on protocol, port and state are evaluated. Other matches are assumed to be possibly true.
+    """
 
     if_tracked: Actions
     if_untracked: Actions
@@ -77,6 +72,14 @@ def needs_tracking(port: int) -> bool:
 
 
 def _depends_on_tracking(table: Table, base_chain: str) -> bool:
+    """Return whether a rule under a base chain needs our packets to be tracked.
+
+    That is the case if the rule treats the two states differently, and one of the following holds:
+
+    - The rule may drop the untracked packet.
+    - The rule may accept only the tracked packet, and another rule or the chain's policy may drop packets.
+    - The rule does something other than accept, drop, return or log, or is `NOT_UNDERSTOOD`.
+    """
     rules = _reachable(table, (JUMP + base_chain,))
     may_drop = table.drops_by_default[base_chain] or any(DROP in rule.if_untracked for rule in rules)
     for rule in rules:

@@ -1,19 +1,12 @@
-"""IPsec for the fast datapath: manages the XFRM policies and security associations (SAs) that encrypt VXLAN with ESP.
+"""Installs the IPsec policies and security associations (SAs) with which the kernel encrypts VXLAN between hosts.
 
-`datapath.driver` calls `ensure_association` to install the SA of one direction, and `ensure_esp_policy` to require ESP
-for a neighbour. The `observe_…` and `remove_…` methods read and delete SAs and policies.
+Each peer has one ESP policy per direction, and SAs that hold the keys. There is no IKE daemon: both hosts derive the
+keys from the secret of the handshake between their agents. `datapath.driver` calls the methods of `Esp` to install,
+read and delete these objects.
 
-The overlay firewall drops all VXLAN traffic with a neighbour until it has an exception for that neighbour. The
-neighbour's policies are installed before the exception is added, and removed after the exception is removed, so no
-packet is sent in plaintext. While a policy has no SA, the kernel drops the packets that match the policy.
-
-Our policies and SAs are recognised by their `reqid`, which contains the VXLAN port, and by a selector for that port and
-exactly one neighbour.
-
-Each key is derived from the secret of a session (a connection between two agents) and an epoch (a key generation). The
-kernel stores neither, so `Esp` remembers both for the SAs that it has installed. An SA of a previous agent is reported
-with an empty session name and epoch -1. Those values never match the desired state, so the agent replaces that SA. A
-key is never installed twice, because the new SA would restart at sequence number 0 and accept replayed packets.
+No VXLAN packet is sent in plaintext during setup or removal. An nftables table (`datapath.firewall.overlay_firewall`)
+drops VXLAN traffic with a peer, and this module adds an exception for the peer only while the peer's policies are
+installed. While a policy has no SA, the kernel drops the packets that match the policy.
 """
 
 from __future__ import annotations
@@ -41,7 +34,11 @@ SecretLookup = Callable[[str], bytes | None]
 
 
 class Esp:
-    """Manages ESP for one VXLAN port, in the network namespace of the calling thread."""
+    """Manages ESP for one VXLAN port, in the network namespace of the calling thread.
+
+    Our policies and SAs are recognised by their `reqid`, which contains the VXLAN port, and by a selector for that port
+    and exactly one neighbour.
+    """
 
     def __init__(
         self, port: int, secret_of: SecretLookup, local_address_of: Callable[[str], str] = lambda _: ""
@@ -55,7 +52,12 @@ class Esp:
         self._used_keys: dict[tuple[str, int, bool], bool] = {}
 
     def observe_associations(self) -> Iterator[EspAssociation]:
-        """Yield our SAs. Raises: OSError."""
+        """Yield our SAs. Raises: OSError.
+
+        The kernel stores neither the session nor the epoch of an SA, so this object remembers both for the SAs that it
+        has installed. An SA of a previous agent is reported with `NO_SESSION` and `NO_EPOCH`. Those values never match
+        the desired state, so the agent replaces that SA.
+        """
         for association in self._associations():
             observed = self._association(association)
             known = self._installed.get(observed.key, observed)
@@ -161,6 +163,11 @@ class Esp:
         return self._local_address_of(item.session) or _local_address_towards(item.address)
 
     def _key(self, item: EspAssociation) -> bytes:
+        """Derive the key of an SA from the secret of its session and its epoch (a key generation).
+
+        A key is never installed twice, because the new SA would restart at sequence number 0 and accept replayed
+        packets.
+        """
         secret = self._secret_of(item.session)
         if secret is None:
             raise BlockingIOError(errno.EAGAIN, f"the secret of session {item.session} is not known")

@@ -1,8 +1,9 @@
-"""Copies the open connections of pods migrated from Weave Net from conntrack to the eBPF map `flows` (`bpf/flows.h`).
+"""Keeps the open connections of pods working when their node is migrated from Weave Net.
 
-The eBPF programs have not seen these connections begin. Without an entry they would guess which end is the client, so a
-policy could stall an allowed connection. They would also deliver a packet from a service's endpoint without reversing
-kube-proxy's DNAT, and the pod would answer it with a TCP reset.
+weavenet's eBPF programs track connections in a map of their own (`bpf/flows.h`), which lacks the connections that began
+under Weave Net. This module copies those from conntrack into the map. Without an entry, the programs would have to
+guess which end is the client, so a network policy could block an allowed connection. They would also deliver replies
+from a service's backend without reversing kube-proxy's DNAT, and the client would respond with a TCP reset.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Connects the migration gateway of a Kubernetes node to the other nodes: a veth pair with masquerading.
+"""Gives the migration gateway on a Kubernetes node access to the other nodes, through a masqueraded veth pair.
 
-The gateway is an extra Weave Net router that forwards traffic between migrated and unmigrated nodes. On a Docker host,
-it uses a Docker network. On a node, its pod has an empty network namespace instead, because the MTU of the pod network
-is too small for the gateway's tunnels. Only connections that the gateway opens are forwarded.
+During a migration from Weave Net, the gateway is an extra Weave Net daemon that forwards traffic between migrated and
+unmigrated nodes. Its pod cannot use the pod network, whose MTU is too small for the gateway's tunnels, so the pod
+starts with an empty network namespace. This module connects that namespace to the host. The gateway can open
+connections through the veth pair, but the host forwards no new connections to the gateway.
 """
 
 from __future__ import annotations

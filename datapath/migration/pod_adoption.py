@@ -1,10 +1,11 @@
-"""Prepares the interfaces that Weave Net has created on a Kubernetes node for adoption by the agent.
+"""The kernel operations with which the agent takes over running pods from Weave Net on a Kubernetes node.
 
-The agent's image has no `ip`, so this does by netlink what `weave import` does on a Docker host. Every function can be
-repeated, and ignores pods that have exited meanwhile.
+The functions find the veth pairs that Weave Net has created, rename and label them so that the agent recognises them as
+its own, and remove Weave Net's leftover devices and IP sets. `hold` and `release` block a pod's traffic during the
+interval in which neither Weave Net nor weavenet enforces network policy.
 
-Between the end of Weave Net's policy enforcement and the start of ours, `hold` blocks a pod's traffic. Its tc filters
-are on the pod's end of the veth pair, which no eBPF redirect bypasses, and they outlive the agent.
+Every function is idempotent, and ignores pods that have exited. On a Docker host, `weave import` prepares the
+interfaces with the `ip` command; this module uses netlink, because the agent's image has no `ip`.
 """
 
 from __future__ import annotations
@@ -125,7 +126,10 @@ def mark_exposed(bridge: str) -> None:
 
 
 def hold(interface: OldInterface) -> None:
-    """Drop all traffic of a pod except ARP. Raises: OSError."""
+    """Drop all traffic of a pod except ARP. Raises: OSError.
+
+    The tc filters are on the pod's end of the veth pair, which no eBPF redirect bypasses, and they outlive the agent.
+    """
     program = syscall.prog_load(DROP_ALL_BUT_ARP, "hold")
 
     def attach(link: Interface) -> None:

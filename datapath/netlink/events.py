@@ -1,20 +1,10 @@
-"""Monitors netlink notifications for changes to our kernel objects, so that only the affected part is dumped again.
+"""Watches netlink notifications to detect when weavenet's devices, addresses or rules are changed or deleted.
 
-The agent polls `Monitor.fileno`, and `read` returns the part of the kernel state to dump. These changes count:
+The agent repairs its kernel configuration by reading it and comparing it with the desired state. `Monitor` tells the
+agent when to do that, and which part to read: one container's interface, the host-wide objects, or everything. It
+subscribes to rtnetlink, nftables and XFRM notifications, and filters out those that do not affect weavenet.
 
-- One of our links has changed. The kernel also reports link changes that are irrelevant to us, so each link is compared
-  with its last known state.
-- An IPv4 address was deleted from any interface, or any address was deleted from our bridge.
-- IP forwarding was disabled on the host.
-- Something was deleted from our nftables tables, or our routing rule was deleted.
-- An IPsec policy or SA was deleted.
-- An IPsec policy was added. The new policy may require encryption of packets that bypass the IP stack
-  (`datapath.bpf.vxlan_bypass`).
-
-Our own changes also cause notifications. The notifications for a container's veth pair are therefore ignored until the
-pair is fully configured for the first time.
-
-The legacy iptables backend sends no notifications; see `iptables_accept.legacy_fingerprint`.
+The legacy iptables backend sends no notifications, so it is polled instead (`iptables_accept.legacy_fingerprint`).
 """
 
 from __future__ import annotations
@@ -79,7 +69,23 @@ LinkProperties = tuple[str, str, str, str, int, int, int]
 
 
 class Monitor:
-    """A subscription to changes in this network namespace."""
+    """A subscription to changes in this network namespace.
+
+    The agent polls `fileno`, and then calls `read`. These changes count:
+
+    - One of our links, or a bridge with a default name of Docker or Podman, has changed. The kernel also reports link
+      changes that are irrelevant to us, so each link is compared with its last known state.
+    - An IPv4 address was deleted from any interface, or any address was deleted from our bridge.
+    - IP forwarding was disabled on the host.
+    - Something was deleted from one of `OUR_TABLES`, or our routing rule was deleted.
+    - The FORWARD chain of iptables-nft has a new policy, or has lost a rule.
+    - An IPsec policy or SA was deleted.
+    - An IPsec policy was added. The new policy may require encryption of packets that bypass the IP stack
+      (`datapath.bpf.vxlan_bypass`).
+
+    Our own changes also cause notifications. The notifications for a container's veth pair are therefore ignored until
+    the pair is fully configured for the first time.
+    """
 
     def __init__(self, bridge: str = BRIDGE, port: int = VXLAN_PORT) -> None:
         """Subscribe. `port` is the UDP port of the overlay. Raises: OSError."""
