@@ -1,1 +1,1 @@
-"""Measurements and the demo: programs for people to run, never imported by the product."""
+"""Benchmarks, mutation tests and the demo. These are developer tools; the product never imports them."""

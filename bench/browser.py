@@ -1,6 +1,8 @@
-"""Chromium without a window, driven over the pipe of its DevTools protocol: for tests of the page, and to measure it.
+"""Controls a headless Chromium through the DevTools protocol, for tests and benchmarks of the web UI.
 
-The pipe (`--remote-debugging-pipe`) needs no port and no network: the browser may run in any network namespace.
+The protocol runs over a pipe (`--remote-debugging-pipe`) instead of a TCP port, so the browser can run in any network
+namespace.
+
 Source: https://chromedevtools.github.io/devtools-protocol/
 """
 

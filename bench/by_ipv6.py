@@ -1,8 +1,10 @@
-"""Compares the kernel path by IPv6 with that by IPv4: `python -m bench.by_ipv6 [ROUNDS]`, as root.
+"""Compares the CPU cost of the kernel datapath (VXLAN) on an IPv6 underlay and on an IPv4 underlay.
 
-There are two pairs of hosts with agents, one joined by IPv4 and one by IPv6, and a pair without an overlay. For each,
-`cost.c` measures the processor time for a datagram of 64 bytes and for a KiB of TCP. The rounds are interleaved.
-Printed are the medians, and the medians of each round's ratio to no overlay.
+    python -m bench.by_ipv6 [ROUNDS]    # as root
+
+Each round measures three pairs of hosts in turn: weavenet over IPv4, weavenet over IPv6, and a baseline without an
+overlay. `cost.c` measures the CPU time per 64-byte UDP datagram and per KiB of TCP. The output shows the median of each
+cost, and the median of its per-round ratio to the baseline.
 """
 
 from __future__ import annotations

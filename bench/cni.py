@@ -1,7 +1,10 @@
-"""`python -m bench.cni`: how long CNI ADD takes, beside the reference plugin `bridge`, alone and beside 100 containers.
+"""Measures how long CNI ADD takes with weavenet's plugin, compared with the reference plugin `bridge`.
 
-Both plugins are called as container runtimes do, in turns, each with a network namespace of its own. Where Debian's
-package `containernetworking-plugins` is missing, nothing is measured.
+    python -m bench.cni    # as root
+
+The two plugins are run alternately, as a container runtime would run them, with a new network namespace for each call.
+The measurement is made on an empty host, and again after adding 100 containers. It is skipped if the Debian package
+`containernetworking-plugins`, which contains `bridge`, is not installed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""A network of a hundred hosts and a thousand containers, made of facts alone: what an agent in it holds."""
+"""Generates synthetic data for the web UI benchmark (`bench.page`): a network of 100 hosts and 1,000 containers.
+
+No hosts or containers are started. The data consists of the replicated records (facts) that an agent in such a network
+would hold: peers, links, addresses, interfaces and DNS names.
+"""
 
 from __future__ import annotations
 

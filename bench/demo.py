@@ -1,6 +1,8 @@
-"""`make demo`: three hosts in a line become one Ethernet switch, and every promise is checked before your eyes.
+"""`make demo`: starts a three-host network on this machine, and demonstrates the main features with live checks.
 
-Each check prints a line with a mark. The exit status is 0 only if every mark is a tick and nothing remains afterwards.
+The hosts are network namespaces, connected in a line (A – B – C). The checks cover unicast, broadcast, multicast and
+DNS between containers, forwarding while an agent is killed and restarted, and recovery from a partition. Each check
+prints ✓ or ✗. The exit status is 0 only if all checks pass and the cleanup leaves nothing behind.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""What is measured of a network, and how: one call takes one figure once.
+"""Measures throughput, latency, CPU cost and memory on the networks that `make bench` compares.
 
-Figures of one kind are taken of all networks in turn, round by round, and only compared within a round: the machine is
-shared, and what it does meanwhile is alike for all of a round, more or less.
+Each call takes one sample on one network. `bench.run` samples all networks in turn, and repeats that for several
+rounds. Samples are compared only within a round, because background load on a shared machine changes over time, but
+affects the samples of one round about equally.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""What it costs a host to be one of many while nothing happens: processor time by process, and bytes on its cables.
+"""Measures the overhead of an idle host in a full mesh: CPU time per process, and bytes sent per second.
 
-    python -m bench.idle [HOSTS] [SECONDS]    a lab of so many, all linked to all
+    python -m bench.idle [HOSTS] [SECONDS]
 
-Agents of this machine share its processors, but not their time: what one uses is the same beside five as beside fifty.
-Targets for 20 hosts: 10 kB/s and 0.3 % a host; for 100: 50 kB/s and 1 %.
+All hosts are network namespaces on this machine. They share its CPUs, but the result counts the CPU time of each
+process, so it does not depend on that sharing. The targets per host are 10 kB/s and 0.3 % of a CPU with 20 hosts, and
+50 kB/s and 1 % with 100 hosts.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Encryption in the kernel: our fast datapath with ESP, and WireGuard beside it. Each needs its kernel module.
+"""Sets up the two kernel-encrypted networks that `make bench` compares: weavenet with IPsec ESP, and WireGuard.
 
-WireGuard carries IP only, so it is measured between the hosts themselves, without bridge and container, which favours
-it. Both encrypt on kernel threads or in softirqs, so compare throughput and latency, not the cost per packet.
+A network is skipped if the kernel lacks its module. WireGuard carries only IP, so it is measured from host to host,
+without a bridge or containers, which favours it. Both networks encrypt in kernel threads or softirqs, so compare their
+throughput and latency, not their CPU cost per packet.
 """
 
 from __future__ import annotations

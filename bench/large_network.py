@@ -1,10 +1,11 @@
-"""Lets simulated hosts with ten containers each live through every adversity, and prints a line for each.
+"""Measures gossip traffic and convergence times in a large simulated network, with ten containers per host.
 
-    python -m bench.large_network SIZE            first start, idle, one fact, restart, loss, split, a third vanishes
-    python -m bench.large_network SIZE nats       a third of the hosts is behind NATs
-    python -m bench.large_network SIZE upgrade    hosts of version 0.3.0 are upgraded one after the other
+    python -m bench.large_network SIZE            packet loss, a restart of all hosts, a partition, host failures
+    python -m bench.large_network SIZE nats       a third of the hosts are behind NATs
+    python -m bench.large_network SIZE upgrade    a rolling upgrade from version 0.3.0
 
-All figures but processor time and memory are the same on every machine.
+SIZE is the number of hosts. Every variant first measures startup, idle traffic and the propagation of one update. The
+simulation (`sim.large_network`) is deterministic, so only its own CPU time and memory vary between machines.
 """
 
 from __future__ import annotations

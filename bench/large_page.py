@@ -1,8 +1,10 @@
-"""The page with 200 hosts and 5,000 containers: frames a second, and the browser's processor time for each.
+"""Measures the frame rate and the browser's CPU time per frame when the web UI shows 200 hosts and 5,000 containers.
 
-The network is the made-up one of the page's tests. `python -m bench.large_page` measures and prints; on a busy machine
-there are fewer frames, and the processor time tells more. `python -m bench.large_page draw` renews the pictures of the
-manual, `docs/how-to/picture*.png`.
+    python -m bench.large_page         measure, and print the results
+    python -m bench.large_page draw    regenerate the manual's screenshots, docs/how-to/picture*.png
+
+The data is the synthetic network of the web UI's tests. The frame rate drops on a busy machine, so the CPU time is the
+more reliable result.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The facts of a large network that does not exist, and a neighbour that tells them to a real agent."""
+"""Makes one real agent believe that it is part of a large network, for the benchmark `bench.many_containers`.
+
+`MadeUpNetwork` generates the replicated records (facts) of many synthetic hosts and containers. `Neighbour` is a fake
+peer that connects to the agent and sends it those records over the gossip protocol.
+"""
 
 from __future__ import annotations
 

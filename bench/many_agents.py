@@ -1,11 +1,11 @@
-"""Real agents on one switch, all launched with the address of the first: joining, idle cost, ARP, direct paths.
+"""Measures a network of many real agents: join time, idle overhead, ARP traffic, and time to open a direct path.
 
     python -m bench.many_agents HOSTS
-    python -m bench.many_agents HOSTS WEAVE    launch with this older command, and upgrade each host under pings
+    python -m bench.many_agents HOSTS WEAVE    start with the older `weave` executable WEAVE, then upgrade during a ping
 
-Needs root and more than 32 hosts. `bench.control_plane` measures the CPU time of joins and stalls.
-All hosts share this machine's ARP table, so `net.ipv4.neigh.default.gc_thresh3` must be the
-square of their number.
+The hosts are network namespaces on one bridge, and each is launched with the first host as its only peer. The benchmark
+needs root and more than 32 hosts. All hosts share this machine's ARP table, so `net.ipv4.neigh.default.gc_thresh3` must
+be at least HOSTS squared. `bench.control_plane` measures the CPU time of joins and stalls.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""What the facts of a large network cost one real agent: processor time of its daily work, and memory.
+"""Measures the CPU time and memory that one real agent needs for routine operations in a very large network.
 
-    python -m bench.many_containers [HOSTS] [CONTAINERS]    as root; 1,000 and 30,000
+    python -m bench.many_containers [HOSTS] [CONTAINERS]    # as root; the defaults are 1,000 and 30,000
 
-The agent runs on host A of a lab. The measurement runs on host B, where it plays the agent's only neighbour and tells
-it of all other hosts, which are made up. Times are processor time, so a busy machine changes them little.
+The agent runs in one network namespace. This program runs in a second one, acts as the agent's only peer, and gossips
+the state of all other hosts, which are synthetic (`bench.made_up_network`). The results are CPU times, so other load on
+the machine has little effect on them.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""How fast names are answered, with dnsperf against a name server that knows 10,000 of them and hears of changes.
+"""Benchmarks the DNS server with dnsperf: queries per second, latency, CPU time and memory.
 
     python -m bench.names
 
-dnsperf runs beside the server on the same machine and takes more processor time than it; what it cannot send in time is
-not counted against anybody, so figures are those of a machine with two free cores or they are too low.
+The server holds 10,000 names, and receives 100 updates per second during the test. If Knot DNS is installed, a second
+test compares the two servers. dnsperf runs on the same machine and needs more CPU than the server, so the results are
+too low unless two cores are free.
 """
 
 from __future__ import annotations

@@ -1,8 +1,14 @@
-"""The networks that are compared: two containers on two hosts, joined in different ways.
+"""Sets up the networks that `make bench` compares. Each connects two containers on different hosts.
 
-`native` is a bridge on each host and a cable between the bridges: no overlay at all. `vxlan` is what flannel and others
-do: classic kernel VXLAN in a bridge with a static forwarding table. `ours` is one hop of weave, `two hops` is through a
-host in between, both on agents that really run.
+    native      no overlay: a bridge on each host, and a veth pair between the bridges
+    vxlan       plain kernel VXLAN with a static forwarding table, as in flannel
+    ours        weavenet's kernel datapath, between two adjacent hosts
+    two hops    the same, relayed by a third host
+    sleeve      weavenet's userspace datapath, over UDP
+    stream      weavenet's userspace datapath, over TCP
+
+The last two also have an encrypted variant, with the prefix `sealed`. Hosts and containers are network namespaces, and
+the weavenet hosts run real agents.
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
-"""The page with a hundred hosts and a thousand containers: frames a second, and what the agent spends on serving it.
+"""Benchmarks the web UI with 100 hosts and 1,000 containers: the browser's frame rate, and the agent's CPU usage.
 
-The server is the agent's own heart and page over made-up facts, in a process of its own; the facts change every second.
-`python -m bench.page serve PORT` runs it alone, to look at.
+    python -m bench.page               measure, and print the results
+    python -m bench.page serve PORT    run only the server, to view the web UI in your own browser
+
+The server is a separate process that runs the agent's real state machine and HTTP server on synthetic data
+(`bench.crowd`). It adds one container per second.
 """
 
 from __future__ import annotations

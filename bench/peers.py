@@ -1,8 +1,10 @@
-"""The networks of other projects, each on two linked hosts. The programs come from `PATH`; their versions are printed.
+"""Sets up other projects' overlay networks for comparison in `make bench`, each between two hosts.
 
-fastd, nebula and wireguard-go encrypt in userspace, as our sleeve does. nebula and wireguard-go carry IP only, so they
-are measured between the hosts themselves, without bridge and container, which favours them. Docker's overlay joins two
-daemons of one swarm by the kernel's VXLAN. A project that is not installed is reported and left out.
+fastd, Nebula and wireguard-go encrypt in userspace, like weavenet's userspace datapath (the sleeve). Nebula and
+wireguard-go carry only IP, so they are measured from host to host, without a bridge or containers, which favours them.
+Docker's overlay driver uses kernel VXLAN between the two daemons of a swarm.
+
+The programs are taken from `PATH`, and their versions are printed. A missing program is reported and skipped.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""What network policy costs on a packet: without any, with one policy, and with 1,000 policies for 5,000 pods.
+"""Measures how much CPU time network policy enforcement adds to each packet.
 
-    python -m bench.policies
+    python -m bench.policies    # as root
 
-Processor time per packet, between containers of one host and of two. All variants take turns on the same hosts, and are
-compared only within a round; see `bench.figures`.
+Two configurations are compared with a baseline without policies: one policy, and 1,000 policies for 5,000 pods. Each is
+measured between containers on one host, and across two hosts. The configurations alternate on the same hosts for
+several rounds, and are compared only within a round, so that background load affects them equally.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
-"""Small senders and receivers that run inside a container's namespace: standard library only, one line of JSON out.
+"""A small traffic generator and receiver, which the benchmarks and the demo run in a container's network namespace.
 
-probe.py listen GROUP PORT DEVICE     count datagrams by text until SIGTERM; prints `ready` first
-probe.py say ADDRESS PORT DEVICE TEXT send one datagram (broadcast allowed)
-probe.py sink PORT [ADDRESS]          accept one TCP connection, read it to its end, print bytes and seconds
-probe.py pour ADDRESS PORT SECONDS    connect and send zeros for so long
-probe.py echo PORT COUNT              answer COUNT datagrams
-probe.py ask ADDRESS PORT COUNT       send COUNT datagrams, each after the last one's answer; print median and p99 µs
+    probe.py listen GROUP PORT DEVICE        join a multicast group, and count UDP datagrams by payload until SIGTERM
+    probe.py say ADDRESS PORT DEVICE TEXT    send one UDP datagram, which may be a broadcast or multicast
+    probe.py sink PORT [ADDRESS]             read one TCP connection to its end, and report bytes and seconds
+    probe.py pour ADDRESS PORT SECONDS       send zeros over TCP for SECONDS
+    probe.py echo PORT COUNT                 echo COUNT UDP datagrams
+    probe.py ask ADDRESS PORT COUNT          time COUNT UDP round trips, and report the median and p99 in µs
+
+Servers print `ready` once they are listening. Results are one line of JSON. Only the standard library is used.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Runs the replica of an earlier commit on simulated hosts, beside today's.
+"""Runs the agent's state machine from an earlier Git commit in the simulator, to test mixed versions and upgrades.
 
-Its `core` and `crdt` are imported under another name. Events and effects pass between the versions in the form of
-recordings, and messages as bytes of the wire. The agent of today that replaces it starts from what it has saved.
+The packages `core` and `crdt` of that commit are imported under another name, so both versions can run in one process.
+Their types differ, so the state machine's inputs and outputs are converted by serialising them with one version and
+parsing them with the other. In a simulated upgrade, the current version starts from the state that the old one saved.
 """
 
 from __future__ import annotations

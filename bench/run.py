@@ -1,7 +1,9 @@
-"""`make bench`: speed and size beside the alternatives, in one run, interleaved; tables, and a file with the numbers.
+"""`make bench`: runs the benchmark suite, prints the results as tables, and saves them as JSON in `bench/results`.
 
-Absolute figures say more about the machine than about us: what counts are ratios of figures taken within the same
-round, and of these the medians. Nothing here passes or fails; targets are printed beside the figures.
+The suite compares weavenet with other overlay networks, and measures the agent, network policy, CNI, DNS, the web UI
+and the control plane. Absolute numbers depend mostly on the machine, so the networks are measured in interleaved rounds
+and compared by the median of their per-round ratios. Targets are printed next to the results, but a missed target does
+not fail the run.
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
-"""`python -m bench.start_up [ROUNDS]`: what commands and a launch take, and memory and processor time of an idle host.
+"""Measures how long `weave launch`, `status` and `attach` take, and the memory and CPU usage of an idle host.
 
-One host of a lab, alone, with the Docker proxy and the plugin if ROUNDS is followed by `docker`; no daemon need run.
-Processor time says the same on a busy machine. Memory is the proportional set size: shared pages count in part.
+    python -m bench.start_up [ROUNDS [docker]]
+
+The host is a network namespace without peers. With `docker`, it also runs the Docker proxy and the Docker plugin; no
+Docker daemon is needed. Each command's CPU time is reported too, because it depends less on other load than the elapsed
+time does. Memory is the proportional set size (PSS).
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Real hosts on one switch, and what their processes use: the test bed of `bench.control_plane`.
+"""The test bed of `bench.control_plane`: starts many hosts on this machine, and reads their CPU and network usage.
 
-The hosts run weavenet, or Weave Net's router for comparison.
+Each host is a network namespace, and all are connected to one bridge (the switch). The hosts run either weavenet or,
+for comparison, Weave Net's router.
 """
 
 from __future__ import annotations

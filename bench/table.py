@@ -1,4 +1,7 @@
-"""The figures, for people: medians, and in brackets medians of ratios taken round by round; targets beside them."""
+"""Formats the results of `make bench` as text tables, together with the performance targets.
+
+Each cell shows the median over all rounds of measurement and, in parentheses, the median ratio to a baseline network.
+"""
 
 from __future__ import annotations
 

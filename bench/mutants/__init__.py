@@ -1,1 +1,1 @@
-"""Classical mistakes, planted one at a time: does the simulator find them?"""
+"""Mutation testing of the simulator: injects known bugs one at a time, and checks that the simulator finds them."""

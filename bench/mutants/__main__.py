@@ -1,8 +1,10 @@
-"""`make mutants`: plants each mutant in a copy of the code, runs seeds on it, and prints which seed caught it, and how.
+"""`make mutants`: checks that the simulator detects deliberately injected bugs (mutants).
 
     python -m bench.mutants [--only NAME]... [--seeds MAX] [--jobs N]
 
-The exit status is 1 when one survives that should not, or is caught though its entry says that it survives.
+Each mutant is applied to a copy of the code, which is then simulated with one random seed after another. The output
+shows the first seed that failed, and the violated invariant. The exit status is 1 if a mutant goes undetected
+unexpectedly, or if a mutant that is listed as undetectable is detected.
 """
 
 from __future__ import annotations

@@ -1,17 +1,17 @@
-"""Mutants: mistakes that somebody could have made in `core` or `crdt`, as replacements of text.
+"""Loads mutants and applies them to a copy of the code. A mutant is a deliberate bug that the simulator should find.
 
-They are listed by topic in the TOML files beside this one. An entry:
+Each mutant is a set of text replacements in `core` or `crdt`. The TOML files in this directory define them, by topic:
 
     [[mutant]]
     name = "answer-before-durable"      # unique
     mistake = "A request is answered before its fact is on disk."
-    profile = "all"                     # of the simulator's swarms, see `sim.generate`; "all" if left out
-    by = ["I2", "I8"]                   # what may catch it; "crash" stands for an assertion of the heart itself
-    seeds = 100                         # how many it may take
-    survives = "…"                      # only if no seed can catch it: why
+    profile = "all"                     # the workload and faults to simulate (`sim.run.PROFILES`); default "all"
+    by = ["I2", "I8"]                   # the invariants expected to detect it; "crash" for a failed assertion
+    seeds = 100                         # the maximum number of random seeds to try
+    survives = "…"                      # only if the simulator cannot detect it: the reason
     [[mutant.edit]]                     # one or more
     file = "core/context.py"
-    old = '''…'''                       # occurs exactly once
+    old = '''…'''                       # must occur exactly once in the file
     new = '''…'''
 
 Source: DeMillo, Lipton & Sayward, "Hints on Test Data Selection" (1978).

@@ -1,4 +1,8 @@
-"""Tries a mutant: runs seeds on a copy of the code that has it, until one fails which the code without it passes."""
+"""Tests whether the simulator detects one mutant (a deliberately injected bug).
+
+A mutated copy of the code is simulated with one random seed after another. The mutant counts as detected at the first
+seed that fails with the mutation and passes without it.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Runs seeds of one profile until one fails, in a process of its own: `worker.py PROFILE FIRST LAST`.
+"""The subprocess of `trial.py`: runs one simulation per random seed, and stops at the first that fails.
 
-The simulator it imports is the one on the path: a copy of the code with a mutant in it. The last line it prints is an
-`Outcome` of `trial`, as JSON.
+    worker.py PROFILE FIRST LAST    # seeds in [FIRST, LAST); PROFILE selects the workload and faults
+
+The parent sets PYTHONPATH to the copy of the code under test, which may contain an injected bug (a mutant). The last
+line of output is a JSON object with the last seed, the number of seeds, the violation if any, and the CPU time.
 """
 
 from __future__ import annotations
