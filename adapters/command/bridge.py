@@ -1,6 +1,6 @@
 """The commands `weave docker-bridge-ip`, `bridge-type` and `attach-bridge`.
 
-The first two inspect this host's bridges. `attach-bridge` asks the agent to connect another bridge to ours.
+The first two inspect this host's bridges. `attach-bridge` asks the agent to connect another bridge to weavenet's.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The commands `weave env` and `weave config`, which print the settings that point a Docker client at the proxy."""
+"""The commands `weave env` and `weave config`, which print the settings that point a Docker client at the proxy.
+
+The proxy is weavenet's Docker API proxy: it forwards requests to the Docker daemon, and attaches the containers that
+are started through it to the overlay network.
+"""
 
 from __future__ import annotations
 

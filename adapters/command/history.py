@@ -1,7 +1,8 @@
-"""The commands `weave at`, which shows a past state of the network, and `weave why`, which explains a state.
+"""The commands `weave at`, which shows the network at a past time, and `weave why`, which explains its current state.
 
-They query the agent or, if it is not running, run the agent's program to read the history file. The agent does not know
-about unattached Docker containers or published ports, so `weave why` also queries Docker.
+`weave why` takes an address, a DNS name, a peer or a container. Both commands query the agent, which records state
+changes in a history file. If the agent is not running, they read that file through a subprocess. `weave why` also
+queries Docker, because the agent knows nothing about unattached containers or published ports.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""The paths and response types of the agent's HTTP routes that return a single section of its report.
+"""Fetches small parts of the agent's status over its HTTP API: the known peers, and what pending requests wait for.
 
-The whole report takes more than a second in a large network. Each response here is an excerpt of it with the same
-structure, so the report can be used instead when an older agent lacks the route.
+The full status (`weave report`) takes more than a second to produce in a large network, so these parts have their own
+routes. Each response has the same JSON structure as the full report, which serves as the fallback when an older agent
+lacks the route.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Process setup, error handling and terminal output for the CLI, and for the commands that run in the agent's program.
+"""Helpers for all `weave` commands: process setup, error handling, exit statuses and terminal output.
 
 Every command imports this module, so it avoids slow imports.
 """

@@ -1,4 +1,7 @@
-"""Turns launch options into settings, and finds the options and the data directory of the last launch."""
+"""Finds out with which options and data directory the agent was last launched, whether or not it is still running.
+
+It also has helpers that parse the options of `weave launch`, and that build the record which is saved for each launch.
+"""
 
 from __future__ import annotations
 

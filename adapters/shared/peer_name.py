@@ -1,16 +1,10 @@
-"""Derives and stores this host's peer name, which stays the same until `weave reset`.
+"""Derives and stores this host's peer name: its identity in the network, in the format of a MAC address.
 
-Container addresses belong to the peer name: under another name, a host would allocate different addresses. The name is
-therefore derived only once, from the machine identity (machine ID and hardware UUID). The name and a hash of the
-identity are stored in files next to the journal (the agent's database). The journal contains the name too, and is read
-first, because earlier versions did not write these files.
+The host's container addresses are allocated under that name, so the name must be stable. It is derived once, from the
+machine ID and the hardware UUID, or chosen at random if the machine has neither. It is then kept in the data directory
+until `weave reset`, even if those identifiers change.
 
-If the machine identity no longer matches the stored hash, either the disk was cloned or `/etc/machine-id` was
-regenerated. The two cases are indistinguishable, so the host keeps its name. If the disk was cloned, the original host
-detects the duplicate name on the network, and both hosts report it (`core/mesh/duplicate_peers.py`). Renaming a host
-that is not a clone would be worse, because its running containers would silently lose their addresses.
-
-Source: Weave Net stores its name in its database.
+Source: Weave Net, which also stores the name (in its database).
 """
 
 from __future__ import annotations
@@ -40,7 +34,10 @@ NODE_ETC = "host/etc"
 
 
 def stored_peer_name(data: Path) -> str:
-    """Return the stored peer name of this host; empty if there is none."""
+    """Return the stored peer name of this host; empty if there is none.
+
+    The journal (the agent's database) is read first, because earlier versions did not write `NAME_FILE`.
+    """
     name = _name_in_journal(data / JOURNAL_FILE) or _read(data / NAME_FILE)
     return name if NAME.fullmatch(name) else ""
 
@@ -68,6 +65,11 @@ def derived_peer_name(data: Path, host: Path = Path("/")) -> PeerName:
 
 def keep_name(data: Path, name: str, *, is_given: bool = False, machine: str | None = None) -> tuple[str, ...]:
     """Store a peer name for later launches; return warnings for the log.
+
+    A hash of the machine identity is stored with the name. If it no longer matches, either the disk was cloned or
+    `/etc/machine-id` was regenerated. The two cases are indistinguishable, so the host keeps its name: the running
+    containers of a renamed host would silently lose their addresses. If the disk was cloned, the original host detects
+    the duplicate name on the network, and both hosts report it (`core/mesh/duplicate_peers.py`).
 
     `is_given`: the user gave the name, so it belongs to this machine, whichever machine had it before. `machine`
     is the identity of the machine; by default it is looked up.

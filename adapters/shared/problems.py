@@ -1,4 +1,7 @@
-"""Fetches the problems that the agent has detected (`core/views/problem_list.py`), and formats findings for display."""
+"""Fetches the agent's list of detected problems, and formats the results of diagnostic checks for the terminal.
+
+`core/views/problem_list.py` produces the list.
+"""
 
 from __future__ import annotations
 

@@ -1,19 +1,14 @@
-"""Reads and writes a host's saved configuration: launch options, peers, key, join token and detected settings.
+"""Reads and writes the configuration that `weave launch` saves, so that the agent can be restarted with it later.
 
-No other module accesses these files, whether the agent runs under systemd, as a daemon or in a container. The files in
-the data directory are readable only by root, survive `weave stop`, and are deleted by `weave reset`:
+The agent uses the same files whether it runs under systemd, as a daemon or in a container. They are in the data
+directory, are readable only by root, survive `weave stop`, and are deleted by `weave reset`:
 
-    DATA/config.json   format version, options, peers, encryption state and detected settings
-    DATA/key           the key derived from the password
-    DATA/token         the join token, on hosts launched with `--secure` or `--join`
+    config.json   format version, launch options, peers, encryption state and auto-detected settings
+    key           the encryption key, derived from the network's password
+    token         the join token, on hosts launched with `--secure` or `--join`
 
-Two more files, `launch` and `launch.key` in `/etc/weave`, pass the options and the key of the current launch to the
-systemd unit. `weave stop` deletes these two files. Their format must not change, because version 0.6.0 starts from them
-after a downgrade. Version 0.6.0 updates these two files but not `config.json`, so they take precedence over the data
-directory while they exist.
-
-Invariants: a failed write leaves all files as they were. A missing or damaged file never makes an encrypted host start
-unencrypted: `has_key` stays set, and the agent refuses to start without the key.
+The systemd unit gets its own copy of the options and the key in `/etc/weave` (see `UNIT_LAUNCH`). A failed write leaves
+all files unchanged, and a missing or damaged file never makes an encrypted host start unencrypted.
 """
 
 from __future__ import annotations
@@ -41,6 +36,11 @@ CONFIG, KEY, TOKEN = "config.json", "key", "token"
 POINTER = "data-dir"
 """A symbolic link in the default data directory to the one that `--data-dir` selected."""
 UNIT_LAUNCH, UNIT_KEY = "launch", "launch.key"
+"""The files that pass the options and the key of the current launch to the systemd unit. `weave stop` deletes them.
+
+Their format must not change, because version 0.6.0 starts from them after a downgrade. That version updates them but
+not `config.json`, so they take precedence over the data directory while they exist.
+"""
 UNIT_DIRECTORY = Path("/etc/weave")
 """On the file system that records whether the unit is enabled, so that neither is lost without the other."""
 VOLATILE_UNIT_DIRECTORY = Path(RUNTIME_DIRECTORY)
@@ -82,7 +82,7 @@ class SavedConfig:
     """None if the agent got all its options from `/etc/default/weave` or from another supervisor."""
     encryption: Encryption = Encryption.OPTIONAL
     has_key: bool = False
-    """A key was saved. False for a password that is supplied at every start."""
+    """A key was saved, so the agent refuses to start without it. False for a password supplied at every start."""
     key: bytes | None = field(default=None, repr=False)
     """A result of `password.stretched`; None in spite of `has_key` if the file is missing or damaged."""
     token: str = field(default="", repr=False)

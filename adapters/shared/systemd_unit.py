@@ -1,16 +1,10 @@
-"""Queries the state of the systemd unit `weave`, and provides the commands that install or update the unit.
+"""Queries the state of the systemd unit `weave`, and returns the shell commands that install or update the unit.
 
-`weave launch` starts the agent through the unit as follows:
+If the unit is installed, `weave launch` starts the agent through it:
 
 1. The command saves its options in a file (`saved_config.py`), and starts the unit.
 2. The agent takes the options in `/etc/default/weave`, which apply to every launch, followed by the saved options.
 3. The agent reports through a named pipe that it is ready, and the command then enables the unit.
-
-If the agent finds no pipe, systemd has restarted it and no command is waiting. The agent then resumes with its saved
-peers, including the changes made by `weave connect` and `weave forget`.
-
-The unit runs only the host's main agent. A launch in another network namespace, or with its own runtime directory, does
-not use systemd. Neither does a `weave` command that runs inside the unit, such as the unit's `ExecStop`.
 """
 
 from __future__ import annotations
@@ -32,7 +26,11 @@ UNIT = "weave.service"
 PRESET = "50-weave.preset"
 RUNTIME = Path(RUNTIME_DIRECTORY)
 ANSWER = "launch.answer"
-"""The named pipe, in the runtime directory."""
+"""The named pipe on which the agent reports to `weave launch`, in the runtime directory.
+
+If the agent finds no pipe, systemd has restarted it and no command is waiting. The agent then resumes with its saved
+peers, including the changes made by `weave connect` and `weave forget`.
+"""
 MANAGER = Path("/run/systemd/system")
 """This exists if the host was booted with systemd. Source: sd_booted(3)."""
 SHIPPED = (
@@ -61,7 +59,11 @@ class Unit(NamedTuple):
 
 
 def find(env: Mapping[str, str]) -> Unit | None:
-    """Return the unit if it manages the agent for this environment; None if systemd must not be used."""
+    """Return the unit if it manages the agent for this environment; None if systemd must not be used.
+
+    The unit runs only the host's main agent. A launch in another network namespace, or with its own runtime directory,
+    does not use systemd. Neither does a `weave` command that runs inside the unit, such as the unit's `ExecStop`.
+    """
     if env.get("WEAVE_RUNTIME_DIR") or not MANAGER.is_dir() or is_inside():
         return None
     with contextlib.suppress(OSError):

@@ -1,7 +1,6 @@
-"""Parses and validates lab files, which describe hosts, links and containers in TOML.
+"""Parses and validates the TOML files of `weave lab`, which runs a multi-host test network on one machine.
 
-The result is either a `LabFile` in which every reference resolves, or a `LabError` that gives the location and the
-allowed values.
+A file lists the hosts, the links between them, and their containers:
 
     [lab]
     name = "line"                 # prefix of everything the lab creates
@@ -146,7 +145,10 @@ def renamed(lab: LabFile, name: str) -> LabFile:
 
 
 def parse(text: str) -> LabFile:
-    """Turn TOML into a checked lab. Raises: LabError."""
+    """Parse TOML into a lab in which every reference resolves.
+
+    Raises: LabError, which gives the location of the mistake and the allowed values.
+    """
     try:
         document = tomllib.loads(text)
     except (ValueError, RecursionError) as error:

@@ -1,15 +1,8 @@
-"""Runs the agent in a Docker container (`weave launch --container`), and stops it. Uses only the standard library.
+"""Starts and stops the agent as a Docker container (`weave launch --container`).
 
-The container shares the host's network and PID namespaces. The runtime directory is mounted at the same path, so
-commands reach the agent's control socket as they do without a container. The container is not privileged, and has only
-the `CAPABILITIES` listed below.
-
-A marker file in the runtime directory names the container and its Docker daemon. A reboot deletes that file, so the
-agent writes it again when Docker restarts the container. All other state is queried from Docker each time.
-
-The password is not in the container's arguments or environment, because `docker inspect` shows both. At every start,
-including after a reboot, the agent reads the key that was derived from the password from the saved configuration. If a
-password was set and that key is missing, the agent does not start.
+The container shares the host's network and PID namespaces. It is not privileged, and has only the `CAPABILITIES` listed
+below. The agent's runtime directory is mounted at the same path as on the host, so `weave` commands reach the agent's
+control socket as usual. This module uses only the standard library.
 """
 
 from __future__ import annotations
@@ -73,7 +66,11 @@ PASSING = (409, 500)
 
 
 class AgentContainer(NamedTuple):
-    """The agent's container, as recorded in the marker file."""
+    """The agent's container, as recorded in a marker file in the runtime directory.
+
+    A reboot deletes that file, so the agent writes it again when Docker restarts the container. All other state is
+    queried from Docker each time.
+    """
 
     docker: str
     """The path of the Docker daemon's socket."""
@@ -135,6 +132,10 @@ def end(runtime: Path) -> bool:
 
 def launch(settings: Settings, args: Sequence[str], env: Mapping[str, str], key: bytes | None) -> str:
     """Start the agent in a container and wait until it is ready; return the container's ID.
+
+    The password is not in the container's arguments or environment, because `docker inspect` shows both. Instead, the
+    agent reads the derived key from a file at every start, including after a reboot. If a password was set and that
+    file is missing, the agent does not start.
 
     `args` are the options of `weave launch`; `key` is the stretched password, None for none. Raises: LaunchError,
     DockerError, OSError.

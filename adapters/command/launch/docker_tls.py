@@ -1,4 +1,7 @@
-"""Checks before a launch that the proxy has the TLS settings that it needs to connect to a Docker daemon on TCP."""
+"""Checks before `weave launch` that weavenet's Docker API proxy can connect to a Docker daemon that listens on TCP.
+
+The launch fails if the daemon is reachable, but its TLS settings do not match those of the proxy.
+"""
 
 from __future__ import annotations
 

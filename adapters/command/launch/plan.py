@@ -1,21 +1,8 @@
-"""Decides with which options and encryption key `weave launch` starts the agent, and saves both for later launches.
+"""Works out the options and the encryption key with which `weave launch` starts the agent.
 
-The options and peers come from the command line and from the saved configuration of the previous launch:
-
-- `--resume` without other options restores the saved options, environment variables and working directory. It does so
-  even if a password is passed as well.
-- `--resume` with other options uses those options instead of the saved ones.
-- In both cases, the saved peers are kept.
-
-The key is derived from the network's password. The first rule that applies selects the key:
-
-1. A password on the command line or in the environment yields a new key, which replaces the saved key.
-2. A launch with `--resume` uses the saved key, if there is one.
-3. If the agent runs as the systemd unit, it uses the password in `/etc/default/weave`. The key of that password is
-   never saved.
-4. A host that was once launched with `--secure` or `--join` uses its saved key.
-
-Passing `--secure` again keeps such a host's saved key. On a new host, `--secure` without a password generates one.
+The inputs are the command line, the environment, `/etc/default/weave`, and the configuration that the previous launch
+saved. `plan_launch` combines them into a `Plan`, and documents their precedence. Once the agent is running, `save`
+stores the options and the key, so that `weave launch --resume` can restore them.
 """
 
 from __future__ import annotations
@@ -70,7 +57,22 @@ class Plan:
 
 
 def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> Plan:
-    """Return the plan for a launch with a result of `password.split`, and enter a restored launch's environment.
+    """Return the plan for a launch. `args` and `secret` are the result of `password.split`.
+
+    `--resume` without other options restores the saved options, environment variables (into `env`) and working
+    directory, even if a password is passed as well. `--resume` with other options uses those instead of the saved ones.
+    In both cases, the saved peers are kept.
+
+    The first rule that applies selects the key:
+
+    1. A password on the command line or in the environment yields a new key, which replaces the saved key.
+    2. A launch with `--resume` or `--secure` uses the saved key, if there is one.
+    3. An agent that runs as the systemd unit uses the password in `/etc/default/weave`, if there is one. The key of
+       that password is never saved.
+    4. A host that was once launched with `--secure` or `--join` uses its saved key.
+
+    `--secure` without a password generates a password for rule 1, unless the host was launched with `--secure` or
+    `--join` before, or resumes with a saved key.
 
     Raises: Failure, LaunchError.
     """

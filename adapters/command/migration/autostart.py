@@ -1,7 +1,8 @@
-"""Keeps Weave Net from starting at boot, and moves two of its files out of weavenet's way; `restore` undoes all of it.
+"""Stops Weave Net from starting at boot on a host that migrates to weavenet. `restore` undoes the changes.
 
-A host that was set up by Weave Net's manual has the script `/usr/local/bin/weave`, which shadows our command, and the
-unit `weave.service`, which shadows ours. Both are renamed, and every change is recorded before it is made.
+A host that was set up according to Weave Net's manual has a script `/usr/local/bin/weave` and a systemd unit
+`weave.service`. These would shadow weavenet's command and unit, which have the same names, so this module disables the
+old unit and renames both files. Each change is recorded before it is made.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs the programs that a migration needs on this host: `ip`, Docker's API, and other `weave` commands."""
+"""Helpers for `weave import` that run `ip`, send requests to Docker, wait for conditions and print progress."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Finds the interfaces that Weave Net has given to containers, and marks them so that an agent adopts them.
+"""Finds the container interfaces that Weave Net created, and marks them so that weavenet's agent takes them over.
 
-Marking changes only the name and the alias of a veth pair's host end, which Weave Net ignores. The interface keeps its
-index, addresses and connections. A starting agent finds a marked interface in the same way as it finds its own after
-losing its database (`core.attach.orphans`). The aliases are those of `datapath.devices.container_interfaces` and
-`datapath.devices.libnetwork_veth`.
+The agent recognises its own veth pairs by the name and the alias (`ip link set ... alias`) of their host end. Marking
+sets both to the values that the agent would have chosen; Weave Net ignores them. The interface is not recreated, so the
+container keeps its addresses and open connections. At startup, the agent adopts marked interfaces in the same way as it
+recovers its own after losing its database (`core.attach.orphans`).
 """
 
 from __future__ import annotations
@@ -83,7 +83,10 @@ def of_container(
 
 
 def mark(interface: Interface, mac: str = "") -> None:
-    """Mark an interface, and change its MAC address if one is given. This can be repeated. Raises: Failure."""
+    """Mark an interface, and change its MAC address if one is given. This can be repeated. Raises: Failure.
+
+    The alias formats are those of `datapath.devices.container_interfaces` and `datapath.devices.libnetwork_veth`.
+    """
     name = host_ifname(interface.container, interface.ifname)
     alias = f"weave:{interface.container}/{interface.ifname}@{interface.netns}"
     if interface.endpoint:

@@ -1,13 +1,8 @@
-"""Puts a host back on Weave Net: after a failed migration (`roll_back`), or with all migrated hosts (`revert`).
+"""Undoes a migration: moves this host from weavenet back to Weave Net.
 
-Migrated hosts pass address ranges to each other, and Weave Net does not learn of that. After a revert, a container may
-therefore have an address in a range that Weave Net considers another host's. That other host must not allocate any
-address until the container's address has been claimed in Weave Net. `revert` runs these steps on every host:
-
-1. Start a temporary Weave Net router. It allocates nothing, because it has no Docker proxy or plugin.
-2. Claim the addresses of this host's containers through the temporary router.
-3. Register a DNS record, which signals to the other hosts that this host is done.
-4. Wait until all migrated hosts have signalled, and then start the real router.
+`roll_back` handles a migration that failed before other migrated hosts learned of it, and affects only this host.
+`revert` implements `weave import --revert`, which must be run on all migrated hosts together. The hosts wait for each
+other, so that Weave Net learns all addresses that are in use before it allocates new ones.
 """
 
 from __future__ import annotations
@@ -66,7 +61,17 @@ def roll_back(router: Router, saved: State) -> None:
 
 
 def revert(dead: Sequence[str], *, is_dry: bool) -> None:
-    """Go back together with all other migrated hosts, except those declared `dead`. Raises: Failure, DockerError."""
+    """Go back together with all other migrated hosts, except those declared `dead`. Raises: Failure, DockerError.
+
+    Migrated hosts pass address ranges to each other, and Weave Net does not learn of that. A container may therefore
+    have an address in a range that Weave Net considers another host's. That host must not allocate until the
+    container's address has been claimed in Weave Net, so every host runs these steps:
+
+    1. Start a temporary Weave Net router. It allocates nothing, because it has no Docker proxy or plugin.
+    2. Claim the addresses of this host's containers through the temporary router.
+    3. Register a DNS record, which signals to the other hosts that this host is done.
+    4. Wait until all migrated hosts have signalled, and then start the real router.
+    """
     saved, router = state.load(), Router.find()
     if saved is None or router is None or not saved.launch:
         raise Failure("this host cannot go back: it was not migrated live, or Weave Net's container has been removed")

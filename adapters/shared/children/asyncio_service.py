@@ -1,7 +1,8 @@
-"""Runs a `ControlSocket` on an asyncio event loop, for the Docker proxy and the Docker plugin.
+"""Lets the agent control the Docker proxy and the Docker plugin, which are separate asyncio processes.
 
-The process creates a `HelperService` at startup, calls `begin` once it is serving clients, and shuts down when
-`leaving` is set.
+These helper processes keep running while the agent restarts. `HelperService` serves their control socket
+(`control_socket.py`) on the event loop. A process creates one at startup, calls `begin` once it is serving clients, and
+shuts down when the event `leaving` is set.
 """
 
 from __future__ import annotations

@@ -1,17 +1,11 @@
-"""The control socket through which agents discover and control a helper process that outlives agent restarts.
+"""The Unix socket through which the agent controls a helper process: the DNS server, Docker proxy or Docker plugin.
 
-The DNS server, the Docker proxy and the Docker plugin each listen on a root-only Unix socket, `KIND-PID.sock`, in the
-runtime directory. `adapters/agent/children/handover.py` is the agent's side. On each new connection the process sends a
-greeting: one line of JSON, with its listening sockets attached as SCM_RIGHTS. The client may reply with one
-newline-terminated command:
+Helper processes keep running while the agent restarts or is upgraded. Each listens on a root-only socket,
+`KIND-PID.sock`, in the runtime directory. A new agent connects to that socket, and either adopts the process or takes
+over its listening sockets for a replacement.
 
-    serve   The client is now the agent. The rest of the connection uses the process's own protocol.
-    leave   Another process has replaced this one: stop accepting clients, drain, then exit.
-    end     The host is leaving the network: exit now. The connection closes when the process has exited.
-
-The greeting and the commands are the same in all versions, so any version can adopt the processes of any other. A
-process exits by itself when no agent has connected for `Setup.alone_s`, or when its socket file is deleted, because no
-agent can find it then.
+This module is the helper's side, and `ControlSocket` describes the protocol. The agent's side is
+`adapters/agent/children/handover.py`.
 """
 
 from __future__ import annotations
@@ -80,7 +74,17 @@ def connection_of_parent() -> socket.socket:
 
 
 class ControlSocket:
-    """Listens for agents. It works with any event loop: call `handle` whenever `fileno` is readable."""
+    """Listens for agents. It works with any event loop: call `handle` whenever `fileno` is readable.
+
+    On each new connection, the process sends a greeting: one line of JSON, with its listening sockets attached as
+    SCM_RIGHTS. The client may reply with one newline-terminated command:
+
+        serve   The client is now the agent. The rest of the connection uses the process's own protocol.
+        leave   Another process has replaced this one: stop accepting clients, drain, then exit.
+        end     The host is leaving the network: exit now. The connection closes when the process has exited.
+
+    The greeting and the commands are the same in all versions, so any version can adopt the processes of any other.
+    """
 
     def __init__(self, setup: Setup, sockets: Callable[[], Mapping[str, socket.socket]]) -> None:
         """Start listening. `sockets` returns the process's listening sockets, by name. Raises: OSError."""
@@ -130,7 +134,11 @@ class ControlSocket:
                 client.close()
 
     def is_abandoned(self, *, has_agent: bool) -> bool:
-        """Return whether the process should exit because no agent uses it. Call this periodically."""
+        """Return whether the process should exit because no agent uses it. Call this periodically.
+
+        That is the case when no agent has been connected for `Setup.alone_s`, or when the socket file was deleted,
+        because no agent can find the process then.
+        """
         now_s = time.monotonic()
         if has_agent:
             self._alone_since_s = None

@@ -1,7 +1,8 @@
-"""Points a container's /etc/resolv.conf at our DNS server, and back. Pure functions from text to text.
+"""Edits the text of a container's /etc/resolv.conf to use weavenet's DNS server, and undoes that edit. Does no I/O.
 
-Docker rewrites the file at each start, so no change outlasts the container's run. Our lines come first, and Docker's
-become comments, from which `restored` recovers them when weavenet stops.
+The new lines go at the top, and Docker's lines for servers and search domains are commented out, so that `restored` can
+recover them when weavenet stops. Docker rewrites the file whenever the container starts, so an edit lasts only until
+then.
 """
 
 from __future__ import annotations

@@ -1,12 +1,9 @@
-"""Decides which DNS names a container gets through the proxy, a plugin or `--all-containers`. Pure functions.
+"""Derives the DNS names of a Docker container from its `docker inspect` output.
 
-As on Docker's own networks, a container is found by its container name, hostname, Compose service and aliases.
+As on Docker's own networks, a container can be resolved by its container name, hostname, Compose service and aliases.
+The names are registered in weavenet's DNS domain, by default `weave.local`.
 
-A user can put containers into a group by giving them a subdomain of our domain, such as `shop.weave.local`. Their
-hostnames, services and aliases are then registered only in that subdomain, so a lookup of `db` never falls through to
-another group's database. The container name, which is unique on its host, is registered directly under our domain.
-
-In all functions, `container` is a container's inspect result, and `domain` is our DNS domain.
+In all functions, `container` is the inspect output, and `domain` is that DNS domain.
 """
 
 from __future__ import annotations
@@ -35,6 +32,10 @@ def dns_names(
     container: Description, domain: str, *, aliases: Iterable[str] = (), derived_name: str | None = None
 ) -> tuple[str, ...]:
     """Return the absolute DNS names of a container. Reverse lookups return the first.
+
+    A user can put containers into a group by giving them a subdomain of `domain`, such as `shop.weave.local`. Their
+    hostnames, services and aliases are then registered only in that subdomain, so a lookup of `db` never falls through
+    to another group's database. The container name, which is unique on its host, is registered directly under `domain`.
 
     `aliases` are those on the network. `derived_name` replaces the container's name; it is the result of
     `--hostname-match` or `--hostname-from-label`.

@@ -1,13 +1,8 @@
-"""Writes a container's /etc/hosts, so that its hostname resolves to its weavenet address.
+"""Edits a Docker container's /etc/hosts, so that its hostname resolves to its weavenet address.
 
-Docker keeps the file on the host and bind-mounts it into the container. Docker also keeps updating the file for links,
-`--add-host` and other networks. This module therefore prepends a block of its own and keeps Docker's lines, except the
-line that maps the hostname to the address on Docker's network. Docker recognises its lines by a tab character, so our
-lines contain none. The file is modified in place, because a bind mount does not follow a rename.
-
-The file is written on the host, at the path that the daemon reports, so no helper container is needed. If the daemon
-has its own mount namespace and that path is not visible here, the file is left unchanged and a warning is logged.
-Writing through /proc/PID/root instead would be unsafe, because it would follow the container's symbolic links.
+Docker keeps the file on the host, bind-mounts it into the container, and continues to update it for links, `--add-host`
+and other networks. This module therefore adds a block of its own at the top, and removes only Docker's line for the
+container's hostname. It edits the file on the host, so no helper container is needed.
 
 Source: libnetwork/etchosts of moby.
 """
@@ -38,6 +33,8 @@ def hosts_text(
 ) -> str:
     """Return our block. `addresses` have no prefix length, and `extra` is `NAME:ADDRESS` as in `--add-host`.
 
+    The block contains no tabs, because Docker recognises its own lines by a tab.
+
     `is_left_to_dns` comments out the container's own lines, so that a shared hostname resolves to all its containers.
     """
     full = f"{hostname}.{domain}" if domain else hostname
@@ -62,7 +59,14 @@ def write_hosts(path: str, container: str, text: str) -> None:
 
 
 def change_file(path: str, container: str, name: str, change: Callable[[str], str]) -> None:
-    """Change the text of a file that Docker keeps for a container and mounts into it. Raises: HostsError."""
+    """Change the text of a file that Docker keeps for a container and mounts into it.
+
+    `path` is the host path that the daemon reports. It may not be visible here if the daemon has its own mount
+    namespace. Writing through /proc/PID/root instead would be unsafe, because it would follow the container's symbolic
+    links. The file is modified in place, because a bind mount does not follow a rename.
+
+    Raises: HostsError, if the file cannot be changed.
+    """
     file = Path(path)
     if file.name != name or file.parent.name != container:
         raise HostsError(f"{path} is not where Docker keeps the file of container {container}")

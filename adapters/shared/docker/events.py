@@ -1,7 +1,8 @@
-"""Watches Docker's event stream and reconciles containers in the background, for the proxy and the plugin.
+"""Watches Docker's event stream and runs a background job for each container that may have changed.
 
-Reconciliation is level-triggered: an event is only a hint, and the action depends on the current state. Each time the
-event stream is opened, `look` performs a full resync, which makes up for missed events.
+The Docker proxy and the Docker plugin subclass `EventWatcher`. Their jobs are level-triggered: an event is only a hint,
+and the job acts on the container's current state. Each time the stream is opened, a full resync makes up for missed
+events.
 
 Jobs are coalesced per container: one runs at a time and at most one more is pending, so an event storm builds no
 backlog. A job that fails because Docker or the agent does not respond is retried.

@@ -1,8 +1,8 @@
-"""Finds published ports that refuse connections because the server listens only on its weavenet address.
+"""Finds published Docker ports that refuse connections because the server listens only on its weavenet address.
 
-Docker forwards a published port to the container's address on Docker's bridge. A server that listens on `$HOSTNAME`, as
-Next.js does, binds the address that its hostname resolves to, which is ours. `weave why` and the doctor report this.
-Standard library only, because commands load this module.
+Docker forwards a published port to the container's address on Docker's bridge. But a server that binds to `$HOSTNAME`,
+as Next.js does, gets the weavenet address, because the hostname resolves to that. `weave why` and `weave doctor` report
+such ports. This module uses only the standard library, because the CLI imports it.
 """
 
 from __future__ import annotations

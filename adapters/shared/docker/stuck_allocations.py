@@ -1,6 +1,7 @@
-"""Cancels a pending IP address allocation when the agent reports that waiting will not help, as when none is free.
+"""Makes a request for a container's IP address fail, instead of waiting forever, if only an operator can unblock it.
 
-The Docker proxy and the Docker plugin use this.
+The agent keeps such a request pending, for example while no address is free. The Docker proxy and the Docker plugin use
+this module to poll the agent for the reason, and to cancel the request with an error that explains it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""The interface of an optional agent feature, as `weave launch` sees it. `settings.py` lists the features.
+"""The base classes through which an optional agent feature adds its own options to `weave launch`.
 
-A `Feature` declares and parses command-line options, and `FeatureOptions` is the result for one agent.
+A `Feature` declares and parses the options, and `FeatureOptions` holds the parsed values. `settings.py` lists the
+features: event recording, the Docker plugin and Kubernetes support.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The options of the recorder: `--record` and `--record-limit`."""
+"""The options `--record` and `--record-limit`, with which the agent saves its events to a file for later replay."""
 
 from __future__ import annotations
 

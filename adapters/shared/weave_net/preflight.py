@@ -1,4 +1,8 @@
-"""The checks and preparations that precede the migration of a host, on Docker hosts and Kubernetes nodes alike."""
+"""Checks that a host can be migrated from Weave Net, and moves aside files left by an earlier trial of weavenet.
+
+The checks verify that all hosts can reach the migration gateway, which forwards traffic between the two networks during
+the migration. They apply to both Docker hosts and Kubernetes nodes.
+"""
 
 from __future__ import annotations
 
