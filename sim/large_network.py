@@ -1,17 +1,11 @@
-"""Simulates up to a thousand hosts without kernels, to test gossip and the mesh at scale.
+"""Simulates up to a thousand hosts in one process, to test gossip and the mesh topology at scale.
 
-The hosts run the agent's real state machine (`Replica`), and normally discover each other as real ones do. A container
-is only an address. Only the first container of each host also has a DNS name: with ten names each, a thousand hosts
-need 10 GB more.
+The hosts run the agent's real state machine (`Replica`), but have no kernels, and a container is only an address.
+`LargeNetwork` applies faults such as packet loss, partitions and restarts, and checks that the hosts converge again.
+The tests use a few dozen hosts, and `bench.large_network` more.
 
-So many hosts fit into one process because they share one copy of each host's replicated records (facts), both raw and
-parsed (`crdt.store.Pool`). Only the first host to receive an update verifies it. Messages are passed by reference,
-disks discard commits, and no event trace is kept. `sim.run` takes none of these shortcuts and checks all invariants, on
-a few hosts.
-
-Each fault scenario ends with `settle`, which fails unless all running hosts hold the same facts, reach each other, have
-few links, and resolve exactly the DNS names of the running hosts' containers. The tests use a few dozen hosts, and
-`bench.large_network` more.
+This simulation takes shortcuts to save memory and time. The main simulator, `sim.run`, takes none of them and checks
+all invariants, but runs only a few hosts.
 """
 
 from __future__ import annotations
@@ -81,7 +75,12 @@ class DiscardingDisk(Disk):
 
 
 class LargeNetwork:
-    """The hosts, with workloads and faults. Methods return virtual seconds, and raise AssertionError on failure."""
+    """The hosts, with workloads and faults. Methods return virtual seconds, and raise AssertionError on failure.
+
+    So many hosts fit into one process because they share one copy of each host's replicated records (facts), both raw
+    and parsed (`crdt.store.Pool`). Only the first host to receive an update verifies it. Messages are passed by
+    reference, disks discard commits, and no event trace is kept.
+    """
 
     def __init__(
         self,
@@ -148,7 +147,10 @@ class LargeNetwork:
         return self.converge()
 
     def add_containers(self, count: int) -> None:
-        """Add `count` containers to each host."""
+        """Add `count` containers to each host.
+
+        Only the first container of each host gets a DNS name: with ten names each, a thousand hosts need 10 GB more.
+        """
         for (host, _), number in product(self.running, range(count)):
             self.world.apply(host, CommandReceived(host.next_request(), Allocate(f"c{number}", "")))
         self._until(
@@ -255,7 +257,11 @@ class LargeNetwork:
         return self._until(self.is_converged, timeout_s, CONVERGENCE_POLL_US)
 
     def settle(self) -> float:
-        """Wait until the facts are stable, and return how long it took until all running hosts reached each other."""
+        """Wait until the facts are stable, and return how long it took until all running hosts reached each other.
+
+        This fails unless all running hosts hold the same facts, reach each other, have few links, and resolve exactly
+        the DNS names of the running hosts' containers.
+        """
         took_s = self._until(lambda: _is_one_network(self.running))
         for _ in range(SETTLE_MAX_S // CALM_S):
             before = self.running[0][1].store.digest.root

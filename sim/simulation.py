@@ -1,9 +1,8 @@
-"""The state of a simulation: the world, its scenario, and the model of what users may expect.
+"""Holds the state of one simulation run, and applies actions (user requests and faults) to it.
 
-`apply` applies actions (user requests and faults). Generators query which actions currently make sense, actions check
-their preconditions, and checks read the expected state. Faults outside the fault model are skipped unless the scenario
-allows them: a disk is wiped or rolled back only while all other hosts hold a copy of its replicated state, and only a
-powered-off machine may be declared dead.
+`Simulation` combines the simulated hosts and network (the world), the scenario that is being run, and a reference model
+of the results that users may expect. Random generators query it to choose the next action, actions query it for their
+preconditions, and the invariant checks compare the world with the reference model.
 """
 
 from __future__ import annotations
@@ -54,7 +53,11 @@ class Simulation:
         """Called after each applied action."""
 
     def apply(self, action: Action) -> bool:
-        """Apply an action now. Return False if it was skipped."""
+        """Apply an action now. Return False if it was skipped.
+
+        Faults outside the fault model are skipped unless the scenario allows them: a disk is wiped or rolled back only
+        while all other hosts hold a copy of its replicated state, and only a powered-off machine may be declared dead.
+        """
         took_place = action.apply(self)
         self.world.tunnels.look()
         if took_place:

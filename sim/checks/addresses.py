@@ -1,13 +1,11 @@
-"""Checks the simulator's invariants I2, I8 and I12 (see `invariants`) on the addresses of containers.
+"""Checks that simulated containers' IP addresses neither conflict nor leak (parts of invariants I2, I8 and I12).
 
-I2  No host newly allocates an address while an unmanaged device on its bridge responds to ARP probes for it. A device
-    that appears later, or between the probe and the allocation, cannot be detected.
-I8  After faults end, no host holds an address for an interface that no longer exists.
-I12 An address that was assigned manually to several containers ends up on exactly one. IPAM does not manage such
-    addresses, so nothing prevents duplicates while hosts are unaware of each other. `core.attach.address_conflicts`
-    decides which container keeps the address.
+I2  A host does not allocate an address that a non-weavenet device on its bridge already uses. Hosts detect such devices
+    with ARP probes, so a device that appears after the probe does not count.
+I8  No host keeps an address allocated for an interface that no longer exists.
+I12 An address that users assigned manually to several containers ends up on exactly one of them.
 
-`invariants` runs the first check after each event, and the others at the end of a run, after faults have ended.
+`invariants` checks I2 after each event, and the other two at the end of a run, after faults have ended.
 """
 
 from __future__ import annotations
@@ -77,7 +75,11 @@ def leaked_addresses(simulation: Simulation, host: Host, replica: Replica) -> li
 
 
 def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterator[str]:
-    """Yield a problem for each manually assigned address that is not on exactly one interface."""
+    """Yield a problem for each manually assigned address that is not on exactly one interface.
+
+    IPAM does not manage such addresses, so nothing prevents duplicates while hosts are unaware of each other.
+    `core.attach.address_conflicts` decides which container keeps the address.
+    """
     assigned: dict[str, None] = {}
     for host in members:
         for user in expected.users[host.index].values():

@@ -1,18 +1,9 @@
-"""Tracks which addresses are exempt from the simulator's invariant I2 (unique addresses) after a `weave rmpeer`.
+"""Tracks the IP addresses that a simulation may allocate twice without violating invariant I2 (unique addresses).
 
-Two kinds of host can allocate an address that another host allocates, too:
-
-- A removed host that is in fact alive. It keeps allocating until it learns of its removal, while other hosts take over
-  its ranges.
-- A host that was skipped, that is, not consulted about the removal. It loses any range that it has received from the
-  removed host, but keeps allocating from that range until it learns of the removal.
-
-A removal skips the hosts that the removing host has never heard of, or considers dead. A forced removal also skips the
-hosts that did not respond.
-
-`invariants` reports every host's outputs and every removal to `AllowedDuplicates`, which adds the exempt addresses to
-`allowed_duplicates` in the expected state. As soon as a host can know of the removal, the addresses that it allocates
-must be unique again.
+`weave rmpeer` declares a host dead and hands its address ranges to another host. If the removed host is in fact alive,
+it keeps allocating from those ranges until it learns of the removal, so duplicates are unavoidable. This module exempts
+the addresses that such a host holds or allocates in that period, and no later ones. It also exempts the addresses that
+a reinstalled host allocates before it hears from its former peers.
 """
 
 from __future__ import annotations
@@ -36,7 +27,17 @@ Removals = dict[tuple[PeerName, str], RetiredRecord]
 
 
 class AllowedDuplicates:
-    """Maintains `allowed_duplicates` in the expected state."""
+    """Maintains `allowed_duplicates` in the expected state. `invariants` reports all effects and removals to it.
+
+    A removal can cause duplicates on two kinds of host, until they learn of it:
+
+    - The removed host, if it is alive.
+    - A host that was skipped, that is, not consulted about the removal. It loses any range that it has received from
+      the removed host, but keeps allocating from that range.
+
+    A removal skips the hosts that the removing host has never heard of, or considers dead. A forced removal also skips
+    the hosts that did not respond.
+    """
 
     def __init__(self, world: World, expected: ExpectedState, facts: FactIndex) -> None:
         """`facts` are those of the global observer."""

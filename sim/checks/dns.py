@@ -1,11 +1,8 @@
 """Checks the simulator's invariant I6: a host's DNS server resolves the records of reachable hosts, and no others.
 
-At each periodic check, the server must resolve all records of reachable hosts, and list local containers first. The
-records of any other host are tolerated only for a short time after that host was last reachable, or after its control
-connection has come up or changed. In the latter case, its data plane may not work yet.
-
-After faults end, every name whose registration was acknowledged must resolve on every host that reaches the name's
-container. A name that was removed, or that no reachable host publishes, must resolve nowhere.
+During a run, periodic checks compare what each server resolves with the records that its host has received. They allow
+a short grace period for the records of a host that has just become unreachable or has just connected. After faults end,
+every registered name must resolve on all connected hosts, and no removed name may resolve anywhere.
 """
 
 from __future__ import annotations
@@ -83,7 +80,12 @@ class NameChecks:
         self._seen_peers.pop(host.index, None)
 
     def snapshot(self) -> None:
-        """Check the records of all DNS servers. Raises: Violation."""
+        """Check the records of all DNS servers. Raises: Violation.
+
+        A server must resolve all records of reachable hosts, and list local containers first. The records of any other
+        host are tolerated for a short time (the hold-down) after that host was last reachable, or after its control
+        connection has come up or changed. In the latter case, its data plane may not work yet.
+        """
         for host in self._simulation.world.hosts:
             replica = host.replica
             if not isinstance(replica, Replica) or not host.is_serving:

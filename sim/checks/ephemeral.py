@@ -1,11 +1,12 @@
-"""Checks the simulator's invariant I19: vanished ephemeral hosts (`--ephemeral`) are removed, and no others are.
+"""Checks the automatic removal of ephemeral hosts in a simulation (invariant I19).
 
-- Only ephemeral hosts are removed without an operator. Such a removal is never forced: all remaining hosts must agree.
-- If an ephemeral host is removed during a partition, it must have stopped allocating addresses before the removal.
-- In a scenario whose address range is never exhausted (`Scenario.plenty`), no address is ever used twice.
-- After faults end, vanished ephemeral hosts own no addresses. This is not required while a non-ephemeral host is down,
-  because that host cannot agree to the removal. Nor is it required if all hosts are ephemeral and the remaining ones
-  cannot prove that they are the majority.
+A host that is launched with `--ephemeral` is removed from the network if it stays unreachable, and other hosts take
+over its IP addresses. The checks are:
+
+- Only ephemeral hosts are removed automatically, and only if all remaining hosts agree.
+- A host that is merely partitioned stops allocating addresses before it is removed.
+- No address is used twice, in scenarios that never run out of addresses (`Scenario.plenty`).
+- After faults end, ephemeral hosts that are gone own no addresses.
 """
 
 from __future__ import annotations
@@ -48,7 +49,11 @@ class EphemeralChecks:
             raise Violation(f"I19: addresses are used twice although others are free: {shared}")
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
-        """Yield the vanished ephemeral hosts that still own addresses."""
+        """Yield the vanished ephemeral hosts that still own addresses.
+
+        They need not be removed while a non-ephemeral host is down, because that host cannot agree to the removal. Nor
+        need they be if all hosts are ephemeral and the remaining ones cannot prove that they are the majority.
+        """
         hosts = self._simulation.world.hosts
         if not self._ephemeral or any(host.replica is None for host in hosts if not host.config.ephemeral_ms):
             return

@@ -1,7 +1,7 @@
-"""Checks the `expect` list of a simulation scenario against a host's status lines and earlier responses.
+"""Checks the assertions in a simulation scenario (its `expect` list).
 
-`sim.run` calls `check_expectation` at the time of each expectation. A missing or forbidden line raises a `Violation`
-that quotes the actual lines.
+Each assertion requires or forbids a text in a host's status, DNS records or earlier responses at a given time.
+`sim.run` calls `check_expectation` at that time. A failure raises a `Violation` that quotes the actual lines.
 """
 
 from __future__ import annotations

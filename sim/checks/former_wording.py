@@ -1,8 +1,8 @@
-"""Translates messages into the wording of earlier versions, which stored scenario files quote in their expectations.
+"""Translates the agent's messages into their wording in earlier versions, so that old scenario files still pass.
 
-`former_wording.json` maps each reworded message to its text in version 0.6.0. In both, `{}` stands for a value, and in
-the old text `{N}` stands for the Nth value of the new one. Add an entry when you reword an alarm, a refusal or a
-status.
+Stored simulation scenarios assert that certain messages appear, and quote them as they were worded at the time.
+`former_wording.json` maps each reworded message to its text in version 0.6.0. Add an entry there when you reword an
+alarm, an error response or a status line.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ def former_wordings(line: str) -> tuple[str, ...]:
 
 @cache
 def _translations() -> tuple[tuple[re.Pattern[str], str], ...]:
-    """Return the table, longest message first, because a short one may be part of a longer one."""
+    """Return the table, longest message first, because a short one may be part of a longer one.
+
+    In both texts of an entry, `{}` stands for a value. In the old text, `{N}` stands for the Nth value of the new one.
+    """
     table: dict[str, str] = json.loads(Path(__file__).with_suffix(".json").read_text("utf-8"))
     return tuple((_pattern(new), table[new]) for new in sorted(table, key=len, reverse=True))
 

@@ -1,14 +1,8 @@
-"""Checks the simulator's invariant I14: an address is reachable about a second after it moves to another interface.
+"""Checks the simulator's invariant I14: an IP address is reachable soon after it moves to another container.
 
-Containers on all hosts send to the addresses that move (the action `Move`), so those addresses are in the containers'
-neighbour caches. After a move, a stale cache entry sends frames to the old interface, although a new ARP request would
-get the right answer. The check fails if an entry stays stale for `LIMIT_US`.
-
-The deadline does not apply while the agents involved are down, paused or partitioned, or if the address moved while a
-kernel was losing netlink notifications. In those cases, a stale entry is left to expire by itself.
-
-A slow disk extends the deadline by its delay. The reason is that a host reports misdirected frames in a replicated
-record, and must write that record to disk before sending it.
+After a move, other containers still have the old MAC address in their neighbour (ARP) caches, and the agents must get
+those entries updated. This module makes containers on all hosts send to the addresses that move, and fails if a cache
+entry stays wrong for longer than `LIMIT_US`.
 """
 
 from __future__ import annotations
@@ -34,7 +28,15 @@ Flow = tuple[int, EndpointId, str]
 
 
 class MobilityChecks:
-    """Sends traffic to moving addresses, and checks the senders' neighbour caches."""
+    """Sends traffic to the addresses that the action `Move` moves, and checks the senders' neighbour caches.
+
+    An entry counts as wrong only if a new ARP request would get the right answer. The deadline does not apply while the
+    agents involved are down, paused or partitioned, or if the address moved while a kernel was losing netlink
+    notifications. In those cases, the entry is left to expire by itself.
+
+    A slow disk extends the deadline by its delay, because a host reports misdirected frames in a replicated record, and
+    must write that record to disk before sending it.
+    """
 
     def __init__(self, simulation: Simulation) -> None:
         self._hosts = simulation.world.hosts

@@ -1,15 +1,12 @@
-"""Checks the simulator's invariants on frame forwarding: I5 and I11 always, and I9 after faults end.
+"""Checks that simulated kernels forward frames correctly between endpoints (interfaces on the overlay network).
 
-An endpoint is an interface on the overlay network.
-
-I5  An endpoint is up only if it has addresses, and only addresses that were assigned to it. No frame arrives twice or
-    loops, even while hosts disagree about the topology. An agent removes no kernel object before it has synchronised
-    with its peers and knows that the object is unused. If another program's kernel object blocks one of ours, the
-    agent's status reports that.
+I5  No frame arrives twice or loops, even while hosts disagree about the topology. An endpoint is up only if it has
+    addresses, all of which were assigned to it.
+I9  After faults end, all endpoints reach each other, and a broadcast reaches every other endpoint exactly once.
 I11 Hosts with a password send each other no plaintext VXLAN, unless both trust the underlay network.
-I9  All endpoints reach each other, and a broadcast reaches every other endpoint exactly once.
 
-Frames are symbolic (`sim.world.packets`). `invariants` calls this module after each kernel operation and periodically.
+The checks trace test frames through a model of the datapath (`sim.world.packets`). `invariants`, which lists all
+numbered invariants, calls this module after each kernel operation and periodically.
 """
 
 from __future__ import annotations
@@ -52,7 +49,12 @@ REPORT_US = (10_000_000, 75_000_000)
 
 
 class ReachabilityChecks:
-    """Sends frames and checks where they are delivered."""
+    """Sends frames and checks where they are delivered.
+
+    Two rules about kernel objects are also checked as part of I5. An agent removes no object before it has synchronised
+    with its peers and knows that the object is unused. If another program's object blocks one of the agent's, the
+    agent's status reports that.
+    """
 
     def __init__(self, simulation: Simulation, store: Store) -> None:
         """`store` is that of the global observer."""

@@ -1,12 +1,13 @@
-"""Checks the simulator's invariant I20: a reinstalled first host yields to the address allocations of its old network.
+"""Checks that a network's first host rejoins IP address allocation correctly after a reinstall (invariant I20).
 
-The first host is the one that was launched without peers. After a reinstall, that host may divide the IP range again
-(create a new ring) before its former peers reconnect. The addresses that it allocates until then are provisional, and
-may be in use in the old network (`core.ipam.reinstalled_founder`). The checks are:
+The first host is launched without peers, so after a reinstall it assumes that the network is new. Until its former
+peers reconnect, it allocates provisional addresses, which may already be in use (`core.ipam.reinstalled_founder`). The
+simulator checks that:
 
-- A running container's address changes only on a reinstalled host.
-- After faults end, no container keeps a provisional address that another container has, too.
-- After faults end, a host that may still yield has given up its new ring for the ring of the other hosts.
+- Only a host that was launched without peers changes the address of a running container.
+- After faults end, no container keeps a provisional address that another container also has.
+- After faults end, the host has adopted the other hosts' division of the IP range (their ring), unless its own ring has
+  become final.
 """
 
 from __future__ import annotations

@@ -1,13 +1,10 @@
-"""Checks the simulator's invariants I1, I4 and I7 (see `invariants`) on replicas, the state machines of the hosts.
+"""Checks the replicated state and the resource usage of each simulated agent (invariants I1, I4 and I7).
 
-I1  Hosts relay facts (replicated records) byte for byte, even facts from a later software version that they cannot
-    parse. Each host's copy is compared with what the fact's author has on disk. A fact is ignored if its author has
-    since overwritten it, or has lost its disk.
-I4  Replicas with equal facts derive the same topology, short IDs and address owners. A replica updates its index of
-    facts incrementally, so the check also compares that index with one that it builds from scratch. Address owners are
-    not compared on a host that has agreed to a peer's removal (a fence), because such a host ignores that peer's later
-    grants of addresses.
-I7  Every queue has a limit, which holds under all faults.
+I1  Hosts store and relay the records of a newer software version byte for byte, although they cannot parse them.
+I4  Hosts that hold the same records derive the same topology, numeric host IDs and address ownership from them.
+I7  An agent's queues, timers and connections stay within their limits under all faults.
+
+The code calls a replicated record a fact, and an agent's state machine a replica. `invariants` runs these checks.
 """
 
 from __future__ import annotations
@@ -25,7 +22,12 @@ from sim.world.releases import is_ahead
 
 
 def view_difference(replicas: list[tuple[Host, Replica]]) -> str:
-    """Describe a view that does not match its host's facts, or another host's view of equal facts; else empty."""
+    """Describe a view that does not match its host's facts, or another host's view of equal facts; else empty.
+
+    A replica updates its index of facts incrementally, so that index is compared with one that is built from scratch.
+    Address owners are not compared on a host that has agreed to a peer's removal (a fence), because such a host ignores
+    that peer's later grants of addresses.
+    """
     first: dict[int, tuple[Host, Replica]] = {}
     for host, replica in replicas:
         problem = _staleness(replica)
@@ -75,7 +77,11 @@ def _difference(one: Replica, other: Replica) -> str:
 
 
 class RelayedFacts:
-    """Tracks the facts that hosts of a later version have written."""
+    """Tracks the facts that hosts of a later version have written.
+
+    Each host's copy is compared with what the fact's author has on disk. A fact is ignored if its author has since
+    overwritten it, or has lost its disk.
+    """
 
     def __init__(self) -> None:
         self._ahead: dict[int, None] = {}

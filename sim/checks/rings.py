@@ -1,9 +1,9 @@
-"""Checks the simulator's invariant I3: every address has an owner, according to what all hosts have on disk.
+"""Checks the simulator's invariant I3: every address of the network's IP range is owned by some host.
 
-A ring is the division of an IP range among hosts, and must cover that range without gaps. There must be only one ring,
-unless the scenario launches hosts with different IP ranges or different `--ipalloc-init` options. Such hosts form
-separate rings, and no addresses may pass from a host in one ring to a host in another. Two rings may each allocate the
-same address, and every host must then report the conflict.
+The division of the range among hosts is called the ring. It is computed here from what all hosts have on disk, and must
+have no gaps. Normally there must be only one ring. If a scenario launches hosts with different IP ranges or
+`--ipalloc-init` options, they form separate rings; then no addresses may pass between the rings, and every host must
+report the mismatch.
 """
 
 from __future__ import annotations

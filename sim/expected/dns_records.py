@@ -1,6 +1,6 @@
-"""Tracks which manually added DNS names must exist in a simulation, and which were removed, for the checks.
+"""Tracks the DNS names that simulated users add and remove, so that the checks know which names must resolve.
 
-Each name is added only once, so a record can have no other source.
+A simulation never adds the same name twice, so a removed name that still resolves is always an error.
 """
 
 from __future__ import annotations

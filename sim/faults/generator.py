@@ -1,8 +1,8 @@
-"""The infrastructure for action generators: a schedule, a random number generator, and access to the simulation.
+"""The shared support code for generating random user requests and faults (actions) during a simulation.
 
-A generator is a function that yields actions based on the current state of the simulation. `injection` schedules the
-fault generators, and `workload` those for user requests. Generators put follow-up actions, such as repairs, into the
-schedule, which `sim.run` processes.
+A generator is a function that looks at the current state of the simulation and yields actions. Its `GeneratorContext`
+provides that state, a random number generator, and a `Schedule` for follow-up actions, such as the end of a fault.
+`injection` schedules the generators of faults, `workload` those of user requests, and `sim.run` processes the schedule.
 """
 
 from __future__ import annotations

@@ -1,11 +1,7 @@
-"""Groups a simulation's repetitive log entries for display: bursts of messages, and batches of kernel operations.
+"""Condenses a simulation's log for display, by grouping bursts of messages and batches of kernel operations.
 
-A `MessageGroup` is either one message or a burst. A burst is more than `FEW` messages in quick succession, with the
-same sender, receiver and delivery status.
-
-Messages that carry neither replicated records nor requests are omitted, with two exceptions. A message is shown if it
-hit a partition. A message is also shown if it is the last event of the run, because sending it too early may be what
-violated an invariant.
+A burst is more than `FEW` messages in quick succession, with the same sender, receiver and delivery status. Routine
+messages, which carry neither replicated records nor requests, are mostly omitted.
 """
 
 from __future__ import annotations
@@ -96,7 +92,11 @@ def has_news(message: Message) -> bool:
 
 
 def flights(sent: Iterable[Sent], *, burst_us: int = BURST_US, chatter: bool = False) -> list[MessageGroup]:
-    """Group messages. Those without new facts are omitted unless they hit a partition or `chatter` is set."""
+    """Group messages. Unless `chatter` is set, those that carry neither facts nor requests are omitted.
+
+    Such a message is still shown if it hit a partition. It is also shown if it is the last event of the run, because
+    sending it too early may be what violated an invariant.
+    """
     groups: dict[tuple[int, int, DeliveryStatus, bool], list[Sent]] = {}
     for item in sent:
         is_last = item.fate is DeliveryStatus.UNDER_WAY and item.at_us == item.done_us

@@ -1,8 +1,9 @@
-"""A model of Kubernetes API servers: their nodes and policies, and the responses that agents receive.
+"""Simulates the Kubernetes API server for agents that run on Kubernetes nodes.
 
 A running machine registers itself as a node, as kubelet does. Agents list the nodes every few seconds, and are notified
-of policy changes. The first proposal for the initial division of the address range is stored. One object models the
-servers of all clusters, so they are unavailable, slow or stale together.
+when network policies change. Agents also use the server to agree on how the IP range is initially divided among hosts:
+the first proposal to arrive wins. One object serves all simulated clusters, so an outage or a slowdown affects them
+all.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""A model of the netfilter and IPsec rules that decide which VXLAN packets an encrypting host sends and accepts.
+"""A model of the firewall and IPsec rules that decide which VXLAN packets a simulated host sends and accepts.
 
-The overlay firewall drops all VXLAN, except plaintext with trusted hosts and ESP with hosts that have an IPsec policy.
-Such a policy requires ESP in both directions, and without a security association nothing is sent. The receiver can
-decrypt a packet if the SPI, control connection (session) and key generation (epoch) match. `tests/kernel/test_guard.py`
-and `tests/vm` test real kernels.
+On a host that uses encryption, the firewall drops VXLAN by default. Plaintext is allowed with trusted hosts. With a
+host for which an IPsec policy exists, only ESP is allowed, and nothing is sent until there is a security association.
+Nothing is really encrypted: a packet is accepted if the receiver has an association with the same SPI and the same key
+derivation inputs. `tests/kernel/test_guard.py` and `tests/vm` test these rules on real kernels.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""An in-memory model of the kernel, which behaves like the agent's real interface to it (the driver in `datapath/`).
+"""An in-memory fake of a host's Linux kernel, which replaces the agent's real kernel driver (`datapath/`).
 
-`tests/kernel/test_kernel_contract.py` tests both against one contract. This module stores the kernel objects, the
-entries that the eBPF programs have learned, and out-of-band changes. `packets` uses them to forward frames.
+It stores the objects that the agent configures, such as interfaces, addresses and tunnels, as well as the entries that
+the eBPF programs learn and the changes that other programs make. `packets` uses this state to forward simulated frames.
+`tests/kernel/test_kernel_contract.py` runs the same tests against the fake and the real driver.
 """
 
 from __future__ import annotations

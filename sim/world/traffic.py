@@ -1,18 +1,9 @@
 """Sends frames between simulated hosts, and models the neighbour (ARP and NDP) caches of containers.
 
-`Traffic` forwards symbolic frames through the tables of all kernels and the paths that are up. As in the kernel, the
-eBPF programs learn the sender's location from each frame. A frame takes no time and is never lost at random: it shows
-where traffic would go at this moment.
-
-`NeighbourCaches` follows Linux's state machine. An entry is *reachable* for 15 to 45 s after a reply, and then *stale*.
-A stale entry is still used. Five seconds after its first use, up to three unicast probes are sent. Without a reply, the
-entry has *failed*, and a request is broadcast. An announcement (a gratuitous ARP, or an unsolicited neighbour
-advertisement with the override flag) updates existing entries, but creates none. States are computed when an entry is
-used, so idle containers cost nothing.
-
-Not modelled: the caches of hosts, and confirmations by upper-layer protocols.
-
-Source: Linux, `net/core/neighbour.c`; RFC 4861 §7.3.
+`Traffic` traces a frame through the forwarding tables of the simulated kernels, which learn the sender's location from
+it as the real eBPF programs do. A frame takes no time and is never lost at random: it shows where traffic would go at
+this moment. `NeighbourCaches` models when a container keeps using an outdated MAC address, and when it resolves the IP
+address again.
 """
 
 from __future__ import annotations
@@ -127,7 +118,18 @@ Send = Callable[[Host, Plug, str, Arp | None], PacketTrace]
 
 
 class NeighbourCaches:
-    """The neighbour caches of all containers."""
+    """The neighbour caches of all containers, following Linux's state machine.
+
+    An entry is *reachable* for 15 to 45 s after a reply, and then *stale*. A stale entry is still used. Five seconds
+    after its first use, up to three unicast probes are sent. Without a reply, the entry has *failed*, and a request is
+    broadcast. An announcement (a gratuitous ARP, or an unsolicited neighbour advertisement with the override flag)
+    updates existing entries, but creates none. States are computed when an entry is used, so idle containers cost
+    nothing.
+
+    Not modelled: the caches of hosts, and confirmations by upper-layer protocols.
+
+    Source: Linux, `net/core/neighbour.c`; RFC 4861 §7.3.
+    """
 
     def __init__(self, hosts: tuple[Host, ...], send: Send, clock: Callable[[], int]) -> None:
         """`clock` returns virtual microseconds."""

@@ -1,20 +1,9 @@
-"""A model of the liveness probes that determine which transports work between two neighbours.
+"""Simulates the liveness probes that tell an agent which transports work on its tunnel to a neighbouring host.
 
-A tunnel exists when two hosts have both configured it for the same control connection. Each end probes two transports:
-kernel VXLAN, and the sleeve (UDP in userspace). The model sends no probes. Instead, it checks whether the transport is
-currently open in both directions, and reports a change after the time that real probes would take. A failure is
-reported after about 2.5 seconds, and a recovery after 1.5 seconds (1 second for the sleeve). A path that does not
+A tunnel has three transports: kernel VXLAN, the sleeve (UDP in userspace), and a TCP stream as a last resort. The model
+sends no probes. Instead, it checks whether the simulated network currently passes each transport in both directions,
+and reports a change to the agent after the time that real probes would take (`UP_US`, `DOWN_US`). A path that does not
 change causes no events.
-
-VXLAN never traverses a NAT, because the NAT has no mapping for the VXLAN port. The sleeve traverses a NAT if the host
-behind the NAT has dialled, because that host's probes keep the mapping alive. When the mapping is lost, packets get a
-new source port, which the other end adopts.
-
-While neither transport works, the host that dialled opens a third transport, a TCP stream, which works wherever control
-connections do. The stream stays open for a while after it is no longer needed.
-
-A stalled sleeve process sends no probes and carries no frames. When it resumes, it does not count the duration of the
-stall as a failure of its paths.
 
 Not modelled: packet loss, which probes tolerate, and the probe format.
 """
@@ -71,7 +60,15 @@ class _State:
 
 
 class Tunnels:
-    """All sleeve processes of a world."""
+    """All sleeve processes of a world. A tunnel exists once both ends configure it for the same control connection.
+
+    VXLAN never traverses a NAT, because the NAT has no mapping for the VXLAN port. The sleeve traverses a NAT if the
+    host behind the NAT has dialled, because that host's probes keep the mapping alive. When the mapping is lost,
+    packets get a new source port, which the other end adopts.
+
+    While neither transport works, the host that dialled opens a TCP stream, which works wherever control connections
+    do. The stream stays open for a while after it is no longer needed.
+    """
 
     def __init__(
         self,
@@ -161,7 +158,11 @@ class Tunnels:
         self._schedule(delay_us, self.look)
 
     def stall(self, host: Host) -> None:
-        """Stall the sleeve process of a host for as long as its agent is paused."""
+        """Stall the sleeve process of a host for as long as its agent is paused.
+
+        A stalled process sends no probes and carries no frames. When it resumes, it does not count the duration of the
+        stall as a failure of its paths.
+        """
 
         def end() -> None:
             if host.is_paused:
