@@ -1,10 +1,7 @@
-"""The allocation range that all hosts share (`--ipalloc-range`): one IPv4 CIDR, one IPv6 CIDR, or one of each.
+"""Parses and validates the IP allocation range that all hosts share (`--ipalloc-range`), and the subnets within it.
 
-This module parses and validates the range (the universe) and its subnets. It is pure.
-
-One ring, the map of which host owns which addresses (`core.ipam.ring`), covers both CIDRs, which are called parts. IPv4
-and IPv6 addresses share one 128-bit number space, in which the parts are never adjacent. Every range that a host owns
-or transfers lies within one part, so the ring need not distinguish address families.
+The range is one IPv4 CIDR, one IPv6 CIDR, or one of each. The code calls the whole range the universe, and each CIDR a
+part. This module also determines which addresses of a subnet can be assigned to containers.
 """
 
 from __future__ import annotations
@@ -33,7 +30,12 @@ Source: IANA's address space registry."""
 
 @dataclass(frozen=True, slots=True)
 class Universe:
-    """The value of `--ipalloc-range`."""
+    """The value of `--ipalloc-range`.
+
+    One ring (`core.ipam.ring`) covers both parts. IPv4 and IPv6 addresses share one 128-bit number space, in which the
+    parts are never adjacent. Every range that a host owns or transfers lies within one part, so the ring need not
+    distinguish address families.
+    """
 
     parts: tuple[Subnet, ...]
     """One or two, at most one of each family; IPv4 comes first."""

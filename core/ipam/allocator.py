@@ -1,14 +1,9 @@
-"""The address allocator (IPAM) of one host: leases addresses to containers, and grants free ranges to other hosts.
+"""The IP address allocator (IPAM) of one host: assigns addresses to containers from the ranges that this host owns.
 
-`core.replica` calls it with API requests, messages from other allocators, timers, and changes of facts (replicated
-records) or reachability. Attachments request container addresses from it. `owned_ranges` tracks the ranges that this
-host owns, `leases` the addresses in use, `space_requests` obtains more space from other hosts, and `space_grants`
-serves their requests.
-
-This module decides when to act. It allocates and grants nothing until this host has synchronised with a neighbour and,
-if it has lost its disk, recovered its earlier facts (`recovery`). A request that cannot be served yet stays pending
-until facts change. Responses are sent, and facts are gossiped, only once they are durable, so a host cannot forget a
-range that it has granted.
+The allocation range is divided among the hosts, so each allocates on its own. A host that runs out of addresses
+requests a range from another host. This module coordinates the other modules of `core/ipam`, and keeps each request
+pending until it can be served. It allocates nothing until this host has synchronised with the network and recovered any
+state that it has lost.
 """
 
 from __future__ import annotations
@@ -98,7 +93,15 @@ class RingParts:
 
 
 class Allocator(Component):
-    """The IPAM of one host."""
+    """The IPAM of one host.
+
+    `core.replica` calls it with API requests, messages from other allocators, timers, and changes of facts or
+    reachability. `owned_ranges` tracks the ranges that this host owns, `leases` the addresses in use, `space_requests`
+    obtains more space from other hosts, and `space_grants` serves their requests.
+
+    Responses are sent, and facts are gossiped, only once they are durable, so a host cannot forget a range that it has
+    granted.
+    """
 
     timers = ("ipam/",)
 

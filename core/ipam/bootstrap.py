@@ -1,34 +1,11 @@
-"""Initialises the ring: the hosts agree once on the peers among which the allocation range is first divided.
+"""Makes the hosts of a new network agree on how the IP allocation range is first divided among them.
 
-The ring is the map of which host owns which addresses. The allocator calls `need` on its first request, and `step`
-whenever facts (replicated records) have changed. Once the peers are decided, `ring` is set. The peers' sorted names and
-the range determine the ring ID and the initial division. Rings with different IDs are never merged; see
-`ring_membership`.
-
-`--ipalloc-init` selects this host's mode:
-- `seed`: the operator has configured the peers' names.
-- `consensus`: the hosts run single-decree Paxos when any of them first needs a ring. The Paxos messages are facts. Each
-  host writes its own messages to disk, and gossip then delivers them.
-- `observer`: this host never votes. It requests a ring by writing a proposal with round 0. The voting hosts do not vote
-  on that proposal, but start a round of their own.
-
-Rules of the vote:
-- A host that has lost its saved state (the journal) neither votes nor counts towards the quorum, because it may have
-  voted before.
-- A proposer never reuses a round, even after losing its journal. The low bits of a round hold the proposer's
-  incarnation, a number that changes with each such loss.
-- Ephemeral hosts (`--ephemeral`) vote, but get no share of the range if a permanent host also votes.
-- Each allocation range has a separate vote, because the range is part of the key of every Paxos message. Votes for
-  another range are ignored, whether they come from another network or from this network during a change of range. A
-  host that returns to its old range finds its old votes.
-
-A few hosts record the decision (`seed/decided/…`), and a recorded decision takes precedence over any vote. Each record
-takes up to 9 KB, so in a large network most hosts wait before they write a record, and surplus records are deleted.
-
-Kubernetes nodes do not vote. The API server stores the decision, and the first write wins
-(`adapters/agent/kubernetes/range_division.py`). A vote would be unsafe there for two reasons. Two nodes may see
-different node lists, so their majorities need not overlap. A node that decides alone after a timeout may itself be
-partitioned from the others.
+No host can allocate an address until all use the same list of initial owners. That list and the range determine the
+first version of the ring, the map of which host owns which addresses (`core.ipam.ring`). The list comes from one of
+three sources, depending on `--ipalloc-init`:
+- The operator configures it (`seed`).
+- The hosts run single-decree Paxos when the first address is requested (`consensus`). An `observer` does not vote.
+- On Kubernetes, by default, the first node to write a list to the API server decides.
 
 Source: Lamport, "Paxos Made Simple" (2001). Weave Net's `ipam/paxos` does the same, but keeps acceptor state in memory.
 """
@@ -75,7 +52,22 @@ Share = tuple[Address, Address, PeerName]
 
 
 class Bootstrap:
-    """This host's role in the consensus, and the ring once it is known."""
+    """This host's role in the consensus, and the ring once it is known.
+
+    The allocator calls `need` on its first request, and `step` whenever facts have changed. The owners' sorted names
+    and the range determine the ring ID. Rings with different IDs are never merged; see `ring_membership`.
+
+    The Paxos messages are facts: each host writes its own to disk, and gossip then delivers them. Rules of the vote:
+    - A host that has lost its journal neither votes nor counts towards the quorum, because it may have voted before.
+    - A proposer never reuses a round, even after losing its journal. The low bits of a round hold the proposer's
+      incarnation, a number that changes with each such loss.
+    - An observer requests a ring by writing a proposal with round 0. The voting hosts do not vote on that proposal, but
+      start a round of their own.
+    - Ephemeral hosts (`--ephemeral`) vote, but get no share of the range if a permanent host also votes.
+    - Each allocation range has a separate vote, because the range is part of the key of every Paxos message. Votes for
+      another range are ignored, whether they come from another network or from this network during a change of range. A
+      host that returns to its old range finds its old votes.
+    """
 
     def __init__(self, context: Context, universe: Universe) -> None:
         self._context = context
@@ -125,7 +117,12 @@ class Bootstrap:
                 return
 
     def decided(self, names: tuple[str, ...]) -> None:
-        """Process the decision that the API server keeps."""
+        """Process the decision that the API server keeps.
+
+        `adapters/agent/kubernetes/range_division.py` stores it there. A vote among nodes would be unsafe for two
+        reasons. Two nodes may see different node lists, so their majorities need not overlap. A node that decides alone
+        after a timeout may itself be partitioned from the others.
+        """
         self._kept = names if self.is_kept_by_api_server else ()
         self.step()
 
@@ -276,7 +273,11 @@ class Bootstrap:
         self._awaits_copies = len(names) > self._context.config.full_mesh_max
 
     def _record(self) -> None:
-        """Record the decision unless enough hosts have done so, and withdraw this host's proposal."""
+        """Record the decision unless enough hosts have done so, and withdraw this host's proposal.
+
+        A recorded decision (`seed/decided/…`) takes precedence over any vote. Each record takes up to 9 KB, so in a
+        large network most hosts wait before they write one, and surplus records are deleted.
+        """
         facts, me = self._context.facts, self._context.me
         if not self._context.in_sync or self.membership.is_withdrawn:
             return

@@ -1,17 +1,9 @@
-"""Transfers all address ranges of this host to another host, the successor, before this host is reset (`weave reset`).
+"""Transfers all address ranges of this host to another host before this host leaves the network (`weave reset`).
 
-A range is transferred by a grant. The recipient confirms the grant by publishing a claim, a replicated record that it
-owns the range. The handover has three steps:
-1. Find a successor. This host grants one free address to a reachable peer that allocates from the same ring
-   (`core.ipam.ring`). If the peer does not confirm within `SUCCESSOR_MS`, the next peer is tried.
-2. Grant all free addresses to the successor. The confirmation proves that the successor has received everything that
-   this host has published, including unconfirmed grants to other hosts, so no state is lost. Until that confirmation,
-   containers keep their addresses and the reset can be cancelled.
-3. Remove all container interfaces. Once the last address has left the kernel, grant the remaining addresses to the
-   successor, which may allocate them immediately. This host also deletes its records of the ring, so that its next
-   launch starts from scratch.
-
-`leave` starts the handover, and `facts_changed` and `timer` advance it. The reset request gets its response at the end.
+The other host, the successor, confirms each transfer by publishing that it owns the range. There are three steps:
+1. Transfer one free address, to find a successor that responds.
+2. Transfer all free addresses. Until the successor confirms this, containers keep their addresses.
+3. Remove all container interfaces, and then transfer the addresses that they used.
 """
 
 from __future__ import annotations
@@ -44,7 +36,16 @@ class ContainerDetacher(Protocol):
 
 
 class Decommission:
-    """The handover, if this host is being reset."""
+    """The handover, if this host is being reset.
+
+    `leave` starts the handover, and `facts_changed` and `timer` advance it. The reset request gets its response at the
+    end. If a candidate does not confirm step 1 within `SUCCESSOR_MS`, the next one is tried.
+
+    The confirmation of step 2 proves that the successor has received everything that this host has published, including
+    unconfirmed grants to other hosts, so no state is lost. Until then, the reset can be cancelled. Step 3 waits until
+    the last address has left the kernel, because the successor may allocate it immediately. This host then also deletes
+    its records of the ring, so that its next launch starts from scratch.
+    """
 
     def __init__(
         self,

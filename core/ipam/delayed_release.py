@@ -1,23 +1,8 @@
 """Releases the addresses of exited containers after a grace period, so that a restarted container keeps its address.
 
-The grace period starts when an address is left behind. An address is left behind if it is on no interface, and one of
-these cases applies:
-- The address's container has exited.
-- The agent allocated the address for an interface, but died before recording the interface.
-
-Scripts and plugins can also allocate an address directly, and then only the client knows whether the address is in use.
-Such an address is left behind only once a container with the ID given in the request exits.
-
-Rules:
-- A container that restarts in time keeps its addresses, except any that another host now owns or uses. Restarting a
-  container therefore resolves an address conflict.
-- A request for a specific address ends that address's grace period immediately (`is_held_for_restart`).
-- The saved lease shows whether an address was left behind. A restarted agent starts the full grace period again.
-- Docker's containers cannot restart while the Docker daemon is down. Their grace period starts again when the daemon
-  responds.
-
-The allocator calls this module when a container exits (`container_ended`) or requests addresses again
-(`container_restarted`), when a grace period ends (`expired`), and after the agent has started (`resume`).
+The same grace period applies to an address that the agent allocated for an interface just before it crashed, without
+recording the interface. The code calls both kinds of address "left behind". The allocator reports exits, restarts and
+timers to this module, and releases the addresses that `expired` returns.
 
 Source: Weave Net has the same grace period.
 """
@@ -43,7 +28,19 @@ DOCKER_DOWN_MAX_MS = 24 * 3_600_000
 
 
 class DelayedRelease:
-    """The containers whose grace period is running."""
+    """The containers whose grace period is running.
+
+    Only an address that is on no interface can be left behind. Scripts and plugins can also allocate an address
+    directly, and then only the client knows whether it is in use. Such an address is left behind only once a container
+    with the ID given in the request exits.
+
+    Rules:
+    - A container that restarts in time keeps its addresses, except any that another host now owns or uses. Restarting a
+      container therefore resolves an address conflict.
+    - A request for a specific address ends that address's grace period immediately (`is_held_for_restart`).
+    - The saved lease shows whether an address was left behind. A restarted agent starts the full grace period again.
+    - Docker's containers cannot restart while the Docker daemon is down, so their grace period is suspended.
+    """
 
     def __init__(self, context: Context, leases: Leases) -> None:
         self._context = context

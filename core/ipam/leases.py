@@ -1,14 +1,9 @@
-"""The address leases of this host's containers (`Leases`) and of all other hosts (`RemoteLeases`).
+"""Tracks which IP addresses are allocated to containers, on this host (`Leases`) and on all others (`RemoteLeases`).
 
-`Leases` is an incrementally updated view of this host's `ip/…` facts (replicated records), and their only writer. An
-ident is the holder of a lease, usually a container ID; an address is leased to at most one. Leases are independent of
-range ownership: if another host takes over the range, the container keeps its address.
-
-`RemoteLeases` prevents this host from allocating an address that is in use elsewhere. A host can have leases in ranges
-that it does not own, if it was removed (`weave rmpeer`) while it was alive, or if it was relaunched with another
-`--ipalloc-range` or `--ipalloc-init` while its containers kept running. Leases of removed peers are ignored. However, a
-host launched with `--ephemeral` is removed on a timeout, without confirmation that it is dead, so its last leases are
-`doubtful`: those addresses are allocated only when nothing else is free.
+A lease is a replicated record that assigns one address to one holder, usually a container ID. The code calls the holder
+an ident. A lease is independent of who owns the surrounding address range: if another host takes over the range, the
+container keeps its address. The allocator therefore also checks the leases of other hosts, so that it does not allocate
+an address that is in use elsewhere.
 """
 
 from __future__ import annotations
@@ -30,7 +25,11 @@ IDENT_SIZE_MAX = 200
 
 
 class Leases:
-    """Addresses by ident, and idents by address."""
+    """Addresses by ident, and idents by address.
+
+    This is an incrementally updated view of this host's `ip/…` facts, and their only writer. An address is leased to at
+    most one ident.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -174,7 +173,15 @@ RemoteLease = tuple[Address, PeerName]
 
 
 class RemoteLeases:
-    """Leased addresses by address and peer. A change costs O(leases of its writer), and moves of memory."""
+    """Leased addresses by address and peer. A change costs O(leases of its writer), and moves of memory.
+
+    A host can have leases in ranges that it does not own, if it was removed (`weave rmpeer`) while it was alive, or if
+    it was relaunched with another `--ipalloc-range` or `--ipalloc-init` while its containers kept running.
+
+    Leases of removed peers are ignored. However, a host launched with `--ephemeral` is removed on a timeout, without
+    confirmation that it is dead, so its last leases are `doubtful`: those addresses are allocated only when nothing
+    else is free.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

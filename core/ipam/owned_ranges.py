@@ -1,25 +1,9 @@
 """Manages the address ranges that this host owns: finds free addresses in them, and grants ranges to other hosts.
 
-Ownership is recorded in claims. A claim is a replicated record that names the owner of an address range. A claim's rank
-is its generation, then its epoch, then the owner's name. The generation is a counter that a takeover (`weave rmpeer`)
-increments. The epoch is a counter that the owner raises, for example to give the range away. Where claims overlap, the
-highest rank wins; `core.ipam.ring` computes the winners.
-
-This module writes this host's claims, which never overlap each other. There are two kinds:
-- An ownership claim names this host as the owner. It includes an estimate of the free addresses in the range.
-- A grant names another host as the owner. The recipient then writes an ownership claim of its own, merged with its
-  adjacent ranges, so that eventually every owner publishes the claims for its own ranges.
-
-Two invariants keep this host from using a range that it has given away, even if some claims of other hosts have not
-arrived yet:
-- This host never replaces one of its claims with a lower-ranked claim. `_rewrite_claims` keeps the higher rank at each
-  address.
-- This host uses an address only if the winning claim names this host, and outranks any grant that this host has written
-  for the address.
-
-To save space, adjacent grants that higher claims have superseded may be merged into one grant to `NOBODY`. The merged
-grant still keeps this host from using the range. It does not affect other hosts, because the claims of the real owners
-outrank it.
+Hosts publish ownership as claims: replicated records that each name the owner of a range. Where claims overlap, the one
+with the highest rank, a kind of version number, wins (`core.ipam.ring`). This module writes this host's claims. To
+grant a range, it writes a higher-ranked claim that names the recipient. It keeps that claim, so this host never uses a
+range that it has given away, even if the claims of other hosts arrive late.
 """
 
 from __future__ import annotations
@@ -58,7 +42,19 @@ Addition = tuple[Address, Address, Statement]
 
 
 class Space:
-    """The ranges of this host in one ring."""
+    """The ranges of this host in one ring.
+
+    This host's claims never overlap each other. There are two kinds:
+    - An ownership claim names this host as the owner. It includes an estimate of the free addresses in the range.
+    - A grant names another host as the owner. The recipient then writes an ownership claim of its own, merged with its
+      adjacent ranges, so that eventually every owner publishes the claims for its own ranges.
+
+    Invariants:
+    - This host never replaces one of its claims with a lower-ranked claim. `_rewrite_claims` keeps the higher rank at
+      each address.
+    - This host uses an address only if the winning claim names this host, and outranks any grant that this host has
+      written for the address.
+    """
 
     def __init__(self, context: Context, ring: Ring, leases: Leases) -> None:
         self._context = context
@@ -334,7 +330,11 @@ class Space:
                 yield run.lo, run.hi, (0, 1, self._context.me, SEED, -self._context.at.wall_ms)
 
     def _merged_grants(self) -> Iterator[Addition]:
-        """Yield grants to nobody that replace adjacent grants, all of which higher claims have replaced."""
+        """Yield grants to nobody that replace adjacent grants, all of which higher claims have replaced.
+
+        Merging saves space. A grant to `NOBODY` still keeps this host from using the range. It does not affect other
+        hosts, because the claims of the real owners outrank it.
+        """
         view = self._ring.view()
         group: list[RingClaim] = []
         floor = _NO_FLOOR

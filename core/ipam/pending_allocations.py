@@ -1,11 +1,8 @@
-"""Pending address requests, and the search for addresses that satisfy them.
+"""Represents the IP address requests that the allocator has not yet served, and searches for addresses that fit them.
 
-The allocator keeps a `PendingAllocation` per request and calls `AddressFinder.look` whenever something may have
-changed. The search returns the addresses, an error, or the ranges to request from other hosts. It has no side effects,
-so a cancelled request needs no cleanup.
-
-`AllocationTimeouts` logs why slow requests are waiting, because the client cannot see that. It also rejects them if the
-other hosts refuse this one because its peer name (its ID) is already in use, since they would otherwise wait forever.
+The allocator repeats the search (`AddressFinder.look`) whenever something may have changed. The search returns the
+addresses, an error, or the ranges to request from other hosts. It has no side effects, so a cancelled request needs no
+cleanup. When a request waits for long, this module logs the reason, because the client cannot see it.
 """
 
 from __future__ import annotations
@@ -287,7 +284,11 @@ WARN_AFTER_MS = 3_000
 
 
 class AllocationTimeouts:
-    """One timer, which runs while any request is pending."""
+    """One timer, which runs while any request is pending.
+
+    It logs why slow requests are waiting. If the other hosts refuse this host because its peer name is already in use,
+    it rejects the requests, which would otherwise wait forever.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

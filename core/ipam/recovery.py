@@ -1,9 +1,8 @@
-"""Restores this host's address ranges and leases after it has lost its disk, from the copies that its peers hold.
+"""Restores this host's address ranges and its containers' address leases after the host has lost its disk.
 
-A host that has lost its disk starts a new log of replicated records (a stream). The allocator calls this module once
-the host has caught up with its peers. Before the old streams are dropped, the functions copy from them the ranges that
-the host owned or granted, in any ring (`core.ipam.ring`), and its containers' leases. The host also rejoins its former
-ring, unless it was reset.
+All hosts replicate these records, so the peers still have them and send them back. The allocator then calls this module
+to publish them again as this host's current records, before the old copies are dropped. The host also returns to its
+former division of the allocation range (its ring, `core.ipam.ring`), unless it had left with `weave reset`.
 """
 
 from __future__ import annotations

@@ -1,21 +1,11 @@
 """Lets the first host of a network rejoin that network's address allocation after the host was reinstalled.
 
-The first host of a network is launched without peers, and founds the ring: the division of the allocation range among
-hosts. After a reinstallation, the host founds a second ring if a container starts before any peer has reconnected. The
-host cannot wait for peers, because it cannot tell a reinstallation from a new network. Instead, the host later abandons
-the new ring for the older ring, if all of these conditions hold:
-- The host was launched without peers and without `--ipalloc-init` (`Config.may_give_way`), and founded the new ring
-  alone.
-- The new ring is less than `WINDOW_MS` old.
-- No other host has joined the new ring or was granted a part of it.
-- A member of the older ring is reachable. The older ring covers the same range, and has had several owners.
+The first host is launched without peers, so it cannot tell a reinstallation from a new network. If a container starts
+before any peer has reconnected, the host takes the whole allocation range for itself. If the former network appears
+within ten minutes, this module returns the host to that network's division of the range (its ring).
 
-The two rings have the same ID if the host has kept its peer name and also founded the older ring alone. There is then
-no ring to abandon. The host's peers send back its earlier records, which show that other hosts own parts of the ring.
-
-Whether or not the IDs differ, the host keeps the addresses that it has allocated since the reinstallation, and marks
-them as provisional. Other hosts do not allocate an address that they know to be in use. If another host had already
-allocated a provisional address, `core.attach.renumbering` gives the local container a new address.
+The addresses that the host allocated in the meantime are kept, and marked as provisional. If another host already uses
+one of them, `core.attach.renumbering` gives the local container a new address.
 """
 
 from __future__ import annotations
@@ -47,7 +37,19 @@ class CatchesUp(Protocol):
 
 
 class Founder(Component):
-    """The ring that this host has founded alone, if any."""
+    """The ring that this host has founded alone, if any.
+
+    The host abandons that ring for an older ring if all of these conditions hold:
+    - The host was launched without peers and without `--ipalloc-init` (`Config.may_give_way`).
+    - The new ring is less than `WINDOW_MS` old.
+    - No other host has joined the new ring or was granted a part of it.
+    - A member of the older ring is reachable. The older ring covers the same range, and has had several owners.
+
+    The two rings have the same ID if the host has kept its peer name and also founded the older ring alone. There is
+    then no ring to abandon: the host's earlier records, which its peers send back, show that other hosts own parts of
+    the ring. The host's new leases become provisional in either case, and other hosts do not allocate an address that
+    they know to be in use.
+    """
 
     timers = (TIMER,)
 

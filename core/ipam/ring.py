@@ -1,25 +1,11 @@
-"""Computes the ring: the map of which host owns which address ranges.
+"""Computes the ring: the map of which host owns which part of the IP allocation range.
 
-The allocation range is first divided among the initial hosts, by their names alone (see `bootstrap`). Every later
-change of ownership is a claim: a replicated record that names the owner of a range. `Ring.view` reads the claims of all
-hosts and returns a `RingView`, which looks up the owner of an address or range. The view is updated only when claims
-have changed.
+The range is first divided among the initial hosts (`core.ipam.bootstrap`). Every later change of ownership is published
+as a claim: a replicated record with an address range, its owner, and a rank that serves as a version number. An address
+belongs to the owner named in the highest-ranked claim that covers it. The result does not depend on the order in which
+claims arrive, so all hosts converge on the same map.
 
-An address belongs to the owner named in the highest-ranked claim that covers the address. Claims are ranked by these
-fields, in order:
-1. The generation, a counter that only a takeover (`weave rmpeer`) increments. It is 0 in the initial division.
-2. The epoch, a counter that the current owner raises, for example to grant the range to another host. It is also 0 in
-   the initial division.
-3. The owner's peer name, where the higher name wins. The name decides only after two concurrent takeovers have written
-   the same generation and epoch. The status reports that as a conflict.
-
-Each host's claims are replicated independently, so a host may see a later transfer of a range before it sees an earlier
-transfer. A host therefore keeps a record of every range that it has granted, and never lowers the rank of its own
-claims. Whichever claims are still missing, the host cannot mistake a range that it gave away for its own. Old grants
-may be merged into one claim for `NOBODY`, which serves the same purpose; see `owned_ranges`.
-
-A claim holds both ends of its range, as a half-open interval. Weave Net's tokens hold only the start, so here the end
-of a token's range would depend on records that may not have arrived.
+This module only reads claims; `core.ipam.owned_ranges` writes them.
 """
 
 from __future__ import annotations
@@ -77,7 +63,12 @@ class Conflict:
 
 
 class RingView:
-    """The owners in one ring, as known here. The view changes in place, and `version` with it."""
+    """The owners in one ring, as known here. The view changes in place, and `version` with it.
+
+    Each host's claims are replicated independently, so a later transfer of a range may arrive before an earlier one. A
+    claim therefore holds both ends of its range, as a half-open interval. Weave Net's tokens hold only the start, so
+    here the end of a token's range would depend on records that may not have arrived.
+    """
 
     def __init__(
         self,
@@ -294,7 +285,15 @@ def is_sound(claim: RingClaim, universe: Universe) -> bool:
 
 
 def rank_of(claim: RingClaim) -> Rank:
-    """Return the rank by which a claim is compared with others."""
+    """Return the rank by which a claim is compared with others.
+
+    Its fields are compared in order:
+    1. The generation, a counter that only a takeover (`weave rmpeer`) increments. It is 0 in the initial division.
+    2. The epoch, a counter that the current owner raises, for example to grant the range to another host. It is also 0
+       in the initial division.
+    3. The owner's peer name, where the higher name wins. The name decides only after two concurrent takeovers have
+       written the same generation and epoch. The status reports that as a conflict.
+    """
     return (claim.generation, claim.epoch, claim.owner)
 
 

@@ -1,10 +1,9 @@
-"""Tracks which hosts allocate from this host's ring, and detects a split into several rings or ranges.
+"""Detects hosts that disagree with this host about the IP allocation range, or about how it was first divided.
 
-A ring is an allocation range together with the hosts among which it was first divided. There can be several if hosts
-were launched with different `--ipalloc-range` or `--ipalloc-init`. Each host publishes its range and ring in one
-replicated record. A host neither requests space from nor grants space to hosts with another ring, another range or no
-range, and it does not allocate addresses that they are known to use. Connections are not affected. During a split,
-`alarm` reports which host is on which side, and how to recover.
+A range together with its initial division among hosts is called a ring, and each host publishes which ring it uses.
+Hosts that were launched with different `--ipalloc-range` or `--ipalloc-init` can end up in different rings. Such hosts
+stay connected, but exchange no address ranges, and each avoids the addresses that the others are known to use. An alarm
+reports which host is in which ring, and how to recover.
 """
 
 from __future__ import annotations

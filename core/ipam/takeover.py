@@ -1,41 +1,13 @@
-"""Takes over the address ranges of dead peers (`weave rmpeer`), once every host that may own addresses has agreed.
+"""Takes over the address ranges of dead hosts (`weave rmpeer`), once every host that may own addresses has agreed.
 
-The peers that the operator declares dead are the targets. The host that runs the command is the remover, and the other
-hosts that must agree are the voters (`quorum`). A takeover has three steps:
-1. The remover publishes a `TakeoverRecord`, which asks each voter for a fence. A fence is a vote, with a promise to
-   accept no more ranges from the targets (see `takeover_votes`).
-2. The remover waits until it has every fence, and every fact (replicated record) of the targets that any voter holds.
-   The remover then knows every range that a target granted to a live host. Those ranges stay with their recipients.
-3. The remover records itself as the owner of the targets' remaining ranges, with the next generation number (see
-   `ring`). That record outranks anything that a target can write.
+A dead host may have granted part of its ranges to another host just before it died. Taking that part too would allocate
+its addresses twice. So the host that runs the command (the remover) proceeds in three steps:
+1. It asks the other hosts (the voters) to accept no more ranges from the dead hosts (the targets).
+2. It waits for every vote, and until it has every record of the targets that any voter has received.
+3. It records itself as the owner of the ranges that the targets had not granted to other hosts.
 
-A removed peer that comes back learns of the takeover and stops allocating. Addresses that the peer's containers still
-use are not allocated again; see `owned_ranges`.
-
-If a voter does not respond, the outcome depends on the kind of takeover:
-- By default, the takeover is aborted after `ANSWER_MS`.
-- With `force`, the takeover completes after `FORCE_MS` without the missing voters. The operator accepts the risk that
-  addresses which a target granted to a missing voter are allocated twice.
-- Without `force` in a large network (`waits_indefinitely`), the takeover has no timeout. Neither has the automatic
-  removal of ephemeral hosts (`core.membership.ephemeral_hosts`), in a network of any size.
-
-A takeover without a timeout (`TakeoverRecord.attempts`) waits until each voter has responded once. Meanwhile:
-- Other hosts start no takeover.
-- A voter that dies can be added as a target. An ephemeral host that was added only because it cannot vote is not
-  removed until its own timeout expires.
-- A target leaves the list once it is removed or comes back.
-- A remover that restarts asks all voters again, because their fences may have passed to another remover.
-
-Rules for every takeover:
-- If a target turns out to be alive, its removal is aborted without changes.
-- A host runs one takeover at a time. Further requests are queued while a client is waiting for the current takeover.
-- If two removers have the same target, the remover with the lower peer name continues and the other aborts.
-
-Limitation: a host is not asked to vote if no voter knows it, or if the voters consider it dead after an earlier
-removal. Addresses that a target granted to such a host may be allocated twice, and are then reported as a conflict.
-
-`remove` starts a takeover, `step` advances it whenever facts have changed, and timers end it. Weave Net's `rmpeer`
-relies on a single peer's view, and is documented as unsafe.
+`core.ipam.takeover_votes` is the voters' side. Weave Net's `rmpeer` relies on a single peer's view, and is documented
+as unsafe.
 """
 
 from __future__ import annotations
@@ -79,7 +51,26 @@ NONCE_BITS = 62
 
 
 class Takeover:
-    """The takeover that this host runs, if any."""
+    """The takeover that this host runs, if any.
+
+    `remove` starts a takeover by publishing a `TakeoverRecord`, `step` advances it whenever facts have changed, and
+    timers end it. `quorum` determines the voters.
+
+    Rules for every takeover:
+    - If a target turns out to be alive, its removal is aborted without changes.
+    - A host runs one takeover at a time. Further requests are queued while a client is waiting for the current one.
+    - If two removers have the same target, the remover with the lower peer name continues and the other aborts.
+
+    A takeover without a timeout (`TakeoverRecord.attempts`) waits until each voter has responded once. Meanwhile:
+    - Other hosts start no takeover.
+    - A voter that dies can be added as a target. An ephemeral host that was added only because it cannot vote is not
+      removed until its own timeout expires.
+    - A target leaves the list once it is removed or comes back.
+    - A remover that restarts asks all voters again, because their fences (votes) may have passed to another remover.
+
+    Limitation: a host is not asked to vote if no voter knows it, or if the voters consider it dead after an earlier
+    removal. Addresses that a target granted to such a host may be allocated twice, and are then reported as a conflict.
+    """
 
     def __init__(self, context: Context, space: Space, ring: Ring) -> None:
         self._context = context
@@ -108,7 +99,15 @@ class Takeover:
         self._is_late = False
 
     def remove(self, request: RequestId, names: tuple[str, ...], *, force: bool) -> None:
-        """Start to take over all addresses of these peers, or refuse and change nothing."""
+        """Start to take over all addresses of these peers, or refuse and change nothing.
+
+        If a voter does not respond, the outcome depends on the kind of takeover:
+        - By default, the takeover is aborted after `ANSWER_MS`.
+        - With `force`, it completes after `FORCE_MS` without the missing voters. The operator accepts the risk that
+          addresses which a target granted to a missing voter are allocated twice.
+        - Without `force` in a large network (`waits_indefinitely`), it has no timeout. Neither has `remove_ephemeral`,
+          in a network of any size.
+        """
         peers: dict[str, str] = {}
         for name in names:
             resolved = self._resolve(name)
@@ -371,7 +370,12 @@ class Takeover:
         return before != self._seen
 
     def _complete(self, record: TakeoverRecord, group: tuple[str, ...], missing: tuple[PeerName, ...]) -> None:
-        """Take over all addresses of a group of targets, in one commit, so that others see all of it or nothing."""
+        """Take over all addresses of a group of targets, in one commit, so that others see all of it or nothing.
+
+        The new claims have the next generation (see `ring`), so they outrank anything that a target can write. A
+        removed peer that comes back learns of the takeover and stops allocating. Addresses that its containers still
+        use are not allocated again; see `leases.RemoteLeases`.
+        """
         context = self._context
         for peer in map(PeerName, group):
             line = f"{amount(self._space.take_over(peer))} IPs taken over from {self._display_names((peer,))}"

@@ -1,32 +1,9 @@
-"""Casts this host's vote when another host takes over the address ranges of a dead peer (`weave rmpeer`).
+"""Casts this host's vote when another host takes over the address ranges of a dead host (`weave rmpeer`).
 
-The host that runs the takeover (`core.ipam.takeover`) is the remover, and the dead peer is the target. A vote is called
-a fence. The fence reports how much of the target's log of facts (replicated records) the voter holds. Until the
-takeover ends, the voter also promises:
-- to ignore any grant of addresses that comes later in the target's log;
-- to grant no addresses to the target;
-- to give no other remover a fence for the target, with one exception below.
-
-The remover waits for a fence from every host that may own addresses, and until it holds as much of the target's log as
-each voter. The remover then knows every grant that a live host may use. A later grant stays ignored until the remover's
-own claim to the range arrives, and that claim outranks the grant. The target's other facts, such as links and DNS
-records, remain valid, because the target may be alive after all.
-
-Rules:
-- Every host votes, even if it allocates no addresses.
-- A host votes only if it computes the same set of voters as the remover. The hosts compare a hash of the set, called
-  the ballot. The remover publishes a new ballot whenever the set changes.
-- A voter holds one fence per target. The fence passes to a second remover only if the second remover is also removing
-  the first. The first remover can then finish only with the grants that are already visible.
-- A fence is lifted when the remover publishes that the takeover has completed or was aborted, or when the remover
-  itself is removed.
-- A takeover without a timeout has an attempt number for each target. A fence with that number is written once and stays
-  valid for all later ballots, so the voter may be down when the takeover completes.
-- A fence without an attempt number is valid for one ballot only. Versions up to 0.4.0 write only this kind. The voter
-  rewrites the fence for each new ballot, and thereby accepts the grants that have arrived in between.
-
-`core.replica` calls `facts_changed` whenever facts have changed. That method reads `TakeoverRecord`s, writes
-`FenceRecord`s, and updates the fenced peers in the fact index.
+The host that runs the takeover (`core.ipam.takeover`) is the remover, and the dead host is the target. A vote is called
+a fence. It reports the last record that this host has received from the target, and promises to ignore any address
+range that the target grants in a later record. With a fence from every host, the remover knows which of the target's
+ranges went to live hosts, and can safely take the rest.
 
 Source: promises as in Lamport's Paxos; fences as in Hunt et al., ZooKeeper (2010).
 """
@@ -57,7 +34,17 @@ from crdt.fact import Origin
 
 
 class TakeoverVotes(Component):
-    """The fences that this host has given."""
+    """The fences that this host has given.
+
+    Every host votes, even if it allocates no addresses. Until the takeover ends, the voter promises:
+    - to ignore any grant of addresses that comes after the fence in the target's stream;
+    - to grant no addresses to the target;
+    - to give no other remover a fence for the target, except as `_may_switch` allows. The first remover can then finish
+      only with the grants that are already visible.
+
+    A later grant stays ignored until the remover's own claim to the range arrives, and that claim outranks the grant.
+    The target's other facts, such as links and DNS records, remain valid, because the target may be alive after all.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -82,7 +69,16 @@ class TakeoverVotes(Component):
         apply_fences(self._context)
 
     def _vote(self, taker: PeerName, active: dict[PeerName, TakeoverRecord]) -> None:
-        """Give a remover fences against all its targets, or none."""
+        """Give a remover fences against all its targets, or none.
+
+        This host votes only if it computes the same set of voters as the remover. The hosts compare a hash of the set,
+        called the ballot. The remover publishes a new ballot whenever the set changes.
+
+        A takeover without a timeout has an attempt number for each target. A fence with that number is written once and
+        stays valid for all later ballots, so the voter may be down when the takeover completes. A fence without an
+        attempt number is valid for one ballot only; versions up to 0.4.0 write only this kind. The voter rewrites such
+        a fence for each new ballot, and thereby accepts the grants that have arrived in between.
+        """
         context, record = self._context, active[taker]
         if context.me in record.targets:
             return
@@ -115,7 +111,7 @@ class TakeoverVotes(Component):
             context.write(put(fence_key(target), new))
 
     def _lift_fences(self, active: dict[PeerName, TakeoverRecord]) -> None:
-        """Delete the fences whose takeovers are over."""
+        """Delete the fences whose takeover has completed or was aborted, or whose remover was itself removed."""
         facts, me = self._context.facts, self._context.me
         absent = removed_peers(self._context)
         for key, fence in tuple(facts.of(me, FenceRecord)):

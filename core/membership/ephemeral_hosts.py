@@ -1,23 +1,9 @@
-"""Removes ephemeral hosts (`--ephemeral`) that stay unreachable, and stops partitioned ones from allocating addresses.
+"""Reclaims the address ranges of short-lived hosts (`--ephemeral`) that stay unreachable, without an operator.
 
-Other hosts cannot tell whether an unreachable host is dead or partitioned. An ephemeral host may therefore use its
-address ranges only under a time-limited lease. The host renews the lease while it is on the main side of any partition.
-The main side is any side with a permanent (non-ephemeral) host. In a network without permanent hosts, the main side is
-the side with a majority of the hosts.
-
-Each ephemeral host has a timeout, which both sides apply:
-- After half of the timeout away from the main side, the ephemeral host stops allocating. The second half allows for
-  clock drift, and for the time that both sides need to detect the partition.
-- After the full timeout, another host removes the ephemeral host. The removing host counts that time only while it
-  reaches all permanent hosts, because the ephemeral host may still be connected to an unreachable permanent host. Any
-  new replicated record from the ephemeral host restarts the count.
-
-The removal works like `weave rmpeer` without `--force` (`core.ipam.takeover`): all remaining hosts must agree before
-the ranges are taken over. Other unreachable ephemeral hosts cannot agree, so they are added to the removal. Each added
-host is still removed only after its own timeout. A permanent host is never added.
-
-Hosts start the removal at staggered times, permanent hosts first. The next host therefore steps in if the first host
-runs a version without this feature.
+An unreachable host may be dead or only partitioned, so an ephemeral host holds its ranges under a time-limited lease.
+This module implements both sides of that lease:
+- An ephemeral host that is cut off from the main part of the network stops allocating after half of its timeout.
+- After the full timeout, another host takes over the ranges, as `weave rmpeer` does (`core.ipam.takeover`).
 
 Source: Gray and Cheriton, "Leases" (1989); Tailscale's ephemeral nodes.
 """
@@ -46,7 +32,18 @@ TURN_MS, TURNS_MAX = 30_000, 4
 
 
 class EphemeralHosts(Component):
-    """The lease of this host if it is ephemeral, and the timeouts of the others. Idle in a network without any."""
+    """The lease of this host if it is ephemeral, and the timeouts of the others. Idle in a network without any.
+
+    The lease lasts half of the timeout. The second half allows for clock drift, and for the time that both sides need
+    to detect a partition.
+
+    A removal is never forced: all remaining hosts must agree. Other unreachable ephemeral hosts cannot agree, so they
+    are added to the removal, but each is removed only after its own timeout. A permanent (non-ephemeral) host is never
+    added.
+
+    A timeout runs only while this host reaches all permanent hosts, because the ephemeral host may still be connected
+    to an unreachable one. Any new fact from the ephemeral host restarts the timeout.
+    """
 
     timers = (TIMER,)
 
@@ -129,7 +126,11 @@ class EphemeralHosts(Component):
         self._allocator.allow_until(now_ms + (context.config.ephemeral_ms // 2 if is_certain else 2 * CHECK_MS))
 
     def _is_on_main_side(self) -> bool:
-        """Return whether no other group of hosts can remove this one."""
+        """Return whether no other group of hosts can remove this one.
+
+        The main side of a partition is any side with a permanent host. In a network without permanent hosts, it is the
+        side with a majority of the hosts. The lease is renewed only on the main side.
+        """
         context, facts = self._context, self._context.facts
         members = self._members()
         if len(members) > 1 and not self._mesh.sessions.links:
@@ -165,7 +166,11 @@ class EphemeralHosts(Component):
         self._allocator.remove_ephemeral(lost, due)
 
     def _turn(self) -> int:
-        """Return how many hosts come before this one."""
+        """Return how many hosts come before this one.
+
+        Hosts start a removal at staggered times, permanent hosts first. The next host therefore steps in if the first
+        one runs a version without this feature.
+        """
         context, bootstrap = self._context, self._allocator.bootstrap
         others = () if bootstrap is None else filter(context.network.reachable, bootstrap.membership.other_members())
         order = sorted((is_ephemeral(context.facts, peer), peer) for peer in (context.me, *others))

@@ -1,25 +1,8 @@
 """Uses the Kubernetes node list to discover peers, to initialise IPAM, and to reclaim the addresses of deleted nodes.
 
-On `NodesListed`, this host publishes which node it is (`NodeRecord`), connects to the other nodes, and removes the
-peers whose nodes were deleted. A removal takes over the peer's addresses as `weave rmpeer` does (`core.ipam.takeover`),
-with the API server in the role of the operator. Manually configured peers and connection targets are not affected.
-
-Nodes are identified by UID, because a name can be reused by another machine, or by the same machine when it is added
-again.
-
-A peer is removed only if all of these conditions hold:
-- The peer has published that it is a node of this cluster, and the node list no longer contains that node.
-- The list has just been fetched again, contains this host, and is no older than the list in which the peer found
-  itself. An API server with stale or lost data therefore cannot trigger a removal.
-- If the list has a new node with the same name, some peer has published that it is the new node. Until then, the new
-  node may be the same machine as the deleted node.
-- The peer has been unreachable for `GONE_MS`. A cloud provider deletes the node first, and terminates the machine
-  shortly after.
-- In a small network, all hosts that must agree to the removal are reachable. In a large network, the removal starts
-  without the unreachable hosts, and completes once each has returned and agreed. `alarms` reports the wait.
-
-The reachable node with the lowest peer name performs the removal. The next node starts `TURN_MS` later, in case the
-first node fails or cannot reach the API server.
+Each agent publishes which node it runs on, and connects to the other nodes in the list. When a node has been deleted
+and has been unreachable for a minute, one of the remaining nodes takes over its address ranges, as `weave rmpeer` does
+(`core.ipam.takeover`). Manually configured peers are not affected.
 
 Source: Weave Net's `kube-utils` does the same with locks in annotations.
 """
@@ -68,7 +51,22 @@ RETRY_MS, RETRY_MAX_MS = 60_000, 960_000
 
 
 class ClusterNodes(Component):
-    """The nodes of this host's cluster. Inactive on a host that is not a node."""
+    """The nodes of this host's cluster. Inactive on a host that is not a node.
+
+    Nodes are identified by UID, because a name can be reused by another machine, or by the same machine when it is
+    added again.
+
+    A peer is removed only if all of these conditions hold:
+    - The peer has published that it is a node of this cluster, and the node list no longer contains that node.
+    - The list has just been fetched again, contains this host, and is no older than the list in which the peer found
+      itself. An API server with stale or lost data therefore cannot trigger a removal.
+    - If the list has a new node with the same name, some peer has published that it is the new node. Until then, the
+      new node may be the same machine as the deleted node.
+    - The peer has been unreachable for `GONE_MS`. A cloud provider deletes the node first, and terminates the machine
+      shortly after.
+    - In a small network, all hosts that must agree to the removal are reachable. In a large network, the removal starts
+      without the unreachable hosts, and completes once each has returned and agreed. `alarms` reports the wait.
+    """
 
     timers = (TIMER,)
 
@@ -248,7 +246,11 @@ class ClusterNodes(Component):
         return {peer: one for peer, key, one in every if key == node_key() and one.cluster == event.cluster}
 
     def _due(self) -> tuple[PeerName, ...]:
-        """Return the peers to remove now; none while it is another host's turn, or a peer must be waited for."""
+        """Return the peers to remove now; none while it is another host's turn, or a peer must be waited for.
+
+        The reachable node with the lowest peer name goes first. The next node starts `TURN_MS` later, in case the first
+        node fails or cannot reach the API server.
+        """
         context, event = self._context, self._list
         since_ms = context.at.mono_ms - GONE_MS
         expired = tuple(peer for peer, lost_ms in self._lost_ms.items() if lost_ms <= since_ms)
