@@ -1,4 +1,4 @@
-"""Builds the status of the mesh: `describe` for the present, and `describe_facts` from saved records, for the past."""
+"""Builds the status of this host's peers and connections, either from the live state or from saved history."""
 
 from __future__ import annotations
 

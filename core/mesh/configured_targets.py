@@ -1,8 +1,8 @@
-"""Stores the peer addresses that this host is configured to connect to (its targets), so that they survive a restart.
+"""Stores the addresses of the peers that this host is configured to connect to, so that they survive a restart.
 
-They are stored as facts, which are replicated to all hosts. The first `SINGLE_MAX` targets are one fact each, which
-every version can read. The others are compressed into lists that only their writer unpacks. Operators often launch each
-host with the list of all hosts, which for 1,000 hosts would otherwise be a million facts.
+These addresses, called targets, are saved as records that all hosts replicate. Operators often launch each host with
+the list of all hosts, which for 1,000 hosts would be a million records. So only the first `SINGLE_MAX` targets get one
+record each, a format that older versions can read. The rest are packed into compressed lists.
 """
 
 from __future__ import annotations

@@ -1,18 +1,9 @@
 """Detects two hosts with the same peer name (host ID), which happens when a machine is cloned with its saved state.
 
-A restarted host and a clone look alike: both connect under a known name with a new agent UID. This host tells them
-apart by sending a heartbeat on its existing connection to that name. After a restart, the existing connection is dead.
-If the heartbeat gets a response, the original is still running, and the newcomer is refused as a clone. Once a clone
-has been refused, the name stays reserved for the original even while the original is briefly down.
-
-A refused clone receives no replicated state and allocates no addresses. It rejects address requests at once, and gives
-the duplicate name as the reason (`Context.barred`).
-
-If two hosts with the same name connect to each other, neither can tell which is the original. Both raise an alarm and
-close the connection. Each of the two keeps working with the remaining hosts if it has already initialised its address
-allocator (has a ring).
-
-`Sessions` calls this module when a Hello arrives, when a session ends, and when a neighbour refuses this host.
+A clone looks like a restarted host: a new agent process connects under a name that already has a connection.
+`core.mesh.sessions` tells them apart by sending a heartbeat on the existing connection. If that gets a response, the
+original is still running, and the newcomer is refused. This module remembers such conflicts and reports them, both on
+the refusing host and on the clone.
 """
 
 from __future__ import annotations
@@ -68,7 +59,12 @@ class _Duplicate:
 
 
 class DuplicatePeers:
-    """All disputes about peer names: between two other hosts, and about this host's own name."""
+    """All disputes about peer names: between two other hosts, and about this host's own name.
+
+    Once a clone has been refused, the name stays reserved for the original even while the original is briefly down. A
+    refused clone receives no replicated state and allocates no addresses. It rejects address requests at once, and
+    gives the duplicate name as the reason (`Context.barred`).
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -113,7 +109,11 @@ class DuplicatePeers:
     # Another host has this host's name.
 
     def duplicate_name_seen(self, hello: Hello, remote: HostPort) -> str:
-        """Record that another host's Hello has this host's name; return the message for it and for the status."""
+        """Record that another host's Hello has this host's name; return the message for it and for the status.
+
+        Neither host can tell which is the original, so both raise an alarm and close the connection. Each keeps working
+        with the remaining hosts if its address allocator already has a ring.
+        """
         me, now = self._context.me, self._context.at.mono_ms
         why = f"another host has this host's name {me}: {hello.nickname} at {remote.host}; {REMEDY}"
         if self._duplicate is None:

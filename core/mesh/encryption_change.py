@@ -1,14 +1,11 @@
-"""Turns ESP for VXLAN on or off for a neighbour without packet loss, while a password is added or removed.
+"""Switches VXLAN between plaintext and IPsec without packet loss when the network's password is added or removed.
 
-A kernel accepts VXLAN from a neighbour either inside ESP or in plaintext, and two kernels cannot switch atomically. The
-sleeve (the userspace UDP transport) can, because it keeps the old and the new tunnel for a while. So if a new control
-connection needs ESP turned on or off, frames take a detour (`LinkPolicy.is_changing`):
-
-1. VXLAN continues unchanged until the sleeve has been up for `STEADY_MS`.
-2. Frames use the sleeve until both ends have reported using it for `STEADY_MS`.
-3. The kernel gets the new IPsec policy. Frames return to VXLAN when its probes succeed.
-
-A host that requires a password takes no detour: it drops frames rather than send them in plaintext.
+A kernel accepts VXLAN from a neighbour either encrypted or in plaintext, and two kernels cannot switch at the same
+instant. Traffic therefore takes a detour over the sleeve, the userspace UDP transport, which can keep its old and new
+tunnels open together:
+1. Traffic stays on VXLAN until the sleeve has been up for `STEADY_MS`.
+2. Traffic moves to the sleeve, until both hosts have used it for `STEADY_MS`.
+3. The kernel gets the new IPsec policy. Traffic returns to VXLAN when probes over VXLAN succeed.
 """
 
 from __future__ import annotations
@@ -46,7 +43,11 @@ class _Detour:
 
 
 class EncryptionChange(Component):
-    """The detours of all neighbours, and the exceptions from the overlay firewall that a change needs."""
+    """The detours of all neighbours, and the exceptions from the overlay firewall that a change needs.
+
+    `LinkPolicy.is_changing` marks a session that needs a detour. A host that requires a password takes no detour: it
+    drops frames rather than send them in plaintext.
+    """
 
     timers = (TIMER,)
 

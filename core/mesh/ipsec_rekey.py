@@ -1,22 +1,10 @@
-"""Manages the IPsec security associations (SAs) that encrypt VXLAN between two neighbours, and rekeys without loss.
+"""Manages the IPsec security associations (SAs) that encrypt VXLAN between two hosts, and rekeys without packet loss.
 
-Each end owns its inbound SAs. A new one is put into use in this order:
-1. The receiver chooses an SPI, installs the inbound SA, and only then offers it (`EspOffer`).
+Keys are replaced after a time limit or a byte limit. Each direction is rekeyed separately, and no SA is deleted before
+its replacement works:
+1. The receiver chooses an SPI, installs the new inbound SA, and only then offers it to the sender (`EspOffer`).
 2. The sender installs the outbound SA, switches to it, and confirms that (`EspTaken`).
 3. The receiver deletes its old SA.
-
-So no SA is deleted before its replacement works. Until the first SA is ready, the kernel's IPsec policy has no SPI, and
-no frame leaves the host.
-
-A key has a lifetime in time and in bytes. Both ends count, because only the sender counts packets that are lost in
-transit: the receiver starts the next key generation (epoch), and the sender can request that. A key is identified by
-its epoch and its session (the control connection between the two agents); this module never sees the secrets.
-
-An SA that was installed and has disappeared is never installed again, because its sequence number would restart under a
-used key. The next epoch replaces it. SAs of an earlier session, or of an earlier run of the agent, stay in use until
-the new session has its own.
-
-`Replica` reports new sessions, messages, completed kernel operations and kernel dumps, and reads `desired_objects`.
 
 Source: rekeying in IKEv2 (RFC 7296, 2.8): make before break.
 """
@@ -84,7 +72,14 @@ class _Associations:
 
 
 class IpsecRekey(Component):
-    """The associations with all neighbours."""
+    """The associations with all neighbours.
+
+    A key is identified by its session (the control connection between the two agents) and its epoch (a counter that
+    each rekey increments). This class never sees the secrets.
+
+    Until the first SA is ready, the kernel's IPsec policy has no SPI, and no frame leaves the host. SAs of an earlier
+    session, or of an earlier run of the agent, stay in use until the new session has its own.
+    """
 
     timers = (TIMER,)
 
@@ -266,7 +261,11 @@ class IpsecRekey(Component):
         self._reconciler.dirty(EXPOSED)
 
     def _association_lost(self, peer: PeerName, state: _Associations, item: EspAssociation) -> None:
-        """Drop an association that the kernel has lost or refused."""
+        """Drop an association that the kernel has lost or refused.
+
+        It is never installed again, because its sequence number would restart under a used key. The next epoch replaces
+        it.
+        """
         state.installed.pop(item.key, None)
         if item.is_inbound:
             if state.inbound.get(item.epoch) == item.spi:
@@ -283,7 +282,10 @@ class IpsecRekey(Component):
     def _check_volume(
         self, peer: PeerName, state: _Associations, present: Mapping[tuple[str, ...], EspAssociation]
     ) -> None:
-        """Rekey if the inbound SA has reached its byte limit; request a rekey if the outbound SA has."""
+        """Rekey if the inbound SA has reached its byte limit; request a rekey if the outbound SA has.
+
+        Both ends count bytes, because only the sender counts packets that are lost in transit.
+        """
         limit = self._context.config.rotate_bytes
         spi = state.inbound.get(state.epoch)
         ours = None if spi is None else present.get(self._inbound(state, state.epoch, spi).key)

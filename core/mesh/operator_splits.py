@@ -1,11 +1,8 @@
-"""Finds the links to drop without a grace period, because the operator has split the network with `weave forget`.
+"""Finds the links to drop at once because the operator has split the network on purpose with `weave forget`.
 
-Normally a link stays in use for routing for a while after its control connection ends, because the neighbour is
-probably restarting (`sessions.py`). After a deliberate split, the neighbour will not return.
-
-To recognise a split, this module groups the hosts that are configured to connect to each other, directly or
-transitively. If a host has forgotten a host of another group, no link between those two groups gets the grace period.
-`Dialler` uses this module.
+When the connection to a neighbour closes, routes normally keep using that link for a minute, because the neighbour is
+probably restarting. After a deliberate split, the neighbour will not return, so `core.mesh.dialler` skips that grace
+period for the links that this module finds.
 """
 
 from __future__ import annotations
@@ -21,7 +18,11 @@ Pair = tuple[PeerName, PeerName]
 
 
 def separated_neighbours(facts: FactIndex, me: PeerName) -> list[PeerName]:
-    """Return the peers of this host's links that were separated from it. O(links + targets)."""
+    """Return the peers of this host's links that were separated from it. O(links + targets).
+
+    Hosts that are configured to connect to each other, directly or transitively, form a group. Two groups are separated
+    if a host in one has forgotten a host in the other.
+    """
     forgotten = {(writer, read_forgotten_key(key)): None for writer, key, _ in facts.all(ForgottenRecord)}
     if not forgotten:
         return []

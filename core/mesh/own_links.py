@@ -1,11 +1,8 @@
-"""The state of this host's links to its neighbours, and which of them are published to other hosts.
+"""Holds the state of this host's links to directly connected hosts, and tracks which of the links are published.
 
-A published link is the replicated record (fact) `link/<peer>`, and all hosts route by it. In a large network a link may
-be private instead: then it carries frames between its two ends only. `core.mesh.sparse_graph` decides which links are
-private.
-
-With more than `TINY_MAX` hosts, a new link is also private until it can carry frames. Every host processes every fact,
-and this halves the number of facts that adding a host causes.
+A published link is replicated to all hosts, which use it to compute routes. A private link is known only to its two
+ends, and carries only the traffic between them. Private links reduce the amount of replicated state in a large network;
+`core.mesh.sparse_graph` decides which links to publish.
 """
 
 from __future__ import annotations
@@ -49,7 +46,12 @@ class OwnLinks:
         yield from self._private.items()
 
     def put(self, peer: PeerName, record: LinkRecord) -> None:
-        """Set a record. It stays private or published, as it was."""
+        """Set a record. It stays private or published, as it was.
+
+        A published record is the fact `link/<peer>`. With more than `TINY_MAX` hosts, a new link is private until it
+        can carry frames. Every host processes every fact, and this halves the number of facts that adding a host
+        causes.
+        """
         starts_private = self.is_sparse or (not record.established and len(self._context.facts.peers()) > TINY_MAX)
         if self.is_private(peer) or (starts_private and self.get(peer) is None):
             self._private[peer] = record

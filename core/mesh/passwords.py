@@ -1,11 +1,10 @@
-"""Chooses the password for each handshake while the network changes from an old password to a new password.
+"""Chooses which password to use in a handshake while the network's shared password is being changed.
 
-Either of the two may be "no password". Each end uses only one password per handshake, so that an attacker gets only one
-guess per handshake. The dialling end sends a hint whether the accepting end should use its new password. If the
-handshake fails, the dialling end reconnects with the next `Attempt`. Versions up to 0.4.0 send no hint, so the
-accepting end uses its old password with them.
+During the change, a host has both the old and the new password, and either may be "no password". Each end uses only one
+of them per handshake, so that an attacker gets only one guess. The client therefore sends a hint that tells the server
+which password to use. If the handshake fails, the client reconnects with the next combination.
 
-The agent and the simulator both follow these rules. The state machine (`core.replica`) never sees a key.
+The agent and the simulator share these functions. The agent's state machine (`core.replica`) never sees a key.
 """
 
 from __future__ import annotations
@@ -39,7 +38,10 @@ def attempts(keys: Keys, *, peer_has_two: bool) -> tuple[Attempt, ...]:
 
 
 def acceptor_key(keys: Keys, *, has_password: bool, wants_new: bool) -> bytes | None:
-    """Return the key that an acceptor uses in response to a dialler's hint."""
+    """Return the key that an acceptor uses in response to a dialler's hint.
+
+    Versions up to 0.4.0 send no hint, so the acceptor uses its old password with them.
+    """
     fitting = [key for key in keys if (key is not None) == has_password] or keys
     return fitting[0 if wants_new else -1]
 

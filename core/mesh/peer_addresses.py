@@ -1,8 +1,8 @@
-"""Collects the underlay IP addresses of other hosts from the links that all hosts publish.
+"""Builds the firewall rules that stop containers from connecting to the agents on other hosts.
 
-An address is kept after its link has gone, because the host may return before any link shows it. The firewall blocks
-containers from the agents' ports at these addresses (`AgentPortFirewall`), because anyone who reaches one can join the
-network.
+Anyone who reaches an agent's port can join the network, so the rules (`AgentPortFirewall`) block the agents' ports at
+the underlay IP address of every host. This module collects those addresses from the connections that all hosts publish.
+An address stays blocked after its connection has closed, because the host may be back before it appears in a new one.
 """
 
 from __future__ import annotations

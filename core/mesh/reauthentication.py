@@ -1,17 +1,9 @@
-"""Reauthenticates each encrypted control connection (session): every few hours, and when the wall clock jumps.
+"""Repeats the handshake of each encrypted connection between agents: every few hours, and when the wall clock jumps.
 
-All keys of a session are derived from its secret, so only a new handshake locks out an attacker who has obtained that
-secret. A jump of the wall clock against the monotonic clock is the only sign that this machine was restored from a
-snapshot, and is reusing keys and nonces. NTP causes such jumps on healthy hosts, too, so a renewal must not lose a
-frame.
-
-A renewal is make-before-break. The end that dialled the session dials again; the other end can request that. Both keep
-the newer of the two sessions (`core.mesh.sessions`), and the sleeve (the userspace UDP transport) and ESP use their old
-keys until the new ones work. If the new connection fails, the old session stays up and the attempt is repeated.
-
-Versions up to 0.4.0 do not understand the request, and the sleeve of 0.1.0 pauses at each new session. So a session
-with an older version is renewed only after a clock jump, by closing it if the neighbour has dialled. Routes keep using
-the link until the neighbour reconnects.
+All keys between two hosts are derived from the secret of one handshake, so only a new handshake locks out an attacker
+who has obtained that secret. A clock jump matters because it is the only sign that this machine was restored from a
+snapshot, and is reusing keys and nonces. NTP also causes jumps, so reauthentication must not lose traffic: a new
+connection is established before the old one is closed.
 
 Source: WireGuard's REKEY_AFTER_TIME; reauthentication in IKEv2 (RFC 7296, 2.8.3).
 """
@@ -40,7 +32,16 @@ LOOK_MS = 1_000
 
 
 class Renewal(Component):
-    """Renews the sessions with all neighbours."""
+    """Renews the sessions with all neighbours.
+
+    The end that dialled the session dials again; the other end can request that. Both keep the newer of the two
+    sessions (`core.mesh.sessions`), and the sleeve and ESP use their old keys until the new ones work. If the new
+    connection fails, the old session stays up and the attempt is repeated.
+
+    Versions up to 0.4.0 do not understand the request, and the sleeve of 0.1.0 pauses at each new session. So a session
+    with an older version is renewed only after a clock jump, by closing it if the neighbour has dialled. Routes keep
+    using the link until the neighbour reconnects.
+    """
 
     timers = (RENEWAL_TIMER,)
 

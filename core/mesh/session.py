@@ -24,7 +24,7 @@ RENEWAL_TIMER = "mesh/renewal"
 
 
 class SessionState(Enum):
-    """The state of a connection. The header of `core.mesh.sessions` has the table of transitions."""
+    """The state of a connection. `core.mesh.sessions.Sessions` describes the transitions."""
 
     GREETING = "greeting"
     """This host has sent its Hello, and is waiting for the peer's."""

@@ -1,34 +1,9 @@
-"""Manages sessions, the control connections to neighbours: identifies the peer on each, and detects dead peers.
+"""Manages sessions, the control connections between this host's agent and the agents of other hosts.
 
-A session is up once both ends have sent a Hello and neither has rejected the other's. A connection goes through these
-states (`SessionState`):
-
-- `GREETING`: the peer's Hello is awaited. A valid Hello leads to `UP` or `WAITING`. The connection is closed if the
-  Hello is rejected, if another message comes first, or after `HANDSHAKE_MS`.
-- `WAITING`: the Hello has the peer name of a current neighbour, but comes from another agent process, which may be a
-  restart or a clone (see `duplicate_peers`). Messages are queued while the current neighbour is checked. If that
-  neighbour responds, the new connection is closed. If that neighbour is gone, the new connection returns to `GREETING`
-  and its queued messages are processed.
-- `UP`: the session is up, but the peer may still refuse this host. Any message other than `Hello`, `NameTaken`,
-  `Heartbeat` and `Renew` leads to `ACCEPTED`.
-- `ACCEPTED`: the peer has shown that it accepts this host.
-
-In `UP` and `ACCEPTED`, the connection is closed on a second Hello, on `NameTaken`, or after `SILENCE_MS` without a
-message. Time during which this agent was not running does not count as a neighbour's silence.
-
-If two sessions with one peer are up, both ends keep the same session. They prefer a session dialled by the host with
-the lower peer name, and then the newest session. The end that dialled a session can therefore renew it by dialling
-again (`core.mesh.reauthentication`).
-
-Other hosts see a session as a link, the replicated record `link/<peer>`. When the session ends, there are two cases:
-- If the neighbour was heard shortly before, the link stays published (is held) for `HOLD_MS`. The neighbour's agent was
-  probably stopped or killed and will be back, and the neighbour's kernel still forwards. An agent restart therefore
-  changes no routes and no kernel state.
-- If the connection had been silent, the link is down at once. Only the kernels may keep using the link
-  (`core.mesh.stalled_neighbours`).
-
-`core.replica` reports connections, messages and timers here. `Gossip` and `Dialler` are notified when a session comes
-up or ends.
+On a new connection, both ends identify themselves with a Hello message. This module then keeps one session per peer,
+and detects dead peers with heartbeats. It reports each session as a link, from which routes are computed. When a
+healthy connection closes, its link stays in use for a minute: the other agent is probably restarting, and its kernel
+still forwards traffic.
 
 Source: Weave Net's `mesh/connection.go` (heartbeat, handshake); graceful restart as in BGP (RFC 4724).
 """
@@ -84,7 +59,24 @@ Handler = Callable[[Session, Any], None]  # takes the message of its key
 
 
 class Sessions(Component):
-    """All connections of this host, and the sessions on them."""
+    """All connections of this host, and the sessions on them.
+
+    A session is up once both ends have sent a Hello and neither has rejected the other's. A connection goes through
+    these states (`SessionState`):
+
+    - `GREETING`: the peer's Hello is awaited. A valid Hello leads to `UP` or `WAITING`. The connection is closed if the
+      Hello is rejected, if another message comes first, or after `HANDSHAKE_MS`.
+    - `WAITING`: the Hello has the peer name of a current neighbour, but comes from another agent process, which may be
+      a restart or a clone (see `duplicate_peers`). Messages are queued while the current neighbour is checked. If that
+      neighbour responds, the new connection is closed. If that neighbour is gone, the new connection returns to
+      `GREETING` and its queued messages are processed.
+    - `UP`: the session is up, but the peer may still refuse this host. Any message other than `Hello`, `NameTaken`,
+      `Heartbeat` and `Renew` leads to `ACCEPTED`.
+    - `ACCEPTED`: the peer has shown that it accepts this host.
+
+    In `UP` and `ACCEPTED`, the connection is closed on a second Hello, on `NameTaken`, or after `SILENCE_MS` without a
+    message. Time during which this agent was not running does not count as a neighbour's silence.
+    """
 
     timers = (HEARTBEAT, HANDSHAKE, ANSWER, HOLD, PROBER_DOWN_TIMER)
 
@@ -436,9 +428,10 @@ class Sessions(Component):
                 session.state, session.queued = SessionState.GREETING, []
 
     def _rank(self, session: Session, peer: PeerName) -> tuple[bool, int]:
-        """Return the rank of a session among those with one peer.
+        """Return the rank of a session among those with one peer. Both ends keep the highest-ranked one.
 
-        Both ends come to the same order; the highest is kept.
+        They prefer a session dialled by the host with the lower peer name, and then the newest session. The end that
+        dialled a session can therefore renew it by dialling again (`core.mesh.reauthentication`).
         """
         dialler = self._context.me if session.outbound else peer
         return dialler == min(self._context.me, peer), session.dial
@@ -471,7 +464,12 @@ class Sessions(Component):
             self._release_queued(peer)
 
     def _hold_or_retract_link(self, peer: PeerName, session: Session) -> None:
-        """Decide how long the link of a session that has ended remains."""
+        """Decide how long the link of a session that has ended remains.
+
+        If the neighbour was heard shortly before, the link (`link/<peer>`) is held, so an agent restart changes no
+        routes and no kernel state. If the connection had been silent, the link is down at once, and only the kernels
+        may keep using it (`core.mesh.stalled_neighbours`).
+        """
         if self._silence_ms(session) < FRESH_MS:
             is_unneeded = session.own_need == session.their_need == NOTHING and self.own_links.is_private(peer)
             hold_ms = UNNEEDED_HOLD_MS if is_unneeded else HOLD_MS

@@ -1,20 +1,9 @@
-"""Decides which peers this host dials in a network too large for a full mesh, and what each connection is used for.
+"""Decides which hosts this host connects to when the network is too large for a full mesh.
 
-A connection is either published or private. All hosts route over the published connections, which are called links. A
-private connection carries traffic only between its two ends. Each end announces what it needs the connection for
-(`Heartbeat.need`). If the two ends differ, the need that comes first in this list applies:
-
-1. `LINK`: the connection is published. A host needs a link if `neighbour_choice` chose the peer, if there is no other
-   route to the peer, or if the host has too few links.
-2. `PATH`: the connection is private. A host needs a path if its containers send frames to the peer (`direct_paths`).
-3. `NOTHING`: the connection is private, and is closed after `UNNEEDED_MS`.
-
-A neighbour that sends no announcement is assumed to need `LINK`, so older versions interoperate. Hosts without
-discovery, and all hosts of a small network, also need `LINK` for every connection.
-
-An unreachable peer is dialled by its neighbours on the hash rings of `neighbour_choice`, by the hosts that had links to
-that peer, and by a changing sample of the other hosts. A partition therefore heals as long as any pair of hosts can
-connect across it.
+Each host connects to a few neighbours (`core.mesh.neighbour_choice`) and publishes those connections as links, over
+which all hosts route. It also opens unpublished connections to the hosts to which its containers keep sending traffic
+(`core.mesh.direct_paths`). A connection that neither end needs is closed. Unreachable hosts are dialled by a changing
+sample of the others, so a partition heals as long as any pair of hosts can connect across it.
 """
 
 from __future__ import annotations
@@ -60,7 +49,23 @@ TURN_MS, TURN_MAX = 15_000, 4
 
 
 class SparseGraph(Component):
-    """This host's part of the graph."""
+    """This host's part of the graph.
+
+    Each end announces what it needs a connection for (`Heartbeat.need`). If the two ends differ, the need that comes
+    first in this list applies:
+
+    1. `LINK`: the connection is published. A host needs a link if `neighbour_choice` chose the peer, if there is no
+       other route to the peer, or if the host has too few links.
+    2. `PATH`: the connection is private, so it carries traffic only between its two ends. A host needs a path if its
+       containers send frames to the peer.
+    3. `NOTHING`: the connection is private, and is closed after `UNNEEDED_MS`.
+
+    A neighbour that sends no announcement is assumed to need `LINK`, so older versions interoperate. Hosts without
+    discovery, and all hosts of a small network, also need `LINK` for every connection.
+
+    An unreachable peer is dialled by its neighbours on the hash rings of `neighbour_choice`, by the hosts that had
+    links to it, and by a random sample of the other hosts.
+    """
 
     timers = (TIMER,)
 

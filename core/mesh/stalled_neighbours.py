@@ -1,22 +1,8 @@
 """Keeps forwarding frames to a host whose processes are stalled, because that host's kernel still forwards.
 
-Probes are answered in userspace, so a host whose probes go unanswered cannot tell a stalled neighbour from a failed
-link. In both cases the host reports the link as not established, and DNS, services and `weave rmpeer` treat the link as
-down. If the link used the fast datapath (kernel VXLAN), the host also sets `LinkRecord.silence` in its replicated
-record of the link, to `UNRESPONSIVE` or `DISCONNECTED`. The kernels may then keep using the link for up to a minute.
-The other end's record of the link decides how:
-
-- If the other end still reports the link as established, with no `silence`, the other host may be stalled. Frames for
-  that host keep using the link.
-- If the other end has set any `silence`, both hosts are running and the link has failed. Frames use the link only if no
-  other route exists.
-
-A running host sets its own `silence` to `ACKNOWLEDGED` as soon as it receives the neighbour's report, so routes still
-avoid a failed link within one gossip round trip. A stalled host sets nothing, so no route to the stalled host changes.
-Changing those routes could create loops: the stalled host's neighbours notice the silence at different times, and each
-might route through another that has not noticed yet.
-
-`TransportSelection` writes `silence`, and `Topology` calls `fallback_of`.
+Liveness probes are answered in userspace, so a stalled neighbour looks like a failed link. The difference shows in what
+the two hosts publish: after a link failure both report the problem, whereas a stalled host reports nothing. This module
+compares the reports, and computes routes that keep using the kernel's VXLAN path to a stalled host for up to a minute.
 
 Source: the helper mode of OSPF's graceful restart (RFC 3623).
 """
@@ -67,7 +53,11 @@ class Fallback:
 
 
 def is_silent(record: LinkRecord | None) -> bool:
-    """Return whether one end reports a link as down but still forwards over it."""
+    """Return whether one end reports a link as down but still forwards over it.
+
+    A host whose probes go unanswered reports the link as not established, so DNS, services and `weave rmpeer` treat it
+    as down. If the link used the fast datapath, `TransportSelection` also sets `LinkRecord.silence`.
+    """
     return record is not None and record.silence in (UNRESPONSIVE, DISCONNECTED)
 
 
@@ -75,6 +65,17 @@ def fallback_of(facts: FactIndex, graph: Graph, silent: Iterable[tuple[PeerName,
     """Return this host's fallback routes, or None if it needs none.
 
     `graph` has the established links. `silent` has the writer and the other end of each record that `is_silent`.
+
+    The other end's record decides how a silent link is used:
+    - If it reports the link as established, with no `silence`, that host may be stalled. Frames for that host keep
+      using the link.
+    - If it has any `silence`, both hosts are running and the link has failed. Frames use the link only if no other
+      route exists.
+
+    A running host sets its own `silence` to `ACKNOWLEDGED` as soon as it receives the neighbour's report, so routes
+    still avoid a failed link within one gossip round trip. A stalled host sets nothing, so no route to it changes.
+    Changing those routes could create loops: its neighbours notice the silence at different times, and each might route
+    through another that has not noticed yet.
     """
     me, indices = PeerName(facts.me.peer), graph.indices
     links = [(writer, peer) for writer, peer in silent if writer != peer and writer in indices and peer in indices]

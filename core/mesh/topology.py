@@ -1,18 +1,9 @@
 """Builds the graph of links between hosts, and derives next hops, broadcast trees and reachable peers for this host.
 
-There are two graphs. The graph for control messages has a link if both ends report a connection. The graph for
-container frames has a link only if both ends also report the link as established, which means that it carries frames.
-Usually the two graphs are equal, and then they are one object.
-
-All hosts must use the same graph for frames, because a host drops a broadcast that does not arrive along the tree that
-the host has computed. While this host cannot write to its disk, other hosts do not learn of this host's new links. This
-host therefore omits the unsaved links from its own graph for frames.
-
-The graphs are rebuilt when the replicated records of links or peers change, with a minimum interval between rebuilds.
-The interval grows while the records change constantly, as when many hosts are being added
-(`core.mesh.topology_throttle`). A link failure waits only for the minimum interval. A host that has a datapath or
-discovers peers rebuilds as soon as the interval allows; any other host rebuilds on demand. Next hops, trees and
-reachable peers all come from the same rebuild, and are computed on first use.
+As in link-state routing, every host publishes its own links, and a link counts only if both ends report it. There are
+two graphs, which are usually equal. Control messages can use every link that has a control connection. Container
+traffic can use only the established links: those that also have a working data path. The graphs are rebuilt when the
+published links change, at a limited rate.
 """
 
 from __future__ import annotations
@@ -36,7 +27,15 @@ QUIET_MS_PER_PEER = 2
 
 
 class Topology:
-    """The graphs as last read, and the routes of this host."""
+    """The graphs as last read, and the routes of this host.
+
+    Next hops, trees and reachable peers all come from the same rebuild, and are computed on first use. If the two
+    graphs are equal, they are one object.
+
+    The interval between rebuilds grows while the facts change constantly, as when many hosts are being added
+    (`core.mesh.topology_throttle`). A link failure waits only for the minimum interval. A host that has a datapath or
+    discovers peers rebuilds as soon as the interval allows; any other host rebuilds on demand.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -180,6 +179,11 @@ class Topology:
         return is_new
 
     def _without_unsaved_links(self, graph: Graph) -> Graph:
+        """Return the graph for frames without the links that this host could not write to its disk.
+
+        Other hosts do not learn of those links. All hosts must use the same graph, because a host drops a broadcast
+        that does not arrive along the tree that it has computed.
+        """
         me, saved = self._context.me, self._context.store.stream(self._context.facts.me)
         if saved is None:
             # Other hosts still route by the links of the previous incarnation.

@@ -1,31 +1,9 @@
-"""Selects the transport that carries frames to each neighbour, and records why no faster transport is used.
+"""Selects the transport that carries container traffic to each directly connected host.
 
-The transports are, in order of preference, the fast datapath (kernel VXLAN), the sleeve (UDP in userspace), and a TCP
-stream, which is tried only where UDP is blocked. The prober, which is part of the sleeve's process, tests each
-transport and reports every change (`PathUp`, `PathDown`). This module tracks the state of each transport
-(`core.mesh.path_state`), and publishes the best working transport in the replicated record `link/<peer>`.
-
-A link is established while any of its transports works, and routes avoid a link that is not established. The session
-(control connection) stays up either way. A link is established at once, without probing, if this host has no datapath
-or the handshake with the neighbour produced no shared secret.
-
-The prober already dampens flapping, so its reports normally take effect at once. The exceptions are:
-
-**After a restart or with a new session**, nothing has been probed yet, but the kernels still forward. The transport
-named in `link/<peer>` is therefore assumed to work until the prober reports on it. The assumption expires after
-`ASSUMED_MS`, or after twice that time if no other transport is up. The assumption survives an early report of lost
-probes, because the neighbour's prober may still be starting.
-
-**While the prober at either end is unavailable** (dead, hung or not yet started), lost probes say nothing about the
-fast datapath, which needs only the kernels. The fast datapath therefore keeps its state. An agent whose prober is
-unavailable notifies its neighbours once a second (`Heartbeat.is_unprobed`). Each notice is valid only for
-`PROBER_DOWN_VALID_MS`, so a simultaneous link failure is still detected.
-
-**While there is no session**, the fast datapath also keeps its state, because the neighbour's agent is probably
-restarting.
-
-**When the fast datapath was the last transport to work**, the link stops being established, but the kernels keep using
-the link for a while. The neighbour's processes may only be stalled (`core.mesh.stalled_neighbours`).
+In order of preference, the transports are kernel VXLAN (the fast datapath), UDP in userspace (the sleeve), and a TCP
+stream, which is tried only where UDP is blocked. A prober in the sleeve's process tests each of them. This module
+tracks the results, publishes the best working transport for each link, and records why no faster one is used. A link on
+which no transport works is published as not established, and routes avoid it.
 
 Source: Weave Net's `router/overlay_switch.go` (all transports start in parallel, and the best that is up is used).
 """
@@ -129,7 +107,24 @@ class _Neighbour:
 
 
 class TransportSelection(Component):
-    """The transports to all neighbours. `Sessions` reports sessions, and the replica passes on the prober's reports."""
+    """The transports to all neighbours. `Sessions` reports sessions, and the replica passes on the prober's reports.
+
+    The session stays up whether or not its link is established. The prober already dampens flapping, so its reports
+    (`PathUp`, `PathDown`) normally take effect at once; `core.mesh.path_state` has the transitions. The exceptions are:
+
+    - After a restart or with a new session, nothing has been probed yet, but the kernels still forward. The transport
+      named in `link/<peer>` is therefore assumed to work until the prober reports on it. The assumption expires after
+      `ASSUMED_MS`, or after twice that time if no other transport is up. It survives an early report of lost probes,
+      because the neighbour's prober may still be starting.
+    - While the prober at either end is unavailable (dead, hung or not yet started), the fast datapath keeps its state,
+      because it needs only the kernels. An agent whose prober is unavailable notifies its neighbours once a second
+      (`Heartbeat.is_unprobed`). Each notice is valid only for `PROBER_DOWN_VALID_MS`, so a simultaneous link failure is
+      still detected.
+    - While there is no session, the fast datapath also keeps its state, because the neighbour's agent is probably
+      restarting.
+    - When the fast datapath was the last transport to work, the link stops being established, but the kernels keep
+      using it for a while. The neighbour's processes may only be stalled (`core.mesh.stalled_neighbours`).
+    """
 
     timers = (TIMER, RETAIN_TIMER)
 
@@ -147,6 +142,9 @@ class TransportSelection(Component):
         """Add a new session; return whether its link is established, and by which transport.
 
         `before` is the link's fact, if the link was held.
+
+        The link is established at once, without probing, if this host has no datapath or the handshake produced no
+        shared secret.
         """
         former = self._neighbours.get(peer)
         self.forget(peer)
