@@ -1,24 +1,9 @@
 """Decides which container keeps an IP address that is assigned to containers on several hosts.
 
-Such a conflict arises when a user assigns an address twice. It also arises when a host fails, its container is
-restarted on another host, and the failed host returns.
-
-Each host that has assigned the address has a counter for it, called the turn (`TurnRecord`, 0 by default). Turns are
-replicated, so all hosts compute the same winner and the address does not flap:
-- The host with the highest turn wins.
-- Turns are equal if the hosts assigned the address without knowing of each other. For an address outside the allocation
-  range, the lowest peer name then wins. Inside that range, all tied hosts keep the address and a conflict is reported.
-- A losing host removes the address from the container's interface, but remembers the assignment. The container regains
-  the address when the other hosts release it.
-
-When this host assigns an address that other hosts have already assigned, it chooses its turn as follows:
-- If none of those hosts is reachable, this host picks a higher turn, and so takes the address over.
-- Otherwise this host picks a lower, negative turn, so that an address in use is never taken away. However, a host that
-  has just failed still appears reachable for a few seconds. This host therefore keeps probing the address
-  (`ProbeAddresses`), and takes it over if nothing responds. The negative turn is saved, so probing resumes after an
-  agent restart.
-
-The hosts' own addresses (`weave expose`) are exempt, because several hosts may intentionally share a gateway address.
+Such a conflict arises when a user assigns an address twice, or when a failed host returns after its container was
+restarted elsewhere. Each host publishes a priority for the address, called its turn, and the highest turn wins. All
+hosts compare the same turns, so the address does not flap. A losing host removes the address from the container's
+interface, and restores it when the other hosts have released it.
 
 Source: Lamport, "Time, Clocks, and the Ordering of Events" (1978), with one logical clock per address.
 """
@@ -53,7 +38,11 @@ _EXPOSED_KEY = attachment_key(*EXPOSED)
 
 
 class AddressConflicts(Component):
-    """Tracks the holders of all container addresses, and which local containers have lost theirs. Incremental."""
+    """Tracks the holders of all container addresses, and which local containers have lost theirs. Incremental.
+
+    The hosts' own addresses (`weave expose`) are exempt, because several hosts may intentionally share a gateway
+    address.
+    """
 
     timers = (TIMER, RESUME)
 
@@ -109,7 +98,14 @@ class AddressConflicts(Component):
         return "" if holder == key else read_attachment_key(holder)[0]
 
     def assigned(self, attachment: AttachmentId, address: Address) -> None:
-        """Record that this host assigns an address to a container, and decide who keeps it."""
+        """Record that this host assigns an address to a container, and decide who keeps it.
+
+        If other hosts have already assigned the address, this host chooses its turn as follows:
+        - If none of those hosts is reachable, it picks a higher turn, and so takes the address over.
+        - Otherwise it picks a lower, negative turn, so that an address in use is never taken away. A host that has just
+          failed still appears reachable for a few seconds, so this host keeps probing the address (`ProbeAddresses`),
+          and takes it over if nothing responds. The negative turn is saved, so probing resumes after an agent restart.
+        """
         others, ours, key = self._others(address), self._local_addresses(address), attachment_key(*attachment)
         if ours and address not in self._winners:
             if any(other != key for other in ours):
@@ -185,6 +181,11 @@ class AddressConflicts(Component):
         return turns
 
     def _winner(self, address: Address) -> PeerName:
+        """Return the host that keeps an address: the one with the highest turn (`TurnRecord`, 0 by default).
+
+        Turns are equal if the hosts assigned the address without knowing of each other. Outside the allocation range,
+        the lowest peer name then wins.
+        """
         turns, me, universe = self._turns(address), self._context.me, self._context.config.universe
         if universe is not None and address in universe and turns[me] == max(turns.values()):
             # The address was allocated twice, because there are two rings or a live host was removed. This is reported

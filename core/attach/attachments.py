@@ -1,20 +1,10 @@
 """Handles requests to attach containers to the network and to detach them.
 
-The replica (the agent's state machine) calls this component for each request, and again (`settle`) after each report
-from the on-disk journal or the kernel. The component writes an `AttachmentRecord`, which is a fact (a record that is
-replicated to all hosts), and the reconciler then updates the kernel. The order of steps prevents two containers from
+This module allocates the addresses and saves a record of the container's interface. The reconciler
+(`core.kernel.reconciler`) then makes the kernel match that record. The order of the steps prevents two containers from
 having the same address at once:
-
-- Attach: allocate the addresses, write the fact, update the kernel, and respond.
-- Detach: update the kernel, delete the fact, and release the addresses. An address cannot be reallocated until the
-  kernel has confirmed its removal.
-
-Both operations are atomic: if a request fails or its client disconnects, the previous state is kept. Pending requests
-exist only in memory, so after a crash an interface is either fully attached or not attached at all.
-
-A container's workload metadata (namespace, name, labels and named ports) is published as soon as the request arrives.
-Policies need it before the interface comes up, and label updates must find it while the request waits for an address.
-If the metadata is rejected, so is the request.
+- Attach: allocate the addresses, save the record, update the kernel, and respond.
+- Detach: update the kernel, delete the record, and only then release the addresses.
 """
 
 from __future__ import annotations
@@ -73,7 +63,11 @@ REJECT_AFTER_MS = 3_000
 
 
 class Attachments(Component):
-    """Requests that change the interfaces of this host's containers."""
+    """Requests that change the interfaces of this host's containers.
+
+    Requests are atomic: one that fails leaves the previous state. See `cancelled` for clients that disconnect. Pending
+    requests exist only in memory, so after a crash an interface is either fully attached or not attached at all.
+    """
 
     timers = (TIMER,)
 
@@ -107,7 +101,12 @@ class Attachments(Component):
     # Requests.
 
     def attach(self, event: AttachRequested) -> None:
-        """Attach an interface, or add addresses to one that is attached."""
+        """Attach an interface, or add addresses to one that is attached.
+
+        The container's workload metadata (namespace, name, labels and named ports) is published at once. Policies need
+        it before the interface comes up, and label updates must find it while the request waits for an address. If the
+        metadata is rejected, so is the request.
+        """
         workload = None if event.workload is None else replace(event.workload, container=event.container)
         problem = self._context.excess() or problem_of(event)
         problem = problem or ("" if workload is None else self._workloads.why_refused(workload))

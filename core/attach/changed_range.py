@@ -1,13 +1,8 @@
-"""Removes or updates this host's bridge addresses (`weave expose`) after `--ipalloc-range` has changed.
+"""Removes or updates this host's own addresses on the bridge (`weave expose`) after `--ipalloc-range` has changed.
 
-A bridge address gives the host a route to the address's subnet. The range is usually changed because it overlaps
-another network, so the route to the old range must not remain. The rules are:
-- An allocated address that lies outside the new range is removed.
-- An allocated address that lies inside the new range gets the new range's prefix length instead of the old range's.
-- If the new range contains the whole old range, the old prefix length stays, because the operator might now use the old
-  range as a subnet. This exception does not apply to Kubernetes nodes.
-- An address that was assigned manually, outside any range, is kept.
-- No address is changed while a local container still needs it as its gateway.
+A bridge address gives the host a route to its subnet. The range is usually changed because it overlaps another network,
+so the route to the old range must not remain. An address outside the new range is removed, and an address inside it
+gets the new prefix length.
 """
 
 from __future__ import annotations
@@ -30,7 +25,14 @@ _EXPOSED_KEY = attachment_key(*EXPOSED)
 
 
 class ChangedRange(Component):
-    """Requests the removal of each outdated address."""
+    """Requests the removal of each outdated address.
+
+    There are three exceptions:
+    - If the new range contains the whole old range, the old prefix length stays, because the operator might now use the
+      old range as a subnet. This exception does not apply to Kubernetes nodes.
+    - An address that was assigned manually, outside any range, is kept.
+    - No address is changed while a local container still needs it as its gateway.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

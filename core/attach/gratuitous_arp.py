@@ -1,30 +1,9 @@
 """Announces newly assigned addresses with gratuitous ARP and unsolicited neighbour advertisements.
 
-After an address moves, neighbour caches keep the old MAC address for up to a minute. A host cannot always know whether
-an address had a previous holder, so every address is announced, and counts as new for `CACHED_MS`.
-
-The kernel driver (`datapath/`) sends the first announcement when it brings an interface up or adds an address to the
-bridge. This module sends the first announcement (`Announce`) when an address is added to an interface that is already
-up. This module also repeats announcements that may have been missed:
-
-- Every announcement is repeated after a few seconds, in case a path had just failed undetected.
-- When a host that was unreachable during an announcement returns, the announcement is repeated twice, because the
-  previous holder may need a moment to remove the address.
-- When any host writes a link fact, all new addresses are announced twice more. A link fact is the replicated record
-  that a link between two hosts failed, recovered, changed transport or lost frames.
-- When a transport to a neighbouring host comes up, all new addresses are announced again. No link fact can report that
-  event while the two agents are not connected.
-- When the overlay port is back in a bridge that was missing, this host announces its new addresses again. This host
-  also rewrites a link fact, which makes the other hosts do the same.
-- When this host has caught up with its peers, new addresses are announced again. After a reinstall, the other hosts
-  learn this host's short ID only then, and drop its frames until they do.
-- After a restart, the agent treats all addresses as new, because it does not know which announcements arrived.
-
-Announcements are rate-limited, so that flapping links cost little. A round of repetitions starts at most every
-`ROUND_MS`, and covers at most `BURST_MAX` interfaces per `BURST_MS` (256 per second). In a large network, some link is
-always changing and every announcement reaches every host, so two more limits apply. The interval between repetitions
-grows with the number of hosts. A returning host triggers announcements only for addresses that are new or may have
-moved away from that host.
+After an IP address moves to another container, neighbour caches keep the old MAC address for up to a minute. A host
+cannot always know whether an address was in use before, so it announces every address that it assigns. Announcements
+can be lost, so this module repeats them, at a limited rate: once after a few seconds, and again when connectivity
+between hosts changes.
 
 Source: RFC 5227 §3 (ARP), RFC 4861 §7.2.6 (IPv6).
 """
@@ -86,7 +65,19 @@ ANNOUNCED_BY_DRIVER = (ContainerLinkUp, LibnetworkVeth, BridgeAddress)
 
 
 class GratuitousArp(Component):
-    """Decides what to announce again, and when."""
+    """Decides what to announce again, and when.
+
+    An address counts as new for `CACHED_MS` after its assignment. After an agent restart all addresses count as new,
+    because the agent does not know which announcements arrived. New addresses are announced again in these cases:
+    - Any host writes a link fact, because a link failed, recovered, changed transport or lost frames.
+    - A transport to a neighbour comes up. No link fact can report that while the two agents are not connected.
+    - This host has caught up with its peers. After a reinstall, the other hosts learn this host's short ID only then,
+      and drop its frames until they do.
+    - The overlay port is back in a bridge that was missing (`_restart`).
+
+    An announcement is also repeated when a host that missed it becomes reachable. It is repeated twice, because the
+    previous holder may need a moment to remove the address.
+    """
 
     timers = (TIMER,)
 
@@ -121,7 +112,10 @@ class GratuitousArp(Component):
         """When to repeat the announcement of a new address."""
 
     def ops_done(self, event: OpsDone) -> None:
-        """Announce addresses that were added to interfaces that were already up."""
+        """Announce addresses that were added to interfaces that were already up.
+
+        The kernel driver (`datapath/`) sends the first announcement in all other cases (`ANNOUNCED_BY_DRIVER`).
+        """
         done = []
         for op, result in event.results:
             if op.verb is not Verb.REMOVE and not isinstance(result, FAILED):
@@ -219,7 +213,13 @@ class GratuitousArp(Component):
             self._context.timer(ROUND, after_ms)
 
     def _begin_round(self) -> None:
-        """Start a round by collecting the announcements that are due for returning peers and for link changes."""
+        """Start a round by collecting the announcements that are due for returning peers and for link changes.
+
+        Rounds start at most every `ROUND_MS`, so flapping links cost little. In a large network some link is always
+        changing, and every announcement reaches every host. The interval between repetitions therefore grows with the
+        number of hosts, and a returning host triggers announcements only for addresses that are new or may have moved
+        away from it.
+        """
         now_ms = self._context.at.mono_ms
         pause_ms = (len(self._context.facts.peers()) - 1) // HOSTS_PER_ROUND * ROUND_MS
         self._due.update(
@@ -277,7 +277,10 @@ class GratuitousArp(Component):
         _store_newest(self._new_until_ms, attachment, now_ms + CACHED_MS)
 
     def _restart(self) -> None:
-        """Make all hosts repeat their recent announcements, because the local containers were isolated."""
+        """Make all hosts repeat their recent announcements, because the local containers were isolated.
+
+        Rewriting one of this host's link facts triggers the announcements on the other hosts.
+        """
         self._repeat_new()
         self._plan_round(AFTER_MS)
         context = self._context

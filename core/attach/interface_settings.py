@@ -1,9 +1,7 @@
 """Stores the routes, MTU and bandwidth limits that a request, typically from CNI, specifies for an interface.
 
-The settings are one fact (a stored, replicated record), and the attachment of the interface to the network is another.
-`Attachments` calls `record` when it writes an attachment, and `Interfaces` calls `forget` when it deletes one, so the
-two facts always reach the disk in the same commit. `applied` adds the settings to an interface's desired kernel state,
-so a recreated interface regains its routes.
+The settings are saved and deleted in the same disk commit as the record of the interface itself. They are part of the
+interface's desired kernel state, so an interface that has to be recreated regains them.
 """
 
 from __future__ import annotations
@@ -71,7 +69,10 @@ def with_link_settings(pair: ContainerVeth, record: InterfaceRecord) -> Containe
 
 
 class InterfaceSettings:
-    """Reads and writes `InterfaceRecord` facts. It is stateless, so each component can have its own instance."""
+    """Reads and writes `InterfaceRecord` facts. It is stateless, so each component can have its own instance.
+
+    `Attachments` calls `record` when it writes an attachment, and `Interfaces` calls `forget` when it deletes one.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

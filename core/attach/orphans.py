@@ -1,24 +1,9 @@
-"""Adopts orphans: weavenet interfaces that exist in the kernel, but of which the agent has no record.
+"""Adopts orphans: container interfaces that exist in the kernel, but of which the agent has no record.
 
-Orphans appear when the journal (the agent's database on disk) was lost or rolled back while containers kept running.
-The agent first recovers its earlier records from the neighbouring hosts. This module then adopts each interface that
-still has no record:
-1. It claims the interface's addresses from the allocator, before the allocator serves any other request. The interface
-   is left untouched meanwhile.
-2. If the claim succeeds, the interface is recorded as attached again. If an address now belongs to another container,
-   the interface is removed.
-
-The host's own addresses (`weave expose`) are adopted in the same way. An interface that Docker's libnetwork manages
-skips step 1, because Docker leases such addresses under IDs other than the container's.
-
-Two restrictions keep adoption safe:
-- Only the first kernel dump after startup is searched. In a later dump, an interface without a record is being removed.
-- The interface must have been created under this host's peer name (its ID on the network). The MAC address shows this,
-  because it is derived from the peer name. libnetwork chooses its own MAC addresses, so its interfaces are exempt.
-
-The interfaces that `weave import` takes over from Weave Net are orphans too, with two differences. They keep their MAC
-addresses, so a migrated host skips the MAC address check. A migrated host also claims the addresses of libnetwork's
-interfaces, on Docker's behalf.
+Orphans appear when the agent's database was lost or rolled back while containers kept running, and when `weave import`
+takes over a host from Weave Net. At startup, this module claims each orphan's addresses before the allocator serves any
+other request, and records the interface as attached. If an address now belongs to another container, the interface is
+removed instead.
 
 Source: Weave Net also reclaims the addresses on its bridge at startup.
 """
@@ -90,7 +75,14 @@ class Orphan:
 
 
 class Orphans(Component):
-    """Finds and adopts orphans, once after each start."""
+    """Finds and adopts orphans, once after each start.
+
+    Adoption waits until the agent has recovered its earlier records from the neighbouring hosts, and an orphan is left
+    untouched meanwhile. The host's own addresses (`weave expose`) are adopted like those of a container.
+
+    The addresses of an interface that Docker's libnetwork manages are not claimed, because Docker leases them under IDs
+    other than the container's. Only a host that was migrated from Weave Net claims them, on Docker's behalf.
+    """
 
     def __init__(
         self,
@@ -113,7 +105,14 @@ class Orphans(Component):
         context.has_claimed = not context.config.datapath
 
     def kernel_dumped(self, event: KernelDumped) -> None:
-        """Record the orphans in the first dump, and forget those that are missing from a later one."""
+        """Record the orphans in the first dump, and forget those that are missing from a later one.
+
+        Two restrictions keep adoption safe:
+        - Only the first full dump is searched. In a later dump, an interface without a record is being removed.
+        - The interface must have been created under this host's peer name. Its MAC address shows this, because it is
+          derived from the peer name. libnetwork's interfaces and hosts that were migrated from Weave Net are exempt,
+          because their MAC addresses were chosen elsewhere.
+        """
         if not (event.of or EVERYTHING).is_everything:
             return
         parts: dict[AttachmentId, list[KernelObject]] = {}

@@ -1,20 +1,8 @@
-"""Gives a local container a new IP address if its provisional address is in use on another host.
+"""Gives a container a new IP address if this host allocated a duplicate address after being reinstalled.
 
-An address is provisional if this host allocated it after being reinstalled, and before finding its former network again
-(`core.ipam.reinstalled_founder`). The address stays provisional even if no conflict is known, because a host that uses
-the same address may return later.
-
-The local container gives up the address only if all of these conditions hold:
-- The container that has the address on the other host is running.
-- The other container's address is not provisional, or the other host has a lower peer name than this host.
-- The other host is alive: it is connected to this host, has published new records, or has stayed reachable for
-  `HELD_LINKS_MS`. Being reachable for a shorter time proves nothing. Hosts keep a link for a minute after its
-  connection ends, so this host's own previous installation may still appear reachable.
-
-One disk commit adds the new address to the interface, with the DNS records and routes of the old address. The old
-address is detached once the kernel has the new address. The interface therefore stays up, and a restarted agent resumes
-where it stopped. An address that a script or Docker has configured cannot be replaced here, and is reported as a
-conflict.
+A reinstalled host may allocate addresses before it finds its former network again (`core.ipam.reinstalled_founder`).
+Those addresses are marked as provisional, because containers on other hosts may already use them. When such a conflict
+appears, this module adds a new address to the local container and then removes the old one, so the interface stays up.
 """
 
 from __future__ import annotations
@@ -50,7 +38,11 @@ from core.types import NOBODY, Address, Cidr, PeerName, address_text
 
 
 class Renumbering(Component):
-    """The provisional addresses of this host."""
+    """The provisional addresses of this host.
+
+    An address stays provisional even if no conflict is known, because a host that uses it may return later. An address
+    that a script or Docker has configured cannot be replaced here, and is reported as a conflict.
+    """
 
     def __init__(
         self, context: Context, allocator: Allocator, attachments: Attachments, interfaces: Interfaces
@@ -80,7 +72,11 @@ class Renumbering(Component):
                 self._step(read_address_key(key)[0], Cidr(Address(lease.address), lease.prefix), lease.why.cause)
 
     def _step(self, ident: str, old: Cidr, cause: Cause) -> None:
-        """Detach an address that has been replaced, or request a replacement if it needs one."""
+        """Detach an address that has been replaced, or request a replacement if it needs one.
+
+        One disk commit adds the new address to the interface, with the DNS records and routes of the old address. The
+        old address is detached once the kernel has the new one, so a restarted agent resumes where it stopped.
+        """
         why = Reason(cause, (Mark.RENUMBERED,), f"in place of {address_text(old.address)}")
         leases = self._allocator.leases
         records = (leases.record(ident, cidr.address) for cidr in leases.of(ident))
@@ -93,7 +89,11 @@ class Renumbering(Component):
             self._allocator.wait_for_replacement(f"renumber/{old}", ident, old, self._done(ident, old, rival), why)
 
     def _rival(self, address: Address) -> PeerName | None:
-        """Return a host on which a running container has precedence for an address."""
+        """Return a host on which a running container has precedence for an address.
+
+        The other container has precedence if its address is not provisional, or if its host has a lower peer name than
+        this host. Its host must also be alive (`_is_alive`).
+        """
         context = self._context
         self._remote_leases = self._remote_leases or RemoteLeases(context)
         for _, peer in self._remote_leases.between(address, address + 1):
@@ -104,6 +104,11 @@ class Renumbering(Component):
         return None
 
     def _is_alive(self, peer: PeerName) -> bool:
+        """Return whether a peer is connected to this host, has written new facts, or has long been reachable.
+
+        Being reachable for less than `HELD_LINKS_MS` proves nothing. Hosts keep a link for a minute after its
+        connection ends, so this host's own previous installation may still appear reachable.
+        """
         context, now_ms = self._context, self._context.at.mono_ms
         if not context.network.reachable(peer):
             self._first_seen.pop(peer, None)

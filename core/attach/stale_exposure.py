@@ -1,11 +1,8 @@
-"""Undoes `weave expose` on a host that was removed (`weave rmpeer`) while it was down, and has come back.
+"""Drops this host's own overlay addresses (`weave expose`) if the host was removed from the network while it was down.
 
-The host that ran `weave rmpeer` has taken over this host's addresses. The containers and their addresses disappeared
-with the reboot, but the record of `weave expose` remains, and would put the host's old overlay addresses back on the
-bridge. That record is therefore deleted, unless the kernel still has the addresses. In that case the host was removed
-while it was running, and the conflict is reported to the operator.
-
-The decision is made once, after this host has synchronised with its neighbours and dumped the kernel.
+Removing a host (`weave rmpeer`) transfers its address ranges to another host. If the removed host boots again, its
+saved state would put its old addresses back on the bridge, although they may now be in use elsewhere. This module
+deletes those addresses from the saved state.
 """
 
 from __future__ import annotations
@@ -23,7 +20,11 @@ from core.log_level import LogLevel
 
 
 class StaleExposure(Component):
-    """Waits for both inputs, and then decides."""
+    """Decides once, after this host has synchronised with its neighbours and dumped the kernel.
+
+    If the kernel still has the addresses, the host was removed while it was running. The addresses then stay, and the
+    conflict is reported to the operator.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

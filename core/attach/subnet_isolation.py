@@ -1,8 +1,8 @@
-"""Isolates containers in different subnets, although they share one switch.
+"""Collects the subnets that containers use on all hosts, so that the datapath can block traffic between subnets.
 
-The datapath needs the subnets of each local container (`membership`) and the set of all subnets in use on the network
-(`SubnetIsolation`). An address outside all of these is external or manually configured, and is allowed. Link-local
-addresses and interfaces without an address are treated as part of the default subnet.
+All containers share one virtual Ethernet switch, so nothing else separates them. The datapath drops traffic between a
+container and any of these subnets that the container is not in. An address outside all of them counts as external, and
+containers can still reach it.
 
 Source: Weave Net also isolates applications by subnet, but relies on missing routes to do so.
 """
@@ -29,7 +29,12 @@ def cidrs_of(record: AttachmentRecord | None) -> Iterator[Cidr]:
 
 
 class SubnetIsolation(Component):
-    """The subnets of all containers on all hosts, updated incrementally."""
+    """The subnets of all containers on all hosts, updated incrementally.
+
+    The datapath also needs the subnets of each local container (`core.kernel.subnets.Membership`). Packets with no
+    address in any subnet, such as link-local ones, pass only in the default subnet. An interface without an address is
+    not isolated.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -1,11 +1,7 @@
-"""Serialises attach and detach requests for each interface.
+"""Queues attach and detach requests, so that each container interface is changed by one request at a time.
 
-External requests arrive here first, and most are passed to `Attachments` immediately. If another client or this host
-itself is changing the interface, the request is queued rather than rejected, because clients cannot predict this. For
-example, `weave expose` works right after `weave service export`, which also assigns the host an address. The agent's
-state machine (`core.replica`) calls `resume` after each change.
-
-Invariant: a request is queued only while its interface is being changed.
+A request for an idle interface goes straight to `core.attach.attachments`. A request for an interface that is being
+changed waits instead of failing, because a client cannot know what other clients, or the agent itself, are doing.
 """
 
 from __future__ import annotations
@@ -20,7 +16,11 @@ WAITING_MAX = 256
 
 
 class WaitingRequests:
-    """Passes requests to `Attachments` in FIFO order, one at a time for each interface."""
+    """Passes requests to `Attachments` in FIFO order, one at a time for each interface.
+
+    For example, `weave expose` works right after `weave service export`, which also assigns the host an address.
+    `core.replica` calls `resume` after each change, so a request is queued only while its interface is being changed.
+    """
 
     def __init__(self, context: Context, attachments: Attachments) -> None:
         self._context = context

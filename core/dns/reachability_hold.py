@@ -1,18 +1,8 @@
-"""Decides which hosts' DNS records are served: those of reachable hosts, and of hosts that were reachable just now.
+"""Stops serving the DNS records of a host's containers when that host has been unreachable for a few seconds.
 
-A host is reachable here if container traffic has a path to it. The records of a host without such a path are served in
-three cases:
-- For `HOLD_DOWN_MS` after the path was lost, because most outages are short.
-- For `HOLD_DOWN_MS` after the host has reconnected or has published a change to its links, because a path follows
-  within a second or two.
-- While this agent is starting, if its control messages reach the host. On a busy machine the datapath takes a while to
-  start, and names should resolve as soon as `weave launch` returns. This case ends when the first path to any host is
-  up, or after `START_MS`.
-
-Otherwise the host's records are withheld. They are not deleted, so they are served again as soon as the host is
-reachable, without being sent again.
-
-`Zone` calls this module when reachability or the published links change.
+DNS responses should not point to containers that cannot be reached, but most outages are short, so a hold-down timer
+delays the change. The records are only withheld, not deleted, so they are served again as soon as the host is
+reachable. `core.dns.zone` calls this module when reachability changes.
 """
 
 from __future__ import annotations
@@ -30,7 +20,16 @@ START_MS = 60_000
 
 
 class ReachabilityHold:
-    """The peers that are present, that is, whose records are served."""
+    """The peers that are present, that is, whose records are served.
+
+    A peer is present if container traffic has a path to it. A peer without such a path is present in three cases:
+    - For `HOLD_DOWN_MS` after the path was lost.
+    - For `HOLD_DOWN_MS` after the peer has reconnected or has published a change to its links, because a path follows
+      within a second or two.
+    - While this agent is starting, if its control messages reach the peer. On a busy machine the datapath takes a while
+      to start, and names should resolve as soon as `weave launch` returns. This case ends when the first path to any
+      peer is up, or after `START_MS`.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -1,32 +1,12 @@
 """Defines the kernel objects that enforce network policy: eBPF map entries and an nftables table.
 
-`core/policy` compiles the objects from policies, labels and addresses; `datapath/` writes, reads and removes them. The
-verdict for a packet depends on two IDs:
-- A **set** is the group of policies that select a container in one direction. `NO_SET` means that no policy selects the
-  container, so all traffic is allowed.
-- A **class** is a group of addresses that no active policy distinguishes, like a security identity in Cilium.
-  `ANY_CLASS` is the class of addresses that no policy mentions. Two addresses of one container can have different
-  classes, because policies also match CIDRs.
+`core/policy` compiles these objects from policies, labels and addresses, and `datapath/` writes them to the kernel. The
+eBPF programs look up a packet's verdict by its protocol, its destination port and two IDs:
+- The ID of a set: the group of policies that select the local container, for ingress or for egress.
+- The ID of a class: a group of remote addresses that all policies treat alike, like a security identity in Cilium.
 
-`verdict` defines the lookup. It first tries the set's rules for the class of the remote address, and then the set's
-rules for `ANY_CLASS`. In each step, a rule for a port takes precedence over a rule for all ports. If no rule matches,
-the packet is dropped, so a set without rules denies everything.
-
-Both IDs are hashes of the content that they represent, so a restarted agent computes the IDs that are already in the
-kernel. No host relies on the IDs of another host.
-
-The objects are written in three ways:
-- `PolicyPort` belongs to one container interface. `core.kernel.plan` creates it before `ContainerLinkUp`, so a new
-  container cannot send or receive before its policies apply.
-- `EgressFirewall` is the host's nftables table, which is replaced in one transaction.
-- `PolicyEntry` is one of up to about 50,000 map entries for the whole cluster. The reconciler reads all entries once,
-  as `PolicyTables`, and then writes only differences, as a `PolicyChange`.
-
-During an update, every packet sees either the old or the new policy. The rules of a class or set are added before any
-address or interface refers to that class or set, and are removed after the last reference. The driver applies a
-`PolicyChange` in order and stops at the first failure; stopping at any point is safe.
-
-Tracked connections are re-evaluated after the driver has written a `PolicyPort` or the entries of a `PolicyChange`.
+Both IDs are content hashes, so a restarted agent computes the IDs that are already in the kernel. No host relies on the
+IDs of another host.
 """
 
 from __future__ import annotations
@@ -58,6 +38,9 @@ class PolicyPort:
 
     A container without this object has no policies, and others identify it by its address alone. With it, the datapath
     also drops packets with a spoofed source address.
+
+    `core.kernel.plan` creates it before `ContainerLinkUp`, so a new container cannot send or receive before its
+    policies apply. Tracked connections are re-evaluated after the driver has written it.
     """
 
     container: str
@@ -112,6 +95,8 @@ class EgressFirewall:
 
     It consists of the nftables table `weave-policy` and a routing rule that drops whatever the table has not accepted.
     It exists while any local container has an egress set. It does not see traffic between containers.
+
+    The table is replaced in one transaction.
     """
 
     networks: tuple[str, ...]
@@ -153,7 +138,10 @@ class PolicyRule:
 
 @dataclass(frozen=True, slots=True)
 class AddressClass:
-    """The class of a container's address on any host. An exact match takes precedence over `BlockClass`."""
+    """The class of a container's address on any host. An exact match takes precedence over `BlockClass`.
+
+    Two addresses of one container can have different classes, because policies also match CIDRs.
+    """
 
     address: str
     """IPv4 or IPv6."""
@@ -181,7 +169,11 @@ PolicyEntry = PolicyRule | AddressClass | BlockClass
 
 @dataclass(frozen=True, slots=True)
 class PolicyTables:
-    """All entries of the policy maps, in any order."""
+    """All entries of the policy maps, in any order.
+
+    There are up to about 50,000 for the whole cluster, so the reconciler reads them once, and then writes only
+    differences, as a `PolicyChange`.
+    """
 
     entries: tuple[PolicyEntry, ...]
 
@@ -194,8 +186,13 @@ class PolicyTables:
 
 @dataclass(frozen=True, slots=True)
 class PolicyChange:
-    """An update of the policy maps: write `written` in order, re-evaluate tracked connections, then delete `removed` in
-    order. Deleting a missing entry is not an error."""
+    """An update of the policy maps, during which every packet sees either the old or the new policy.
+
+    The driver writes `written` in order, re-evaluates tracked connections, and then deletes `removed` in order.
+    Deleting a missing entry is not an error. The driver stops at the first failure, and stopping at any point is safe:
+    the rules of a class or set are added before any address or interface refers to it, and are removed after the last
+    reference.
+    """
 
     written: tuple[PolicyEntry, ...]
     """New and changed entries. Rules come before addresses and blocks, and deny rules before allow rules."""
@@ -235,7 +232,9 @@ class PolicyDrop:
 def verdict(rules: Mapping[Key, PolicyRule], set_id: SetId, class_id: ClassId, protocol: int, port: int) -> bool:
     """Return whether a set allows a packet, exactly as the eBPF programs decide it.
 
-    `protocol` is never `ANY_PROTOCOL`.
+    `NO_SET` allows everything. Otherwise the set's rules for the remote address's class are tried first, and then its
+    rules for `ANY_CLASS`. In each step, the longest port prefix wins. If no rule matches, the packet is dropped, so a
+    set without rules denies everything. `protocol` is never `ANY_PROTOCOL`.
     """
     if set_id == NO_SET:
         return True

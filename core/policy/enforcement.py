@@ -1,19 +1,11 @@
-"""Enforces network policy on this host by providing the desired kernel objects to the reconciler.
+"""Enforces network policy on this host: keeps the kernel's policy objects up to date as policies and containers change.
 
-`core.replica` calls `facts_changed` after the replicated state has changed, and forwards kernel dumps and results.
-There are two kinds of objects:
-- `PolicyPort` (the sets of policies that apply to one interface) and `EgressFirewall` (an nftables table) are compared
-  with the kernel like any other object.
-- The cluster-wide maps can have 50,000 entries, so they are compared only once, and again after a failure. From then on
-  the reconciler takes the differences (`take_change`) and writes them before anything else.
+This module feeds policies and containers into the compiler (`core.policy.compiler`). It passes the resulting eBPF map
+entries and nftables rules to the reconciler, which writes them to the kernel. None of these exist while there is no
+policy.
 
-None of these exist while there is no policy. Invariants:
-- A container that a policy selects has its `PolicyPort` before its interface comes up.
-- A `PolicyPort` switches to a new set only after that set's rules are written, and the old set's rules are deleted only
-  when no `PolicyPort` refers to it.
-
-Enforcement fails closed: if a map update fails, the affected containers are more restricted until it succeeds, never
-less.
+Enforcement fails closed. A container's policies apply before its interface comes up, and a failed map update leaves the
+affected containers more restricted, never less.
 """
 
 from __future__ import annotations
@@ -56,7 +48,17 @@ PolicyCommand = PolicySet | PolicyRemove | PolicyExplain | PolicyDropsExplain
 
 
 class Enforcement(Component):
-    """Network policy of one host."""
+    """Network policy of one host.
+
+    There are two kinds of kernel objects:
+    - `PolicyPort` (the sets of policies that apply to one interface) and `EgressFirewall` (an nftables table) are
+      compared with the kernel like any other object.
+    - The cluster-wide maps can have 50,000 entries, so they are compared only once, and again after a failure. From
+      then on the reconciler takes the differences (`take_change`) and writes them before anything else.
+
+    A `PolicyPort` switches to a new set only after that set's rules are written, and the old set's rules are deleted
+    only when no `PolicyPort` refers to it.
+    """
 
     timers = (REPORT_TIMER,)
 

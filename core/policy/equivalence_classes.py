@@ -1,12 +1,9 @@
-"""Groups addresses into equivalence classes: two addresses are in one class if no active policy tells them apart.
+"""Groups IP addresses into classes that all active network policies treat alike, like security identities in Cilium.
 
-A class is defined by the rule peers (the `from` and `to` entries of rules) that select an address, and by the named
-ports that egress rules refer to (`core.policy.verdicts.PeerIdentity`). Labels matter only as far as rules select by
-them.
-
-`core/policy/compiler.py` reports containers, namespaces and active rules, and then collects the containers whose class
-may have changed. Updates are incremental: a new container is compared with the selectors that can match its namespace,
-and a new selector with the containers that have one of its labels.
+The kernel then needs rules only for each class, not for each address. Two addresses are in the same class if the same
+`from` and `to` entries of policy rules match them, and they have the same values for the named ports that egress rules
+use. `core.policy.compiler` reports changes to containers, namespaces and rules, and this module updates the classes
+incrementally.
 """
 
 from __future__ import annotations
@@ -59,7 +56,12 @@ class _Group:
 
 
 class Classes:
-    """All containers, and the peers of all active rules."""
+    """All containers, and the peers of all active rules.
+
+    A rule's peers are its `from` and `to` entries; `core.policy.verdicts.PeerIdentity` identifies a class. Labels
+    matter only as far as rules select by them. A new container is compared with the selectors that can match its
+    namespace, and a new selector with the containers that have one of its labels.
+    """
 
     def __init__(self) -> None:
         self.workloads: dict[WorkloadId, Workload] = {}

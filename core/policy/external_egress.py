@@ -1,8 +1,8 @@
-"""Computes a container's egress rules for destinations outside the container network.
+"""Computes the nftables rules that enforce a container's egress policies on traffic that leaves the overlay network.
 
-Inside the network, rules apply to classes: groups of addresses that no policy distinguishes. For outside destinations
-the kernel has no classes, only CIDRs in nftables. So each CIDR that a policy names gets the rules of its class, longest
-prefix first.
+Such traffic passes through the host's network stack, where the eBPF policy maps do not apply. This module therefore
+translates the policies into allow and deny rules for each CIDR that they name. The first matching rule decides, so the
+rules are ordered longest prefix first.
 """
 
 from __future__ import annotations

@@ -1,21 +1,9 @@
 """Tracks the network policies and namespace labels in force on this host, and replicates changes to other hosts.
 
-Policies and namespace labels follow the same rules, and have two sources: `weave policy apply`, and the Kubernetes API
-server. Both sources are replicated as facts (records that every host receives).
-
-Each change to a policy is a fact with the next revision number. Any host may write such a fact, and the highest
-revision wins. A removal is a revision with an empty document (a tombstone).
-
-On a Kubernetes node, once the API server has listed its policies:
-- A policy from the API server wins over any fact with the same name, whatever the fact's revision.
-- `weave policy` commands that change policies are rejected; the operator uses kubectl instead.
-- The cluster's reachable node with the lowest peer name copies the API server's policies into facts. The copies are
-  enforced by hosts that are not nodes, and by nodes that restart while the API server is down.
-
-Several clusters may share a network. Each copy carries the ID of its cluster, so two clusters can have different
-policies or namespaces with the same name. A node never changes the copies of another cluster. A policy from
-`weave policy apply` has no cluster ID. It is in force in every cluster, unless the cluster's own policy of that name
-wins by the rules above.
+Policies and labels come from `weave policy apply` on any host, or from the Kubernetes API server. Each change is
+replicated with a revision number, and the highest revision wins. On a Kubernetes node, the API server takes precedence
+over the replicated records. One node also replicates the API server's policies, for hosts outside the cluster and for
+nodes that restart while the API server is down.
 """
 
 from __future__ import annotations
@@ -69,7 +57,20 @@ class Known:
 
 
 class PolicyRegistry:
-    """Policies and namespaces by key."""
+    """Policies and namespaces by key.
+
+    Both follow the same rules. A removal is a revision with an empty document (a tombstone).
+
+    On a Kubernetes node, once the API server has listed its policies:
+    - A policy from the API server wins over any fact with the same name, whatever the fact's revision.
+    - `weave policy` commands that change policies are rejected; the operator uses kubectl instead.
+    - The cluster's reachable node with the lowest peer name copies the API server's policies into facts.
+
+    Several clusters may share a network. Each copy carries the ID of its cluster, so two clusters can have different
+    policies or namespaces with the same name. A node never changes the copies of another cluster. A policy from
+    `weave policy apply` has no cluster ID. It is in force in every cluster, unless the cluster's own policy of that
+    name wins by the rules above.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

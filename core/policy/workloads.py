@@ -1,12 +1,8 @@
-"""Publishes the workload metadata of this host's containers: namespace, name, labels and named ports.
+"""Publishes the metadata by which network policies select this host's containers: namespace, name, labels and ports.
 
-The metadata arrives with `AttachRequested` and is updated by `SetWorkload`. Each host publishes it as facts (replicated
-records) for its own containers, so no host has to watch all pods in a cluster. The facts are deleted when the container
-exits.
-
-Kubernetes does not limit the number of labels and ports, so a host's pods share the limited space that each host has
-for facts. Metadata that does not fit into one fact continues in `workload/<container>/1`, `/2` and so on. Continuation
-facts have no names and share the first fact's timestamp; `workload_of` reassembles them.
+The metadata, called a workload, arrives with the request that attaches a container, and can be updated later. Each host
+replicates the workloads of its own containers to all other hosts, so no host has to watch all pods in a cluster. A
+workload is deleted when its container exits.
 """
 
 from __future__ import annotations
@@ -41,7 +37,12 @@ LABEL = re.compile(r"[^=]+=.*")
 
 
 class Workloads(Component):
-    """Maintains the workload facts of this host's containers."""
+    """Maintains the workload facts of this host's containers.
+
+    Kubernetes does not limit the number of labels and ports, so a host's pods share the limited space that each host
+    has for facts. Metadata that does not fit into one fact continues in `workload/<container>/1`, `/2` and so on.
+    Continuation facts have no names and share the first fact's timestamp; `workload_of` reassembles them.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -1,15 +1,9 @@
-"""Coordinates this host's part in services: its endpoints, its listeners, and the overlay address that they need.
+"""Runs this host's part of `weave service`: named ports that load-balance connections over a set of endpoints.
 
-A service is a named port that forwards connections to a set of endpoints. There are two roles, which communicate only
-through facts (replicated records). The host of a backend container runs health checks and publishes the results. A host
-that serves the service forwards connections to the published endpoints. Services therefore work on any host and survive
-the loss of any host, unlike Weave Net's manual DNAT recipes.
-
-A participating host needs an overlay address to exchange traffic with endpoints. It gets one as with `weave expose`,
-but forwards no other external traffic.
-
-`core.replica` reports health check results and calls `facts_changed` after each change. `desired_objects` returns the
-desired kernel state, and `commands` executes user commands.
+A host can have two roles. If it runs an endpoint's container, it checks the endpoint's health and replicates the result
+to all hosts. If it listens on the service's port, it forwards connections to the healthy endpoints. This module
+coordinates both roles. There is no central load balancer, so services work on any host and survive the loss of any
+host, unlike Weave Net's manual DNAT recipes.
 """
 
 from __future__ import annotations
@@ -46,7 +40,11 @@ FORMER_MS = 30_000
 
 
 class Services(Component):
-    """This host's state for all services."""
+    """This host's state for all services.
+
+    A participating host needs an overlay address to exchange traffic with endpoints. It gets one as with
+    `weave expose`, but forwards no other external traffic.
+    """
 
     timers = (TIMER,)
 
