@@ -1,65 +1,16 @@
-"""The replica: the pure state machine that makes every decision of one host. Start reading the project here.
+"""The replica: the pure state machine that makes every decision of one host's agent. Start reading the project here.
 
-`Replica.apply(event, at)` takes one event and the current time, and returns the resulting effects. It performs no I/O
-and reads no clock, and its random number generator is injected. The agent, the simulator and the replay of recordings
-therefore all run this code, and the same events always produce the same effects.
+`Replica.apply(event, at)` takes one event (`core/events.py`) and the current time, and returns effects
+(`core/effects.py`): requests to send a message, write to disk, change the kernel, respond or set a timer. It performs
+no I/O and reads no clock, and its random number generator is injected. The same events therefore always produce the
+same effects, in the agent (`adapters/agent/loop.py`), in the simulator (`sim/world`) and in the replay of a recording.
 
-- Input: `core/events.py` lists all events: messages, requests, timers, and reports from the disk and the kernel.
-- Output: `core/effects.py` lists all effects: send, persist, change the kernel, respond, set a timer.
-- State: facts, which are replicated key-value records (`core/facts/types.py`). Each host writes facts to its own log
-  (its stream), saves them on disk (the journal) and gossips them. Every host derives its view of the network from the
-  facts of all hosts (`docs/explanation/crdt.md`).
-- I/O: `adapters/agent/loop.py` reports events and executes effects; `sim/world` does both for simulated hosts.
+The state consists of facts, which are key-value records (`core/facts/types.py`). Each host appends facts to its own log
+(its stream), saves them on disk (the journal) and gossips them. Every host derives its view of the network from the
+facts of all hosts (`docs/explanation/crdt.md`).
 
-The components, in the order in which they first process changed facts:
-
-| Component | Responsibility |
-|---|---|
-| `core/mesh` | connections, gossip, routing, transport selection and ESP keys |
-| `core/membership/incarnations.py` | recovery after this host's journal was lost or rolled back |
-| `core/dns` | this host's DNS records, and the zone that its DNS server serves |
-| `core/ipam` | ownership of address ranges, and allocation of addresses to containers |
-| `core/services` | service ports and their endpoints |
-| `core/attach` | container interfaces, their addresses, and subnet isolation |
-| `core/mesh/underlay_and_mtu.py` | the container MTU, and this host's underlay addresses |
-| `core/policy/workloads.py` | the pod metadata of local containers |
-| `core/policy` | network policy |
-| `core/membership/kubernetes_nodes.py` | on a Kubernetes node: peer discovery, and removal of deleted nodes |
-| `core/membership/ephemeral_hosts.py` | removal of ephemeral hosts, and suspension of partitioned ones |
-| `core/kernel` | the desired kernel state, and its reconciliation |
-| `core/persistence/pending_writes.py` | journal commits, and the effects that wait for them |
-| `core/views` | read-only status and explanations |
-
-Each one is a `Component` (`core/component.py`), which declares its own timers. This file holds the other dispatch
-tables:
-
-- `_list_event_handlers`: the handlers of each event, in order. Start here to trace an event.
-- `_list_command_handlers`: the handler of each API command.
-- `_list_readers`: the components that process changed facts and provide desired kernel objects, in order.
-
-One `apply` has four steps. The event and any follow-up events go to their handlers. Every component in `_list_readers`
-processes the changed facts. `_flush` turns the written facts into one `Persist`. Finally, the `Reconciler` starts any
-kernel operations that are needed.
-
-The path of `weave attach`, from its event to its response:
-
-1. `adapters/agent/http/attach_routes.py` receives the request and reports `AttachRequested`.
-2. `Attachments.attach` validates it, publishes the container's labels, and requests addresses from the `Allocator`. If
-   this host has none left, the allocator requests space from other hosts (`Send`), and step 3 waits for it. Meanwhile
-   the veth pair is created (`Interfaces.begin`), down and without addresses.
-3. `Attachments` writes the attachment and its DNS records as facts. `_flush` emits `Persist`.
-4. On `Persisted`, the facts enter the store, this host's copy of all streams, and are announced to the neighbours
-   (`Send`). The `Reconciler` compares `Replica.desired` with the kernel, and emits `Execute` with the missing
-   operations: network policy, addresses, link up (`core/kernel/plan.py`).
-5. On `OpsDone`, `Attachments.settle` finds the fact and the interface complete, and emits `Answer` with the addresses.
-
-This file only dispatches events and maintains their order. It makes no decision that a component could make.
-
-The order of effects is a contract. A local fact goes to the journal first. Only after the commit is confirmed does it
-enter the store, and only then is it gossiped and the request answered, so a crash never reuses a sequence number. Until
-this host has learned what its peers hold of its stream (`Mesh.in_sync`), its facts get no sequence numbers, so a
-rolled-back journal is detected first. While the journal is unwritable, the host keeps running with its current state
-and publishes nothing new.
+This file only dispatches events to components, which make the decisions. `Replica` lists the components, and traces one
+request through them.
 """
 
 from __future__ import annotations
@@ -193,7 +144,47 @@ SELF_CONTAINED_TIMERS = (*Gossip.timers, *SparseGraph.timers, RUN_TIMER)
 
 
 class Replica:
-    """The control plane of one host."""
+    """The control plane of one host.
+
+    The components, in the order in which they first process changed facts:
+
+    | Component | Responsibility |
+    |---|---|
+    | `core/mesh` | connections, gossip, routing, transport selection and ESP keys |
+    | `core/membership/incarnations.py` | recovery after this host's journal was lost or rolled back |
+    | `core/dns` | this host's DNS records, and the zone that its DNS server serves |
+    | `core/ipam` | ownership of address ranges, and allocation of addresses to containers |
+    | `core/services` | service ports and their endpoints |
+    | `core/attach` | container interfaces, their addresses, and subnet isolation |
+    | `core/mesh/underlay_and_mtu.py` | the container MTU, and this host's underlay addresses |
+    | `core/policy/workloads.py` | the pod metadata of local containers |
+    | `core/policy` | network policy |
+    | `core/membership/kubernetes_nodes.py` | on a Kubernetes node: peer discovery, and removal of deleted nodes |
+    | `core/membership/ephemeral_hosts.py` | removal of ephemeral hosts, and suspension of partitioned ones |
+    | `core/kernel` | the desired kernel state, and its reconciliation |
+    | `core/persistence/pending_writes.py` | journal commits, and the effects that wait for them |
+    | `core/views` | read-only status and explanations |
+
+    Each one is a `Component` (`core/component.py`), which declares its own timers. This class holds the other dispatch
+    tables:
+
+    - `_list_event_handlers`: the handlers of each event, in order. Start here to trace an event.
+    - `_list_command_handlers`: the handler of each API command.
+    - `_list_readers`: the components that process changed facts and provide desired kernel objects, in order.
+
+    The path of `weave attach`, from its event to its response:
+
+    1. `adapters/agent/http/attach_routes.py` receives the request and reports `AttachRequested`.
+    2. `Attachments.attach` validates it, publishes the container's labels, and requests addresses from the `Allocator`.
+       If this host has none left, the allocator requests space from other hosts (`Send`), and step 3 waits for it.
+       Meanwhile the veth pair is created (`Interfaces.begin`), down and without addresses.
+    3. `Attachments` writes the attachment and its DNS records as facts. `_flush` emits `Persist`.
+    4. On `Persisted`, the facts enter the store, this host's copy of all streams, and are announced to the neighbours
+       (`Send`). The `Reconciler` compares `Replica.desired` with the kernel, and emits `Execute` with the missing
+       operations: network policy, addresses, link up (`core/kernel/plan.py`).
+    5. On `OpsDone`, `Attachments.settle` finds the fact and the interface complete, and emits `Answer` with the
+       addresses.
+    """
 
     make_reconciler: type[Reconciler] = Reconciler
     """Overridden to replay recordings of earlier versions; see `sim.recording`."""
@@ -400,7 +391,18 @@ class Replica:
     # Event handling.
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        """Handle an event at the given time, and return the effects to execute, in order."""
+        """Handle an event at the given time, and return the effects to execute, in order.
+
+        There are four steps. The event and any follow-up events go to their handlers. Every component in
+        `_list_readers` processes the changed facts. `_flush` turns the written facts into one `Persist`. Finally, the
+        `Reconciler` starts any kernel operations that are needed.
+
+        The order of effects is a contract. A local fact goes to the journal first. Only after the commit is confirmed
+        does it enter the store, and only then is it gossiped and the request answered, so a crash never reuses a
+        sequence number. Until this host has learned what its peers hold of its stream (`Mesh.in_sync`), its facts get
+        no sequence numbers, so a rolled-back journal is detected first. While the journal is unwritable, the host keeps
+        running with its current state and publishes nothing new.
+        """
         context = self._context
         context.at = at
         context.following.append(event)

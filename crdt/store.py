@@ -1,26 +1,10 @@
 """The store: a host's full copy of the replicated state, with one log of records for each writer.
 
-A record is called a fact, a writer an origin, and an origin's log a stream. Facts enter the store in two ways. `write`
-appends this host's own facts. `join` merges a delta, which is a batch of one origin's facts received from another host.
+A record is called a fact, a writer an origin, and an origin's log a stream. `write` appends this host's own facts, and
+`join` merges a batch of facts (a delta) received from another host.
 
-Rules:
-- An origin never reuses a sequence number, so the origin and the sequence number determine a stream's content. A merge
-  therefore just keeps the version with the higher sequence number, and the order of merges does not matter. In CRDT
-  terms, the store is a join-semilattice.
-- A merge never depends on the type of a fact. If a feature seems to need that, change the fact's key or writer instead.
-- `join` verifies its result against the checksum (fingerprint) in the delta's header. Corruption, incorrect compaction
-  and reused sequence numbers are therefore detected at the first exchange.
-
-A delta holds the facts after sequence number `since`, up to `head.seq`. With `held` as the newest sequence number of
-the local stream, `join` returns:
-
-    head.seq < held                            Stale
-    head.seq = held, same fingerprint          Stale
-    head.seq = held, different fingerprint     Equivocation
-    head.seq > held, since = 0                 Joined: the delta replaces the stream
-    head.seq > held, 0 < since <= held         Joined: the delta extends the stream
-    head.seq > held, since > held              Gap
-    malformed delta, or verification fails     Corrupt
+An origin never reuses a sequence number, so a merge just keeps the version of a stream with the higher number. The
+order of merges therefore does not matter: in CRDT terms, the store is a join-semilattice.
 """
 
 from __future__ import annotations
@@ -137,7 +121,24 @@ class Store:
         return self.delta_for(me, _head_of(old).seq)
 
     def join(self, delta: Delta) -> JoinResult:
-        """Merge a delta of another host. Never raises, whatever the delta contains. O(facts of that stream)."""
+        """Merge a delta of another host. Never raises, whatever the delta contains. O(facts of that stream).
+
+        The result is verified against the checksum (fingerprint) in the delta's header, so corruption, incorrect
+        compaction and reused sequence numbers are detected at the first exchange. A merge never depends on the type of
+        a fact. If a feature seems to need that, change the fact's key or writer instead.
+
+        A delta holds the facts after sequence number `since`, up to `head.seq`. With `held` as the newest sequence
+        number of the local stream, the result is:
+
+            head.seq < held                            Stale
+            head.seq = held, same fingerprint          Stale
+            head.seq = held, different fingerprint     Equivocation
+            head.seq > held, since = 0                 Joined: the delta replaces the stream
+            head.seq > held, 0 < since <= held         Joined: the delta extends the stream
+            head.seq > held, since > held              Gap
+            malformed delta, or verification fails     Corrupt
+            a new origin beyond `STORE_ORIGINS_MAX`    Corrupt
+        """
         origin, head = delta.origin, delta.head
         old = self._streams.get(origin)
         held = 0 if old is None else old.head.seq

@@ -1,9 +1,8 @@
-"""The reason recorded with an address lease or DNS record: the request that created it, and later state changes.
+"""Encodes why an address lease or DNS record exists: the request that created it, and what has happened to it since.
 
-The replicated record (fact) stores its reason as one comma-separated string: the cause, then a mark for each state
-change (`attach, adopted, ended`). `Reason.stored` encodes it and `reason_of` parses it. Released versions make
-decisions based on this string, so the values of `Cause` and `Mark` are part of the wire format and must never change.
-`str(reason)` is for display only, and no code parses it.
+The reason is stored in the replicated record as a comma-separated string. For example, `attach, adopted, ended` is a
+lease that was created by an attach request, was restored after its host lost its disk, and whose container has exited.
+Released versions make decisions based on this string, so the values of `Cause` and `Mark` must never change.
 """
 
 from __future__ import annotations
@@ -57,7 +56,10 @@ class Mark(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Reason:
-    """Why a fact was written."""
+    """Why a fact was written.
+
+    `stored` is the wire format, which `reason_of` parses. `str(reason)` is for display only, and no code parses it.
+    """
 
     cause: Cause
     marks: tuple[Mark, ...] = ()

@@ -1,17 +1,9 @@
-"""An index of all current facts (replicated records) in parsed form, which components query by kind, peer and key.
+"""An in-memory index of facts, the key-value records that all hosts replicate, by record type, host and key.
 
-`core.replica` updates the index (`absorb`, `preview`). A fact of this host appears as soon as it is written, before it
-is on disk. A fact of another host appears when it is received and merged. The index is derived state: rebuilding it
-from the hosts' logs of facts (streams) must give the same result.
-
-A peer that loses its disk starts a new stream, called an incarnation. The index shows the facts of each peer's newest
-incarnation. Claims, the facts that name the owner of an address range, have two special rules:
-- The claims of an older incarnation stay visible until the new incarnation has republished them. Otherwise addresses
-  would lose their owner when a host loses its disk.
-- After this host has voted to remove a peer, the peer's later grants of address ranges to this host are void. While the
-  vote (a fence) is in force, the index shows such a grant as a claim for `NOBODY`; see `core.ipam.takeover_votes`.
-
-Code that caches a result compares `version(kind)`, so a change invalidates only the results that depend on that kind.
+The replicated store (`crdt/`) holds facts as bytes. This index holds them parsed, and is how the agent's components
+read them and learn which ones have changed. A fact of this host appears as soon as it is written, before it is on disk;
+a fact of another host appears when it is received. The index is derived state: rebuilding it from the store must give
+the same result.
 """
 
 from __future__ import annotations
@@ -33,7 +25,19 @@ _CLAIM = NAMES[RingClaim]
 
 
 class FactIndex:
-    """Parsed facts by kind, peer and key."""
+    """Parsed facts by kind, peer and key.
+
+    `core.replica` updates the index (`absorb`, `preview`). Code that caches a result compares `version(kind)`, so a
+    change invalidates only the results that depend on that kind.
+
+    A peer that loses its disk starts a new stream, called an incarnation. The index shows the facts of each peer's
+    newest incarnation. Claims, the facts that name the owner of an address range, have two special rules:
+    - The claims of an older incarnation stay visible until the new incarnation has republished them. Otherwise
+      addresses would lose their owner when a host loses its disk.
+    - After this host has voted to remove a peer, the peer's later grants of address ranges to this host are void. While
+      the vote (a fence) is in force, the index shows such a grant as a claim for `NOBODY`; see
+      `core.ipam.takeover_votes`.
+    """
 
     def __init__(self, me: Origin) -> None:
         self._me = me

@@ -1,9 +1,7 @@
-"""The parsed form of one fact stream: the replicated records (facts) that one peer has published.
+"""Holds the replicated records (facts) of one host in parsed form, by record type and key.
 
-`core.facts.index` holds one `ParsedStream` per peer and advances it with each change. A `ParsedStream` depends only on
-the stream's content, so simulated hosts that share a `Stream` also share its parsed form, which is cached in
-`Stream.reading`. A shared instance is immutable: `next` and `changed_copy` return a new one, and `change_in_place` is
-only for unshared instances. Each key has at most one fact, of any kind. Facts that cannot be parsed are skipped.
+Each host publishes its facts as a log, called its stream. `core.facts.index` keeps one `ParsedStream` for each host,
+and updates it when that host's stream changes. Facts that cannot be parsed are skipped.
 """
 
 from __future__ import annotations
@@ -35,7 +33,12 @@ class ParsedChange(NamedTuple):
 
 
 class ParsedStream:
-    """Parsed facts by kind and key."""
+    """Parsed facts by kind and key. Each key has at most one fact, of any kind.
+
+    The content depends only on the stream, so simulated hosts that share a `Stream` also share its parsed form, which
+    is cached in `Stream.reading`. A shared instance is immutable: `next` and `changed_copy` return a new one, and
+    `change_in_place` is only for unshared instances.
+    """
 
     __slots__ = ("_change", "_facts", "_sorted", "_token")
 

@@ -1,17 +1,10 @@
-"""The file format of recordings (`--record`): every input event of an agent, with a digest of its outputs (effects).
+"""The file format of recordings (`--record`), which let the simulator replay exactly what an agent did.
 
-The agent writes a recording (`adapters/agent/storage/recorder.py`), and the simulator replays it to check that the
-agent's state machine (the replica) produces the same effects. The recording is complete, because a replica has no other
-inputs.
+The agent's decision logic is a deterministic state machine. A recording holds its initial state, every input event, and
+a hash of every output, so a replay can check that it produces the same outputs.
 
-A file consists of `MAGIC` and a sequence of records: `Begun`, one `Found` for each host's saved records in the journal,
-alternating `Told` (an event) and `Decided` (its effects), and finally `Failed` or `Ended` if the agent had time to
-write it. Each record has a 4-byte length, a 4-byte checksum and a MessagePack body. `Told` is written before the event
-is applied, so an event that crashes the agent is included. A truncated last record is not an error, because the agent
-can be killed at any point. Any other deviation raises `RecordingError`.
-
-Effects are stored only as digests, because full effects would double the file size and a replay reproduces them. Log
-messages (`Note`) are excluded, because their wording can change between versions without any change in behaviour.
+A file consists of `MAGIC` and a sequence of records, each with a 4-byte length, a 4-byte checksum and a MessagePack
+body. `Recording` describes their order, and `adapters/agent/storage/recorder.py` writes them.
 
 Source: the replay mechanisms of rr and TigerBeetle's VOPR.
 """
@@ -74,7 +67,10 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """An event that the replica received."""
+    """An event that the replica received.
+
+    It is written before the event is applied, so an event that crashes the agent is included.
+    """
 
     at: Instant
     event: Event
@@ -140,12 +136,21 @@ def encode(record: Record) -> bytes:
 
 
 def effect_digests(effects: Sequence[Effect]) -> Decided:
-    """Return the digests of effects."""
+    """Return the digests of effects.
+
+    Full effects would double the file size, and a replay reproduces them. Log messages (`Note`) are excluded, because
+    their wording can change between versions without any change in behaviour.
+    """
     return Decided(tuple(_decision(effect) for effect in effects if not isinstance(effect, Note)))
 
 
 class Recording:
-    """Reads a recording from its bytes."""
+    """Reads a recording from its bytes.
+
+    The records are `Begun`, one `Found` for each stream in the journal, alternating `Told` (an event) and `Decided`
+    (its effects), and finally `Failed` or `Ended` if the agent had time to write it. A truncated last record is not an
+    error, because the agent can be killed at any point. Any other deviation raises `RecordingError`.
+    """
 
     def __init__(self, data: bytes) -> None:
         """Read everything before the first event. Raises: RecordingError."""

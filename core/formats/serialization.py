@@ -1,18 +1,8 @@
-"""Converts typed values to and from plain MessagePack-compatible values, based on their type annotations.
+"""Converts dataclasses and other typed values to and from plain dicts, lists and scalars, by their type annotations.
 
-Recordings (`--record`) use this for the agent's events and effects, and the simulator for scenario files, whose JSON is
-a subset of these values. `codec_of` returns the codec for a type:
-
-- A dataclass or named tuple becomes a map from field names to values. A version that adds a field with a default can
-  therefore read older data.
-- A member of a union of such types becomes `[type, map]`.
-- An enum is written as its value, and an integer beyond 64 bits as bytes.
-- Control messages and deltas (batches of replicated records) are delegated to `core.protocol.wire`, which enforces its
-  own limits.
-- A field with `SECRET` in its metadata is never written, and is read as its default.
-
-Decoding is strict: the result has the annotated types at every level, or `PlainError` is raised. Do not use it for data
-from peers, because it does not limit sizes.
+The agent uses this to record its inputs and outputs as MessagePack (`--record`), and the simulator for its JSON
+scenario files. Decoding is strict: the result has the annotated types at every level, or `PlainError` is raised. Do not
+use it for data from other hosts, because it does not limit sizes.
 """
 
 from __future__ import annotations
@@ -69,7 +59,15 @@ class Codec:
 
 @cache
 def codec_of(kind: Any) -> Codec:  # a type, or a typing construct such as a union
-    """Return the codec of a type. Raises: TypeError if the type has no plain form."""
+    """Return the codec of a type. Raises: TypeError if the type has no plain form.
+
+    - A dataclass or named tuple becomes a map from field names to values. A version that adds a field with a default
+      can therefore read older data.
+    - A member of a union of such types becomes `[type, map]`.
+    - An enum is written as its value, and an integer beyond 64 bits as bytes.
+    - Control messages and deltas are delegated to `core.protocol.wire`, which enforces its own limits.
+    - A field with `SECRET` in its metadata is never written, and is read as its default.
+    """
     if kind in _GIVEN:
         return _GIVEN[kind]
     if isinstance(kind, NewType):

@@ -1,15 +1,9 @@
-"""Commits facts (replicated records) to the on-disk journal, and delays dependent outputs until they are durable.
+"""Batches state changes into commits to the agent's on-disk journal, and delays responses until they are durable.
 
-Components write this host's changes, and those received from peers, to the `Context`. After each event, `flush` assigns
-sequence numbers to the changes and emits one `Persist`. Dependent effects, such as responses, are queued here until the
-commit is confirmed.
-
-Rules:
-- No sequence number is assigned until this host has learned which of its facts its peers hold (`Context.in_sync`). A
-  journal that was restored from an older copy is therefore detected before a number is reused.
-- While the disk is failing, all changes are kept and retried. Waiting requests get an error immediately.
-- Unnumbered changes count towards the limits on this host's facts (`Context.excess`), and only the newest change for
-  each key is kept, so the backlog is bounded.
+The state consists of facts: key-value records that all hosts replicate. After each event, `flush` gives this host's new
+facts their sequence numbers, and commits them together with the facts received from other hosts. Outputs that depend on
+a commit, such as API responses, wait here until it is confirmed. While the disk is failing, changes are kept and
+retried, and waiting requests get an error immediately.
 """
 
 from __future__ import annotations
@@ -46,7 +40,14 @@ class Commit:
 
 
 class PendingWrites(Component):
-    """The write queue between a replica and its journal."""
+    """The write queue between a replica and its journal.
+
+    No sequence number is assigned until this host has learned which of its facts its peers hold (`Context.in_sync`). A
+    journal that was restored from an older copy is therefore detected before a number is reused.
+
+    Unnumbered changes count towards the limits on this host's facts (`Context.excess`), and only the newest change for
+    each key is kept, so the backlog is bounded.
+    """
 
     timers = (DISK,)
 

@@ -1,10 +1,9 @@
-"""Finds the facts (replicated records) that this host published before it lost its disk, and has not republished yet.
+"""Finds the records that this host published before it lost its disk, and has not yet published again.
 
-Each host writes its facts to its own log, a stream. A host that has lost its saved state starts an empty stream (a new
-incarnation), while its neighbours still have the old one. Adopting a stream means republishing its facts.
-`core.membership.incarnations` does this for most facts, and the allocator for ranges and leases. Until then, this host
-allocates nothing, because only the old stream records which addresses are in use and which ranges were granted to other
-hosts.
+Each host writes a log of records that all hosts replicate. After losing its disk, a host starts an empty log, called a
+new incarnation, and its peers send the old log back. `core.membership.incarnations` and the address allocator read the
+old records through this module, and copy (adopt) them into the new log. Until then, this host allocates no addresses,
+because only the old log shows which are in use and which were granted to other hosts.
 """
 
 from __future__ import annotations

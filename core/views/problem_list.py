@@ -1,8 +1,8 @@
-"""Lists the problems in the status of a host, each with a code (`core.health.problems`) and with advice. Pure.
+"""Derives a list of problems from a host's status, each with a code, a severity and advice for the operator.
 
-The alarms, `weave doctor`, `weave ls` and the messages of `weave launch` all start from this list. A definite fault has
-the verdict `wrong`, and is shown as an alarm unless the status has a section for it. A problem that may be intended or
-transient has the verdict `look`. Verdict and advice depend on codes only, never on the wording of a message.
+The alarms, `weave doctor`, `weave ls` and the messages of `weave launch` all use this list. The severity, called the
+verdict, is `wrong` for a definite fault, and `look` for a problem that may be intended or transient. Verdict and advice
+depend only on the code (`core.health.problems`), never on the wording of a message.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ NOT_LISTED = (Problem.OWN_ADDRESS, Problem.NAME_IN_USE, Problem.NAME_CONFLICT)
 
 
 def alarms(status: Status) -> tuple[str, ...]:
-    """Return the alarms of a status, and those that follow from its links and its DNS server."""
+    """Return the alarms of a status, and those that follow from its links and its DNS server.
+
+    A problem with the verdict `wrong` is shown as an alarm unless the status has a section for it.
+    """
     problems = (one for one in (*_dns_server(status), *_connections(status)) if one.verdict == WRONG)
     tables = (f"{item.what}: {item.why}" for item in status.kernel if item.is_alarm)
     return tuple(dict.fromkeys((*status.alarms, *tables, *(one.result for one in problems))))

@@ -1,28 +1,7 @@
-"""Builds a snapshot of the web UI's topology map from a host's status and replicated records.
+"""Builds a snapshot of the network for the web UI's topology map: hosts, links, containers, services and so on.
 
-It is pure, so it also works for past states. A snapshot has these sections, each of which maps IDs to items:
-
-| Section | Id | Fields |
-|---|---|---|
-| `host` | `me` | `peer nickname version universe domain in_sync has_password ring_state disk` |
-| `peers` | name | `nickname version short_id is_reachable is_me via born_ms facts addresses active parts` |
-| `links` | `one\ttwo`, ascending | `one two state transport encrypted mtu why outbound ends` |
-| `tries` | direction and address | `address outbound state info peer retry_at_ms` |
-| `containers` | `peer\tcontainer\tifname` | as below |
-| `names` | `peer\tcontainer\tname\taddress` | `name address peer container is_present why at_ms` |
-| `services` | name | `name kind protocol port hosts targets endpoints trouble at_ms` |
-| `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
-| `ranges` | first address | `lo hi size peer generation epoch part start end` |
-| `alarms` | the text | `text hint` |
-
-A container has `peer container name namespace ports workload ifname mac addresses netns why at_ms is_up waits_for`.
-`name` is what users call it, or empty; `workload` is the same for a pod, with its namespace, or empty. The host
-itself, if it has an address in the network, is among them as `weave:expose`.
-
-The `state` of a link is `established` (it carries traffic), `half` (only one end reports it) or `pending` (a connection
-without a transport). `encrypted`, `mtu` and `why` are known only for local links, and `is_up` only for the current
-state of local containers; otherwise they are null. `start` and `end` of a range are fractions of its `part`. Numbers
-beyond 2^53 are strings, because many JSON readers turn all numbers into floating point.
+The input is one host's status and its copy of the replicated records. The functions are pure, so they also work for
+past states. The web UI gets the snapshot as JSON (`GET /picture`); `draw` documents its sections and fields.
 """
 
 from __future__ import annotations
@@ -50,7 +29,34 @@ Items = Iterable[tuple[str, Item]]
 
 
 def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
-    """Return the snapshot. `facts` holds the facts from which the status was built. O(all facts)."""
+    """Return the snapshot. `facts` holds the facts from which the status was built. O(all facts).
+
+    A snapshot has these sections, each of which maps IDs to items:
+
+    | Section | Id | Fields |
+    |---|---|---|
+    | `host` | `me` | `peer nickname version universe domain in_sync has_password ring_state disk` |
+    | `peers` | name | `nickname version short_id is_reachable is_me via born_ms facts addresses active parts` |
+    | `links` | `one` and `two`, ascending | `one two state transport encrypted mtu why outbound ends` |
+    | `tries` | direction and address | `address outbound state info peer retry_at_ms` |
+    | `containers` | `peer container ifname` | as below |
+    | `names` | `peer container name address` | `name address peer container is_present why at_ms` |
+    | `services` | name | `name kind protocol port hosts targets endpoints trouble at_ms` |
+    | `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
+    | `ranges` | first address | `lo hi size peer generation epoch part start end` |
+    | `alarms` | the text | `text hint` |
+
+    In `links`, `containers` and `names`, the parts of an ID are joined with tabs.
+
+    A container has `peer container name namespace ports workload ifname mac addresses netns why at_ms is_up waits_for`.
+    `name` is what users call it, or empty; `workload` is the same for a pod, with its namespace, or empty. The host
+    itself, if it has an address in the network, is among them as `weave:expose`.
+
+    The `state` of a link is `established` (it carries traffic), `half` (only one end reports it) or `pending` (a
+    connection without a transport). `encrypted`, `mtu` and `why` are known only for local links, and `is_up` only for
+    the current state of local containers; otherwise they are null. `start` and `end` of a range are fractions of its
+    `part`. Numbers beyond 2^53 are strings, because many JSON readers turn all numbers into floating point.
+    """
     sections: dict[str, Items] = {
         "host": [("me", _host(status))],
         "peers": _peers(status),
