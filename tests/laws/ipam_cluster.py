@@ -1,7 +1,7 @@
-"""A few hosts with nothing but their allocators, and a network and disks that misbehave on demand.
+"""A model cluster for IPAM property tests: hosts that run only the allocator, with an unreliable network and disks.
 
-Streams travel one at a time and out of order, messages are lost or doubled, hosts crash and forget what was not
-committed. Nothing is random here: who drives the cluster chooses.
+Each host's replicated log is delivered separately and out of order, messages are lost or duplicated, and a crash loses
+uncommitted state. Nothing here is random: the test chooses every step.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Laws of what others say: whatever facts they write, a host goes on and can tell people about it.
+"""Property tests: no replicated record (fact) from a peer can crash a host or break its status reports.
 
-Anybody who may connect may write any fact, of itself, of others, and of previous incarnations of whoever listens. What
-ends one agent would end all of them, and again at every start, for facts are kept.
+Any peer that can connect can write any fact: about itself, about other hosts, or about earlier incarnations of the
+receiver. Facts are replicated and persisted, so one that crashed an agent would crash all agents, at every start.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Laws of the store (research L1-L8): whatever legal things writers do, and whatever the network does to them."""
+"""Property tests of the replicated store (a CRDT): it converges despite reordered, lost and duplicated updates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Laws of the fact index (research L9): however facts arrive, it shows what the streams say, shared pages or not."""
+"""Property tests: the index of replicated records (facts) matches the store, in whatever order updates arrive.
+
+This holds whether or not hosts share index pages.
+"""
 
 from __future__ import annotations
 

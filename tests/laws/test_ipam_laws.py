@@ -1,4 +1,4 @@
-"""Laws of address allocation, under everything that network, disks and operators do without lying."""
+"""Property tests of IP address allocation under network faults, crashes and valid operator actions."""
 
 from __future__ import annotations
 

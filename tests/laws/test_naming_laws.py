@@ -1,4 +1,4 @@
-"""Laws of names: what is brought up to date piece by piece is what would be made anew."""
+"""Property test: a DNS server that receives incremental updates has the same records as one that gets a full sync."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The law of pictures: what differs, put and removed, makes the one picture of the other."""
+"""Property test: the diff between two of the web UI's topology maps is minimal, and turns one into the other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Laws of plans (P1 to P4), on kernels in any state, with operations that fail."""
+"""Property tests of the reconciler's plans of kernel operations, from any kernel state and with failing operations."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Laws of network policy.
+"""Property tests of network policy.
 
-Tables that followed changes equal those computed anew; they decide as a plain reading of the policies does; and every
-step between two states keeps the old policy for containers that still have it.
+Incrementally updated tables equal recomputed ones, and give the same verdicts as a direct evaluation of the policies.
+Every intermediate step of an update keeps enforcing the old policy for containers that still have it.
 """
 
 from __future__ import annotations

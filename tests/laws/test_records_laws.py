@@ -1,4 +1,4 @@
-"""Laws of recordings: whatever may be told to a replica comes back as it was, and damage is found and named."""
+"""Property tests of event recordings: every event survives a round trip, and corruption is detected and reported."""
 
 from __future__ import annotations
 

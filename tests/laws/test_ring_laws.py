@@ -1,4 +1,4 @@
-"""What is worked out step by step of claims that come, change and go is what all of them say together."""
+"""Property tests: IP range ownership that is updated claim by claim equals ownership computed from all claims."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Laws of routing: over any graph, unicast arrives without loops and a broadcast arrives everywhere exactly once."""
+"""Property tests of routing: on any graph, unicast is loop-free and a broadcast reaches every host exactly once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Laws of services: who has heard the same, in whatever order, knows the same; any text is a target or is refused."""
+"""Property tests of services: their state is independent of update order, and any target is parsed or rejected."""
 
 from __future__ import annotations
 

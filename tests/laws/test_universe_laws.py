@@ -1,4 +1,4 @@
-"""Laws of ranges of one family or two: every part is divided by itself, and all of it always has one owner."""
+"""Property tests of single- and dual-stack IP ranges: each family is divided separately; every address has an owner."""
 
 from __future__ import annotations
 

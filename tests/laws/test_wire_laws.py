@@ -1,4 +1,4 @@
-"""Laws of the codec: what is said arrives, and bytes that are no message are refused in the one declared way."""
+"""Property tests of the wire protocol: messages survive a round trip, and invalid bytes raise the declared error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Laws of the zone and of our own names: with any facts under any keys they are what they would be if read anew."""
+"""Property test: the incrementally updated DNS zone and local names equal those rebuilt from any replicated state."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Stories that lead to rarely reached places, each to one: what seeds meet once in hundreds of runs, or never.
+"""Simulator scenarios that each target one code path that random seeds reach once in hundreds of runs, or never.
 
-Each takes several seeds, which only change how long things take, so that no other change of code makes it miss.
+Each scenario runs with several seeds, which vary only the timing, so that unrelated changes do not make it miss.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tasks for a cluster's workers, which import them by name."""
+"""Test tasks for Dask workers. They are in a separate module because the workers import them by name."""
 
 from __future__ import annotations
 

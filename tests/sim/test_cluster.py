@@ -1,4 +1,4 @@
-"""A campaign runs on a real Dask cluster: a scheduler and two worker processes on the loopback, ended with the test."""
+"""Tests running simulator seeds on a real Dask cluster: a scheduler and two worker processes on loopback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""After any faults, each kernel knows the MAC addresses of all containers and hosts, and the addresses of hosts."""
+"""Simulates a partition and a restart, and checks each kernel's anti-spoofing tables of MAC and host addresses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The messages that hosts joining a full mesh cause. Times are virtual."""
+"""Checks how many messages hosts cause by joining a simulated full mesh. Times are virtual."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A host may crash between any two effects, with and without its machine: every such point of a small scenario."""
+"""Simulates a crash of the agent, or of its machine, between every two side effects in a small scenario."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A host that has left the network is shown as departed, and is dialled for as long as the operator names it."""
+"""Tests that a host that has left the network is shown as departed, and is dialled until `weave forget`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A seed is a run, and a scenario a picture: the same in another process, under another order of hashes."""
+"""Tests that the simulator is deterministic: traces and timelines are identical across processes and hash seeds."""
 
 from __future__ import annotations
 

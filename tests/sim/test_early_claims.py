@@ -1,4 +1,4 @@
-"""Who asks before the others have heard how the range is divided is answered as soon as they have."""
+"""Tests that an address claim made at cluster startup completes as soon as the hosts know the IP range's division."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hosts come and go: what they take with them, when they are removed, and what one does that is cut off."""
+"""Simulates `--ephemeral` hosts: their address blocks, their automatic removal, and their behaviour in a partition."""
 
 from __future__ import annotations
 

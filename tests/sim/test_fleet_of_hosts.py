@@ -1,4 +1,4 @@
-"""Eighty hosts gossip: all learn everything, once each, soon, and again soon after a cut. Times are virtual."""
+"""Simulates gossip among 80 hosts: updates spread quickly and without duplicates, also after a partition heals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes of a Kubernetes cluster form one network by themselves, and one of them takes over what dead ones had."""
+"""Simulates Kubernetes nodes: they form a network automatically, and one takes over the addresses of deleted nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clusters whose hosts are launched again and again with different ranges, and different ideas of how to divide one."""
+"""Simulates hosts that are repeatedly launched with conflicting IP ranges, or conflicting divisions of one range."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A host whose journal is lost, or an old copy, goes on with the number that kernels know it by."""
+"""Tests that a host whose database (journal) is lost or rolled back keeps its short ID, and keeps forwarding."""
 
 from __future__ import annotations
 

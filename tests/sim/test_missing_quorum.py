@@ -1,4 +1,4 @@
-"""A host whose range too few others share cannot get a ring. Its requests wait, and it reports why."""
+"""Simulates a host that lacks a quorum for its IP range: address requests wait, and the host reports why."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Containers on any host are given the same few addresses, through cuts and crashes: each ends up in one place."""
+"""Simulates IP addresses that move between hosts during partitions and crashes: each ends up on one container."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The simulator finds planted bugs, each by an invariant that stands against it; `make mutants` tries many more."""
+"""Mutation tests: the simulator detects injected bugs by the expected invariants. `make mutants` tries many more."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A container that is found with an address keeps it, whatever is requested for it meanwhile."""
+"""Tests that a container found in the kernel without a record keeps its address, despite concurrent requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hosts begin to use a password, change it, or stop using it, one after the other, and no frame is lost."""
+"""Simulates enabling, changing and disabling the password one host at a time, and checks that no frame is lost."""
 
 from __future__ import annotations
 

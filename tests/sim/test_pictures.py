@@ -1,4 +1,4 @@
-"""The picture of a planted bug names the promise that it broke, and shows the moment."""
+"""Tests that the timeline of a failed simulation names the violated invariant and shows when it was violated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rarely reached places are reached: each by a story of its own, in which every promise is kept."""
+"""Checks that each scenario in `rare.py` reaches the rare code path that it targets, and violates no invariant."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every life in a simulated cluster can be recorded and lived again: nothing but events enters a replica."""
+"""Tests that every run of a simulated agent can be recorded and replayed, so its state depends only on its events."""
 
 from __future__ import annotations
 

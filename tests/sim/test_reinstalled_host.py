@@ -1,4 +1,4 @@
-"""A reinstalled first host gives way to the older ring, and only if it certainly is the newcomer."""
+"""Tests that a reinstalled first host adopts the cluster's older IPAM state only if it is provably the newcomer."""
 
 from __future__ import annotations
 

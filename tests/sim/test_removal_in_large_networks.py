@@ -1,6 +1,6 @@
-"""A large network removes dead hosts although its other hosts are never all there at once.
+"""Tests that a large network can remove dead hosts even if its other hosts are never all online at the same time.
 
-Here every network of more than two hosts counts as large. `SEEDS=0:200 pytest …` runs more seeds.
+Here any network of more than two hosts counts as large. `SEEDS=0:200 pytest …` runs more seeds.
 """
 
 from __future__ import annotations

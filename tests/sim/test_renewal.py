@@ -1,4 +1,7 @@
-"""Sessions get new secrets every few hours and when a clock jumps, and no frame is lost. Trust ends at a gateway."""
+"""Simulates session rekeying, periodic and after a clock jump, and checks that no frame is lost.
+
+Also checks that traffic through a NAT is encrypted even within a trusted subnet.
+"""
 
 from __future__ import annotations
 

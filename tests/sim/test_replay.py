@@ -1,4 +1,4 @@
-"""What a seed chose is a scenario: written to a file and played again it is the same run."""
+"""Tests that a random simulation, saved as a scenario file, replays as exactly the same run."""
 
 from __future__ import annotations
 

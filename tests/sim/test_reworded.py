@@ -1,4 +1,4 @@
-"""Nothing decides by a sentence: a network whose messages for people are all worded otherwise does the same."""
+"""Tests that no logic depends on message text: a simulation behaves the same if all human-readable text is reworded."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The known failures of Weave Net, and what becomes of them here: each is a story in `scenarios`, named by its issue.
+"""Simulates known failures of Weave Net. Each is a file in `scenarios`, named after its issue.
 
-A story is played like any run: no promise may break on the way, and in the end all must come right. Beyond that it says
-what people must see at which moment, on which hosts: the reason of a trouble, who is concerned, and what to do.
+As in any simulation, no invariant may be violated and the network must converge. A scenario also specifies what each
+host must report, and when: the cause of the problem, the affected hosts, and the remedy.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Many clusters live through trouble, each its own, and come out of it with every promise kept."""
+"""Runs the simulator on many seeds, each with its own random faults, and checks that no invariant is violated."""
 
 from __future__ import annotations
 

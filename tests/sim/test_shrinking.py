@@ -1,4 +1,4 @@
-"""A planted bug is found by a seed, and shrinks to a few steps that anybody can read."""
+"""Tests that the simulator finds an injected bug, and shrinks the failing scenario to a few steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Large networks keep few links, and open direct paths where containers talk."""
+"""Simulates large networks, which keep a sparse mesh and open direct paths between hosts that exchange traffic."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The processes of a host stall while its kernel keeps forwarding."""
+"""Simulates hosts whose processes stall while their kernels keep forwarding."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A container that Docker starts again has back what people gave it, wherever its host's agent dies meanwhile."""
+"""Tests that a restarted Docker container regains its manually assigned settings, even across an agent crash."""
 
 from __future__ import annotations
 

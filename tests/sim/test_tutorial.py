@@ -1,4 +1,4 @@
-"""The tutorial does what it says: its blocks run in order, and print what stands below them."""
+"""Runs the code blocks of the simulator tutorial in order, and compares their output with the tutorial's."""
 
 from __future__ import annotations
 

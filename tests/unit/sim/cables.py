@@ -1,4 +1,4 @@
-"""A network between hosts that only listen, under a clock of its own."""
+"""A test harness for the simulated network: passive hosts that record what arrives, with a virtual clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Simulated hosts whose containers must reach those of their neighbours after each change of a kernel."""
+"""A simulation harness that checks after every kernel change that containers on neighbouring hosts can communicate."""
 
 from __future__ import annotations
 

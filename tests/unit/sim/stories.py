@@ -1,4 +1,4 @@
-"""Small runs that several tests look at, each played once."""
+"""Small simulations that several tests share. Each runs only once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every action says what it does: in a caption, and in a sentence about a whole scenario."""
+"""Tests the captions of simulator actions, and the one-sentence summary of a scenario."""
 
 from __future__ import annotations
 

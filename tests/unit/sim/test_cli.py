@@ -1,4 +1,4 @@
-"""`weave sim` as its users meet it: results and mistakes in words, and an exit status."""
+"""Tests the `weave sim` command: its output, error messages and exit statuses."""
 
 from __future__ import annotations
 

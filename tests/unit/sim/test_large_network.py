@@ -1,4 +1,4 @@
-"""The static mesh of a large network, and its test for convergence."""
+"""Tests the static mesh topology and the convergence check of the large-network simulation."""
 
 from __future__ import annotations
 

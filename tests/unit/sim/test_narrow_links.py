@@ -1,4 +1,4 @@
-"""One narrow link decides the MTU of a whole simulated network, for as long as its host is there."""
+"""Tests that the link with the lowest MTU sets the MTU of a whole simulated network, while its host is present."""
 
 from __future__ import annotations
 

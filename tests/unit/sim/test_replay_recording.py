@@ -1,4 +1,4 @@
-"""A recorded life is lived again, and the first decision that differs is named with what differs."""
+"""Tests replaying an agent's recorded events, and the report of the first decision that differs."""
 
 from __future__ import annotations
 

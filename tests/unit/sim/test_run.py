@@ -1,4 +1,4 @@
-"""What came of a run, in a few words."""
+"""Tests the summary report of a simulation run."""
 
 from __future__ import annotations
 

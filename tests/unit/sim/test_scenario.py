@@ -1,4 +1,4 @@
-"""Scenario files: what is written is read, and what is wrong in a file is named with its place."""
+"""Tests writing and parsing simulator scenario files, including errors that give the location of a mistake."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shrinking finds the few steps that matter, keeps what is violated, and knows when it has had enough."""
+"""Tests that shrinking reduces a failing scenario to its essential steps, preserves the violation, and terminates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Simpler scenarios are sound, and what is left out is left out everywhere."""
+"""Tests that the candidates for shrinking a scenario are valid, with no references to removed hosts or containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What makes no sense, or goes beyond the promises, does not take place."""
+"""Tests that the simulator skips actions that are inapplicable or outside the guarantees that it checks."""
 
 from __future__ import annotations
 

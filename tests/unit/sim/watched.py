@@ -1,4 +1,4 @@
-"""A run that is looked at on the way: what each host was told, and what it decided."""
+"""A simulation harness that records the events that each host receives, and the effects that it produces."""
 
 from __future__ import annotations
 

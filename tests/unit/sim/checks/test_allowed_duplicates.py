@@ -1,4 +1,4 @@
-"""Who was called dead and lives is excused for what it gives before it can know, and for nothing later."""
+"""Tests when the simulator tolerates duplicate addresses: only if a host allocated before it learned of its removal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must be seen is seen, and what is missing is a violation that quotes what is there."""
+"""Tests the checks of a scenario's expected output: a mismatch is a violation that quotes the actual output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must hold in the end is missed while it does not: routes without ghosts, ranges that their owners speak for."""
+"""Tests that the simulator's convergence checks detect stale routes and unacknowledged address grants."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""I6 is missed when a name server says too much, too little, or in the wrong order."""
+"""Tests that the simulator's DNS invariant (I6) detects extra, missing and wrongly ordered records."""
 
 from __future__ import annotations
 

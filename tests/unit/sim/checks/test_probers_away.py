@@ -1,4 +1,4 @@
-"""The sleeve's process of a host is away for long, while VXLAN passes or does not: who notices what."""
+"""Simulates long outages of a host's path-probing (sleeve) process, with VXLAN either working or blocked."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checks of frames bite: each planted fault in a kernel is found, and named with hosts, endpoint and reason."""
+"""Tests that the simulator's reachability checks detect injected kernel faults, and report the location and cause."""
 
 from __future__ import annotations
 

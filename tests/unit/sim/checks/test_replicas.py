@@ -1,4 +1,4 @@
-"""A fact of a later version that is lost or changed on the way is found, and told with whose it is."""
+"""Tests that the simulator detects when a record written by a newer version is lost or altered during replication."""
 
 from __future__ import annotations
 

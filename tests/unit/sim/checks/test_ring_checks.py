@@ -1,4 +1,7 @@
-"""Several rings are found, wherever they are not allowed; and where they are, whatever passes from one to another."""
+"""Tests that the simulator detects conflicting divisions of the IP range (rings).
+
+Where a scenario permits several rings, the simulator must detect anything that passes from one to another.
+"""
 
 from __future__ import annotations
 

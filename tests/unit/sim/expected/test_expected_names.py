@@ -1,4 +1,4 @@
-"""What people rely on of names that they have added and removed."""
+"""Tests the simulator's model of which DNS names must exist, or not exist, after users add and remove them."""
 
 from __future__ import annotations
 

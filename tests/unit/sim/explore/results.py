@@ -1,4 +1,4 @@
-"""Results for tests of campaigns, made without running anything."""
+"""Builds fake passing and failing results for tests of simulation campaigns (runs over many seeds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Campaigns keep what came of seeds, take up what was there, and say what failed and what to do with it."""
+"""Tests simulation campaigns (runs over many seeds): saving results, resuming, and reporting failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Coverage counts seeds, and says loudly what never happened."""
+"""Tests the coverage report of a simulation campaign: counts per seed, and the list of cases that never occurred."""
 
 from __future__ import annotations
 

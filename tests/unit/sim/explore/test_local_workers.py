@@ -1,4 +1,4 @@
-"""Processes that run seeds: what they find arrives, and what dies is told and replaced."""
+"""Tests the local worker processes that run seeds: results are collected; a dead worker is reported and replaced."""
 
 from __future__ import annotations
 

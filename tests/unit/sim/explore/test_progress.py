@@ -1,4 +1,4 @@
-"""Progress is one line that is written over on a terminal, and few lines elsewhere."""
+"""Tests the progress output of a simulation campaign: a progress bar on a terminal, and occasional lines in a log."""
 
 from __future__ import annotations
 

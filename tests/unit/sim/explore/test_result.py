@@ -1,4 +1,4 @@
-"""Lines of a campaign's file: what is written is read, and what is wrong is named."""
+"""Tests serializing and parsing the result of one simulated seed, including errors for invalid input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file of a campaign survives being killed, and is never overwritten."""
+"""Tests that a simulation campaign's results file survives a killed process, and is never overwritten."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each kind of fault of links is generated, takes place, and ends."""
+"""Tests that the simulator generates, applies and clears each kind of network fault."""
 
 from __future__ import annotations
 

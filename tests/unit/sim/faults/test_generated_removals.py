@@ -1,4 +1,4 @@
-"""What goes wrong around removals is chosen at the moments at which it matters."""
+"""Tests that the simulator injects faults at the critical moments of an address grant or a peer removal."""
 
 from __future__ import annotations
 

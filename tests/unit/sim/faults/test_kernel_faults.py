@@ -1,4 +1,4 @@
-"""What is done to kernels is made up for by agents, sooner where there is news of it, and ends with the trouble."""
+"""Tests simulated kernel faults: agents repair the damage, sooner if they are notified, and the faults are cleared."""
 
 from __future__ import annotations
 

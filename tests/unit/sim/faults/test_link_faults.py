@@ -1,4 +1,4 @@
-"""What is done to the network is felt by agents as in reality, and ends with the trouble."""
+"""Tests that simulated network faults affect agents as real ones do, and are cleared when the fault phase ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is done to agents, machines, disks and clocks is felt as in reality, and ends with the trouble."""
+"""Tests that simulated agent, machine, disk and clock faults act like real ones, and end with the fault phase."""
 
 from __future__ import annotations
 

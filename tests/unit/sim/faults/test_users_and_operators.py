@@ -1,4 +1,4 @@
-"""What people do takes place when it makes sense, and as they would type it."""
+"""Tests simulated user and operator actions: they run only when applicable, and behave like the real commands."""
 
 from __future__ import annotations
 

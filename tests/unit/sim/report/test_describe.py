@@ -1,4 +1,4 @@
-"""Facts, messages, requests and operations in words: by nicknames, and total."""
+"""Tests the simulator's readable descriptions of records, messages, requests and kernel operations."""
 
 from __future__ import annotations
 

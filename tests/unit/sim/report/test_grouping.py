@@ -1,4 +1,4 @@
-"""What repeats is folded, what says nothing new is left out, and nothing else is lost."""
+"""Tests how simulation reports group repeated events and omit routine ones, without losing anything else."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster at a moment, in words."""
+"""Tests the text that describes the state of each simulated host at a given time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a run ended, in words."""
+"""Tests the text that describes the outcome of a simulation: success, a violated invariant, or a crash."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a narrator remembers of a run: who did what, what was sent and written, and what became of it."""
+"""Tests the log of a simulation: the actions, requests, messages and writes that it records, and their outcomes."""
 
 from __future__ import annotations
 

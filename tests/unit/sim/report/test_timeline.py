@@ -1,4 +1,4 @@
-"""Pictures of runs as notebooks and scripts have them."""
+"""Tests the Python API that displays and saves simulation timelines in notebooks and scripts."""
 
 from __future__ import annotations
 

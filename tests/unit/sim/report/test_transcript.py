@@ -1,10 +1,10 @@
-"""A story as text: a golden transcript, and what must hold of every other.
+"""Tests the text transcript of a simulation, against a golden file and for general properties.
 
-When what an agent decides or what a run does has changed for a reason, the golden file changes with it. Write it anew,
+After an intended change to the behaviour of the agent or the simulator, regenerate the golden file:
 
     python -m sim timeline tests/unit/sim/report/golden/split.json > tests/unit/sim/report/golden/split.txt
 
-and read the difference before it is committed: it says what the change means for a cluster. The proof is not compared.
+Review the diff before you commit it: it shows how the change affects a cluster. The trace hash ("proof") is ignored.
 
 Source: etcd/raft's interaction tests (`raft/testdata`).
 """

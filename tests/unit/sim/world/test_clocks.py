@@ -1,4 +1,4 @@
-"""Clocks drift, are wrong and step; the monotonic one never goes back."""
+"""Tests simulated clocks: offset, drift and steps, and that the monotonic clock never goes backwards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A disk loses what a real one may lose: not more, and in the end all of it."""
+"""Tests the simulated disk: a power failure can lose exactly the writes that a real disk could lose."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Estimates are near what the codec makes of a message."""
+"""Tests that the simulator's message size estimates are close to the real encoded sizes."""
 
 from __future__ import annotations
 

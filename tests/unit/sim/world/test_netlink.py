@@ -1,4 +1,4 @@
-"""Each way in which a request to a kernel goes wrong, and what is in the kernel then."""
+"""Tests each simulated netlink failure, and the kernel state that it leaves behind."""
 
 from __future__ import annotations
 

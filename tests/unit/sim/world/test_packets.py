@@ -1,4 +1,4 @@
-"""Frames through tables, in the smallest worlds that show each rule; the kernel itself is asked in `tests/kernel`."""
+"""Tests each forwarding rule of the simulator's packet model. `tests/kernel` compares it with the real kernel."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A later version says more than today's knows, and today's bears and passes on all of it."""
+"""Tests the simulated future release: current hosts must accept and relay the data that they do not understand."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of things on their way, with the chances that a path states."""
+"""Tests that simulated links apply their configured latency, jitter, loss, congestion and corruption."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connections keep order, stall, break and are half-open as those of TCP do and are."""
+"""Tests that simulated TCP connections preserve order, stall, reset and become half-open like real ones."""
 
 from __future__ import annotations
 

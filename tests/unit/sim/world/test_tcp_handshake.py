@@ -1,4 +1,4 @@
-"""Calls come through, are refused, or hear nothing, each for its own reason."""
+"""Tests when a simulated TCP connection attempt succeeds, is refused, or times out."""
 
 from __future__ import annotations
 

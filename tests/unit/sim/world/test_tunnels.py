@@ -1,4 +1,4 @@
-"""What gets through between two hosts is found out in time, frames take it, and what must be sealed leaves sealed."""
+"""Tests simulated tunnels: detecting which transports work, selecting one, and encrypting where required."""
 
 from __future__ import annotations
 

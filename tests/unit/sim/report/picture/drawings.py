@@ -1,4 +1,4 @@
-"""Reads drawings as a browser would, to find out where things are."""
+"""Parses the SVG of a simulation timeline, so that tests can check the positions of its elements."""
 
 from __future__ import annotations
 

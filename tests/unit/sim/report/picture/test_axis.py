@@ -1,4 +1,4 @@
-"""Time on paper: in order, to scale within scenes, with silences cut short, on strips that fit."""
+"""Tests the time axis of a simulation timeline: ordering, scale, collapsed idle periods, and wrapping into rows."""
 
 from __future__ import annotations
 

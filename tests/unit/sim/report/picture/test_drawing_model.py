@@ -1,4 +1,4 @@
-"""What there is to draw: who is down, who is cut off from whom, and which moments model."""
+"""Tests the contents of a simulation timeline before layout: host downtime, partitions and captioned events."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Pictures of stories: well-formed, alone, bounded, and nothing in them covers a caption.
+"""Tests that the HTML timeline of a simulation is well-formed, self-contained and bounded, with no hidden captions.
 
-`tests/sim/test_determinism.py` tests that they are the same every time.
+`tests/sim/test_determinism.py` tests that it is reproducible.
 """
 
 from __future__ import annotations

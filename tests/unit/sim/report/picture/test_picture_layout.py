@@ -1,4 +1,4 @@
-"""Captions never cover each other, nor each other's poles, however many there are."""
+"""Tests that the captions of a simulation timeline never overlap each other or each other's leader lines."""
 
 from __future__ import annotations
 
