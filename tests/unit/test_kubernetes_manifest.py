@@ -1,4 +1,4 @@
-"""The manifest for Kubernetes fits the release that it comes with."""
+"""Checks that the Kubernetes manifest uses this release's image and default IP range."""
 
 from __future__ import annotations
 

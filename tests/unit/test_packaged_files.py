@@ -1,4 +1,4 @@
-"""The agent's image has everything that `pip install` brings, but for the simulator and what only people read."""
+"""Checks that the agent's image has every file that `pip install` installs, except the simulator and documentation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`docs/reference/parity.md` says of each command and option what the code says."""
+"""Checks that the Weave Net compatibility tables in `docs/reference/parity.md` match the commands and options."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The generated reference says what the code says."""
+"""Checks that the generated reference documentation is up to date."""
 
 from __future__ import annotations
 

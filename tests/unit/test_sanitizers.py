@@ -1,6 +1,6 @@
-"""The C code outside the kernel, built with a C library, AddressSanitizer and the undefined-behaviour sanitizer.
+"""Tests the userspace C code under AddressSanitizer and UndefinedBehaviorSanitizer, built against a C library.
 
-The CNI binary and the sleeve's library pass their own tests once more, in a pytest that has this file as a plugin.
+The tests of the CNI binary and the sleeve's library run again, in a pytest process that loads this file as a plugin.
 """
 
 from __future__ import annotations

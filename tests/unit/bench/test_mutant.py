@@ -1,4 +1,4 @@
-"""The lists of mutants keep up with the code: what they replace is there, and what they put in its place is Python."""
+"""Checks that every mutant in the mutation-testing lists still applies to the source and yields valid Python."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A host with containers and services, which hears whatever others write."""
+"""A test host with a container and two services, which can be fed arbitrary replicated records from peers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replica with a kernel that carries out every operation at once."""
+"""A test harness for the agent's state machine (`Replica`), with a fake kernel that applies operations immediately."""
 
 from __future__ import annotations
 

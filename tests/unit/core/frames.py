@@ -1,4 +1,4 @@
-"""A host with a kernel, and reports of its prober about one neighbour."""
+"""A test harness for one host with a fake kernel and one neighbour, whose path probe results the test supplies."""
 
 from __future__ import annotations
 

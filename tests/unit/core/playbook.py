@@ -1,4 +1,4 @@
-"""A replica under test: the test reports events and looks at the effects."""
+"""A test harness for the agent's state machine (`Replica`): a test feeds it events and checks the resulting effects."""
 
 from __future__ import annotations
 

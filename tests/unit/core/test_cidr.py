@@ -1,4 +1,4 @@
-"""Addresses with prefix lengths are read as the standard library reads them."""
+"""Tests that the CIDR parser accepts and rejects the same input as Python's `ipaddress`."""
 
 from __future__ import annotations
 

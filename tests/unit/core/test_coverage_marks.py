@@ -1,4 +1,4 @@
-"""The list of coverage marks equals the marks in the source."""
+"""Checks that the list of coverage marks (rare code paths that the simulator counts) matches the source."""
 
 from __future__ import annotations
 

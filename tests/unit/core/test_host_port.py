@@ -1,4 +1,4 @@
-"""Addresses with ports, as people and peers write them."""
+"""Tests parsing of `HOST:PORT` addresses."""
 
 from __future__ import annotations
 

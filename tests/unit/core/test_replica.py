@@ -1,4 +1,4 @@
-"""The order of effects: what waits for the disk, and what a host does when its disk fails."""
+"""Tests the agent's state machine (`Replica`): which effects wait for a disk commit, and disk failure handling."""
 
 from __future__ import annotations
 

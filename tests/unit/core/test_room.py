@@ -1,4 +1,4 @@
-"""Other hosts cannot make a host write more than fits into its own stream."""
+"""Tests that input from peers cannot make a host exceed the size limit of its own replicated log."""
 
 from __future__ import annotations
 

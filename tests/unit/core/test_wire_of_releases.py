@@ -1,4 +1,4 @@
-"""Messages of every release are understood, and mean what they meant."""
+"""Tests that the recorded wire messages of every release still decode to the same values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every outcome of a join, one example each."""
+"""Tests the replicated store, with one example for each possible outcome of a merge (CRDT join)."""
 
 from __future__ import annotations
 

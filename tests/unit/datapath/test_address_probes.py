@@ -1,4 +1,4 @@
-"""Requests of duplicate address detection, and what counts as an answer."""
+"""Tests building ARP and NDP probes for duplicate address detection, and parsing the replies."""
 
 from __future__ import annotations
 

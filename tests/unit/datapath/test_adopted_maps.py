@@ -1,4 +1,4 @@
-"""Maps that an earlier agent has left: which ones a new agent takes over, and that it leaves no descriptor open."""
+"""Tests which eBPF maps a new agent adopts from its predecessor, and that it leaks no file descriptors."""
 
 from __future__ import annotations
 

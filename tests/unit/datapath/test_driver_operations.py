@@ -1,4 +1,4 @@
-"""The driver's table has a row for each kind of kernel object."""
+"""Checks that the kernel driver defines operations for every kind of kernel object."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which of a host's own addresses an association for incoming packets serves."""
+"""Tests which local address an inbound IPsec security association uses: the one that the neighbour knows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Any error of the kernel or a tool fails only one operation, and never leaves the driver."""
+"""Tests that an error from the kernel or an external tool fails only one operation, and never escapes the driver."""
 
 from __future__ import annotations
 

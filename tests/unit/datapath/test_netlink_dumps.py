@@ -1,4 +1,4 @@
-"""Lists of the kernel that change while they are read."""
+"""Tests netlink dumps that are interrupted by concurrent changes."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A journal with somebody who waits for its reports, and facts to put into it.
+"""Test helpers for the journal (the agent's SQLite database): sample records, and waiting for commits.
 
-Run as a script, it writes until it is killed.
+Run as a script, it writes to a journal until it is killed.
 """
 
 from __future__ import annotations

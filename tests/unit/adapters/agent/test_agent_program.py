@@ -1,4 +1,4 @@
-"""The verbs that the agent's program runs for the command."""
+"""Tests the `weave` subcommands that are delegated to the agent's executable, and the agent's startup checks."""
 
 from __future__ import annotations
 

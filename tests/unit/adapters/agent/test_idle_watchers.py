@@ -1,4 +1,4 @@
-"""Watchers set no timer while they have nothing to watch, and resume after the event that changes this."""
+"""Tests that the agent's pollers set no timers while idle, and resume when there is something to watch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The journal with real files: confirmed commits survive a restart, and refused ones leave nothing behind."""
+"""Tests the journal (the agent's SQLite database): confirmed commits survive a restart; failed ones leave no trace."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Damaged and foreign journals are detected and set aside, and their content is not used."""
+"""Tests that a corrupt or foreign journal (the agent's SQLite database) is detected, moved aside and not used."""
 
 from __future__ import annotations
 

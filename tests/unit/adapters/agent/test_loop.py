@@ -1,4 +1,4 @@
-"""The loop handles events one at a time, carries out effects in order, and ends the agent after a bug."""
+"""Tests the agent's event loop: it handles one event at a time, runs side effects in order, and exits on a bug."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `weave stop` says before it ends the agent."""
+"""Tests that `weave stop` warns about containers that depend on the Docker plugin."""
 
 from __future__ import annotations
 

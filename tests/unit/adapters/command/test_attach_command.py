@@ -1,4 +1,4 @@
-"""What is typed after `weave attach`, and which of it runs into the host's routes."""
+"""Tests the argument parsing of `weave attach`, and its check for addresses that overlap the host's routes."""
 
 from __future__ import annotations
 

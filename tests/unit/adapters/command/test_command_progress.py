@@ -1,4 +1,4 @@
-"""Who waits for a container's attachment is told what for."""
+"""Tests the progress messages that explain why attaching a container is delayed."""
 
 from __future__ import annotations
 

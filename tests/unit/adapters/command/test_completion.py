@@ -1,4 +1,4 @@
-"""What shells offer at Tab."""
+"""Tests shell tab completion for the `weave` command."""
 
 from __future__ import annotations
 

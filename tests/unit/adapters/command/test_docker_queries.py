@@ -1,4 +1,4 @@
-"""Where commands look for Docker, and what they make of what answers there."""
+"""Tests how commands locate the Docker daemon, and how they handle its responses."""
 
 from __future__ import annotations
 

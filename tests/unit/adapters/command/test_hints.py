@@ -1,4 +1,4 @@
-"""What people are told when a command had nothing to do."""
+"""Tests the hints that a command prints when it had no effect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files of users: any encoding, any size, and invalid in many ways."""
+"""Tests reading user-supplied files in any encoding, of any size, and with invalid content."""
 
 from __future__ import annotations
 

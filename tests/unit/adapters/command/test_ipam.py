@@ -1,4 +1,4 @@
-"""What `weave ipam gc` dares to free."""
+"""Tests which addresses `weave ipam gc` releases, and which it keeps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""With a thousand hosts, terminals get counts and troubles, and scripts get every line."""
+"""Tests command output for a thousand hosts: a terminal gets a summary, and scripts get every line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A command that only asks the agent loads nothing that takes long."""
+"""Tests that commands that only query the agent import no slow modules."""
 
 from __future__ import annotations
 

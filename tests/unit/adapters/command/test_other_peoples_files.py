@@ -1,4 +1,4 @@
-"""Processes of ours take their modules from where they are installed, whatever lies where they are started."""
+"""Tests that weavenet's processes never import Python modules from the current working directory."""
 
 from __future__ import annotations
 

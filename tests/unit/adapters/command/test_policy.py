@@ -1,4 +1,4 @@
-"""`weave policy` and `weave why CONTAINER CONTAINER:PORT`: what the agent is asked."""
+"""Tests the requests that `weave policy` and `weave why CONTAINER CONTAINER:PORT` send, and policy file validation."""
 
 from __future__ import annotations
 

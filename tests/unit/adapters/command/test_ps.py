@@ -1,4 +1,4 @@
-"""`weave ps` in the format that scripts cut apart."""
+"""Tests the output format of `weave ps`, which scripts parse."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `weave service` makes of its words, and how services are shown."""
+"""Tests the argument parsing and the output of `weave service`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command without an agent: what it says, where, and with which exit status."""
+"""Tests the `weave` CLI without an agent: usage, error messages, output streams and exit statuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What Weave Net has said of itself is read, or refused with a reason."""
+"""Tests parsing the output of Weave Net's `weave report` and `weave ps` for a migration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs the real process of the name server on loopback, with names from the tests instead of an agent."""
+"""Runs the real DNS server process on loopback, with records supplied by the test instead of an agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Link-local addresses in the form that sockets need."""
+"""Tests that the DNS server converts IPv6 link-local addresses to socket addresses with a scope ID."""
 
 from __future__ import annotations
 

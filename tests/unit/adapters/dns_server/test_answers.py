@@ -1,4 +1,4 @@
-"""Answers of the table, parsed with dnslib."""
+"""Tests the responses that the DNS server builds from its record table, by parsing them with dnslib."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The DNS server denies no name while its agent is still catching up, and its errors follow EDNS."""
+"""Tests that the DNS server returns no NXDOMAIN until its agent has synced, and that error responses follow EDNS."""
 
 from __future__ import annotations
 

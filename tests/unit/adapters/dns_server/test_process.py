@@ -1,4 +1,4 @@
-"""The worker keeps running without its agent, and the next agent takes it over or replaces it without a gap."""
+"""Tests that the DNS server process outlives its agent, and is adopted or replaced by the next without downtime."""
 
 from __future__ import annotations
 

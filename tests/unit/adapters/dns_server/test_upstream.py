@@ -1,4 +1,4 @@
-"""Foreign names: which servers the real process asks, which answers it accepts, and what it returns without one."""
+"""Tests how the real DNS server process forwards external queries: upstream selection, validation and failures."""
 
 from __future__ import annotations
 

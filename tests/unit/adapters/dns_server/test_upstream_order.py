@@ -1,4 +1,4 @@
-"""Which upstream server is asked when, and whose answer is used: with servers on loopback and a fake clock."""
+"""Tests the order and timing of queries to upstream DNS servers, with servers on loopback and a fake clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A fake agent for the plugin, and recorded requests of Docker."""
+"""Test helpers for the Docker plugin: a fake agent, and requests recorded from Docker."""
 
 from __future__ import annotations
 

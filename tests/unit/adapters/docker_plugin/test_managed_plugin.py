@@ -1,4 +1,4 @@
-"""The first process of the managed plugin: settings of `docker plugin set`, and restarts of its two processes."""
+"""Tests the managed Docker plugin's init process: `docker plugin set` settings, and restarts of its two children."""
 
 from __future__ import annotations
 

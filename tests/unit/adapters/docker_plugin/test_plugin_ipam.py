@@ -1,4 +1,4 @@
-"""Docker's addresses come from the agent, each under a name of its own, and are freed there."""
+"""Tests the Docker IPAM driver: address pools, and allocating and releasing addresses through the agent."""
 
 from __future__ import annotations
 

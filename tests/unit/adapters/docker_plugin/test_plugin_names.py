@@ -1,4 +1,4 @@
-"""The names of a container on a Docker network are registered before it runs."""
+"""Tests that the Docker plugin registers a container's DNS names before the container starts."""
 
 from __future__ import annotations
 

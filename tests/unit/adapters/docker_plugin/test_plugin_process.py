@@ -1,4 +1,4 @@
-"""The process of the plugin keeps running without its agent, is taken over or replaced, and leaves nothing behind."""
+"""Tests that the Docker plugin process outlives its agent, is adopted or replaced by the next one, and cleans up."""
 
 from __future__ import annotations
 

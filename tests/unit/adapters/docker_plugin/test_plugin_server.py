@@ -1,4 +1,4 @@
-"""Every request on a plugin socket is answered or its connection closed, and the socket is replaced in one step."""
+"""Tests the Docker plugin's HTTP server: malformed requests, limits, and atomic replacement of its socket."""
 
 from __future__ import annotations
 

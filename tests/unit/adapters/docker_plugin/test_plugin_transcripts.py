@@ -1,4 +1,4 @@
-"""Recorded requests of real Docker daemons are answered according to the protocol, and leave nothing behind."""
+"""Replays requests recorded from real Docker daemons against the plugin, and checks the responses and the cleanup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names and releases depend on Docker's present state, even if events were missed."""
+"""Tests that the Docker plugin reconciles DNS names and addresses with Docker's state, even after missed events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Attaching depends on what is, not on what is said: events late, doubled or missing change nothing in the end."""
+"""Tests that the proxy attaches containers correctly even if Docker events are late, duplicated or missed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names of containers follow from what the daemon says of them, as it is now."""
+"""Tests how DNS names and hostnames are derived from a container's current Docker metadata."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a container gets from its image is known, however little the daemon says of the image."""
+"""Tests how the proxy finds the settings that a container inherits from its image, even from incomplete metadata."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `docker inspect` shows with `--rewrite-inspect`: the members that clients of each version read."""
+"""Tests that `--rewrite-inspect` puts the overlay address in the `docker inspect` fields that each API version uses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The relay between a client and a daemon that are both the test: bytes pass unchanged, at once, and both ways."""
+"""Tests that the proxy relays bytes between a fake client and a fake daemon unchanged, promptly and both ways."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of a container that is created: the rules, on texts."""
+"""Tests how the Docker API proxy rewrites the body of a container create request."""
 
 from __future__ import annotations
 

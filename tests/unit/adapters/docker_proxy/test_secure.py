@@ -1,4 +1,4 @@
-"""Connections with TLS: as plain ones, whatever side ends first, and nothing is lost."""
+"""Tests the proxy's TLS connections: certificate checks, and no data loss whichever side closes first."""
 
 from __future__ import annotations
 

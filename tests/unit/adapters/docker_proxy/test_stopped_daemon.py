@@ -1,4 +1,4 @@
-"""What nobody has asked for is not asked of a daemon that is stopped."""
+"""Tests that the proxy's background requests do not start a stopped, socket-activated Docker daemon."""
 
 from __future__ import annotations
 

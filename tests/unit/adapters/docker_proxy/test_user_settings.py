@@ -1,4 +1,4 @@
-"""What the proxy adds to a container's settings and to its `resolv.conf` can be taken out again."""
+"""Tests that the proxy's changes to a container's settings and `resolv.conf` can be reverted."""
 
 from __future__ import annotations
 

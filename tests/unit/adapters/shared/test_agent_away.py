@@ -1,4 +1,4 @@
-"""What needs the agent waits while that is away, and says so in the end."""
+"""Tests that requests wait and retry while the agent is down, and fail with a clear error if it does not return."""
 
 from __future__ import annotations
 

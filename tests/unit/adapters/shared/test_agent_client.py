@@ -1,4 +1,4 @@
-"""What the command makes of the agent's answers."""
+"""Tests how the CLI's client handles the agent's HTTP responses and connection errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands wait for an agent that is just starting, and for no other."""
+"""Tests that commands wait for an agent that is starting, but not for one that has stopped or failed."""
 
 from __future__ import annotations
 

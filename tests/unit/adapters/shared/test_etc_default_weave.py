@@ -1,4 +1,4 @@
-"""`/etc/default/weave` as people write it. `tests/docker/test_saved_config.py` compares the parser with systemd."""
+"""Tests the parser for `/etc/default/weave`. `tests/docker/test_saved_config.py` compares it with systemd's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests and answers, as the agent and the Docker daemon see them."""
+"""Tests the HTTP client that is used for the agent and the Docker daemon: request encoding and response parsing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Heads and bodies: what is understood in one way only is passed on, whatever the pieces it comes in."""
+"""Tests HTTP header and body parsing: ambiguous messages are rejected, and input may arrive in chunks of any size."""
 
 from __future__ import annotations
 

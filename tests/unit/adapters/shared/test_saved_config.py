@@ -1,4 +1,4 @@
-"""The files of the saved configuration: their permissions, their damage, and those of earlier versions."""
+"""Tests the saved configuration files: permissions, corruption, and compatibility with earlier versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which host keeps an address that several have assigned, in any order, whether or not they know of each other."""
+"""Tests which host keeps an IP address that several hosts have assigned, in any order and across partitions."""
 
 from __future__ import annotations
 

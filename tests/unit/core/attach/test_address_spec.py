@@ -1,4 +1,4 @@
-"""Which addresses an interface may have, and the messages about the others."""
+"""Tests which IP addresses are valid for a container interface, and the error messages for invalid ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Attach and detach: the facts, the kernel operations, and when the request is answered."""
+"""Tests attaching and detaching containers: the replicated state, the kernel operations, and when requests complete."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An exposed host: the facts, the kernel operations, and when the request is answered."""
+"""Tests `weave expose`: the replicated state, the kernel operations, and when requests complete."""
 
 from __future__ import annotations
 

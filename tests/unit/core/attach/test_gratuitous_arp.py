@@ -1,4 +1,4 @@
-"""Every new address is announced: by the driver with a new interface, by the replica in all other cases."""
+"""Tests when gratuitous ARP is sent for a container's new address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Interfaces that libnetwork takes into a container: they are created once, and their addresses are not claimed."""
+"""Tests veth pairs that Docker's libnetwork moves into a container: each is created once, and claims no address."""
 
 from __future__ import annotations
 

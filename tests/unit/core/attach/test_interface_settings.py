@@ -1,4 +1,4 @@
-"""Routes and MTU that a request names, and addresses of containers that have ended."""
+"""Tests the routes and MTU in an attach request, and the reservation of the addresses of exited containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A container comes onto the network with its labels, or not at all."""
+"""Tests that a container is never attached before its network policy labels are saved."""
 
 from __future__ import annotations
 

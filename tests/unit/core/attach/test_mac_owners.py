@@ -1,4 +1,4 @@
-"""When the kernel learns the MAC addresses of other hosts."""
+"""Tests that updates to the kernel's table of other hosts' MAC addresses are batched in a large network."""
 
 from __future__ import annotations
 

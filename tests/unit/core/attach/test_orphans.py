@@ -1,4 +1,4 @@
-"""Interfaces without a record are claimed and kept, or removed with a reason."""
+"""Tests orphans (container interfaces that the agent has no record of): they are adopted, or removed with a reason."""
 
 from __future__ import annotations
 

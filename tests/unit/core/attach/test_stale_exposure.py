@@ -1,4 +1,4 @@
-"""A host that was removed while it was down comes back: its old bridge addresses belong to others now."""
+"""Tests the `weave expose` addresses of a host that returns after it was removed and its addresses were taken over."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which subnets are in use, as hosts come and go and change their containers."""
+"""Tests tracking of the subnets in use, for subnet isolation, as hosts and containers come and go."""
 
 from __future__ import annotations
 

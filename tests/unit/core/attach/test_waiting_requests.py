@@ -1,4 +1,4 @@
-"""Requests for an interface that is being changed wait for their turn."""
+"""Tests that concurrent requests for the same container interface are queued and run in order."""
 
 from __future__ import annotations
 

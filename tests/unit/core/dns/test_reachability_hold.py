@@ -1,4 +1,4 @@
-"""Names of other hosts: answered while frames reach them, and for a moment after."""
+"""Tests that DNS records of other hosts are served while those hosts are reachable, and for a grace period after."""
 
 from __future__ import annotations
 

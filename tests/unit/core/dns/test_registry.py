@@ -1,4 +1,4 @@
-"""Names of this host: which may be added, when they are removed, and what the name server is told."""
+"""Tests the host's own DNS records: validation, removal, and the updates that are sent to the DNS server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names that are removed before facts of previous incarnations arrive do not come back with them."""
+"""Tests that a removed DNS name does not reappear when a host that lost its disk recovers its records from peers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All names: what a change of facts does to them, and what it costs."""
+"""Tests how changes in the replicated state update the cluster-wide DNS zone, and the cost of an update."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reasons are typed in the code, and texts in facts."""
+"""Tests the conversion between typed reasons, such as why an address was allocated, and their stored text form."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The fact index follows from the fact streams alone, in whatever order they arrive."""
+"""Tests that the index of replicated records (facts) depends only on their content, not on their order of arrival."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys of facts are parsed as they were built; parsers accept any text, since peers may write any."""
+"""Tests building and parsing the keys of replicated records. Parsers must accept any text, since peers can send any."""
 
 from __future__ import annotations
 

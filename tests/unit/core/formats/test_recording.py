@@ -1,4 +1,4 @@
-"""A recording is read up to its damage, which is named by record and field."""
+"""Tests the file format of event recordings: a corrupt file is read up to the error, whose location is reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Typed values as plain ones: what is strict, what may change between versions, and what is never written."""
+"""Tests serialization of typed values: strict validation, compatibility between versions, and omission of secrets."""
 
 from __future__ import annotations
 

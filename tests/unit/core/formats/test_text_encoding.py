@@ -1,4 +1,4 @@
-"""Texts read alike, whatever wrote the file."""
+"""Tests decoding of text files in different encodings, with or without a byte order mark."""
 
 from __future__ import annotations
 

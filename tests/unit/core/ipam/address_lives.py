@@ -1,9 +1,10 @@
-"""What a host of this release stores about its addresses.
+"""Records the address leases that this release stores, for compatibility tests between releases.
 
 `python -m tests.unit.core.ipam.address_lives > tests/unit/core/ipam/address_lives-VERSION.json`
 
-The recording of 0.1.0 was made with this file in a checkout of that version. One host gives addresses for every reason
-there is; some of their containers end, it loses its disk, hears from its neighbour what it had said, and says it again.
+The 0.1.0 recording was made by running this file in a checkout of that version. One host allocates addresses for every
+possible reason. Some of their containers exit, and the host then loses its disk, recovers its records from a neighbour,
+and republishes them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The range that all hosts share, of one family or of both."""
+"""Tests the cluster's IP allocation range, single-stack and dual-stack."""
 
 from __future__ import annotations
 

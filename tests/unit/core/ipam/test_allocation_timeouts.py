@@ -1,4 +1,4 @@
-"""Old pending requests are logged, and a host that the network keeps out refuses them."""
+"""Tests that long-pending address requests are logged, and that they fail on a host that its peers reject."""
 
 from __future__ import annotations
 

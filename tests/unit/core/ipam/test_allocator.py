@@ -1,4 +1,4 @@
-"""What users, containers and other hosts get from the allocator."""
+"""Tests the IP address allocator: allocating, claiming and releasing addresses, and granting blocks to other hosts."""
 
 from __future__ import annotations
 

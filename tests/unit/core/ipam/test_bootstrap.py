@@ -1,4 +1,4 @@
-"""How the hosts create the ring."""
+"""Tests how hosts agree on the initial division of the IP range (the ring)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Addresses of both families are requested and assigned together, and granted separately."""
+"""Tests dual-stack allocation: IPv4 and IPv6 addresses are assigned together, but blocks are granted per family."""
 
 from __future__ import annotations
 

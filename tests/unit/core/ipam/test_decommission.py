@@ -1,4 +1,4 @@
-"""A host that is reset hands everything over to a successor, and no grant that only it knows is lost."""
+"""Tests that `weave reset` transfers all of a host's address blocks to a successor, without losing a pending grant."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Addresses that ended containers and agents left behind are kept for a while, and then released."""
+"""Tests that addresses left by exited containers or agents stay reserved for a while, and are then released."""
 
 from __future__ import annotations
 

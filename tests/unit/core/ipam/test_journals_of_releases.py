@@ -1,4 +1,4 @@
-"""This version and 0.1.0 read each other's leases, and decide the same by them."""
+"""Tests that this version and 0.1.0 can read each other's address leases, and interpret them in the same way."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The leases of this host: updated step by step, they equal those read from the facts."""
+"""Tests that the host's incrementally updated address leases equal those rebuilt from the replicated state."""
 
 from __future__ import annotations
 

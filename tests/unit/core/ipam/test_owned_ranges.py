@@ -1,4 +1,4 @@
-"""The ranges that a host may use: those that the ring gives to it, without its own grants."""
+"""Tests which address blocks a host may allocate from: those that it owns, minus those that it has given away."""
 
 from __future__ import annotations
 

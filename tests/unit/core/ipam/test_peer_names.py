@@ -1,4 +1,4 @@
-"""Peers are named by their nicknames, unless several have the same one."""
+"""Tests that IPAM messages refer to peers by nickname, unless the nickname is ambiguous."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The reasons that a pending request is given."""
+"""Tests the explanation that is reported for a pending address request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The report of any version of the agent tells what a request waits for."""
+"""Tests that clients can tell why an address request is pending from the status report of any agent version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A host that has lost its disk gets its facts back from other hosts and adopts them."""
+"""Tests that a host that has lost its disk recovers its earlier IPAM records from other hosts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ownership as a view of claims."""
+"""Tests how the ownership of address blocks (the ring) is computed from the hosts' claims."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Takeovers of the addresses of dead peers."""
+"""Tests taking over the address blocks of dead peers (`weave rmpeer`)."""
 
 from __future__ import annotations
 

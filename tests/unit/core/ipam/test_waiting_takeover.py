@@ -1,4 +1,4 @@
-"""Takeovers in large networks, which wait until each host has answered once."""
+"""Tests `weave rmpeer` in large networks, where the takeover waits until every host has responded once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A change to one container causes no dump and no comparison of the others."""
+"""Tests incremental kernel reconciliation: a change to one container does not reread or compare the others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node of a Kubernetes cluster connects to the others, and takes over what belonged to deleted ones."""
+"""Tests that a Kubernetes node connects to the other nodes, and takes over the addresses of deleted ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When lost peers are dialled: with growing waits, and at once when new facts show that they live."""
+"""Tests reconnecting to lost peers: retries back off, but happen at once when gossip shows that a peer is alive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Gossip between neighbours: each fact is sent once, announced about once, and found later if it was missed."""
+"""Tests gossip between neighbours: each record is sent once, announced about once, and recovered later if missed."""
 
 from __future__ import annotations
 

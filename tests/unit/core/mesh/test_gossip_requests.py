@@ -1,4 +1,4 @@
-"""Which neighbour is asked for new facts, and which one next."""
+"""Tests which neighbour a host requests new gossip records from, and when it falls back to another."""
 
 from __future__ import annotations
 

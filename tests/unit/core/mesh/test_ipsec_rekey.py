@@ -1,4 +1,4 @@
-"""Keys for VXLAN inside ESP: offered once installed, replaced without a gap, never used again."""
+"""Tests IPsec (ESP) keys for VXLAN: they are offered only once installed, rotated without a gap, and never reused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Probers die, hang and start late, at either end: what is assumed of transports meanwhile, and for how long."""
+"""Tests which transports count as up, and for how long, while either end's probe process is dead, hung or starting."""
 
 from __future__ import annotations
 

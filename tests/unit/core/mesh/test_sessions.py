@@ -1,4 +1,4 @@
-"""Which connections become sessions, which of two is kept, and when a neighbour counts as gone."""
+"""Tests peer sessions: the Hello exchange, tie-breaking between duplicate connections, and detecting a lost peer."""
 
 from __future__ import annotations
 

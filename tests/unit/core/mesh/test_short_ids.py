@@ -1,4 +1,4 @@
-"""Short ids: each peer draws its own, and if two have the same one, the lower name keeps it."""
+"""Tests short IDs, which identify hosts in VXLAN headers: each host picks one, and the lower peer name wins a tie."""
 
 from __future__ import annotations
 

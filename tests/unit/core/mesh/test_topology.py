@@ -1,4 +1,4 @@
-"""When the graph of links is read: at once on hosts that need it, on demand on hosts that only gossip."""
+"""Tests when the topology graph is recomputed: eagerly on hosts that need it, and lazily on hosts that only gossip."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The MTU of containers follows the links of all hosts."""
+"""Tests that the container MTU follows the smallest underlay MTU of all hosts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes that wait for a number or for the disk count towards the limits of our stream, once for each key."""
+"""Tests that uncommitted writes count towards the size limit of a host's replicated log, once per key."""
 
 from __future__ import annotations
 

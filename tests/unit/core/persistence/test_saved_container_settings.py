@@ -1,4 +1,7 @@
-"""A Docker container gets back at its next start what people gave it, unless they took it away or another has it."""
+"""Tests that a restarted Docker container regains its manually assigned addresses and DNS names.
+
+It does not regain those that were removed, or assigned to another container.
+"""
 
 from __future__ import annotations
 

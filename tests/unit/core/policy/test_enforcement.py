@@ -1,4 +1,4 @@
-"""Network policy in one replica: what the kernel gets, in which order, and what holds when something fails."""
+"""Tests network policy enforcement on one host: the kernel operations, their order, and the behaviour on failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Policies from people, hosts and API servers: whatever is wrong with one is a `PolicyError`."""
+"""Tests parsing of network policies from users, peers and API servers: any invalid input raises `PolicyError`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Policies of any size fit into a fact; what cannot be kept allows nothing."""
+"""Tests the size-limited copies of network policies that hosts replicate: an oversized policy fails closed."""
 
 from __future__ import annotations
 

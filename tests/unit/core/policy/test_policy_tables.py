@@ -1,4 +1,4 @@
-"""What the kernel gets for policies, labels and addresses."""
+"""Tests the kernel tables that are computed from network policies, labels and addresses."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""180 recorded scenarios of NetworkPolicy: who reaches whom, for every pair of nine pods, protocol and port.
+"""Checks the policy tables against 180 recorded NetworkPolicy scenarios, for nine pods and every protocol and port.
 
 The recording comes from the public tool cyclonus (MIT). Each scenario has steps that create, change and delete
-policies, pods and namespaces; the tables follow them incrementally.
+policies, pods and namespaces; the tables are updated incrementally.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""What runs in containers is published beside their attachments, and goes with them."""
+"""Tests that a container's policy identity (namespace, name, labels) is published and removed with its attachment."""
 
 from __future__ import annotations
 

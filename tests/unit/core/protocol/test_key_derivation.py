@@ -1,4 +1,4 @@
-"""The key schedule: alike at both ends, apart for every use, and the same in every release."""
+"""Tests key derivation: both ends get the same keys, each purpose has its own, and they are stable across releases."""
 
 from __future__ import annotations
 

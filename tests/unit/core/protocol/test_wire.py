@@ -1,4 +1,4 @@
-"""Limits of the codec, one by one."""
+"""Tests the size limits and validation rules of the wire protocol's codec."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Services on one host: what commands change, which endpoints are checked, what the kernel should hold."""
+"""Tests services (forwarded ports) on one host: commands, endpoint health checks, and the desired kernel state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which states of links are troubles, and which of these are alarms."""
+"""Tests which states the agent reports as problems, and which problems are alarms."""
 
 from __future__ import annotations
 

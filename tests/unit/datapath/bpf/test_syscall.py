@@ -1,4 +1,4 @@
-"""Loading programs: signals that come between, and the limit of locked memory on older kernels."""
+"""Tests loading eBPF programs: retries after a signal, and RLIMIT_MEMLOCK on older kernels."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Numbers of underlay addresses, with maps of the kernel that are dictionaries here."""
+"""Tests the numeric IDs that represent underlay addresses in eBPF maps. Dictionaries stand in for the maps."""
 
 from __future__ import annotations
 

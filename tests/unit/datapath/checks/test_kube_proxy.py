@@ -1,4 +1,4 @@
-"""Whom kube-proxy takes for a pod, by its rules in every mode and version."""
+"""Tests detecting kube-proxy's cluster CIDR from its rules, in every proxy mode and version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names of the devices that limit what containers receive."""
+"""Tests the names of the devices that limit a container's ingress bandwidth."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tool nft may be missing, built without JSON, or print something unexpected."""
+"""Tests error handling when `nft` is missing, lacks JSON support, or prints unexpected output."""
 
 from __future__ import annotations
 

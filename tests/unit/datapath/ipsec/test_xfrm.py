@@ -1,4 +1,4 @@
-"""XFRM's messages, byte by byte, and what is read from answers of any kind."""
+"""Tests the byte-level encoding of XFRM netlink messages, and the parsing of arbitrary responses."""
 
 from __future__ import annotations
 

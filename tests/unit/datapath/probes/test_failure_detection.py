@@ -1,4 +1,4 @@
-"""Two ends of a transport on a lossy path, by simulated time."""
+"""Tests how quickly probes detect the failure and recovery of a lossy path, in simulated time."""
 
 from __future__ import annotations
 

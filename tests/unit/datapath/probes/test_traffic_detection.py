@@ -1,4 +1,4 @@
-"""Which neighbours count as used, with the counters of a fake kernel."""
+"""Tests detecting which neighbours have active traffic, using the packet counters of a fake kernel."""
 
 from __future__ import annotations
 

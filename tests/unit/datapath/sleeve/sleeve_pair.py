@@ -1,4 +1,4 @@
-"""Both ends of one direction of a tunnel, and frames to send through it."""
+"""Test helpers for the sleeve (the userspace transport): a tunnel's sender and receiver, and sample frames."""
 
 from __future__ import annotations
 

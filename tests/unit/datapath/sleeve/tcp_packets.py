@@ -1,4 +1,4 @@
-"""TCP packets of containers without segmentation offload, and the packets that the kernel makes of a super-frame."""
+"""Builds TCP packets without segmentation offload, and segments GSO frames as the kernel does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames through a tunnel that loses, reorders, repeats and falsifies."""
+"""Tests encoding and decoding of tunnelled frames when datagrams are lost, reordered, duplicated or forged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The worker sends and receives frames that come singly or many together, with compiled code and without."""
+"""Tests that the sleeve (the userspace transport) forwards single and batched frames, with and without its C code."""
 
 from __future__ import annotations
 

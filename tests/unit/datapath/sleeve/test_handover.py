@@ -1,4 +1,4 @@
-"""A worker hands everything over to the next one; it ends if the next has other messages, or if it is told to."""
+"""Tests the state handover from a userspace forwarding process to its successor, and when the old process exits."""
 
 from __future__ import annotations
 

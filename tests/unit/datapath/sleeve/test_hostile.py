@@ -1,6 +1,7 @@
-"""Forty thousand bad datagrams of each kind: none is delivered, nothing crashes, memory stays flat, all are counted.
+"""Sends 40,000 invalid datagrams of each kind to the sleeve (the userspace transport).
 
-A million of each are sent to real agents in `tests/kernel`.
+All must be dropped and counted, without a crash or memory growth. `tests/kernel/test_hostile_datagrams.py` sends a
+million of each kind to real agents.
 """
 
 from __future__ import annotations

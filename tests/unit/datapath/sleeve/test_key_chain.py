@@ -1,4 +1,4 @@
-"""Keys of tunnels: both ends have the same, each epoch has its own, and old ones are gone."""
+"""Tests tunnel key rotation: both ends derive the same keys, each epoch has its own, and old keys are discarded."""
 
 from __future__ import annotations
 

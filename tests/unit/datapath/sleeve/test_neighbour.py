@@ -1,4 +1,4 @@
-"""Two ends of a tunnel in simulated time, and what they report of each transport."""
+"""Tests the transport states that both ends of a tunnel report as they probe each other, in simulated time."""
 
 from __future__ import annotations
 

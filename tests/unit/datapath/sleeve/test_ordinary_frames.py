@@ -1,4 +1,4 @@
-"""The compiled code carries ordinary frames as Python does, and leaves everything unusual to Python."""
+"""Tests that the userspace transport's C fast path matches the Python code, and leaves unusual frames to Python."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The search for the largest datagram, on paths that change, lose and lie."""
+"""Tests path MTU discovery on paths that change, lose packets or report wrong sizes."""
 
 from __future__ import annotations
 

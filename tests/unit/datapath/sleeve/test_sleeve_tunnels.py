@@ -1,4 +1,4 @@
-"""Of two tunnels to a neighbour, the old one is used until the new one is proved, and then it receives for a while."""
+"""Tests tunnel replacement: the old tunnel is used until the new one is confirmed, and then keeps receiving briefly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A silent process is killed if it hangs, but not while the kernel holds it up."""
+"""Tests that an unresponsive forwarding process is killed if it hangs, but not while it is blocked in the kernel."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TCP streams deliver datagrams whole, however TCP cuts them, and reject everything else."""
+"""Tests datagram framing over TCP: datagrams arrive intact however the stream is split; invalid data is rejected."""
 
 from __future__ import annotations
 

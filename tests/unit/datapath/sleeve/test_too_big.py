@@ -1,4 +1,4 @@
-"""ICMP answers to packets that are too large."""
+"""Tests the ICMP "fragmentation needed" and ICMPv6 "packet too big" responses to oversized packets."""
 
 from __future__ import annotations
 

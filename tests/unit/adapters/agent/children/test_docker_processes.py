@@ -1,4 +1,4 @@
-"""An agent works without the processes for Docker, and the launch reports which one is late."""
+"""Tests that the agent runs without its Docker proxy and plugin processes, and that a launch reports a late one."""
 
 from __future__ import annotations
 

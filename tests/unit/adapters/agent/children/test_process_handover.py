@@ -1,4 +1,4 @@
-"""A process that keeps running without its agent is found, taken over, replaced and ended in each of its states."""
+"""Tests how a new agent finds, adopts, replaces or stops a helper process that outlived the previous agent."""
 
 from __future__ import annotations
 

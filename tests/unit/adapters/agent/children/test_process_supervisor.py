@@ -1,4 +1,4 @@
-"""The supervisor of a process goes on whatever the system refuses."""
+"""Tests that the process supervisor keeps retrying when the operating system refuses to start a process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How `weave doctor` sums up, and what it says of the network configurations on a node of Kubernetes."""
+"""Tests the summary of `weave doctor`, and its check of the CNI configurations on a Kubernetes node."""
 
 from __future__ import annotations
 

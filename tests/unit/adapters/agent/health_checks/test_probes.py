@@ -1,4 +1,4 @@
-"""Health checks of TCP ports, and by programs."""
+"""Tests the TCP and script health checks of service endpoints."""
 
 from __future__ import annotations
 

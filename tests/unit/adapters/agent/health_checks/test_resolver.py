@@ -1,4 +1,4 @@
-"""Name lookups for endpoints, and addresses that containers cannot reach."""
+"""Tests name resolution for service endpoints, and the rejection of addresses that containers cannot reach."""
 
 from __future__ import annotations
 

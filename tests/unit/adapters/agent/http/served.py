@@ -1,4 +1,4 @@
-"""Runs the agent's HTTP server without an agent, and records the events that it would send to the replica."""
+"""Runs the agent's HTTP server without an agent, and records the events that it would send to the state machine."""
 
 from __future__ import annotations
 

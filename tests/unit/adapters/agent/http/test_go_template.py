@@ -1,4 +1,4 @@
-"""Go templates that users of `weave report -f` write."""
+"""Tests the Go template interpreter behind `weave report -f`."""
 
 from __future__ import annotations
 

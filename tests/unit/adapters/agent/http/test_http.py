@@ -1,4 +1,4 @@
-"""The doors of an agent: who may ask for what, and when all is said to be ready."""
+"""Tests the agent's HTTP API: its listeners, access control, request validation and readiness reporting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Doors that strangers reach: who is silent makes room, and nobody holds more than a share."""
+"""Tests the HTTP listener's connection limits and timeouts against idle, slow and malformed clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests may list as many peers and policies as a host may have."""
+"""Tests that HTTP requests can list the maximum number of peers or policies, and that longer lists are refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The small routes for programs agree with the report, and clients fall back to it with older agents."""
+"""Tests the HTTP routes that return parts of the status report, and the clients' fallback for older agents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Status, report and metrics of one snapshot, as scripts and dashboards read them."""
+"""Tests the formats of the status text, the JSON report and the metrics, which scripts and dashboards parse."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Times as people type them."""
+"""Tests the parser for times that users pass to commands such as `weave at`."""
 
 from __future__ import annotations
 

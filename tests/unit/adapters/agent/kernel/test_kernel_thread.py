@@ -1,4 +1,4 @@
-"""The kernel thread repeats an observation that failed and notes it in the log; it passes on only bugs."""
+"""Tests that the thread that reads kernel state logs and retries a failed read, and propagates only bugs."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A small API server on loopback, which answers with what real ones of Kubernetes 1.20 and 1.36 have said.
+"""A fake Kubernetes API server on loopback that replays responses recorded from Kubernetes 1.20 and 1.36.
 
-The recordings hold the first lists of namespaces, nodes and pods, and all changes of pods while three of them ran.
+The recordings hold the initial lists of namespaces, nodes and pods, and all pod events while three pods ran.
 """
 
 from __future__ import annotations

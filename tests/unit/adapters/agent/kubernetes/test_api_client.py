@@ -1,4 +1,4 @@
-"""The client of the API server: whole lists, changes in order, and errors in place of whatever else is answered."""
+"""Tests the Kubernetes API client: paginated lists, watches, and the handling of invalid responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the API server is found, and what an agent shows it."""
+"""Tests how the agent finds and authenticates to the Kubernetes API server, by service account or kubeconfig."""
 
 from __future__ import annotations
 

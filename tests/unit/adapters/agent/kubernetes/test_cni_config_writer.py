@@ -1,4 +1,4 @@
-"""When a node says that pods can come."""
+"""Tests that a node writes its CNI configuration, which lets pods start, only after it has an overlay address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An agent on a node: what it makes of what API servers of Kubernetes 1.20 and 1.36 say."""
+"""Tests how the agent on a Kubernetes node handles nodes and pods, using responses recorded from 1.20 and 1.36."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The plugin gets to where the node's runtime looks, or an alarm says why not. Folders stand for node and processes."""
+"""Tests that the CNI plugin is installed where the node's container runtime looks for it, or an alarm explains why not.
+
+Temporary directories stand in for the node's file system and processes.
+"""
 
 from __future__ import annotations
 

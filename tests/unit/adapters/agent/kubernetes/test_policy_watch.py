@@ -1,4 +1,4 @@
-"""What an agent makes of a server that does not know ClusterNetworkPolicy, or not yet."""
+"""Tests the policy watch against an API server that does not serve ClusterNetworkPolicy, permanently or temporarily."""
 
 from __future__ import annotations
 

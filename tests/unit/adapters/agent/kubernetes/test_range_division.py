@@ -1,4 +1,4 @@
-"""The API server keeps the first division of the range of addresses that a node writes."""
+"""Tests how nodes agree on the initial division of the IP range: the first one stored in the API server wins."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pods must not get the addresses of services."""
+"""Tests the detection of the Kubernetes service CIDR, whose addresses must not be allocated to pods."""
 
 from __future__ import annotations
 

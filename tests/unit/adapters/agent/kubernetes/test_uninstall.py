@@ -1,4 +1,4 @@
-"""When an agent cleans its node, and that it leaves nothing there."""
+"""Tests when the agent cleans up its Kubernetes node on uninstall, and that it leaves nothing behind."""
 
 from __future__ import annotations
 

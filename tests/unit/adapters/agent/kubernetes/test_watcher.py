@@ -1,4 +1,4 @@
-"""Following one kind of objects at a server that takes its time."""
+"""Tests the timing of the list-and-watch loop against a slow Kubernetes API server."""
 
 from __future__ import annotations
 

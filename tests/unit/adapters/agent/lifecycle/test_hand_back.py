@@ -1,4 +1,4 @@
-"""The agent hands addresses back only if the init system reports a shutdown."""
+"""Tests that the agent returns its free addresses to other hosts only if the init system reports a shutdown."""
 
 from __future__ import annotations
 

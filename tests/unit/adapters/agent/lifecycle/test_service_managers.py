@@ -1,4 +1,4 @@
-"""How the agent works with those who start it again."""
+"""Tests the agent's integration with systemd (readiness notification) and with Docker's container restarts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""With which options and key the agent starts. `tests/docker/test_saved_config.py` uses a real systemd."""
+"""Tests which options and key the agent starts with. `tests/docker/test_saved_config.py` uses a real systemd."""
 
 from __future__ import annotations
 

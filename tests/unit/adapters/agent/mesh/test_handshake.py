@@ -1,4 +1,4 @@
-"""The handshake without a network: when it succeeds, and what an attacker cannot achieve."""
+"""Tests the authentication handshake between agents in memory, including downgrade, replay and guessing attacks."""
 
 from __future__ import annotations
 

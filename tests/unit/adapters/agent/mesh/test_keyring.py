@@ -1,4 +1,4 @@
-"""Secrets are kept as long as a connection uses them, and a minute longer."""
+"""Tests that the keyring holds a session secret while a connection uses it, and for one minute afterwards."""
 
 from __future__ import annotations
 

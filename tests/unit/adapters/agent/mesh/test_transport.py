@@ -1,4 +1,4 @@
-"""Connections over loopback: messages arrive, and a peer that breaks the protocol harms no other."""
+"""Tests TCP connections between agents on loopback: message delivery, and isolation of misbehaving peers."""
 
 from __future__ import annotations
 

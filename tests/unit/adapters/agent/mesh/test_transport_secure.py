@@ -1,4 +1,4 @@
-"""Connections with and without passwords: which succeed, which errors are reported, and what strangers cannot do."""
+"""Tests connections between agents with and without passwords: authentication, error reports and rate limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The CNI binary in the repository is what its source says, runs anywhere, and passes calls on as they are."""
+"""Tests that the committed CNI binary matches its source, is statically linked, and forwards requests unchanged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a configuration asks for: Weave Net's keys, those of the conventions, and what is refused."""
+"""Tests parsing of the CNI network configuration: Weave Net's keys, the CNI conventions, and invalid values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Installing the plugin and its network configuration, and removing them."""
+"""Tests installing and removing the CNI plugin and its network configuration."""
 
 from __future__ import annotations
 

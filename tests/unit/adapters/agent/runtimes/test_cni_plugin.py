@@ -1,4 +1,4 @@
-"""What the plugin asks of the agent, in which order, and what it says when that fails."""
+"""Tests the CNI plugin's requests to the agent, their order, and its errors when they fail."""
 
 from __future__ import annotations
 

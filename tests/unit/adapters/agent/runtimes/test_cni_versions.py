@@ -1,4 +1,4 @@
-"""Results and errors in the form of every version of the specification."""
+"""Tests the format of CNI results and errors for every version of the CNI specification."""
 
 from __future__ import annotations
 

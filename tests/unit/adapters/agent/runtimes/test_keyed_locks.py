@@ -1,4 +1,4 @@
-"""Who asks about one thing waits for whoever is at it, and for nobody else."""
+"""Tests per-key locks: requests for the same key are serialized, and those for different keys run concurrently."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the plugin asks of the agent for Podman, and what it answers."""
+"""Tests the plugin for netavark, Podman's network backend: its requests to the agent and its responses."""
 
 from __future__ import annotations
 

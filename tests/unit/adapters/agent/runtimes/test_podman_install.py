@@ -1,4 +1,4 @@
-"""Installing the plugin with Podman's network, and removing both."""
+"""Tests installing and removing the netavark plugin and its Podman network."""
 
 from __future__ import annotations
 

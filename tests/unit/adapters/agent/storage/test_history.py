@@ -1,4 +1,4 @@
-"""The history returns past states, and damage to it does not affect the agent."""
+"""Tests the history database behind `weave at`: it returns past states, and corruption does not affect the agent."""
 
 from __future__ import annotations
 

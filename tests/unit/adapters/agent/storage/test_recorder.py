@@ -1,4 +1,4 @@
-"""Events are recorded before they are handled, and errors of the file never disturb the agent."""
+"""Tests the event recorder (`--record`): events are written before they are handled, and I/O errors are harmless."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Journals of version 0.1.0, and journals of an SQLite without strict tables."""
+"""Tests that the agent's database is compatible with version 0.1.0, and with SQLite versions without STRICT tables."""
 
 from __future__ import annotations
 

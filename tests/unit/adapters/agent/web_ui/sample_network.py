@@ -1,8 +1,8 @@
-"""Serves the page with a made-up network of any size, to test it and to look at it: no agent, no root, no kernel.
+"""Serves the web UI with a synthetic network of any size, for tests and previews. It needs no agent and no root.
 
-`python tests/unit/adapters/agent/web_ui/sample_network.py PORT HOSTS CONTAINERS` serves until it is ended. The names
-are those of Docker, Compose and Kubernetes, so that labels are as long as in real networks. Equal arguments make equal
-networks.
+`python tests/unit/adapters/agent/web_ui/sample_network.py PORT HOSTS CONTAINERS` serves until it is stopped. Names
+follow the conventions of Docker, Compose and Kubernetes, so that labels have realistic lengths. The same arguments
+always produce the same network.
 """
 
 from __future__ import annotations

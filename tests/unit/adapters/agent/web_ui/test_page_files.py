@@ -1,4 +1,4 @@
-"""The static files of the page: no inline content, no foreign content, and none missing."""
+"""Checks the web UI's static files: no inline code, no third-party content, and no missing files."""
 
 from __future__ import annotations
 

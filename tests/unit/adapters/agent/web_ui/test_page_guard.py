@@ -1,4 +1,4 @@
-"""Requests to the page: foreign host names and foreign sites are refused."""
+"""Tests that the web UI rejects requests with an unknown Host header, and cross-site requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients get the whole picture, then differences; slow ones delay no others, and drawing is limited."""
+"""Tests the web UI's live updates: a snapshot followed by diffs, isolation of slow clients, and CPU limits."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The page in a real browser, with a made-up network: names, lists, links to the page, and the picture as a file.
+"""Tests the web UI in a real browser with a synthetic network: labels, lists, deep links, and exporting the map.
 
-`tests/kernel/test_live_page.py` looks at a real agent. One browser serves all tests here: its start takes longest.
+`tests/kernel/test_live_page.py` uses a real agent. These tests share one browser, because it is slow to start.
 """
 
 from __future__ import annotations

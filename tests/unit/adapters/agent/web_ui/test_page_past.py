@@ -1,4 +1,4 @@
-"""Pictures of the past from a history file, and the number of changes over time."""
+"""Tests the web UI's history view: past topology maps, and the histogram of changes over time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The routes of the page over real HTTP: files, headers, refusals, and the live stream."""
+"""Tests the web UI's HTTP routes: static files, headers, rejected requests, and the live update stream."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`weave lab` on wrong words: it says so, and touches nothing."""
+"""Tests the argument handling of `weave lab`: invalid arguments are reported, and only the selected lab is affected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A lab file is either a checked lab or an error that names the place."""
+"""Tests parsing of `weave lab` files: the result is a validated topology, or an error with its location."""
 
 from __future__ import annotations
 

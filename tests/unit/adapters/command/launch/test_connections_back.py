@@ -1,4 +1,4 @@
-"""When an upgrade counts as done."""
+"""Tests how many connections an upgraded agent must re-establish before the upgrade counts as complete."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""An agent in a container, without Docker: what is known of it, and what it is given of the host."""
+"""Tests how the CLI tracks and configures an agent that runs in a container. Docker is not needed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `weave launch` warns of, though the agent starts: peers that nobody knows, a password from a file of Windows."""
+"""Tests the warnings of `weave launch`, such as for unresolvable peers or a password with a Windows line ending."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a launch starts, given its arguments and what earlier launches have saved."""
+"""Tests how `weave launch` combines its arguments with the configuration that earlier launches saved."""
 
 from __future__ import annotations
 

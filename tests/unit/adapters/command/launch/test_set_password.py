@@ -1,4 +1,4 @@
-"""What `weave set-password` takes, and what it refuses."""
+"""Tests which arguments `weave set-password` accepts and rejects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The token by which hosts join."""
+"""Tests join tokens (`weave launch --join`), which contain the network password and a peer's address."""
 
 from __future__ import annotations
 

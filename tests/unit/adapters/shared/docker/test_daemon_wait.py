@@ -1,4 +1,4 @@
-"""A daemon that starts is tried at once, and one that does not start is tried ever more rarely."""
+"""Tests waiting for the Docker daemon: retries back off, but happen at once when its socket appears."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Docker's events are followed again whenever they end, and work that failed does not wait longer than it must."""
+"""Tests that the Docker event watcher reconnects when the stream ends, and retries failed work promptly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The shim that is in the repository is what its source says, and runs anywhere."""
+"""Tests that the committed container entrypoint shim (`/w/w`) matches its source and is statically linked."""
 
 from __future__ import annotations
 

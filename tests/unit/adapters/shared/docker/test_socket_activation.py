@@ -1,4 +1,4 @@
-"""Whether a daemon is stopped is read from /proc: from who has its socket."""
+"""Tests detecting a stopped, socket-activated Docker daemon by finding in /proc which processes hold its socket."""
 
 from __future__ import annotations
 

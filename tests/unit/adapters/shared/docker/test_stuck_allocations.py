@@ -1,4 +1,4 @@
-"""Requests for addresses keep waiting whatever happens to the queries that ask why."""
+"""Tests that a pending address request keeps waiting even if the query for the cause of the delay fails or hangs."""
 
 from __future__ import annotations
 

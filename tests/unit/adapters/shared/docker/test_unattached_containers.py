@@ -1,4 +1,4 @@
-"""Containers that Docker runs off the network are named, each with its reason."""
+"""Tests the report of Docker containers that are not attached to the overlay, with a reason and a remedy for each."""
 
 from __future__ import annotations
 

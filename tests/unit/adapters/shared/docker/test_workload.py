@@ -1,4 +1,4 @@
-"""What network policy gets to know of Docker containers."""
+"""Tests how a Docker container's labels and Compose project become its identity for network policy."""
 
 from adapters.shared.docker.workload import SIZE_MAX, workload_form
 from core.events import SetWorkload

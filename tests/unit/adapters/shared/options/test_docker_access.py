@@ -1,4 +1,4 @@
-"""Who reaches the Docker daemon through the proxy: nobody who could not reach it otherwise, unless the user says so."""
+"""Tests that the proxy's listen and TLS options do not widen access to the Docker daemon, except on request."""
 
 from __future__ import annotations
 

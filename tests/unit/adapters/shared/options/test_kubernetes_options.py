@@ -1,4 +1,4 @@
-"""The environment of Weave Net's add-on keeps its meaning."""
+"""Tests that the environment variables of Weave Net's Kubernetes add-on keep their meaning."""
 
 from __future__ import annotations
 

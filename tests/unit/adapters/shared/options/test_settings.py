@@ -1,4 +1,4 @@
-"""The options of `weave launch`, as users of Weave Net type them."""
+"""Tests parsing the options of `weave launch`, and their compatibility with Weave Net."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The facts of three hosts: ann, whose view is drawn; bob, her neighbour; cat, behind bob."""
+"""Sample replicated state for topology map tests: the local host ann, its neighbour bob, and cat behind bob."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the picture calls a container: its name, and never a hash."""
+"""Tests that the topology map labels containers with readable names, never with hashes."""
 
 from __future__ import annotations
 

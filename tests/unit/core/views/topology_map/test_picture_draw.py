@@ -1,4 +1,4 @@
-"""The picture of a status and its facts."""
+"""Tests building the web UI's topology map from the agent's status and replicated state."""
 
 from __future__ import annotations
 

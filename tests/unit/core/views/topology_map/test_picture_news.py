@@ -1,4 +1,4 @@
-"""What happened between two pictures, in words."""
+"""Tests the text that describes the changes between two topology maps."""
 
 from __future__ import annotations
 

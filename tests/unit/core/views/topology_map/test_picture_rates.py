@@ -1,4 +1,4 @@
-"""The traffic of a link, computed from counters of the peers at the far end."""
+"""Tests the topology map's per-link traffic rates, computed from the counters of the peers behind each link."""
 
 from __future__ import annotations
 

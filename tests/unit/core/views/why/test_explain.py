@@ -1,4 +1,4 @@
-"""What `weave why` says, from facts that real allocators wrote."""
+"""Tests the explanations of `weave why`, using records that real IP allocators wrote."""
 
 from __future__ import annotations
 
