@@ -1,8 +1,8 @@
-"""The import rules and the purity rules, as functions from source text to problems.
+"""Static checks of Python source: which packages may import which, and that `crdt` and `core` stay deterministic.
 
-A set is recognised where it is written (a literal, `set()`, a comprehension, an operation on those) and where a name or
-an attribute of `self` was bound or annotated as one in the same scope or class; whatever else turns out to be a set at
-run time is for the determinism gate of the simulator to find.
+The check for iteration over sets recognises a literal, `set()`, a comprehension, an operation on those, and a name or
+attribute of `self` that was bound or annotated as a set in the same scope or class. Any other set is left to the
+simulator's determinism test.
 """
 
 from __future__ import annotations

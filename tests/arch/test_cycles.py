@@ -1,4 +1,7 @@
-"""No file imports itself by way of others, wherever the imports stand; neither do the parts of `core` and of `sim`."""
+"""Checks that there are no import cycles between modules, or between the subpackages of `core` and `sim`.
+
+Imports inside functions count too.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The house keeps the import law and the bans of its pure floors; and each check can fail."""
+"""Checks the source tree against the import and determinism rules in `house_rules.py`, and tests those rules."""
 
 from __future__ import annotations
 

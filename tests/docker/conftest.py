@@ -1,4 +1,4 @@
-"""What several files of tests share."""
+"""The fixture that the Docker tests share: one real Docker daemon behind weavenet's Docker API proxy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The agent's image, made once for all tests, and what they do with it."""
+"""Builds the agent's container image once for all tests that need it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""After each test of Docker: no interface, address or name without its container, and no running one robbed of its own.
+"""A fixture that checks after each Docker test for leaked or missing interfaces, addresses and DNS names.
 
-A test file imports `no_orphans` and has a fixture `docker` (or overrides `watched_hosts` for several daemons)
-with members `lab`, `host` and `direct`, the daemon's own socket as `unix://PATH`.
+To use it, import `no_orphans` and define a fixture `docker` with the members `lab`, `host` and `direct` (the daemon's
+own socket, as `unix://PATH`). For several daemons, override `watched_hosts`.
 """
 
 from __future__ import annotations

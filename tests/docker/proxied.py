@@ -1,6 +1,6 @@
-"""A daemon with a proxy in front of it, on one host of a lab; `conftest.py` has the one that tests of the proxy share.
+"""Runs a real Docker daemon behind weavenet's Docker API proxy on a test host. `conftest.py` shares one instance.
 
-The daemon listens at its unix socket and with TLS on TCP; the proxy at a unix socket and on TCP without TLS.
+The daemon listens on its Unix socket and on TCP with TLS. The proxy listens on a Unix socket and on plain TCP.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""Hosts that have a Docker daemon and a network of their own, on one machine: namespaces, with a /run, /var/lib and
-/etc/docker in memory that are gone with the host. On a disk, removing three daemons' files takes longer than the tests.
+"""Test hosts for Docker Swarm: sets of namespaces on one machine, each with its own Docker daemon.
+
+/run, /var/lib and /etc/docker are kept in memory, because removing three daemons' files from a disk takes longer than
+the tests.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A host that systemd runs: the first process of namespaces of its own, with its own disk and these units alone.
+"""A test host that runs systemd as PID 1 in its own namespaces, with only the units that the tests need.
 
-Its disk is a folder with `/etc` and `/var/lib`, so it survives what `crash` and `boot` do: all processes end at once,
-`/run` is empty, and systemd starts what is enabled, in its own order.
+Its disk is a directory that holds `/etc` and `/var/lib`, and survives a simulated reboot: `crash` kills all processes,
+and `boot` lets systemd start the enabled units with an empty `/run`.
 """
 
 from __future__ import annotations

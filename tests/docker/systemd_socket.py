@@ -1,7 +1,7 @@
-"""A stand-in for systemd with `docker.socket`: it holds a socket, and starts a daemon when anybody connects.
+"""Emulates systemd's socket activation (`docker.socket`): starts a daemon when a client connects to the socket.
 
-The stand-in is a process of its own, `systemd systemd_socket.py SOCKET PROGRAM WORDS…`: a copy of the interpreter has
-that name. The program inherits the socket as systemd's services do (sd_listen_fds(3)). SIGTERM ends both.
+It runs as a separate process, `systemd systemd_socket.py SOCKET PROGRAM WORDS…`, where `systemd` is a renamed copy of
+the Python interpreter. The program inherits the socket as in sd_listen_fds(3). SIGTERM stops both processes.
 """
 
 from __future__ import annotations

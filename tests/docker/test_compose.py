@@ -1,4 +1,4 @@
-"""Compose without a swarm: files on several hosts, each for its own daemon, whose services find each other by name."""
+"""Tests Docker Compose without Swarm: services deployed separately on different hosts resolve each other by name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compose without a swarm, on the network that the plugin makes: an external one, the same on every host."""
+"""Tests Docker Compose without Swarm, on an external network that weavenet's Docker plugin creates on every host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Under a real systemd, an ephemeral host hands its free addresses back at a shutdown, and at no other stop."""
+"""Tests with a real systemd that an `--ephemeral` host returns its free addresses only when the machine shuts down."""
 
 from __future__ import annotations
 

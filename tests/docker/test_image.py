@@ -1,4 +1,4 @@
-"""The agent as a container of a real Docker daemon: every verb works as with an agent that is a process."""
+"""Tests the agent as a Docker container: every `weave` command works as it does when the agent runs on the host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Taking over from Weave Net: what it has left in the kernel goes on with the same interfaces, addresses and names."""
+"""Tests migration from Weave Net: running containers keep their interfaces, IP addresses and DNS names."""
 
 from __future__ import annotations
 

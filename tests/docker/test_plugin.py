@@ -1,4 +1,4 @@
-"""Networks of Docker made by us, with real daemons on two hosts: `docker run --net=weave`, and all around it."""
+"""Tests the Docker network plugin (`docker run --net=weave`) with real Docker daemons on two hosts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Docker's own client through the proxy, with a real daemon: all it does works, and containers are on the network."""
+"""Tests the Docker CLI through the Docker API proxy: commands work as usual, and containers join the overlay."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who reaches a daemon on TCP through the proxy, and that `eval $(weave env)` leads there."""
+"""Tests access control of the proxy for a Docker daemon on TCP, and that `eval $(weave env)` selects the proxy."""
 
 from __future__ import annotations
 

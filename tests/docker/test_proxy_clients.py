@@ -1,4 +1,4 @@
-"""Other clients than today's command through the proxy, with a real daemon: docker-py, BuildKit's, and old ones."""
+"""Tests the Docker API proxy with docker-py, BuildKit's client and old Docker clients, against a real daemon."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""Containers out of the ordinary, through the proxy with a real daemon: networks of others, volumes of others, images
-made of containers, health checks, settings brought along at the start.
+"""Tests edge cases of the Docker API proxy against a real daemon.
+
+They include shared network namespaces and volumes, committed images, health checks, and settings in a start request.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What clients, daemons and agents do wrong: every client gets an answer it understands, and nothing is left behind."""
+"""Tests the Docker API proxy with faulty clients, daemons and agents: clients get valid responses, nothing leaks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Docker's commands while the agent or its proxy dies, is replaced or is away: they go on, or wait, and none fails."""
+"""Tests that Docker commands continue or wait, but never fail, while the agent or proxy crashes or is replaced."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TLS on both sides of the proxy, with a real daemon and Docker's own client; and several addresses at once."""
+"""Tests the Docker API proxy with TLS towards both the client and the daemon, and with several listen addresses."""
 
 from __future__ import annotations
 

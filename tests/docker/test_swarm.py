@@ -1,4 +1,4 @@
-"""The managed plugin on three daemons in swarm mode: its networks join containers and services across hosts."""
+"""Tests the managed Docker plugin on a three-node swarm: containers and services communicate across hosts."""
 
 from __future__ import annotations
 

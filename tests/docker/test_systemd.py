@@ -1,4 +1,4 @@
-"""The agent as the unit that we ship, under a real systemd: launched, upgraded, killed, and back after a reboot."""
+"""Tests the agent's systemd unit under a real systemd: launch, upgrade, crash and reboot."""
 
 from __future__ import annotations
 

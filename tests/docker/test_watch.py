@@ -1,4 +1,4 @@
-"""Addresses and names follow the life of containers, also what happens while nobody watches."""
+"""Tests that addresses and DNS names follow the Docker container lifecycle, including events that the agent missed."""
 
 from __future__ import annotations
 

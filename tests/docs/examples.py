@@ -1,15 +1,15 @@
-"""The command blocks of a page, as its Markdown says them.
+"""Parses the runnable code blocks of a Markdown page in the documentation.
 
-    ```sh                        commands, run where the page is at home: a fresh host1, or the checkout for a tutorial
+    ```sh                        commands for the default location: a fresh host1, or the checkout for a tutorial
     ```sh host1 host2            commands for each of these hosts
-    ```text                      after commands: what they print on the last host; `…` stands for anything
-    ```toml NAME host1           a file of that name, written on these hosts
+    ```text                      the expected output of the preceding commands on the last host; `…` matches anything
+    ```toml NAME host1           a file with that name, written on these hosts
 
-Python and what it prints are run by `tests/sim/test_tutorial.py`. Readers see nothing of the words behind the language,
-nor of these comments above a block:
+`tests/sim/test_tutorial.py` runs the Python blocks. The rendered page shows neither the words after the language, nor
+these comments above a block:
 
-    <!-- not run: REASON -->     this block is only read
-    <!-- first: COMMANDS -->     what the example takes for granted, run before it; `first on host2:` says where
+    <!-- not run: REASON -->     skips the block
+    <!-- first: COMMANDS -->     setup commands that run before the block; `first on host2:` selects the host
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Hosts as a reader of the manual has them: fresh machines with `weave` and Docker, on which one types what is written.
+"""Fresh test hosts with `weave` and Docker, on which the documentation's examples run exactly as written.
 
-Each is a network namespace of a lab with mounts of its own: `/etc`, `/run` and `/var/lib` hold nothing of the machine
-that the tests run on, so every path in the manual is the real one. The hosts find each other by the names host1, host2
-and host3. Images are stand-ins made of busybox: no registry is asked for them.
+Each host is a network namespace with private mounts of `/etc`, `/run` and `/var/lib`, so the paths in the documentation
+work unchanged. The hosts resolve each other as host1, host2 and host3. Container images are substitutes built from
+busybox, so no registry is needed.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Podman 5 for the hosts of `machines`, with the images of the manual's examples.
+"""Sets up Podman 5, with the images that the documentation's examples use, on the test hosts of `machines.py`.
 
-The machine that the tests run on may have another Podman. So a shell is told where to find this one.
+The test machine may have another version of Podman installed, so each shell is pointed at this one.
 """
 
 from __future__ import annotations

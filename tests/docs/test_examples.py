@@ -1,4 +1,4 @@
-"""The manual does what it says: commands of tutorials and how-tos run as they are written, on fresh hosts."""
+"""Runs the commands in the tutorials and how-to guides on fresh hosts, and checks their output."""
 
 from __future__ import annotations
 

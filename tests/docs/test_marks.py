@@ -1,4 +1,4 @@
-"""How blocks of commands are marked: what is run where, and that none can be forgotten."""
+"""Tests the annotations of code blocks in the documentation: each block either runs or is marked as not run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hosts as network namespaces with a driver in each, for tests of the data path without an agent."""
+"""Test hosts for the datapath: network namespaces that the kernel driver configures directly, without an agent."""
 
 from __future__ import annotations
 

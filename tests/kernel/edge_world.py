@@ -1,4 +1,4 @@
-"""Three real agents in a line, a machine outside that two of them have a cable to, and connections between all."""
+"""A test network for `weave expose`: three real agents in a line, and an external machine linked to two of them."""
 
 from __future__ import annotations
 

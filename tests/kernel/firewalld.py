@@ -1,4 +1,4 @@
-"""firewalld of Debian, on a host that is a network namespace, with a D-Bus of its own. Nothing is installed for it."""
+"""Runs Debian's firewalld with a private D-Bus in a test host's network namespace, without installing it."""
 
 from __future__ import annotations
 

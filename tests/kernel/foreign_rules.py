@@ -1,4 +1,4 @@
-"""What others put into iptables' tables, as `iptables-save` shows it."""
+"""Sample iptables rules of other software, such as Docker and kube-proxy, in `iptables-save` format."""
 
 from __future__ import annotations
 

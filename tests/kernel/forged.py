@@ -1,4 +1,4 @@
-"""Frames as an attacker makes them, who has a raw socket in a container, and ears for who gets them."""
+"""Builds spoofed frames, sends them from a raw socket in a container, and captures which containers receive them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A lab of two agents and a host that wishes them ill, and what such a host can do: listen, forge, flood."""
+"""A test network of two agents and a hostile third host, with helpers to sniff, spoof and flood packets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two real agents with their name servers, and resolvers that others wrote, each told to use one of them."""
+"""A test network for DNS: two real agents with their DNS servers, and third-party resolvers that query them."""
 
 from __future__ import annotations
 

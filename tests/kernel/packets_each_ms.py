@@ -1,6 +1,6 @@
-"""A thousand pings a second with room for the answers, however late somebody looks: what is lost is lost on the way.
+"""Measures packet loss with 1,000 pings per second, with enough buffer space that the receiver drops no replies.
 
-`ping` itself drops answers when it does not run for a sixth of a second, as happens on a busy machine.
+`ping` itself drops replies if it is not scheduled for a sixth of a second, which happens on a busy machine.
 """
 
 from __future__ import annotations

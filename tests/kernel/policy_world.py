@@ -1,9 +1,11 @@
-"""Two hosts whose containers have network policies, for tests of the programs without an agent.
+"""A two-host test network for the eBPF programs that enforce network policy, without an agent.
 
-A has containers 10.32.0.1 and 10.32.0.3, B has 10.32.0.2. `out` and `far` are machines outside, behind A. Nothing is
-masqueraded, so everybody sees who calls. Each container has its last octet as class, on both hosts.
+Host A has the containers 10.32.0.1 and 10.32.0.3, and host B has 10.32.0.2. `out` and `far` are external machines
+behind A. Their traffic is not masqueraded, so servers see the real client address. On both hosts, a container's policy
+class (its numeric identity) is the last octet of its address.
 
-The container on B reaches A's address `front` through B's own stack, which masquerades: as a pod reaches another node.
+The container on B reaches A's address `front` through B's IP stack, which masquerades, as when a pod connects to
+another node.
 """
 
 from __future__ import annotations

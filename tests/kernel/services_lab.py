@@ -1,4 +1,7 @@
-"""Three real agents, a network of its own beside them with the same addresses, and two machines outside."""
+"""A test network for `weave service`, with real agents.
+
+It has three connected hosts, a separate overlay that uses the same addresses, and two external machines.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two hosts with containers on one switch, and two machines outside that only the first has a cable to each."""
+"""A test network for port forwarding: two hosts with containers, and two external machines linked to the first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A–B–C where VXLAN joins A and B, and B and C only a pump that stands in for the sleeve: no keys, no datagrams."""
+"""A three-host test network: A and B use VXLAN, and B and C use a stub of the sleeve (the userspace transport).
+
+The stub copies frames between TAP devices, without encryption or UDP.
+"""
 
 from __future__ import annotations
 

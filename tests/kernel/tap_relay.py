@@ -1,4 +1,4 @@
-"""Sleeves of several hosts without datagrams: what one's programs put into its TAP comes out of another's."""
+"""A stub of the sleeve (the userspace transport) that copies frames directly between several hosts' TAP devices."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hosts with many interfaces that come and go: what is ours is seen, and nobody looks at more than has changed."""
+"""Tests hosts with heavy interface churn: the agent finds all its own interfaces, and rereads only what changed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two machines that were cloned with one identity: both say so where people look, and nothing waits for ever."""
+"""Tests two cloned machines with the same peer name: both report the conflict, and no command hangs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Containers cannot join the network as hosts, pass for others, or get around a policy with other kinds of frames."""
+"""Tests that containers cannot join the network as hosts, spoof MAC addresses, or evade policy by other EtherTypes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What befalls one host while packets flow: its agent stopped, killed, upgraded; its network or our interfaces gone."""
+"""Tests traffic continuity while an agent is stopped, killed or upgraded, or its host loses links or interfaces."""
 
 from __future__ import annotations
 

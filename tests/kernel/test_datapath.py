@@ -1,4 +1,4 @@
-"""The data path on the kernel at hand: frames, not tables."""
+"""Tests the eBPF and VXLAN datapath on the running kernel by sending real frames."""
 
 from __future__ import annotations
 

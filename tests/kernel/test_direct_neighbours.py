@@ -1,4 +1,4 @@
-"""VXLAN past the VXLAN device: which packets pass so, and what keeps them on the device."""
+"""Tests which VXLAN packets the eBPF programs handle directly, and which must go through the VXLAN device."""
 
 from __future__ import annotations
 

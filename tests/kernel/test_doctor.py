@@ -1,4 +1,4 @@
-"""`weave doctor` on real hosts: each thing that is wrong is found, and the rest is counted."""
+"""Tests `weave doctor` on real hosts: it reports each misconfiguration, and counts the checks that pass."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""IPv4 and IPv6 side by side on real hosts: three in a line, by VXLAN and through the sleeve."""
+"""Tests dual-stack IPv4 and IPv6 on three real hosts in a line, over VXLAN and over the userspace transport."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two real agents among what hosts and containers do by themselves: narrow links, own addresses, a shared LAN."""
+"""Tests two real agents in common host setups: low-MTU links, additional addresses, and a shared LAN."""
 
 from __future__ import annotations
 

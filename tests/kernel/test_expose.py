@@ -1,4 +1,4 @@
-"""An exposed host as its users meet it: who reaches whom, as whom, beside whose rules, and what remains."""
+"""Tests `weave expose`: reachability, source NAT, coexistence with other firewall rules, and cleanup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What goes wrong with hosts, addresses, processes and firewall rules, and that nobody has to restart anything."""
+"""Tests that real agents recover without a manual restart from faults of hosts, addresses, processes and firewalls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A firewall table that cannot be written raises an alarm with the real error; the tables cover the right bridges."""
+"""Tests the agent's nftables tables: a failed write raises an alarm, and the rules cover the right bridges."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every path that frames can take between real hosts: blocked ports, black holes, loss, NATs, relays."""
+"""Tests transport selection between real hosts with blocked ports, MTU black holes, packet loss, NAT and relays."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guard on the kernel at hand: what passes it, what does not, and who cannot open it."""
+"""Tests the overlay firewall, which drops unencrypted VXLAN when a password is set, on the running kernel."""
 
 from __future__ import annotations
 

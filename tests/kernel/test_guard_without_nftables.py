@@ -1,4 +1,4 @@
-"""The guard where nftables has no tables for it: policies of IPsec, on the kernel at hand."""
+"""Tests the IPsec policies that block unencrypted VXLAN on kernels that lack the necessary nftables support."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pairs whose inner end another program takes into a namespace: what is ours stays ours, whatever becomes of it."""
+"""Tests veth pairs whose container end Docker moves into a namespace: they are still tracked, repaired and removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real agents among hosts that come and go: instances that vanish, and a first host that is reinstalled."""
+"""Tests real agents under host turnover: cloud instances that disappear, and a first host that is reinstalled."""
 
 from __future__ import annotations
 

@@ -1,10 +1,12 @@
-"""A million bad datagrams of each kind at the ports of real agents: a quarter at each of a plain and of a sealed pair.
+"""Floods the UDP ports of real agents with a million invalid datagrams of each kind.
 
-A third host sends them over a cable of its own, in its own name or in that of the peer, whose datagrams it has listened
-to. Nothing of it may come out at a container, or stop what passes between containers, or stay in memory; and counters
-must tell. Without a password there is no secret that a listener has not heard, so what is asked of the plain pair is
-less: VXLAN in the very name of the peer is not forged there, and nobody forges what proves that he has listened.
-Datagrams go out 44 at a time and arrive so, as at any network card that joins what belongs together.
+A quarter goes to each of the two ports (VXLAN and sleeve) of an unencrypted and an encrypted pair of hosts. A third
+host sends them over its own link, from its own address or from that of the peer, whose traffic it has captured. No
+datagram may reach a container, disrupt container traffic or leak memory, and the drop counters must account for them.
+
+Without a password an eavesdropper knows every secret, so the unencrypted pair gets a weaker test: it receives no VXLAN
+from the peer's spoofed address, and no forgeries that use captured secrets. Datagrams are sent and received in batches
+of 44, as on a NIC with GRO.
 """
 
 from __future__ import annotations

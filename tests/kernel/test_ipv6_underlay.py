@@ -1,4 +1,4 @@
-"""A–B–C, where A and B reach each other by IPv6 only, and B and C by IPv4: one network, with two kinds of hops."""
+"""Tests an overlay on a mixed underlay: hosts A and B are connected only by IPv6, and B and C by IPv4."""
 
 from __future__ import annotations
 

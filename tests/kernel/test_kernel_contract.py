@@ -1,4 +1,4 @@
-"""What the fake kernel of the simulator and the real one have in common, so that the fake can be trusted."""
+"""Contract tests that run against both the simulator's fake kernel and the real kernel, to keep the fake accurate."""
 
 from __future__ import annotations
 

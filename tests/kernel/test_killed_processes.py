@@ -1,4 +1,4 @@
-"""Any process of an agent is killed, one after the other, while the kernels carry a thousand packets a second."""
+"""Kills each of an agent's processes in turn, and checks that the kernel keeps forwarding 1,000 packets per second."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`weave lab` against the kernel: what it makes, what it cuts, and that nothing remains."""
+"""Tests `weave lab`, which builds test networks from namespaces: setup, link failures and cleanup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of a real agent in a real browser: it shows two hosts, changes as they do, and goes back in time."""
+"""Tests a real agent's web UI in a real browser: the view of two hosts, live updates, and past states."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Cilium and Calico use the same bits of the packet mark. On their packets the bits mean nothing to us."""
+"""Tests coexistence with Cilium and Calico, which use the same packet mark bits: weavenet ignores their marks."""
 
 from __future__ import annotations
 

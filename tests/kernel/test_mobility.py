@@ -1,4 +1,4 @@
-"""An address moves from host to host with its container: in order, from the dead, and back from the dead."""
+"""Tests moving an IP address between hosts: after a clean detach, after a host fails, and when that host returns."""
 
 from __future__ import annotations
 

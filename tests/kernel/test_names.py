@@ -1,4 +1,4 @@
-"""Names as containers see them: resolvers that others wrote ask real agents, and a cable is cut.
+"""Tests container DNS with third-party resolvers and real agents, including during a link failure.
 
 Skipped where `dig` or `musl-gcc` is missing; `./setup.sh VENV test` installs them.
 """

@@ -1,4 +1,4 @@
-"""Network policy in the kernel: who reaches whom, by real packets between containers, hosts and machines outside."""
+"""Tests network policy enforcement in the kernel with real packets between containers, hosts and external machines."""
 
 from __future__ import annotations
 

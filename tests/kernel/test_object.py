@@ -1,4 +1,4 @@
-"""The compiled programs in the repository are those of the source beside them."""
+"""Checks that the eBPF object file in the repository was built from the current source."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a container adds to its interface is not observed, and so never removed."""
+"""Tests that the agent ignores, and never removes, IP addresses that a container adds to its own interface."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Symbolic packets fare as real frames do, so that what the simulator says of reachability can be trusted."""
+"""Checks that the simulator's packet model forwards and drops frames exactly as the real kernel does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands, options and HTTP paths of Weave Net, with an agent in a kernel: what scripts ask for, they get."""
+"""Tests compatibility with Weave Net's commands, options and HTTP API against a real agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real hosts begin to use a password, renew their keys, change it and stop using it, and no packet is lost."""
+"""Tests that real hosts lose no packets while a password is enabled, changed and disabled, and keys are rotated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Agents with passwords: who comes together, what the others are told, and where the password is not to be found."""
+"""Tests password authentication between real agents: who may connect, the errors, and that the password never leaks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The nftables table of published ports is read as it was written. tests/runtimes sends connections through it."""
+"""Tests writing and reading back the nftables table of published ports. `tests/runtimes` sends traffic through it."""
 
 from __future__ import annotations
 

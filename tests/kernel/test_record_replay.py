@@ -1,4 +1,4 @@
-"""What real agents live through is recorded and can be lived through again, decision by decision."""
+"""Tests that the recorded events of a real agent (`--record`) replay to the same decisions."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Recorded scenarios of NetworkPolicy as real frames between nine pods on two hosts, by TCP, UDP and SCTP.
+"""Runs recorded NetworkPolicy scenarios with real TCP, UDP and SCTP packets between nine pods on two hosts.
 
-`tests/unit/core/policy/test_recorded_cases.py` compares all of them with the tables alone.
+`tests/unit/core/policy/test_recorded_cases.py` checks all scenarios against the policy tables, without packets.
 """
 
 from __future__ import annotations

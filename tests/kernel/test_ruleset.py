@@ -1,4 +1,4 @@
-"""What is remembered of nftables: read once, and never believed when it is not so any more."""
+"""Tests the cache of the nftables ruleset: it is reread only after a change, and is never stale."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ports that lead elsewhere, as packets meet them: who is led where, as whom, and what changes and faults do to it."""
+"""Tests service port forwarding with real packets: endpoint selection, source NAT, updates and faults."""
 
 from __future__ import annotations
 

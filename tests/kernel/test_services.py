@@ -1,4 +1,4 @@
-"""Services as their users meet them, with real agents: who answers at which port, and what changes and faults do."""
+"""Tests `weave service` end to end with real agents: exported and imported ports, updates and faults."""
 
 from __future__ import annotations
 

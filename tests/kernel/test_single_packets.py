@@ -1,4 +1,4 @@
-"""The kernel runs the programs on single packets, without interfaces or hosts: cases that real senders rarely make."""
+"""Runs the eBPF policy programs on single crafted packets, without interfaces, to cover rare edge cases."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Hosts whose frames the sleeve carries: an agent is upgraded, or killed and launched again, and no packet is lost.
+"""Tests that the sleeve (the userspace transport) loses no packets while an agent is upgraded, or killed and restarted.
 
-With a password, and a kernel without ESP, the sleeve carries everything. VXLAN is off for kernels that have ESP.
+With a password, the sleeve carries all traffic on kernels without ESP. On kernels with ESP, the test disables VXLAN.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A worker outlives its agent, the next one takes over from it, and no frame is lost on the way."""
+"""Tests that the userspace forwarding process (sleeve) outlives its agent, and is replaced without losing a frame."""
 
 from __future__ import annotations
 

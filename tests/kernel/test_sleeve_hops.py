@@ -1,4 +1,4 @@
-"""Frames pass hosts by VXLAN and through the sleeve's TAP alike, in any mix; the sleeve itself is a pump here."""
+"""Tests multi-hop forwarding over any mix of VXLAN and the sleeve (the userspace transport), which is stubbed here."""
 
 from __future__ import annotations
 

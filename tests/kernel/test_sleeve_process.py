@@ -1,4 +1,4 @@
-"""Two workers, two TAPs, a wire: what passes, what is said about it, and what hostile bytes do."""
+"""Tests two userspace forwarding processes (sleeve) with real TAP devices: traffic, path reports and invalid input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two workers between which no UDP passes: a stream carries all there is, and gives way when UDP passes again."""
+"""Tests that the userspace transport (sleeve) falls back to TCP while UDP is blocked, and returns to UDP afterwards."""
 
 from __future__ import annotations
 

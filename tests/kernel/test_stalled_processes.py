@@ -1,4 +1,4 @@
-"""All processes of one host, or of every host, stall while the kernels carry a thousand packets a second."""
+"""Stalls all weavenet processes on one or all hosts, while the kernel forwards 1,000 packets per second."""
 
 from __future__ import annotations
 

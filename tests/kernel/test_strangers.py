@@ -1,4 +1,4 @@
-"""Machines with addresses of their own choice, on this bridge and beyond the overlay: real agents pass them over."""
+"""Tests that real agents do not allocate addresses that unmanaged devices already use, on the bridge or elsewhere."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TCP segments that connection tracking does not expect, at an exposed host."""
+"""Tests TCP segments that conntrack considers invalid, on a host that has an overlay address (`weave expose`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Applications in subnets of one switch, on two hosts: who is not in a subnet does not reach it, whatever he tries."""
+"""Tests subnet isolation on two hosts: containers cannot reach another subnet, even by spoofing or forwarding."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The TAP device, and the probes of VXLAN that pass through it before anybody has a number."""
+"""Tests the TAP device of the userspace transport, and the VXLAN probes that use it before hosts have short IDs."""
 
 from __future__ import annotations
 

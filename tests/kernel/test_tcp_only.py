@@ -1,4 +1,4 @@
-"""Hosts between which only TCP passes: frames go by a stream, mix with other hops, and hold up no control."""
+"""Tests hosts between which only TCP is allowed: frames use a TCP tunnel, which does not delay control messages."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Connections that rules of others translate in a host's own stack, as those of kube-proxy do.
+"""Tests connections that are DNATed in the host's IP stack by third-party rules, such as those of kube-proxy.
 
-The answers come back, and the called container sees who calls."""
+Replies must reach the client, and the server container must see the client's address.
+"""
 
 from __future__ import annotations
 

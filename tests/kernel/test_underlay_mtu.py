@@ -1,4 +1,4 @@
-"""What an agent looks at of its host's routes: the MTU of the links to others, and what its range runs into."""
+"""Tests how the agent reads the host's routes to find the underlay MTU and overlaps with the overlay's IP range."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command as its users meet it: real agents on real hosts, made by a lab."""
+"""End-to-end tests of the `weave` command, with real agents in network namespaces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three real agents: an address goes from hand to hand, and a host that had no part in it says how it came so."""
+"""Tests `weave why` and `weave at` with three real agents: an uninvolved host explains the history of an address."""
 
 from __future__ import annotations
 

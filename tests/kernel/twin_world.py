@@ -1,7 +1,7 @@
-"""Four hosts twice: in network namespaces with the real programs, and as fakes with symbolic packets.
+"""Builds the same four hosts twice: in network namespaces with the real eBPF programs, and in the simulator's model.
 
-What is done is done to both; a frame is sent through both, and must fare the same: who got how many copies, which
-program dropped copies for which reason, what was learnt.
+Every change is applied to both, and every frame is sent through both. The results must match: the copies that each
+receiver got, the drops and their reasons, and the learned MAC addresses.
 """
 
 from __future__ import annotations

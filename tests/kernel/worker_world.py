@@ -1,5 +1,8 @@
-"""Hosts with a sleeve each. Two small programs stand in for the data path's own: they push and pop the tags, so an
-ordinary IP stack, with its offloads, sends and receives through the TAP."""
+"""Test hosts that each run the userspace forwarding process (sleeve) on a TAP device.
+
+Two small eBPF programs replace the datapath. They only push and pop the tags, so that an ordinary IP stack, with its
+offloads, sends and receives through the TAP device.
+"""
 
 from __future__ import annotations
 

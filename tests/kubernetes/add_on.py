@@ -1,4 +1,4 @@
-"""The cluster with weavenet as its network, by the manifest that users apply."""
+"""A Kubernetes test cluster with weavenet installed from the manifest that users apply."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A cluster of Kubernetes on this machine: the control plane, three nodes, and a switch between them.
+"""A Kubernetes test cluster on the local machine: a control plane and three nodes, connected by a bridge.
 
-Each is a `ClusterMachine`. Nodes run the real containerd, kubelet and kube-proxy. The control plane has no pods; its
-machine also has the switch. Nothing outside the cluster's folder changes, and nothing outside is reached.
+Each is a `ClusterMachine`. The nodes run the real containerd, kubelet and kube-proxy. The control plane machine holds
+the bridge and runs no pods. The cluster changes nothing outside its directory, and has no external connectivity.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One cluster for all tests of this folder."""
+"""The fixture for the Kubernetes cluster that the tests in this directory share."""
 
 from __future__ import annotations
 

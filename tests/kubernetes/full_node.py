@@ -1,6 +1,6 @@
-"""What takes too long for `make test`: a full node, and agents that stay away. Run by `make test-full-node`.
+"""Slow Kubernetes tests, run by `make test-full-node`: a node full of pods, and long agent outages.
 
-All tests use one cluster, in the order in which they stand.
+The tests share one cluster and run in file order.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Images of busybox alone, for pods: a web server that says who it is and who asks, and one that only stays.
+"""Builds two busybox images for test pods: a web server and a pause (sandbox) container.
 
-`http://POD:8080/cgi-bin/who` answers with the pod's name and the address that the request has come from. What only
-stays is the first container of each pod, which holds its namespaces.
+`http://POD:8080/cgi-bin/who` returns the pod's name and the client's address. The pause container holds each pod's
+namespaces.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Pods of a test, and what can be asked from inside them without starting a program there."""
+"""Creates test pods and services, and probes connectivity from a pod's network namespace without `kubectl exec`."""
 
 from __future__ import annotations
 

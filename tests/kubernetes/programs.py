@@ -1,11 +1,11 @@
-"""The programs of Kubernetes for the cluster of these tests: `make kubernetes`, or `programs.py [--without-build]`.
+"""Fetches or builds the Kubernetes binaries for the tests: `make kubernetes`, or `programs.py [--without-build]`.
 
-The newest release that the tests know comes from conda-forge, if `micromamba` is installed. Without it they run 1.20.
-Debian packages only kubectl of that, so the other programs are built from Debian's source package, or come from an
-archive `kubernetes-1.20.2-*.tar.xz` that somebody has built, in the folder that `WEAVE_KUBERNETES_ARCHIVES` names.
-Tests never start the build, which takes minutes. What has been made stays in the cache (`download_cache.py`).
+If `micromamba` is installed, the newest release that the tests support comes from conda-forge. Otherwise they use 1.20.
+Debian packages only its kubectl, so the other binaries are built from Debian's source package, or taken from a prebuilt
+`kubernetes-1.20.2-*.tar.xz` in the directory `WEAVE_KUBERNETES_ARCHIVES`. Tests never start the build, which takes
+minutes. The results are cached (`download_cache.py`).
 
-`WEAVE_KUBERNETES=1.29` chooses a release. With `micromamba` that can be any one that conda-forge has.
+`WEAVE_KUBERNETES=1.29` selects a release. With `micromamba`, any release on conda-forge can be selected.
 """
 
 from __future__ import annotations

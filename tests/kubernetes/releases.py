@@ -1,6 +1,6 @@
-"""The releases of Kubernetes that these tests can run, and what their programs are told differently.
+"""The Kubernetes releases that the tests can run, and the flags and configuration that differ between them.
 
-Everything else is the same from 1.20 on. Source: the release notes of each.
+Everything else is the same from 1.20 on. Source: the release notes of each version.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""weavenet as the network of a real cluster, from `kubectl apply` to `kubectl delete`.
+"""Tests weavenet as the network of a real Kubernetes cluster, from `kubectl apply` to `kubectl delete`.
 
-All tests use one cluster, in the order in which they stand: a node dies on the way, and the last test removes the
-network.
+The tests share one cluster and run in file order: one of them kills a node, and the last one uninstalls weavenet.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Where the programs of the cluster come from, and what a killed run leaves."""
+"""Tests how the test cluster finds its Kubernetes binaries, and how it cleans up after a killed run."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The Debian package on whole machines, one with Debian 12 and one with Debian 13: README's commands, ESP, reboots.
+"""Tests the Debian package on Debian 12 and Debian 13 virtual machines: the README's commands, ESP and reboots.
 
-These are the only tests with a distribution's kernel and modules, AppArmor, and systemd as the machine's process 1.
+These are the only tests with a distribution's kernel and modules, AppArmor, and systemd as the machine's PID 1.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One host with an agent, and calls of the plugin `weave-net` as container runtimes make them."""
+"""A test host with an agent, and helpers that invoke the CNI plugin `weave-net` as a container runtime does."""
 
 from __future__ import annotations
 

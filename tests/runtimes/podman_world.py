@@ -1,6 +1,6 @@
-"""Podman 5 on the host of `cni_world`, with directories of its own for networks, plugins and images.
+"""Sets up Podman 5 on the test host of `cni_world.py`, with private directories for networks, plugins and images.
 
-Debian 12 has Podman 4. This one comes from conda-forge, by `micromamba`, into the cache outside the checkout.
+Debian 12 has only Podman 4, so `micromamba` installs Podman 5 from conda-forge into the download cache.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""containerd and Podman on the host of `cni_world`, with directories of their own for networks, plugins and images."""
+"""Sets up containerd and Podman on the test host of `cni_world.py`, with private state and plugin directories."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The CNI plugin `weave-net`: every call against the specification, and the container runtimes that Debian has.
+"""Tests the CNI plugin `weave-net` against the CNI specification, and with Debian's container runtimes.
 
-Everything is in one file, so that one host serves all of it.
+The tests are in one file so that they can share one host.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Podman 5 on weavenet, by its own program for networks.
+"""Tests Podman 5 with weavenet's plugin for netavark, Podman's network backend.
 
-It shares the host with the tests of CNI.
+These tests share their host with the CNI tests.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`weave policy apply` with a real agent: large files, and what a terminal shows. The policies select no container."""
+"""Tests `weave policy apply` with a real agent: large files and terminal output. The policies select no container."""
 
 from __future__ import annotations
 

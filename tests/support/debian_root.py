@@ -1,6 +1,6 @@
-"""Folders with unpacked packages of other Debian suites, from the mirror that this machine's own apt uses.
+"""Unpacks packages of other Debian suites into directories, using the mirror that the local apt is configured with.
 
-Nothing is installed: `apt-get` gets lists and an empty status file of its own, and no package's scripts run.
+Nothing is installed: `apt-get` uses private lists and an empty status file, and no maintainer scripts run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One host with the Docker of a root folder, and with a disk for /var/lib that outlasts a power cut."""
+"""A test host that runs Docker from an unpacked Debian root, with a /var/lib that survives a power failure."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""A cache outside the checkout for what these tests download: Debian packages, root folders, Python packages.
+"""A cache outside the checkout for test downloads: Debian packages, root file systems and Python packages.
 
-It is in `$XDG_CACHE_HOME/weavenet`, or `/var/cache/weavenet`. Each folder is made once, under a lock, and has a mark
-when it is complete: what an interrupted run has left is made anew. A folder that has been replaced by a newer one is
-removed as soon as no test uses it.
+It is in `$XDG_CACHE_HOME/weavenet` or `/var/cache/weavenet`. Each entry is built once, under a lock, and then marked as
+complete; an incomplete entry is rebuilt. A superseded entry is removed as soon as no test uses it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Builds lab files, and runs them without printing progress."""
+"""Builds and starts labs (`weave lab` test networks of namespaces) without printing progress."""
 
 from __future__ import annotations
 

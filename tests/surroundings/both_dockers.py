@@ -1,4 +1,4 @@
-"""Hosts with the oldest and the newest Docker that is tested, behind one interface."""
+"""A common interface to test hosts that run the oldest and the newest tested version of Docker."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Python packages that `pyproject.toml` admits, in their oldest or newest versions, by this machine's own pip.
+"""Installs the oldest or newest versions of the dependencies that `pyproject.toml` allows, using the local pip.
 
-None of them is the product: that runs from the checkout, which `PYTHONPATH` names, so that checkouts share a cache.
+weavenet itself is not installed. It runs from the checkout through `PYTHONPATH`, so that checkouts can share the cache.
 """
 
 from __future__ import annotations

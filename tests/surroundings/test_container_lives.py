@@ -1,4 +1,4 @@
-"""Containers of the newest Docker from creation to removal: replaced, updated, past the proxy, through a power cut."""
+"""Tests the container lifecycle on the newest Docker: recreation, updates, bypassing the proxy, and power failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Starting containers under difficult conditions: before the quorum, and without root."""
+"""Tests starting containers before IPAM has a quorum, and as a user other than root."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `make deb` builds: on Debian 12, installed, upgraded and removed by apt alone, and on the newest Debian."""
+"""Tests installing, upgrading and removing the package from `make deb` with apt, on Debian 12 and the newest Debian."""
 
 from __future__ import annotations
 

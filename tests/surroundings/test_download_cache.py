@@ -1,4 +1,4 @@
-"""The cache: what is half made is made anew, two runs make it once, and what is in use stays."""
+"""Tests the download cache: incomplete entries are rebuilt, concurrent runs build once, and entries in use are kept."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The oldest kernel that we support, 5.10, as User-Mode Linux of Debian bullseye: programs, two hosts, a second launch.
+"""Tests the oldest supported kernel, 5.10, as Debian 11's User-Mode Linux: eBPF loading, two hosts and a relaunch.
 
-Its nftables has no tables for IPv4, so with a password it shows besides how such a kernel keeps plain VXLAN out.
+This kernel has no IPv4 nftables support, so the password test also covers the fallback that blocks unencrypted VXLAN.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The oldest versions of all libraries that `pyproject.toml` admits, with this machine's Python.
+"""Tests the oldest library versions that `pyproject.toml` allows, with the local Python.
 
-The newest, with the newest Python, are in test_newest_docker.py; what the other tiers run with is in between.
+`test_newest_docker.py` covers the newest versions with the newest Python. All other tests use versions in between.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The newest Docker, Python, nftables and libraries that Debian has (suite sid), on two hosts: proxy and plugin."""
+"""Tests the Docker proxy and plugin on two hosts with Debian sid's Docker, Python, nftables and libraries."""
 
 from __future__ import annotations
 

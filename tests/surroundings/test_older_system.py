@@ -1,4 +1,4 @@
-"""The image and the script `weave` on Debian 11, whose Python and C library are too old for everything else."""
+"""Tests the container image and the `weave` script on Debian 11, whose Python and libc are too old for the package."""
 
 from __future__ import annotations
 

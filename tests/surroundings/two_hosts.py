@@ -1,6 +1,7 @@
-"""Two hosts whose containers reach each other, launched twice, and once more with a password: `two_hosts.py FOLDER`.
+"""A smoke test of two hosts, for use under another kernel or other library versions: `two_hosts.py FOLDER`.
 
-Runs in another kernel, or with other versions of libraries. Writes FOLDER/seen.json; what must be in it, the tests say.
+It launches the hosts twice without a password and once with one, and tests connectivity between their containers. It
+writes the results to FOLDER/seen.json, which the calling test checks.
 """
 
 from __future__ import annotations

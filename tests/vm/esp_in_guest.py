@@ -1,7 +1,8 @@
-"""Two hosts whose VXLAN is inside ESP, in a kernel that has it: `esp_in_guest.py FOLDER`. Writes FOLDER/seen.json.
+"""Runs two hosts with ESP-encrypted VXLAN inside a guest kernel that supports ESP: `esp_in_guest.py FOLDER`.
 
-Says what was seen; what it must be, test_esp.py says. A kernel whose nftables cannot guard (User-Mode Linux has no
-tables for IPv4) gets a guard that stands aside, so that policies must do everything alone.
+It writes its observations to FOLDER/seen.json, which `test_esp.py` checks. If the kernel's nftables cannot run the
+overlay firewall (User-Mode Linux has no IPv4 tables), the firewall is stubbed out and only IPsec policies block
+plaintext.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Another kernel for one test run, with this machine's files, where a Python script runs as root.
+"""Boots a guest kernel that shares this machine's files, and runs a Python script in it as root.
 
-User-Mode Linux as a rule: a run takes less than a minute. Its nftables cannot guard, so now and then, and after a
-change of datapath/firewall/overlay_firewall.py, run the same in QEMU with a distribution's kernel, which takes minutes
-(`apt-get install qemu-system-x86`; `apt-get download linux-image-6.12…-cloud-amd64`; `dpkg -x` it; name the folder):
+The default is User-Mode Linux, where a run takes less than a minute. Its nftables cannot run the overlay firewall, so
+also run the tests in QEMU with a distribution's kernel, occasionally and after changing
+datapath/firewall/overlay_firewall.py. That takes minutes. Run `apt-get install qemu-system-x86` and
+`apt-get download linux-image-6.12…-cloud-amd64`, unpack the kernel with `dpkg -x`, and pass its directory:
 
     WEAVE_VM_KERNEL=/tmp/kernel pytest tests/vm
 """

@@ -1,6 +1,6 @@
-"""A container calls services by IPVS, as kube-proxy has them in that mode: `ipvs_in_guest.py FOLDER`.
+"""Connects from a container to IPVS services, set up as in kube-proxy's IPVS mode: `ipvs_in_guest.py FOLDER`.
 
-Writes FOLDER/seen.json, which says who answered; test_ipvs.py says who must.
+It runs in a guest kernel, and writes which endpoints responded to FOLDER/seen.json, which `test_ipvs.py` checks.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Loads kernel modules with what they depend on, without kmod: `modules.py FOLDER NAME...`. Runs in the guest.
+"""Loads kernel modules and their dependencies in the guest, without kmod: `modules.py FOLDER NAME...`.
 
-A name that ends in `?` is optional: if that module cannot be loaded, a line says so. What a module needs is read from
-the module itself, so that a package merely unpacked will do.
+A name that ends in `?` is optional: a failure to load it only prints a message. Dependencies are read from the modules
+themselves, so an unpacked kernel package is sufficient.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs in a kernel of its own, whose limits may be changed; see `test_neighbour_table.py`."""
+"""The guest side of `test_neighbour_table.py`: it runs in a guest kernel, whose neighbour cache limits may change."""
 
 from __future__ import annotations
 

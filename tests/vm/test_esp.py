@@ -1,6 +1,6 @@
-"""VXLAN inside ESP, in another kernel: what `esp_in_guest.py` has seen there is what must be.
+"""Tests ESP-encrypted VXLAN in a guest kernel, by checking the results of `esp_in_guest.py`.
 
-The guest boots once for all of these.
+The guest boots once for all tests in this file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A guest that does not boot is booted again, and a script that fails is not run again. No kernel is needed."""
+"""Tests that the guest runner retries a failed boot, but not a failed script. No guest kernel is needed."""
 
 from __future__ import annotations
 

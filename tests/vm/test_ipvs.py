@@ -1,4 +1,4 @@
-"""Policies hold for services by IPVS, which needs another kernel. `ipvs_in_guest.py` says what it has seen there."""
+"""Tests that network policies apply to IPVS services, by running `ipvs_in_guest.py` in a guest kernel."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What passes on a cable, as seen by AF_PACKET, and means to put frames there past every rule of the sender."""
+"""Captures frames on a link with AF_PACKET, and injects frames that bypass the sender's firewall and IPsec policies."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 #!/usr/bin/python3
-"""Stands in for the router of Weave Net's add-on, and for the migration gateway. Standard library only.
+"""A stub of the router in Weave Net's Kubernetes add-on, and of the migration gateway. Standard library only.
 
-It switches frames between a TAP device on the bridge `weave` and its peers, over UDP. Node N owns the Nth quarter of
-the range, and the last quarter belongs to nobody who is alive.
+It switches frames over UDP between its peers and a TAP device on the bridge `weave`. Node N owns the Nth quarter of the
+IP range, and no live node owns the last quarter.
 """
 
 import contextlib
