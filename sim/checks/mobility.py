@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.attach.gratuitous_arp import AGAIN_MS
 from core.kernel.objects import ContainerAddress
 from core.replica import Replica
 from sim.expected.state import Violation
@@ -35,7 +36,8 @@ class MobilityChecks:
     notifications. In those cases, the entry is left to expire by itself.
 
     A slow disk extends the deadline by its delay, because a host reports misdirected frames in a replicated record, and
-    must write that record to disk before sending it.
+    must write that record to disk before sending it. If a path lost the first announcement, the deadline begins with
+    the scheduled repetition: the path may have recovered before any host detected the failure.
     """
 
     def __init__(self, simulation: Simulation) -> None:
@@ -65,7 +67,7 @@ class MobilityChecks:
             # A new holder, or a restart of either agent, restarts the deadline.
             episode = (other.index, target.endpoint, target.ifindex, other.life, host.life)
             before, since_us = self._lost.get(flow, (None, 0))
-            lost[flow] = (episode, since_us if before == episode else max(now_us, self._written_us))
+            lost[flow] = (episode, since_us if before == episode else self._start_us(ip))
             if now_us - lost[flow][1] > LIMIT_US:
                 cached = self._traffic.neighbours.look_up(host, plug, ip)
                 raise Violation(
@@ -73,6 +75,12 @@ class MobilityChecks:
                     f"{'/'.join(target.endpoint)} on {other.name}: its neighbour cache has {cached}, not {target.mac}"
                 )
         self._lost = lost
+
+    def _start_us(self, ip: str) -> int:
+        """Return when the deadline begins for a cache entry that has just been found stale."""
+        _, lost_us = self._traffic.first_announcements.get(ip, ("", None))
+        repeated_us = 0 if lost_us is None else lost_us + AGAIN_MS * 1000
+        return max(self._simulation.world.now_us, self._written_us, repeated_us)
 
     def _note_arrivals(self) -> None:
         """Record the holders of the moving addresses, and whether a notification of the move may have been lost."""

@@ -37,6 +37,9 @@ class Traffic:
         self.neighbours = NeighbourCaches(hosts, self.send, clock)
         self.talked: dict[int, dict[int, None]] = {}
         """Per host, the short ids to which it has sent frames since its agent last polled."""
+        self.first_announcements: dict[str, tuple[str, int | None]] = {}
+        """Per IP address, its newest MAC address, and when a path lost the first announcement of it, if one did."""
+        self._clock = clock
         self._tunnels = tunnels
         self._network = network
         self._by_address = {address_of(host.index): host.index for host in hosts}
@@ -57,7 +60,11 @@ class Traffic:
             return
         mac = host.config.peer if plug is None else plug.mac
         for ip in _ips(addresses or host.kernel.addresses_of(place)) or ("",):
-            self.neighbours.announced(self.send(host, plug, EVERYBODY, _arp(ip, ip)), mac, ip)
+            trace = self.send(host, plug, EVERYBODY, _arp(ip, ip))
+            self.neighbours.announced(trace, mac, ip)
+            if self.first_announcements.get(ip, ("", None))[0] != mac:
+                is_lost = any(drop.why == "cut" for drop in trace.drops)
+                self.first_announcements[ip] = (mac, self._clock() if is_lost else None)
 
     def answers(self, host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:
         """Probe for addresses, and return each one that a reachable container has, with its MAC address."""
