@@ -27,7 +27,7 @@ READ_SIZE = 1 << 20
 POLL_S = 0.05
 OPTIONS = (
     "--headless",
-    "--no-sandbox",  # tests run as root, and it opens nothing but our own page
+    "--no-sandbox",  # Tests run as root, and the browser opens only our own pages.
     "--disable-gpu",
     "--disable-dev-shm-usage",
     "--no-first-run",
@@ -40,29 +40,29 @@ OPTIONS = (
 
 
 class BrowserError(Exception):
-    """The browser does not do what it should; the text says what."""
+    """The browser failed or timed out. The message gives the reason."""
 
 
 def find() -> str | None:
-    """Return where Chromium is; None when it is not installed."""
+    """Return the path of Chromium, or None if it is not installed."""
     return shutil.which(PROGRAM)
 
 
 class Browser:
-    """One browser with one page."""
+    """A browser with a single tab."""
 
     def __init__(self, *, size: tuple[int, int] = (1280, 800), prefix: Sequence[str] = ()) -> None:
-        """Start it; `prefix` are words before the command, such as `ip netns exec NAME`. Raises: BrowserError."""
+        """Start the browser. `prefix` is a command prefix, such as `ip netns exec NAME`. Raises: BrowserError."""
         program = find()
         if program is None:
             raise BrowserError(f"{PROGRAM} is missing; './setup.sh VENV test' installs it")
         self.console: list[str] = []
-        """What the page has said on its console, and its errors: violations of its security policy among them."""
+        """The page's console messages and errors, including Content Security Policy violations."""
         self._home = tempfile.TemporaryDirectory(prefix="weave-page-", ignore_cleanup_errors=True)
         told, self._to = os.pipe()
         self._from, answers = os.pipe()
         options = (*OPTIONS, f"--window-size={size[0]},{size[1]}", f"--user-data-dir={self._home.name}", "about:blank")
-        # It reads from descriptor 3 and writes to 4.
+        # Chromium reads commands from file descriptor 3 and writes responses to 4.
         moving = f'exec 3<&{told} 4>&{answers} && exec "$@"'
         self._process = subprocess.Popen(
             (*prefix, "/bin/bash", "-c", moving, "bash", program, *options),
@@ -92,7 +92,7 @@ class Browser:
         self.close()
 
     def close(self) -> None:
-        """End it and all its processes."""
+        """Stop the browser and all its processes."""
         os.close(self._to)
         try:
             self._process.wait(5)
@@ -103,7 +103,7 @@ class Browser:
         self._home.cleanup()
 
     def open(self, url: str) -> None:
-        """Go to a page, and return when it has loaded. Raises: BrowserError."""
+        """Navigate to a URL, and wait until the page has loaded. Raises: BrowserError."""
         self.console.clear()
         answer = self._call("Page.navigate", url=url)
         if answer.get("errorText"):
@@ -111,19 +111,19 @@ class Browser:
         self.wait_for("document.readyState === 'complete'")
 
     def block(self, *urls: str) -> None:
-        """Let no file arrive whose address matches one of these patterns, and all others again."""
+        """Block requests for URLs that match these patterns, replacing any earlier patterns."""
         self._call("Network.enable")
         self._call("Network.setBlockedURLs", urls=urls)
 
-    def evaluate(self, expression: str) -> Any:  # whatever the expression is
-        """Return the value of an expression of JavaScript, awaited. Raises: BrowserError."""
+    def evaluate(self, expression: str) -> Any:  # Any: the type depends on the expression.
+        """Evaluate a JavaScript expression, await it if it is a promise, and return its value. Raises: BrowserError."""
         told = self._call("Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True)
         if "exceptionDetails" in told:
             raise BrowserError(f"{expression}: {told['exceptionDetails']}")
         return told["result"].get("value")
 
-    def wait_for(self, expression: str, timeout_s: float = TIMEOUT_S) -> Any:  # as above
-        """Return the value of an expression once it is true. Raises: BrowserError."""
+    def wait_for(self, expression: str, timeout_s: float = TIMEOUT_S) -> Any:  # Any: as in `evaluate`.
+        """Poll an expression until it is truthy, and return its value. Raises: BrowserError."""
         deadline = time.monotonic() + timeout_s
         while not (value := self.evaluate(expression)):
             if time.monotonic() > deadline:
@@ -132,7 +132,7 @@ class Browser:
         return value
 
     def press(self, key: str) -> None:
-        """Press and release a key, by the name that `KeyboardEvent.key` has."""
+        """Press and release a key, given its `KeyboardEvent.key` name."""
         text = {"Enter": "\r", " ": " "}.get(key, key if len(key) == 1 else "")
         code = {"Enter": 13, "Escape": 27, "Tab": 9}.get(key, 37 + ARROWS.index(key) if key in ARROWS else 0)
         about = {"key": key, "windowsVirtualKeyCode": code, "code": key}
@@ -140,21 +140,21 @@ class Browser:
         self._call("Input.dispatchKeyEvent", type="keyUp", **about)
 
     def device(self, width: int, height: int, *, is_phone: bool = False, ratio: float = 1.0) -> None:
-        """Pretend to have a screen of some size."""
+        """Emulate a screen of the given size."""
         self._call(
             "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=ratio, mobile=is_phone
         )
 
     def colours(self, scheme: str) -> None:
-        """Prefer `light` or `dark`."""
+        """Set the preferred colour scheme to `light` or `dark`."""
         self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     def screenshot(self, path: Path) -> None:
-        """Write what is seen as a PNG file."""
+        """Save a screenshot of the viewport as a PNG file."""
         path.write_bytes(base64.b64decode(self._call("Page.captureScreenshot", format="png")["data"]))
 
     def processes(self) -> tuple[int, ...]:
-        """Return the numbers of all its processes: they are one group."""
+        """Return the PIDs of all processes in the browser's process group."""
         numbers = [int(path.name) for path in Path("/proc").iterdir() if path.name.isdigit()]
         return tuple(number for number in numbers if _group_of(number) == self._process.pid)
 
@@ -198,7 +198,7 @@ class Browser:
 
 
 def _group_of(pid: int) -> int:
-    """Return the group of a process; 0 when it has ended meanwhile."""
+    """Return the process group ID of a process, or 0 if it has exited."""
     try:
         return os.getpgid(pid)
     except ProcessLookupError:
@@ -206,4 +206,4 @@ def _group_of(pid: int) -> int:
 
 
 ARROWS = ("ArrowLeft", "ArrowUp", "ArrowRight", "ArrowDown")
-"""In the order of their codes, from 37."""
+"""In the order of their key codes, starting at 37."""

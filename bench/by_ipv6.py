@@ -27,7 +27,7 @@ ADDRESSES = {"A": "fd00:6783::a", "B": "fd00:6783::b"}
 
 
 def lab_text(name: str, *, is_ipv6: bool) -> str:
-    """Return the file of a lab with two hosts, A and B, and a container on each."""
+    """Return the lab file for two hosts, A and B, with one container each."""
     lines = [f'[lab]\nname = "bench-{name}"']
     for host, other in (("A", "B"), ("B", "A")):
         lines.append(f'[[host]]\nname = "{host}"')
@@ -41,7 +41,7 @@ def lab_text(name: str, *, is_ipv6: bool) -> str:
 
 
 def main() -> int:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
     costs: dict[tuple[str, str], list[float]] = {}
     with ExitStack() as stack:
@@ -66,7 +66,7 @@ def main() -> int:
 
 
 def cost(program: Path, path: Network, kind: str, amount: int) -> float:
-    """Return the processor time in nanoseconds, per datagram or KiB."""
+    """Return the CPU time in nanoseconds, per datagram or per KiB."""
     words = (str(program), path.source, path.target, path.address, kind, str(amount))
     return float(subprocess.run(words, capture_output=True, text=True, check=True).stdout)
 

@@ -28,9 +28,9 @@ from adapters.command.lab.hosts import Lab
 REFERENCE = Path("/usr/lib/cni/bridge")
 ROUNDS = 25
 CROWD = 100
-"""Containers that are there already in the second half."""
+"""Number of containers that are added before the second measurement."""
 SETTLE_S = 6.0
-"""Until the addresses of new containers have been announced again."""
+"""Long enough for the repeated announcements of the new containers' addresses to finish."""
 LAB = """
 [lab]
 name = "bench-cni"
@@ -41,7 +41,7 @@ launch = ["--ipalloc-init", "consensus=1", "--no-dns"]
 
 
 def cni_figures() -> dict[str, float]:
-    """Return what was measured; nothing without the reference plugin."""
+    """Run the benchmark and return the results, which are empty if the reference plugin is missing."""
     if not REFERENCE.exists():
         print(f"{REFERENCE} is missing, so CNI is not measured: install containernetworking-plugins", flush=True)
         return {}
@@ -56,7 +56,7 @@ def cni_figures() -> dict[str, float]:
             "ipam": ranges | {"routes": [{"dst": "0.0.0.0/0"}]},
         }
         sandboxes = _sandboxes(lab)
-        # The first call also gives the host an address, and makes the bridge.
+        # Warm up: the first call also assigns the host an address and creates the bridge.
         for config in (ours, theirs):
             _add_ms(lab, config, *next(sandboxes))
         for name, crowd in (("", 0), ("_in_crowd", CROWD)):
@@ -70,7 +70,7 @@ def cni_figures() -> dict[str, float]:
 
 
 def cni_lines(agent: Mapping[str, float]) -> Iterator[str]:
-    """Yield what was measured, for people."""
+    """Format the results as lines of text."""
     for name, where in (("", "alone"), ("_in_crowd", f"beside {CROWD} containers")):
         if f"cni_add{name}_ms" in agent:
             spent, ratio = agent[f"cni_add{name}_ms"], agent[f"cni_add{name}_ratio"]
@@ -78,7 +78,7 @@ def cni_lines(agent: Mapping[str, float]) -> Iterator[str]:
 
 
 def _sandboxes(lab: Lab) -> Iterator[tuple[str, str]]:
-    """Make network namespaces, as runtimes do before they call a plugin; yield a container's identity and the path."""
+    """Create network namespaces, as a runtime does before it calls a plugin. Yield each container ID and path."""
     for number in itertools.count():
         lab.add_container("A", f"c{number}")
         yield f"c{number}", str(lab.namespace("A", f"c{number}").path)

@@ -25,7 +25,7 @@ SIZES = {10: ("idle", "join"), 40: ("idle", "stall", "join"), 100: ("idle", "sta
 SETTLE_S, IDLE_S = 40.0, 20.0
 STALL_S = 45.0
 RECOVERY_S = 30.0
-"""The CPU time of a recovery is counted until this long after the hosts are one network again."""
+"""Recovery CPU time is counted until this long after the hosts have reconverged."""
 JOINS, JOIN_S = 2, 10.0
 """The number of hosts that join one after the other, and how long each of them is observed."""
 ROWS = (
@@ -115,7 +115,7 @@ def _recover(hosts: SwitchedHosts) -> Results:
     before = hosts.usage()
     hosts.stall(hosts.launched, STALL_S)
     resumed_s = time.monotonic()
-    # Agents that give up on their neighbours need a moment to show it.
+    # If agents time out their neighbours, their status takes a moment to reflect that.
     time.sleep(5)
     hosts.await_one_network()
     recover_s = time.monotonic() - resumed_s
@@ -125,7 +125,7 @@ def _recover(hosts: SwitchedHosts) -> Results:
 
 
 def _join(hosts: SwitchedHosts) -> Results:
-    """Measure what existing hosts use while others join, including their idle cost during that time."""
+    """Measure the CPU time of existing hosts while others join, including their idle cost during that time."""
     existing = tuple(hosts.launched)
     before = hosts.usage(existing)
     for _ in range(JOINS):

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the kernel spends on a packet: one pinned thread sends and receives, so that all work is done in its own time.
+// Measures the kernel's CPU time per packet. One pinned thread sends and receives, so all work is charged to it.
 //
 //   cost NETNS_FROM NETNS_TO ADDRESS udp|pingpong|tcp COUNT
 //
-// Prints nanoseconds of thread time per datagram, per round trip, or per KiB. COUNT is datagrams, round trips or MiB.
+// Prints nanoseconds of thread CPU time per datagram, round trip or KiB. COUNT is datagrams, round trips or MiB.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <errno.h>
@@ -83,8 +83,8 @@ static double datagrams(int from, int to, long count, int answer)
 	return (now() - begin) / count;
 }
 
-// The sender always has more to send than the receiver takes, as in any long transfer. Otherwise each call of `send` would end
-// in a small packet with an answer of its own.
+// The sender always has more data queued than the receiver reads, as in any bulk transfer. Otherwise each `send` would
+// end in a small segment with its own ACK.
 static double stream(int from, int to, long mib)
 {
 	static char data[CHUNK];
@@ -119,7 +119,7 @@ int main(int argc, char **argv)
 	inet_pton(AF_INET, argv[3], &at.sin_addr);
 	int to = socket_in(argv[2], is_tcp ? SOCK_STREAM : SOCK_DGRAM), yes = 1, window = WINDOW;
 	setsockopt(to, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof(yes));
-	// With a window that the kernel chooses anew each time, figures would differ more.
+	// TCP window autotuning would make the results vary more.
 	if (is_tcp)
 		setsockopt(to, SOL_SOCKET, SO_RCVBUFFORCE, &window, sizeof(window));
 	if (bind(to, (void *)&at, sizeof(at)) < 0 || (is_tcp && listen(to, 1) < 0))

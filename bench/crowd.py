@@ -31,17 +31,17 @@ from crdt.store import Store
 
 PEERS, CONTAINERS = 100, 1_000
 BORN = 1_795_000_000
-"""Incarnation of all: seconds since 1970."""
+"""The incarnation of every host, in seconds since 1970."""
 UNIVERSE = "10.32.0.0/12"
 KINDS = ("web", "db", "cache", "api", "batch")
 TRANSPORTS = ("fastdp", "fastdp", "fastdp", "sleeve", "stream")
 
 
 class Crowd:
-    """The facts, and more of them when asked."""
+    """The facts of a synthetic network, to which containers can be added."""
 
     def __init__(self, peers: int = PEERS, containers: int = CONTAINERS, seed: int = 7) -> None:
-        """Make them all; equal arguments make equal facts."""
+        """Generate the facts. The same arguments produce the same facts."""
         self._random = random.Random(seed)
         self.names = tuple(PeerName(f"7e:00:00:00:{index >> 8:02x}:{index & 255:02x}") for index in range(peers))
         universe = universe_of(UNIVERSE)
@@ -74,7 +74,7 @@ class Crowd:
             self.attach(index % peers)
 
     def attach(self, host: int) -> tuple[Origin, list[Change]]:
-        """Give one more container to a host; return who said so, and what."""
+        """Add a container to a host, and return the origin and the changes that it wrote."""
         number = self._count
         self._count += 1
         peer, name = self.names[host], f"{KINDS[number % len(KINDS)]}{number}"
@@ -98,7 +98,7 @@ class Crowd:
         return origin, facts
 
     def _links(self) -> dict[tuple[int, int], str]:
-        """Join the hosts to a line with chords, three connections each; now and then one that carries nothing."""
+        """Link the hosts in a line with chords, about three links per host. Some links have no working transport."""
         count, found = len(self.names), dict(self._line())
         for _ in range(2 * count):
             one, two = sorted(self._random.sample(range(count), 2))

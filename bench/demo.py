@@ -35,11 +35,11 @@ BROADCAST = "255.255.255.255"
 PORT = 5300
 CONVERGE_TIMEOUT_S = 60.0
 POLL_S = 0.2
-# A copy that comes late is still a copy: wait longer than any relay takes.
+# Longer than any relay delay, so that late duplicates are counted too.
 SETTLE_S = 0.5
 TCP_SECONDS = 3
 PING_INTERVAL_S = 0.001
-# Into the stream of pings, well clear of both ends.
+# How long the ping runs before and after a disruption.
 STRIKE_AFTER_S = 1.0
 PROCESS_TIMEOUT_S = 60.0
 IS_VERBOSE = os.environ.get("VERBOSE", "") not in ("", "0")
@@ -53,16 +53,16 @@ Next:  make play             the same hosts stay running, with the page in the b
 
 
 class Demo:
-    """One run: the lab, the addresses of its containers, and what failed so far."""
+    """One run of the demo: the lab, its containers' addresses, and the checks that have failed so far."""
 
     def __init__(self, lab: Lab) -> None:
-        """Take a lab that is up."""
+        """`lab` must already be running."""
         self.lab = lab
         self.failures: list[str] = []
         self.addresses: dict[str, str] = {}
 
     def run(self) -> None:
-        """Take all steps in order."""
+        """Run all steps in order."""
         self.underlay()
         self.converge("the agents have found each other and divided the addresses")
         if IS_VERBOSE:
@@ -82,25 +82,25 @@ class Demo:
     # -- checks ------------------------------------------------------------------------------------------------------
 
     def check(self, text: str, is_so: bool, detail: str = "") -> None:
-        """Print one mark; a cross is remembered."""
+        """Print the result of a check, and record it if it failed."""
         print(f"  {'✓' if is_so else '✗'} {text}{f': {detail}' if detail else ''}", flush=True)
         if not is_so:
             self.failures.append(text)
 
     def underlay(self) -> None:
-        """Show that A and C have no path of their own."""
+        """Check that A and C have no direct underlay path."""
         near = self.lab.run("A", "ping", "-c1", "-W1", self.lab.address("B", "A")).returncode
         far = self.lab.run("A", "ping", "-c1", "-W1", self.lab.address("C", "B")).returncode
         self.check("no cable joins A and C, so B must pass their packets on", near == 0 and far != 0)
 
     def converge(self, text: str) -> None:
-        """Wait until all hosts report the same whole mesh."""
+        """Wait until all hosts report the same, complete topology."""
         begin = time.monotonic()
         views = self.wait_for_views(lambda found: is_whole(found) and are_equal(found))
         self.check(text, is_whole(views) and are_equal(views), f"{time.monotonic() - begin:.1f} s")
 
     def show(self) -> None:
-        """Print what an operator would look at."""
+        """Print the output of the status commands on each host."""
         for words in (("status",), ("status", "connections"), ("status", "peers"), ("status", "ipam"), ("ps",)):
             title(f"weave {' '.join(words)}")
             for host in HOSTS:
@@ -110,7 +110,7 @@ class Demo:
                     self.check(f"weave {' '.join(words)} on {host}", False, done.stderr.strip() or "no output")
 
     def read_addresses(self) -> None:
-        """Ask the containers themselves, not the agent, which addresses they have."""
+        """Read the addresses from the containers' interfaces instead of relying on the agent."""
         for container in self.lab.file.containers:
             place = f"{container.host}.{container.name}"
             shown = self.lab.run(place, "ip", "-4", "-o", "addr", "show", "dev", DEVICE).stdout
@@ -120,7 +120,7 @@ class Demo:
             self.addresses[place] = found[1]
 
     def ping_all(self, text: str) -> None:
-        """Ping every container from every other, all at once."""
+        """Ping every container from every other, concurrently."""
         pairs = [(a, b) for a in self.addresses for b in self.addresses if a != b]
         running = [(a, b, self.lab.start(a, "ping", "-c3", "-i0.2", "-W1", "-q", self.addresses[b])) for a, b in pairs]
         lost = []
@@ -131,7 +131,7 @@ class Demo:
         self.check(f"{text} ({len(pairs)} pairs)", not lost, f"not so: {' '.join(lost)}" if lost else "0 lost")
 
     def ping_name(self, name: str) -> None:
-        """Ping a container of C by its name, from A."""
+        """Ping a container on C by its DNS name, from A."""
         until, address = time.monotonic() + CONVERGE_TIMEOUT_S, self.addresses[f"C.{name}"]
         while (done := self.lab.run("A.a1", "ping", "-c1", "-W1", name)).returncode and time.monotonic() < until:
             time.sleep(POLL_S)
@@ -139,7 +139,7 @@ class Demo:
         self.check(f"'ping {name}' on A finds that container on C", is_answered, done.stderr.strip() or address)
 
     def flood(self) -> None:
-        """Every container says one broadcast and one multicast datagram; each other hears it exactly once."""
+        """Send one broadcast and one multicast from each container. All others must receive each exactly once."""
         ears = {p: self.lab.start(p, *PROBE, "listen", GROUP, str(PORT), DEVICE) for p in self.addresses}
         for ear in ears.values():
             assert ear.stdout is not None
@@ -184,7 +184,7 @@ class Demo:
         self.check("TCP streams from A to C", got["bytes"] > 0, f"{rate:.2f} Gbit/s over two hops")
 
     def strike(self, what: str, act: Callable[[], object]) -> None:
-        """Do something to B during a 1 kHz ping from A to C, and count what is lost."""
+        """Disrupt B during a 1 kHz ping from A to C, and count the lost packets."""
         ping = self.lab.start("A.a1", "ping", "-n", "-i", str(PING_INTERVAL_S), self.addresses["C.c1"])
         with ThreadPoolExecutor(1) as pool:
             assert ping.stdout is not None
@@ -199,7 +199,7 @@ class Demo:
         ping.wait()
         answers = [int(number) for number in re.findall(r"bytes from .* icmp_seq=(\d+)", reading.result())]
         found = re.search(r"(\d+) packets transmitted", reading.result())
-        # The last one may be on its way when ping ends.
+        # The last ping may still be in flight when `ping` exits.
         sent = int(found[1]) - 1 if found else 0
         lost = (Counter(number % 65_536 for number in range(1, sent + 1)) - Counter(answers)).total()
         extra = ", with duplicates" if "duplicates" in reading.result() else ""
@@ -207,15 +207,15 @@ class Demo:
         self.check(f"no ping is lost when {what}", sent > 0 and not lost and not extra, detail)
 
     def kill_agent(self) -> None:
-        """End B's agent, and all that belongs to it, without a warning."""
+        """Send SIGKILL to B's agent and all other processes on that host."""
         agent_of(self.lab, "B")
         for pid in lab_kernel.processes([self.lab.namespace("B")]):
-            # A tool that the agent has run may have ended meanwhile.
+            # A short-lived subprocess of the agent may have exited already.
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
 
     def partition(self) -> None:
-        """Cut A–B, give out addresses on both sides, heal, compare."""
+        """Cut the link A–B, allocate addresses on both sides, heal the partition, and compare the hosts' views."""
         title("The cable A – B is cut, on purpose; both sides start new containers; the cable is repaired")
         self.lab.cut("A", "B")
         for host, name in (("A", "a3"), ("B", "b3"), ("C", "c3")):
@@ -234,7 +234,7 @@ class Demo:
     # -- views -------------------------------------------------------------------------------------------------------
 
     def wait_for_views(self, is_good: Callable[[dict[str, dict[str, object]]], bool]) -> dict[str, dict[str, object]]:
-        """Ask all hosts again and again until their views are good, or time is up; return the last answers."""
+        """Poll all hosts until their views satisfy `is_good` or the timeout expires. Return the last views."""
         until = time.monotonic() + CONVERGE_TIMEOUT_S
         while True:
             views = {host: self.view(host) for host in HOSTS}
@@ -243,7 +243,7 @@ class Demo:
             time.sleep(POLL_S)
 
     def view(self, host: str) -> dict[str, object]:
-        """Return what a host believes about peers, connections and ranges; empty when it does not answer."""
+        """Return a host's view of peers, connections and ranges; empty if its agent does not respond."""
         done = self.lab.run(host, "weave", "report", timeout_s=PROCESS_TIMEOUT_S)
         if done.returncode:
             return {}
@@ -260,7 +260,7 @@ class Demo:
 
 
 def agent_of(lab: Lab, host: str) -> int:
-    """Return the process id of a host's agent. Raises: LabError when it has none."""
+    """Return the PID of a host's agent. Raises: LabError if it is not running."""
     pid = running_pid(Path(lab.environment(host)["WEAVE_RUNTIME_DIR"]))
     if pid is None:
         raise LabError(f"the agent of {host} has ended by itself")
@@ -268,7 +268,7 @@ def agent_of(lab: Lab, host: str) -> int:
 
 
 def is_whole(views: dict[str, dict[str, object]]) -> bool:
-    """Tell whether every host sees three peers, both links from both ends, and a ring."""
+    """Return whether every host sees three peers, both links from both ends, and a ring."""
     return all(
         view and len(view["peers"]) == 3 and len(view["connections"]) == 4 and view["ranges"]  # type: ignore[arg-type]
         for view in views.values()
@@ -276,7 +276,7 @@ def is_whole(views: dict[str, dict[str, object]]) -> bool:
 
 
 def are_equal(views: dict[str, dict[str, object]]) -> bool:
-    """Tell whether all hosts believe the same."""
+    """Return whether all hosts have the same view."""
     first, *others = views.values()
     return all(other == first for other in others)
 

@@ -38,25 +38,25 @@ features["tx-udp_tnl-segmentation"] = int(sys.argv[2]) > 1
 device.set_features(features)
 """
 SEGMENTS_MAX = 65_535
-"""Segments per super-frame that a device takes unless told otherwise."""
+"""The default `gso_max_segs` of a device."""
 
 
 @dataclass(slots=True)
 class Figures:
-    """Everything that was measured of networks."""
+    """The samples of all networks."""
 
     programs: Path
-    """Where the compiled programs are."""
+    """The directory of the compiled measurement programs."""
     values: dict[str, dict[str, list[float]]] = field(default_factory=dict)
-    """By network and kind of figure, one value per round."""
+    """By network and metric, one value per round."""
 
     def take(self, path: Network) -> None:
-        """Take every figure of one network once."""
+        """Take one sample of every metric on a network."""
         self._record(path.name, tcp_figures(path))
         self._record(path.name, round_trip(path))
         self._record(path.name, {"small": self._run("flood", path, str(FLOOD_MS))})
         if path.workers:
-            # The rest is what one thread spends on a packet, and here several processes share the work.
+            # The other metrics are the per-packet CPU time of one thread, but here several processes share the work.
             self._record(path.name, {"resident": max(map(resident_mb, path.workers))})
             return
         self.take_datagram_cost(path, path.name)
@@ -64,11 +64,11 @@ class Figures:
         self._record(path.name, {"bulk": self._run("cost", path, "tcp", str(STREAM_MIB))})
 
     def take_datagram_cost(self, path: Network, name: str) -> None:
-        """Take what a datagram costs, under a name of its own."""
+        """Sample the CPU cost per datagram, and record it under `name`."""
         self._record(name, {"udp": self._run("cost", path, "udp", str(DATAGRAMS))})
 
     def take_uncoalesced(self, path: Network) -> None:
-        """Take the throughput of TCP while the underlay neither cuts nor joins packets."""
+        """Sample TCP throughput while the underlay has no segmentation or receive offload."""
         self._record(path.name, {f"uncoalesced {kind}": value for kind, value in tcp_figures(path).items()})
 
     def _run(self, program: str, path: Network, *arguments: str) -> float:
@@ -86,7 +86,7 @@ def inside(netns: str, *words: str) -> str:
 
 
 def tcp_figures(path: Network) -> dict[str, float]:
-    """Measure one TCP stream: Gbit/s, and processor seconds that the sleeve on both ends spends on a GB."""
+    """Measure one TCP stream: its Gbit/s and, for a userspace datapath, the CPU seconds per GB at both ends."""
     before = sum(map(cpu_seconds, path.workers))
     with _server(path, "sink", PORT) as sink:
         inside(path.source, *PROBE, "pour", path.address, PORT, TCP_SECONDS)
@@ -98,7 +98,7 @@ def tcp_figures(path: Network) -> dict[str, float]:
 
 
 def round_trip(path: Network) -> dict[str, float]:
-    """Measure round trips of small datagrams between two processes: median and 99th percentile, in microseconds."""
+    """Measure the round-trip time of small datagrams: the median and the 99th percentile, in microseconds."""
     with _server(path, "echo", PORT, str(PINGS)) as echo:
         answer = json.loads(inside(path.source, *PROBE, "ask", path.address, PORT, str(PINGS)))
         echo.communicate(timeout=60)
@@ -107,7 +107,7 @@ def round_trip(path: Network) -> dict[str, float]:
 
 @contextmanager
 def _server(path: Network, *words: str) -> Iterator[subprocess.Popen[str]]:
-    """Run a probe at the far end, and wait until it serves."""
+    """Start a probe server in the target namespace, and wait until it is listening."""
     command = ("nsenter", f"--net={path.target}", *PROBE, *words)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
@@ -119,7 +119,7 @@ def _server(path: Network, *words: str) -> Iterator[subprocess.Popen[str]]:
 
 
 def with_filters(paths: tuple[Network, ...]) -> bool:
-    """Let every host filter bridged packets and track connections, as Docker hosts do; say whether this kernel can."""
+    """Enable br_netfilter and conntrack on every host, as on Docker hosts. Return whether the kernel supports it."""
     if not _filter_bridges(paths, is_on=True):
         return False
     for host in dict.fromkeys(host for path in paths for host in path.hosts):
@@ -128,12 +128,12 @@ def with_filters(paths: tuple[Network, ...]) -> bool:
 
 
 def without_filters(paths: tuple[Network, ...]) -> None:
-    """Let no host filter bridged packets, which some kernels do in every new namespace."""
+    """Disable br_netfilter on every host. Some kernels enable it in every new namespace."""
     _filter_bridges(paths, is_on=False)
 
 
 def _filter_bridges(paths: tuple[Network, ...], *, is_on: bool) -> bool:
-    """Set whether bridged packets are filtered; say whether this kernel can do it."""
+    """Enable or disable br_netfilter, and return whether the kernel supports it."""
     for host in dict.fromkeys(host for path in paths for host in path.hosts):
         try:
             inside(f"/run/netns/{host}", "sysctl", "-qw", f"net.bridge.bridge-nf-call-iptables={int(is_on)}")
@@ -145,8 +145,10 @@ def _filter_bridges(paths: tuple[Network, ...], *, is_on: bool) -> bool:
 
 @contextmanager
 def without_coalescing(paths: tuple[Network, ...]) -> Iterator[None]:
-    """Have no packet above the MTU between hosts: nothing is cut behind the sender's device, and nothing joined before
-    the receiver's stack, for a pair of veth devices joins nothing unless it is told to."""
+    """Limit packets between hosts to the MTU by disabling segmentation offload on the underlay devices.
+
+    The receiver does not coalesce packets either, because GRO is off by default on veth devices.
+    """
     _set_segments(paths, 1)
     try:
         yield
@@ -158,18 +160,18 @@ def _set_segments(paths: tuple[Network, ...], count: int) -> None:
     for path in paths:
         for host, device in path.cables:
             sh("ip", "-n", host, "link", "set", device, "gso_max_segs", str(count))
-            # What eBPF has wrapped into VXLAN is cut only by a device that cannot do so itself.
+            # Packets that eBPF has encapsulated in VXLAN are segmented only if the device lacks tunnel offload.
             inside(f"/run/netns/{host}", sys.executable, "-c", CUT_TUNNELS, device, str(count))
 
 
 def cpu_seconds(pid: int) -> float:
-    """Return the processor time a process has used."""
+    """Return the CPU time that a process has used."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def resident_mb(pid: int) -> float:
-    """Return the memory a process holds."""
+    """Return the resident set size of a process."""
     found = re.search(r"VmRSS:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
     assert found
     return int(found[1]) / 1024

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// How many small datagrams get through: one process sends as many as it can, another counts those that arrive.
+// Measures the packet rate for small datagrams: one process sends as fast as it can, and another counts arrivals.
 //
 //   flood NETNS_FROM NETNS_TO ADDRESS MILLISECONDS
 //
-// Prints datagrams of 64 bytes delivered per second. Batched calls, so that the sender is not what is measured.
+// Prints the 64-byte datagrams delivered per second. System calls are batched so that the sender is not the bottleneck.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <fcntl.h>

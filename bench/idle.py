@@ -23,11 +23,11 @@ from adapters.command.lab.hosts import Lab
 HOSTS, SECONDS = 5, 20.0
 CONNECTED_MAX_S = 180.0
 QUIET_S = 45.0
-"""After the last connection: what has just come up is looked at more closely."""
+"""Delay after the last connection is established, because new connections are probed more often."""
 
 
 def lab_text(count: int, *launch: str) -> str:
-    """Return a lab of hosts that all have a cable to all."""
+    """Return the lab file for a full mesh of hosts."""
     names = [f"h{number}" for number in range(1, count + 1)]
     options = json.dumps(["--no-dns", "--ipalloc-init", f"consensus={count}", *launch])
     lines = ["[lab]", f'name = "idle{os.getpid()}"', f"launch = {options}"]
@@ -37,7 +37,7 @@ def lab_text(count: int, *launch: str) -> str:
 
 
 def processes(lab: Lab, host: str) -> Iterator[tuple[str, int]]:
-    """Yield the processes in a host's network namespace, each with what it is."""
+    """Yield the role and PID of each process in a host's network namespace."""
     inode = os.stat(lab.namespace(host).path).st_ino
     for folder in Path("/proc").glob("[0-9]*"):
         try:
@@ -45,23 +45,23 @@ def processes(lab: Lab, host: str) -> Iterator[tuple[str, int]]:
                 words = (folder / "cmdline").read_text().split("\0")
                 yield ("worker" if "datapath.sleeve" in words else Path(words[1]).name or "agent"), int(folder.name)
         except OSError:
-            # It has ended meanwhile.
+            # The process has exited.
             continue
 
 
 def processor_ns(pid: int) -> int:
-    """Return the processor time that a process has used, all its threads together."""
+    """Return the CPU time that a process has used, summed over its threads."""
     return sum(int((task / "schedstat").read_text().split()[0]) for task in Path(f"/proc/{pid}/task").iterdir())
 
 
 def sent_bytes(lab: Lab, host: str) -> int:
-    """Return what a host has sent on its cables."""
+    """Return the number of bytes that a host has sent on its underlay links."""
     shown = json.loads(lab.run(host, "ip", "-s", "-j", "link", "show").stdout)
     return sum(link["stats64"]["tx"]["bytes"] for link in shown if link["ifname"].startswith("to-"))
 
 
 def connected_s(lab: Lab, count: int) -> float:
-    """Return after how many seconds every host has frames pass to every other."""
+    """Wait until every host has a fastdp connection to every other, and return how many seconds that took."""
     begin = time.monotonic()
     waiting = [host.name for host in lab.file.hosts]
     while waiting and time.monotonic() - begin < CONNECTED_MAX_S:
@@ -74,7 +74,7 @@ def connected_s(lab: Lab, count: int) -> float:
 
 
 def main(arguments: list[str]) -> int:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     count = int(arguments[0]) if arguments else HOSTS
     seconds = float(arguments[1]) if len(arguments) > 1 else SECONDS
     text = lab_text(count, *arguments[2:])

@@ -20,12 +20,12 @@ from sim.large_network import LargeNetwork
 
 IDLE_S = 30
 OLDER = "c0070a8d"
-"""Version 0.3.0, whose hosts link each to each."""
+"""The commit of version 0.3.0, whose hosts form a full mesh."""
 
 
 def main(size: int, story: str = "") -> None:
-    """Play one story."""
-    # Nearly all objects live to the end, and looking through them would take half of the time.
+    """Run one variant of the benchmark."""
+    # Nearly all objects live until the end, so garbage collection would waste half of the run time.
     gc.set_threshold(10_000_000)
     older = Release(OLDER).start if story == "upgrade" else None
     network = LargeNetwork(size, with_nats=story == "nats", older=older)

@@ -24,16 +24,16 @@ ROOT = Path(__file__).parents[1]
 SERVER = ROOT / "tests" / "unit" / "adapters" / "agent" / "web_ui" / "sample_network.py"
 HOSTS, CONTAINERS = 200, 5_000
 LARGEST = (1_000, 30_000)
-"""Hosts and containers with which the start is measured, that of the browser included."""
+"""The numbers of hosts and containers for measuring the startup time, which includes the browser's."""
 CLOSER = "for (let step = 0; step < 3; step += 1) document.getElementById('closer').click()"
 PICTURES = (("picture", 3, 8, (1280, 760)), ("picture-crowd", HOSTS, CONTAINERS, (1440, 900)))
 """Name, hosts, containers, and size in pixels."""
 SETTLE_S = 3.0
-"""Until the picture has come to rest and shows the first rates."""
+"""Long enough for the topology map to settle and show the first traffic rates."""
 
 
 def large_page_figures() -> dict[str, float]:
-    """Measure while somebody zooms: first from afar, then three steps closer."""
+    """Measure during continuous zooming, first in the overview and then zoomed in by three steps."""
     figures = {}
     with _opened(HOSTS, CONTAINERS, (1440, 900)) as browser:
         for name, action in (("afar", ""), ("near", CLOSER)):
@@ -48,7 +48,7 @@ def large_page_figures() -> dict[str, float]:
 
 
 def large_page_line(figures: dict[str, float]) -> str:
-    """Return what was measured, for the table."""
+    """Format the results as one line."""
     return (
         f"the page with {HOSTS} hosts and {CONTAINERS:,} containers: "
         f"{figures['large_page_afar_frames_per_second']:.0f} frames a second (target ≥ 30), "
@@ -60,7 +60,7 @@ def large_page_line(figures: dict[str, float]) -> str:
 
 
 def draw_manual() -> None:
-    """Write the pictures of the manual."""
+    """Save the screenshots for the manual."""
     for name, hosts, containers, size in PICTURES:
         with _opened(hosts, containers, size) as browser:
             browser.screenshot(ROOT / "docs" / "how-to" / f"{name}.png")
@@ -68,7 +68,7 @@ def draw_manual() -> None:
 
 @contextlib.contextmanager
 def _opened(hosts: int, containers: int, size: tuple[int, int]) -> Iterator[Browser]:
-    """Serve a made-up network in a process of its own; yield a browser that shows it."""
+    """Serve a synthetic network from a subprocess, and yield a browser that shows it."""
     command = (sys.executable, str(SERVER), "0", str(hosts), str(containers))
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"PYTHONPATH": str(ROOT)}) as server:
         assert server.stdout is not None, "it is a pipe"
@@ -84,7 +84,7 @@ def _opened(hosts: int, containers: int, size: tuple[int, int]) -> Iterator[Brow
 
 
 def _spent_s(browser: Browser) -> dict[int, float]:
-    """Return the processor time of each process of the browser; some end while it runs."""
+    """Return the CPU time of each browser process, skipping any that have exited."""
     spent = {}
     for pid in browser.processes():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):

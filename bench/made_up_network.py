@@ -47,7 +47,7 @@ from crdt.store import Store
 
 UNIVERSE = universe_of("10.32.0.0/12")
 SHARE = 256
-"""Addresses of each host."""
+"""Number of addresses that each host owns."""
 CIRCLES = 6
 AT_MS = 1_800_000_000_000
 LINK = LinkRecord("127.0.0.1:9", True, True, "fastdp")
@@ -83,11 +83,11 @@ class MadeUpNetwork:
             self.attach()
 
     def write(self, host: int, *changes: Change) -> Delta:
-        """Let a host write facts."""
+        """Write facts on behalf of a host."""
         return self.store.write(Origin(self.peers[host], 1), changes)
 
     def attach(self) -> Delta:
-        """Give the next host a container with an address, a name and five labels."""
+        """Add a container with an address, a DNS name and five labels to the next host."""
         number, why = self.containers, reason_of("attach")
         self.containers += 1
         place, host = divmod(number, len(self.peers))
@@ -107,7 +107,7 @@ class MadeUpNetwork:
 
 
 class Neighbour:
-    """The first host of a made-up network. It calls the agent again and again, and sends what that asks for."""
+    """The first synthetic host. It dials the agent, reconnects as needed, and sends the facts that are requested."""
 
     def __init__(self, network: MadeUpNetwork, agent_address: str) -> None:
         self._network = network
@@ -134,7 +134,7 @@ class Neighbour:
         match event:
             case LinkUp():
                 self._link = event.link
-                # Without a sleeve on offer, the link counts as established without probes.
+                # No sleeve is offered, so the link counts as established without probes.
                 self.send(Hello(PROTOCOL_MIN, PROTOCOL_MAX, self._network.peers[0], "host0", 1, 1, 6783, 0, "fastdp"))
             case LinkDown() | DialFailed():
                 asyncio.get_running_loop().call_later(1, self._transport.dial, self._target)

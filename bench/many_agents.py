@@ -24,41 +24,41 @@ from bench.switched_hosts import WAIT_MAX_S, lab_text, seconds_until
 from core.mesh.direct_paths import BUSY_MS
 
 CONTAINERS = 10
-"""Only so many hosts get a container, which keeps the run short."""
+"""Only this many hosts get a container, which keeps the run short."""
 
 
 def run(lab: Lab, host: str, *words: str) -> str:
-    """Return what a command prints; it must succeed."""
+    """Run a command, which must succeed, and return its standard output."""
     done = lab.run(host, *words, timeout_s=WAIT_MAX_S)
     assert done.returncode == 0, f"{host}: {' '.join(words)}: {done.stderr}"
     return done.stdout
 
 
 def neighbours(lab: Lab, host: str) -> list[str]:
-    """Return the hosts to which a host sends frames itself."""
+    """Return the hosts to which a host has a direct path."""
     return re.findall(r"established .* \S+\((h\d+)\)", run(lab, host, "weave", "status", "connections"))
 
 
 def routes(lab: Lab, host: str) -> int:
-    """Return to how many hosts a host has a route, itself included."""
+    """Return the number of hosts to which a host has a route, including itself."""
     return len(json.loads(run(lab, host, "weave", "report"))["Router"]["UnicastRoutes"])
 
 
 def ping_all(lab: Lab, host: str, addresses: dict[str, str]) -> None:
-    """Let a host's container ask for each address by ARP, and ping it until it answers."""
+    """From a host's container, resolve each address with ARP, and ping it until it replies."""
     pings = (f"until ping -qc1 -W3 {address}; do :; done" for address in addresses.values())
     run(lab, f"{host}.c", "sh", "-c", "; ".join(("ip neigh flush all", *pings)))
 
 
 def print_arp_cost(lab: Lab, addresses: dict[str, str]) -> None:
-    """Let one container ask for all others, and count the frames that another one gets."""
+    """Have one container resolve all others with ARP, and count the frames that a bystander receives."""
     *_, bystander, asker = addresses
 
     def received() -> int:
         shown = json.loads(run(lab, f"{bystander}.c", "ip", "-s", "-j", "link", "show", "ethwe"))
         return int(shown[0]["stats64"]["rx"]["packets"])
 
-    # A host that was upgraded has not heard the announcements of running containers.
+    # Warm up: an upgraded host has not seen the gratuitous ARPs of running containers.
     ping_all(lab, asker, addresses)
     time.sleep(2 * BUSY_MS / 1_000)
     before = received()
@@ -67,7 +67,7 @@ def print_arp_cost(lab: Lab, addresses: dict[str, str]) -> None:
 
 
 def under_pings(lab: Lab, host: str, address: str, action: Callable[[], str]) -> None:
-    """Print what an action returns, and how many pings of a host's container were lost meanwhile."""
+    """Run an action during a ping from a host's container, and print its result and the ping statistics."""
     with lab.start(f"{host}.c", "ping", "-q", "-i", "0.05", address) as pings:
         try:
             text = action()
@@ -77,7 +77,7 @@ def under_pings(lab: Lab, host: str, address: str, action: Callable[[], str]) ->
 
 
 def print_idle_cost(lab: Lab, hosts: list[str]) -> None:
-    """Wait until the network is quiet, and measure."""
+    """Wait until the network is idle, then print the CPU usage and traffic per host."""
     time.sleep(QUIET_S)
     pids = [pid for host in hosts for _, pid in processes(lab, host)]
 
@@ -93,7 +93,7 @@ def print_idle_cost(lab: Lab, hosts: list[str]) -> None:
 
 
 def main(count: int, weave: str = "weave") -> None:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     hosts = [f"h{number}" for number in range(1, count + 1)]
     text = lab_text(hosts)
     with Lab(parse(text), text=text, say=lambda _: None) as lab:

@@ -36,7 +36,7 @@ from core.types import PeerName
 HOSTS, CONTAINERS = 1_000, 30_000
 ATTACHES = 100
 QUIET_S, QUIET_MS = 3, 40
-"""The agent has finished when it uses less processor time than that within so many seconds."""
+"""A step is complete once the host uses less than `QUIET_MS` of CPU time within `QUIET_S`."""
 STEP_MAX_S = 600
 LAB = """
 [lab]
@@ -67,7 +67,7 @@ POLICY = {
 
 
 class Measurement:
-    """One agent, and the network that it is told of."""
+    """One real agent, and the synthetic network that is gossiped to it."""
 
     def __init__(self, lab: Lab, hosts: int = HOSTS, containers: int = CONTAINERS) -> None:
         self._lab = lab
@@ -75,7 +75,7 @@ class Measurement:
         self._neighbour = Neighbour(self._network, f"{lab.address('A', 'B')}:6783")
 
     async def run(self) -> None:
-        """Measure and print."""
+        """Run the benchmark and print the results."""
         print(f"{'':36}{'agent':>12}{'name server':>14}{'all processes':>16}{'peak of agent':>16}")
         async with self._step("join the network"):
             neighbour = asyncio.create_task(self._neighbour.run())
@@ -116,7 +116,7 @@ class Measurement:
 
     @asynccontextmanager
     async def _step(self, name: str, count: int = 1) -> AsyncIterator[None]:
-        """Print what the work inside costs, with all that follows from it, and the memory afterwards."""
+        """Print the CPU time of the block, including the background work that it causes, and the memory afterwards."""
         before = self._spent_ms()
         async with asyncio.timeout(STEP_MAX_S):
             yield
@@ -141,7 +141,7 @@ class Measurement:
                 if "python" in Path(f"/proc/{pid}/cmdline").read_text():
                     spent[pid] = processor_ns(pid) // 1_000_000
             except (FileNotFoundError, ProcessLookupError):
-                # It has ended meanwhile.
+                # The process has exited.
                 continue
         return spent
 
@@ -158,7 +158,7 @@ class Measurement:
 
 
 def main(arguments: list[str]) -> int:
-    """Make the lab, and run this program again on its host B."""
+    """Create the lab, and run this program again on its host B."""
     if arguments[:1] == ["--lab"]:
         asyncio.run(Measurement(Lab(parse(arguments[1])), *map(int, arguments[2:])).run())
         return 0

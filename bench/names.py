@@ -41,11 +41,11 @@ SECONDS = 10
 CLIENTS = 20
 PROBES = 1_000
 RATE_TARGET = 30_000
-"""Queries per second; latency is taken at half of it."""
+"""In queries per second. Latency is measured at half this rate."""
 START_S = 30.0
 HOST = "127.0.0.1"
 FEW, ROUNDS, ROUND_S = 1_000, 3, 3
-"""Names, and rounds of so many seconds, beside another name server."""
+"""The number of names, the number of rounds, and the duration of a round in the comparison with Knot."""
 KNOT = """
 server:
     listen: 127.0.0.1@{port}
@@ -64,24 +64,24 @@ zone:
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A name server that runs."""
+    """A running DNS server."""
 
     port: int
     """UDP and TCP."""
     pid: int
-    """Its process."""
+    """The server's process ID."""
     control: socket.socket
-    """Where it is told of names."""
+    """The socket on which it receives DNS records."""
 
 
 def main() -> int:
-    """Measure and print; return the exit status."""
+    """Run the benchmark and print the results. Return the exit status."""
     print("\n".join(names_lines(names_figures())))
     return 0
 
 
 def names_figures() -> dict[str, float]:
-    """Return queries per second, processor time of each, latency at half the target, and memory."""
+    """Return the query rate, the CPU time per query, the latency at half the target rate, and the memory usage."""
     with _server() as server, tempfile.TemporaryDirectory() as folder:
         empty_mb = resident_mb(server.pid)
         _tell(server, tuple(_name(number, 0) for number in range(NAMES)), is_whole=True)
@@ -115,7 +115,7 @@ def names_figures() -> dict[str, float]:
 
 
 def _beside_knot(folder: Path) -> dict[str, float]:
-    """Return what an answer costs with few names and no changes, for us and for Knot, which take turns."""
+    """Measure the query rate and CPU cost of our server and of Knot in alternating rounds, on a small static zone."""
     file = folder / "few"
     file.write_text("".join(f"host{number}.weave.local A\n" for number in range(FEW)))
     rates: dict[str, list[float]] = {"names": [], "knot": []}
@@ -135,7 +135,7 @@ def _beside_knot(folder: Path) -> dict[str, float]:
 
 
 def names_lines(figures: dict[str, float]) -> list[str]:
-    """Say the figures, each with its target."""
+    """Format the results with their targets."""
     beside = [
         f"{FEW} names: {figures[f'{key}_few_per_s']:.0f} queries per second by {name}, "
         f"{figures[f'{key}_few_cpu_us']:.1f} µs of processor time each"
@@ -155,7 +155,7 @@ def names_lines(figures: dict[str, float]) -> list[str]:
 
 
 def _free_port() -> int:
-    """Return one that is free for UDP and TCP."""
+    """Return a port that is free for both UDP and TCP."""
     with socket.socket() as tcp, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
         tcp.bind((HOST, 0))
         port = int(tcp.getsockname()[1])
@@ -182,7 +182,7 @@ def _server() -> Iterator[Server]:
 
 @contextmanager
 def _knot(folder: Path) -> Iterator[Server]:
-    """Run Knot with one thread for UDP and the same names."""
+    """Run Knot with one UDP worker thread and the same names."""
     zone = ["@ SOA ns admin 1 1h 1h 1h 1", "@ NS ns", "ns A 10.0.0.1"]
     zone += [f"host{number} 1 A 10.32.{number // 250}.{number % 250 + 1}" for number in range(FEW)]
     (folder / "weave.local.zone").write_text("\n".join(("$TTL 1", *zone, "")))
@@ -204,7 +204,7 @@ def _knot(folder: Path) -> Iterator[Server]:
 
 @contextmanager
 def _changes(server: Server) -> Iterator[None]:
-    """Have so many names change per second."""
+    """Update `CHANGES_PER_S` names per second for the duration of the block."""
     is_over = threading.Event()
 
     def change() -> None:
@@ -228,8 +228,10 @@ def _dnsperf(server: Server, file: Path, *words: str) -> str:
 
 
 def _spans(server: Server) -> Iterator[float]:
-    """Ask now and then while others ask all the time; yield what it took in seconds. dnsperf tells of single queries
-    only what its own writing has delayed."""
+    """Send occasional queries while the server is under load, and yield their latencies in seconds.
+
+    The per-query latencies that dnsperf reports are distorted by the time it takes to write them.
+    """
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
         asker.connect((HOST, server.port))
         asker.settimeout(START_S)

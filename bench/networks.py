@@ -41,7 +41,7 @@ LABS = {
     "stream": ("A", "B"),
     "sealed stream": ("A", "B"),
 }
-"""The hosts of each lab, in a row; it is named after the network."""
+"""The hosts of each lab, which are connected in a line. A lab is named after its network."""
 LAUNCH: dict[str, tuple[str, ...]] = {
     "ours": (),
     "sleeve": ("--no-fastdp",),
@@ -49,44 +49,44 @@ LAUNCH: dict[str, tuple[str, ...]] = {
     "stream": ("--no-fastdp",),
     "sealed stream": ("--no-fastdp", "--password", PASSWORD),
 }
-"""What the agents of each lab are told."""
+"""The launch options of each lab's agents."""
 IN_USER_SPACE = {"sleeve": "sleeve", "sealed sleeve": "sleeve", "stream": "stream", "sealed stream": "stream"}
-"""Networks whose frames the sleeve's process carries, and by which transport."""
+"""The networks that use the userspace datapath, and the transport of each."""
 NO_UDP = (
     "nft add table ip bench",
     "nft 'add chain ip bench in { type filter hook input priority 0; }'",
     "nft add rule ip bench in meta l4proto udp drop",
 )
-"""What leaves a host nothing but streams."""
+"""Commands that block UDP on a host, which leaves the TCP stream as the only transport."""
 READY_S = 30.0
-"""Until a way is found at the latest."""
+"""How long to wait for the expected transport to be established."""
 
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """Two containers between which is measured."""
+    """The two containers between which a network is measured."""
 
     name: str
-    """What joins them."""
+    """The name of the network that connects them."""
     source: str
-    """Path of the one's network namespace."""
+    """The path of the sender's network namespace."""
     target: str
-    """Path of the other's."""
+    """The path of the receiver's network namespace."""
     address: str
-    """The other's address."""
+    """The receiver's IP address."""
     cables: tuple[tuple[str, str], ...]
-    """Ends of the cables on the way: name of the host's namespace, and of the device."""
+    """The ends of the underlay links on the path, each as a host's namespace name and a device name."""
     workers: tuple[int, ...] = ()
-    """Process ids of the sleeve on each end, where it carries the frames."""
+    """The PIDs of the forwarding processes at both ends; empty for a kernel datapath."""
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        """Names of the namespaces of the hosts on the way."""
+        """The namespace names of the hosts on the path."""
         return tuple(dict.fromkeys(host for host, _ in self.cables))
 
 
 def sh(*words: str) -> str:
-    """Run a command. Raises: RuntimeError with what it said."""
+    """Run a command and return its standard output. Raises: RuntimeError with its error output."""
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     if done.returncode:
         raise RuntimeError(f"{' '.join(words)}: {done.stderr.strip() or done.stdout.strip()}")
@@ -95,7 +95,7 @@ def sh(*words: str) -> str:
 
 @contextmanager
 def networks() -> Iterator[tuple[tuple[Network, ...], Lab]]:
-    """Make all networks, and remove them however the block ends. The lab is the one of `ours`."""
+    """Create all networks, and always remove them afterwards. Yield them with the lab of the network `ours`."""
     try:
         with ExitStack() as stack:
             labs = {name: stack.enter_context(_lab(name)) for name in LABS}
@@ -118,7 +118,7 @@ def _lab(name: str) -> Lab:
 
 
 def lab_of(name: str, hosts: tuple[str, ...], launch: tuple[str, ...]) -> Lab:
-    """Return a lab of hosts in a row, each with one container that has the host's name in lowercase."""
+    """Return a lab of hosts in a line, each with one container that has the host's name in lowercase."""
     lines = [f'[lab]\nname = "bench-{name.replace(" ", "-")}"\nlaunch = {json.dumps(launch)}']
     setup = json.dumps(NO_UDP if IN_USER_SPACE.get(name) == "stream" else ())
     lines += [f'[[host]]\nname = "{host}"\nsetup = {setup}' for host in hosts]
@@ -150,7 +150,7 @@ def _vxlan() -> Network:
 
 
 def pair(kind: str) -> tuple[str, str]:
-    """Make two hosts with a bridge and a container each, and a cable between them."""
+    """Create two hosts, each with a bridge and a container, and a veth pair between them."""
     names = (f"{PREFIX}{kind}0", f"{PREFIX}{kind}1")
     for index, host in enumerate(names):
         container = f"{host}c"
@@ -200,7 +200,7 @@ def network_of(lab: Lab, name: str, host: str) -> Network:
 
 
 def _sleeve(lab: Lab, name: str) -> Network:
-    """Wait until the sleeve's process carries frames. Raises: RuntimeError when it does not, or another way."""
+    """Wait until the userspace datapath uses the expected transport. Raises: RuntimeError on timeout."""
     network = network_of(lab, name, "B")
     word = "encrypted" if "--password" in LAUNCH[name] else "unencrypted"
     until = time.monotonic() + READY_S
@@ -216,7 +216,7 @@ def _sleeve(lab: Lab, name: str) -> Network:
 
 
 def _worker(lab: Lab, host: str) -> int:
-    """Return the process id of the sleeve on a host: a child of the agent."""
+    """Return the PID of a host's sleeve process, which is a child of the agent."""
     agent = agent_process.running_pid(lab_kernel.directory(lab.file.name, host) / "run")
     for thread in sorted(Path(f"/proc/{agent}/task").iterdir()):
         for child in (thread / "children").read_text().split():
@@ -230,7 +230,7 @@ def _mac(kind: str, index: int) -> str:
 
 
 def compile_c(name: str, folder: Path) -> Path:
-    """Compile one of the programs that measure in the kernel's ways. Raises: RuntimeError when there is no compiler."""
+    """Compile one of the C measurement programs. Raises: RuntimeError if no compiler succeeds."""
     source = Path(__file__).parent / f"{name}.c"
     program = folder / name
     for compiler in ("cc", "gcc", "clang"):

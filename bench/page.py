@@ -75,7 +75,7 @@ new Promise((resolve) => {
 
 
 def page_figures() -> dict[str, float]:
-    """Measure with a browser, after the picture has come to rest."""
+    """Run the benchmark in a browser, after the topology map has settled."""
     with _server() as (pid, url), Browser() as browser:
         idle = _spent(pid)
         browser.open(url)
@@ -89,7 +89,7 @@ def page_figures() -> dict[str, float]:
 
 
 def page_line(figures: dict[str, float]) -> str:
-    """Return what was measured, for the table."""
+    """Format the results as one line."""
     return (
         f"the page with {PEERS} hosts and 1,000 containers: {figures['page_frames_per_second']:.0f} frames a second "
         f"(target ≥ 30), {figures['page_frame_ms']:.0f} ms of the browser's processor time each; "
@@ -102,7 +102,7 @@ def _browser_s(browser: Browser) -> float:
 
 
 def _spent(pid: int) -> float:
-    """Return the percentage of a processor that a process uses."""
+    """Return the CPU usage of a process over `SPAN_S`, in percent of one CPU."""
     before = cpu_seconds(pid)
     time.sleep(SPAN_S)
     return (cpu_seconds(pid) - before) / SPAN_S * 100
@@ -110,7 +110,7 @@ def _spent(pid: int) -> float:
 
 @contextlib.contextmanager
 def _server() -> Iterator[tuple[int, str]]:
-    """Serve in a process of its own; yield its number and where the page is."""
+    """Run the server in a subprocess, and yield its PID and the URL of the web UI."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     url = f"http://127.0.0.1:{port}/"
@@ -132,7 +132,7 @@ def _server() -> Iterator[tuple[int, str]]:
 
 
 async def serve(port: int, folder: Path) -> None:
-    """Serve the page of a crowd that changes every second; the history is kept in a folder."""
+    """Serve the web UI for a synthetic network that changes every second. The history is stored in `folder`."""
     crowd = Crowd()
     streams = tuple(_whole(crowd))
     replica = Replica(crowd.config, Recovered(Origin(crowd.config.peer, BORN), streams), random.Random(1))
@@ -156,26 +156,26 @@ async def serve(port: int, folder: Path) -> None:
 
 
 class _NoKernel:
-    """Stands for loop, driver and journal."""
+    """A stub for the agent's event loop, kernel driver and journal."""
 
     history_error = ""
 
     async def run_on_kernel_thread(self, work: Callable[[], T]) -> T:
-        """Do it here."""
+        """Run the function on the calling thread."""
         return work()
 
     def counters(self) -> Counters:
-        """Return that nothing was dropped."""
+        """Return drop counters that are all zero."""
         return Counters()
 
     def traffic(self, peers: Sequence[ShortId]) -> dict[ShortId, tuple[int, int]]:
-        """Return frames to and from some hosts, more and more."""
+        """Return steadily increasing frame counts, sent and received, for some of the peers."""
         at_ms = now().mono_ms
         return {peer: (at_ms * 10 ** (peer % 6), at_ms * 50) if peer % 3 else (0, 0) for peer in peers}
 
 
 def _hear(replica: Replica, crowd: Crowd, origin: Origin, history: History) -> None:
-    """Let the replica learn what a host has said."""
+    """Deliver a host's new facts to the replica."""
     held = replica.store.head(origin)
     delta = crowd.store.delta_for(origin, held.seq if held else 0)
     joined = replica.store.join(delta)
@@ -189,7 +189,7 @@ def _whole(crowd: Crowd) -> list[Delta]:
 
 
 def main(arguments: list[str]) -> int:
-    """Run the server, or measure and print."""
+    """Run only the server, or run the benchmark and print the results."""
     if arguments[:1] == ["serve"]:
         with tempfile.TemporaryDirectory() as folder, contextlib.suppress(KeyboardInterrupt):
             asyncio.run(serve(int(arguments[1]), Path(folder)))

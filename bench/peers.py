@@ -24,9 +24,9 @@ from pathlib import Path
 from bench.networks import MTU, Network, between, pair, sh
 
 UNDER = "198.19.1"
-"""Addresses of the hosts."""
+"""The prefix of the hosts' underlay addresses."""
 OVER = "10.97.0"
-"""Addresses in the networks that carry IP only."""
+"""The prefix of the overlay addresses in the layer 3 networks."""
 READY_S = 60.0
 FASTD = """
 mode tap; interface "fd0"; mtu {mtu}; method "salsa2012+umac"; log level warn;
@@ -45,19 +45,19 @@ firewall: {{outbound: [{{port: any, proto: any, host: any}}], inbound: [{{port: 
 """
 IMAGE = "weavenet-bench/peer:1"
 PLACES = ("/run", "/var/lib", "/etc/docker")
-"""What each Docker host has for itself, in memory."""
+"""The directories on which each Docker host mounts a private tmpfs."""
 
 Start = Callable[..., subprocess.Popen[bytes]]
 
 
 @contextmanager
 def peers() -> Iterator[tuple[Network, ...]]:
-    """Make all networks whose programs are there; their hosts go with those of `bench.networks`."""
+    """Create all networks whose programs are installed. `bench.networks` removes their hosts with its own."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
 
         def start(host: str, *words: str, **options: object) -> subprocess.Popen[bytes]:
-            """Start a program on a host; it ends with the block."""
+            """Start a program on a host. It is terminated when the block exits."""
             log = stack.enter_context((folder / f"{host}.log").open("ab"))
             command = ("nsenter", f"--net=/run/netns/{host}", *words)
             program = subprocess.Popen(command, stdout=log, stderr=log, **options)  # type: ignore[call-overload]
@@ -120,7 +120,7 @@ def _nebula(folder: Path, start: Start) -> Network:
 
 def _wireguard(folder: Path, start: Start) -> Network:
     hosts = underlay_hosts("w")
-    # All devices of a machine have their sockets in one directory.
+    # All wireguard-go devices on a machine share one socket directory, so their names must be unique.
     devices = {host: f"wg{os.getpid()}-{index}" for index, host in enumerate(hosts)}
     pids = [start(host, "wireguard-go", "--foreground", device).pid for host, device in devices.items()]
     _wait_for(lambda: all(Path(f"/run/wireguard/{name}.sock").exists() for name in devices.values()), "wireguard-go")
@@ -144,7 +144,7 @@ def configure_wireguard(directory: Path, devices: dict[str, str]) -> None:
 
 
 def _docker(folder: Path, start: Start) -> Network:
-    """Join two daemons to a swarm, with a network that others may use and a container on each."""
+    """Create a swarm of two daemons, with an attachable overlay network and a container on each."""
     hosts = underlay_hosts("d")
     for index, host in enumerate(hosts):
         mounts = " && ".join(f"mkdir -p {place} && mount -t tmpfs none {place}" for place in PLACES)
@@ -196,7 +196,7 @@ def _image() -> bytes:
 
 
 def _addresses(network: str, index: int) -> tuple[str, str]:
-    """Return a host's own address and the other's."""
+    """Return the addresses of a host and of its peer."""
     return f"{network}.{index + 1}", f"{network}.{2 - index}"
 
 
@@ -207,7 +207,7 @@ def between_hosts(name: str, hosts: tuple[str, str], pids: list[int]) -> Network
 
 
 def wait_until_connected(network: Network) -> Network:
-    """Return a network when packets pass. Raises: RuntimeError when none does."""
+    """Wait until a ping succeeds, and return the network. Raises: RuntimeError on timeout."""
     command = ("nsenter", f"--net={network.source}", "ping", "-c1", "-W1", "-q", network.address)
     _wait_for(lambda: not subprocess.run(command, capture_output=True).returncode, network.name)
     return network

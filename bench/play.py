@@ -51,13 +51,13 @@ def main() -> int:
 
 
 async def _relay() -> None:
-    """Connect the clients of the socket that is standard input to the page."""
+    """Accept connections on the listening socket passed as standard input, and forward them to the web UI."""
     server = await asyncio.start_server(_serve, sock=socket.socket(fileno=0))
     await server.serve_forever()
 
 
 async def _serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    # While A's agent is away, the browser sees a closed connection, and tries again.
+    # While A's agent is down, the browser sees a closed connection and retries.
     with contextlib.closing(writer), contextlib.suppress(OSError):
         from_page, to_page = await asyncio.open_connection(*PAGE)
         await asyncio.gather(_copy(reader, to_page), _copy(from_page, writer))

@@ -45,14 +45,14 @@ from datapath.driver import KernelDriver
 PORT = 6784
 ROUNDS = 11
 COUNTS = {"udp": 40_000, "pingpong": 20_000, "tcp": 400}
-"""By kind of traffic: datagrams, round trips, MiB."""
+"""The amount of each kind of traffic: datagrams, round trips and MiB."""
 VARIANTS = {"one": (1, 3), "many": (1_000, 5_000)}
-"""Policies and pods. The first three pods exist, the others are only known."""
+"""The numbers of policies and pods. Only the first three pods are real; the others exist only in the tables."""
 UNDERLAY = "198.19.97"
 
 
 class _Host:
-    """A host with a driver, and a thread that lives in its namespace."""
+    """A host with a kernel driver, and a thread that runs in its network namespace."""
 
     def __init__(self, number: int) -> None:
         self.number, self.name = ShortId(number), f"{PREFIX}p{number}"
@@ -77,7 +77,7 @@ class _Host:
 
 
 def main() -> int:
-    """Measure and print; return the exit status."""
+    """Run the benchmark and print the results. Return the exit status."""
     if os.geteuid():
         print("bench: network namespaces need root", file=sys.stderr)
         return 1
@@ -88,7 +88,7 @@ def main() -> int:
 
 
 def policies_figures(programs: Path) -> dict[str, float]:
-    """Return ratios to the same path without policy, by number of policies, path and kind of traffic."""
+    """Return the CPU cost relative to the same path without policies, by variant, path and kind of traffic."""
     ratios: dict[str, list[float]] = {}
     with _hosts() as (hosts, paths):
         made = {name: _tables(*size) for name, size in VARIANTS.items()}
@@ -102,7 +102,7 @@ def policies_figures(programs: Path) -> dict[str, float]:
 
 
 def policies_lines(figures: dict[str, float]) -> list[str]:
-    """Say the figures, each with its target."""
+    """Format the results with their targets."""
     lines = []
     for name, (policies, pods) in VARIANTS.items():
         said = (
@@ -129,7 +129,7 @@ def _address(number: int) -> str:
 
 
 def _tables(policies: int, pods: int) -> Tables:
-    """Return the tables for policies that each let one application be called by another. All pods are selected."""
+    """Return the tables for policies that each allow one application to connect to another. All pods are selected."""
     tables = Tables()
     for number in range(policies):
         spec = {
@@ -151,7 +151,7 @@ def _tables(policies: int, pods: int) -> Tables:
 
 @contextmanager
 def _enforced(hosts: tuple[_Host, _Host], tables: Tables) -> Iterator[None]:
-    """Have policies in force during a block."""
+    """Enforce the policies for the duration of the block."""
     entries = tuple(tables.entries.values())
     rules_first = tuple(sorted(entries, key=lambda entry: entry.key[0] != "rule"))
     ports = []
@@ -174,7 +174,7 @@ def _enforced(hosts: tuple[_Host, _Host], tables: Tables) -> Iterator[None]:
 
 @contextmanager
 def _hosts() -> Iterator[tuple[tuple[_Host, _Host], tuple[Network, ...]]]:
-    """Yield two hosts, with two containers on the first and one on the second, and the ways from the first one."""
+    """Yield two hosts, with two containers and one respectively, and the paths from the first container."""
     hosts: list[_Host] = []
     closing: list[Callable[[], None]] = []
     names = tuple(f"{PREFIX}pc{number}" for number in range(3))

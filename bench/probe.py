@@ -29,7 +29,7 @@ CONNECT_TIMEOUT_S = 5.0
 
 
 def listen(group: str, port: str, device: str) -> None:
-    """Count every datagram to the port, on the group's or any address, until SIGTERM."""
+    """Count the datagrams that arrive on the port, for the multicast group or any other address, until SIGTERM."""
     counts: Counter[str] = Counter()
 
     def finish(_signal: int, _frame: object) -> None:
@@ -50,7 +50,7 @@ def listen(group: str, port: str, device: str) -> None:
 
 
 def say(address: str, port: str, device: str, text: str) -> None:
-    """Send one datagram out of one device."""
+    """Send one datagram through the given device."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device.encode())
@@ -59,7 +59,7 @@ def say(address: str, port: str, device: str, text: str) -> None:
 
 
 def sink(port: str, address: str = "") -> None:
-    """Read one connection to its end."""
+    """Accept one connection, and read it until EOF."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.create_server((address, int(port)), family=family) as server:
         print("ready", flush=True)
@@ -74,10 +74,10 @@ def sink(port: str, address: str = "") -> None:
 
 
 def pour(address: str, port: str, seconds: str) -> None:
-    """Send zeros for some seconds."""
+    """Send zeros over TCP for the given number of seconds."""
     zeros = bytes(CHUNK_BYTES)
     with socket.create_connection((address, int(port)), timeout=CONNECT_TIMEOUT_S) as connection:
-        # Paced congestion control measures its own model of the path, not the path.
+        # Use CUBIC: a pacing congestion control algorithm would measure its own model of the path, not the path.
         with contextlib.suppress(OSError):
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"cubic")
         until = time.monotonic() + float(seconds)
@@ -86,7 +86,7 @@ def pour(address: str, port: str, seconds: str) -> None:
 
 
 def echo(port: str, count: str) -> None:
-    """Answer datagrams."""
+    """Echo datagrams back to their sender."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("", int(port)))
         print("ready", flush=True)
@@ -96,7 +96,7 @@ def echo(port: str, count: str) -> None:
 
 
 def ask(address: str, port: str, count: str) -> None:
-    """Measure round trips, one at a time."""
+    """Measure round-trip times, with one datagram in flight at a time."""
     took = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         client.settimeout(ANSWER_TIMEOUT_S)

@@ -29,7 +29,7 @@ REPOSITORY = Path(__file__).parents[1]
 
 
 class Release:
-    """The code of one commit. Any: its types are not those of today."""
+    """The code of one commit. Any: its types differ from the current ones."""
 
     def __init__(self, commit: str) -> None:
         """Raises: subprocess.CalledProcessError if the repository lacks the commit."""
@@ -48,14 +48,14 @@ class Release:
         self._pool, self.pool_of_today = self._find("crdt.store.Pool")(), Pool()
 
     def start(self, config: Config, recovered: Recovered, entropy: random.Random) -> ReleasedAgent:
-        """Make an agent of this release, with an empty journal."""
+        """Create an agent of this release, with an empty journal."""
         assert not recovered.streams
         settings = self.its(config, without="version")
         replica = self._find("core.replica.Replica")(settings, self.its(recovered), entropy, self._pool)
         return ReleasedAgent(self, replica, recovered)
 
     def its(self, value: Any, without: str = "") -> Any:
-        """Return a dataclass of today in the release's form, without the fields that are newer."""
+        """Convert a current dataclass to the release's type, omitting fields that the release lacks."""
         kind = self._find(f"{type(value).__module__}.{stored_name(type(value))}")
         plain = codec_of(type(value)).plain(value)
         assert isinstance(plain, dict)
@@ -64,7 +64,7 @@ class Release:
         return self._codec_of(kind).typed({name: plain[name] for name in kind.__slots__ if name != without})
 
     def of_today(self, effect: Any) -> Effect:
-        """Return an effect of the release in today's form."""
+        """Convert an effect of the release to the current type."""
         found: Effect = codec_of(Effect).typed([type(effect).__name__, self._codec_of(type(effect)).plain(effect)])
         return found
 
@@ -74,7 +74,7 @@ class Release:
 
 
 class ReleasedAgent:
-    """A replica of a release, as the simulator sees it. `store` and `facts` hold what it has saved."""
+    """Adapts a release's replica to the simulator. `store` and `facts` hold what it has persisted."""
 
     def __init__(self, release: Release, replica: Any, recovered: Recovered) -> None:
         self._release, self._replica = release, replica
@@ -82,7 +82,7 @@ class ReleasedAgent:
         self.store, self.facts = Store(release.pool_of_today), FactIndex(recovered.origin)
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        """Let it decide."""
+        """Handle an event, and return its effects."""
         release = self._release
         effects = list(map(release.of_today, self._replica.apply(release.its(event), release.its(at))))
         for delta in (delta for effect in effects if isinstance(effect, Persist) for delta in effect.deltas):

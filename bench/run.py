@@ -44,7 +44,7 @@ IDLE_S = 10.0
 
 
 def main() -> int:
-    """Measure, print, write; return the exit status."""
+    """Run the suite, and print and save the results. Return the exit status."""
     if os.geteuid():
         print("bench: network namespaces need root; try: sudo make bench", file=sys.stderr)
         return 1
@@ -85,7 +85,7 @@ def main() -> int:
 
 
 def measure_networks(figures: Figures, paths: dict[str, Network]) -> None:
-    """Take all figures of networks."""
+    """Sample all metrics on all networks."""
     without_filters(tuple(paths.values()))
     for number in range(ROUNDS):
         print(f"Round {number + 1} of {ROUNDS}", flush=True)
@@ -106,7 +106,7 @@ def measure_networks(figures: Figures, paths: dict[str, Network]) -> None:
 
 
 def measure_agent(lab: Lab) -> dict[str, float]:
-    """Measure what an agent needs, and how long an attachment takes."""
+    """Measure an agent's memory and idle CPU usage, and the latency of an attach and of the CLI."""
     runtime = lab_kernel.directory(lab.file.name, "A") / "run"
     pid = agent_process.running_pid(runtime)
     assert pid is not None, "the lab's agent runs"
@@ -131,7 +131,7 @@ def measure_agent(lab: Lab) -> dict[str, float]:
 
 
 def cli_ms(lab: Lab) -> float:
-    """Return what `weave status` takes beyond starting Python, in milliseconds."""
+    """Return the duration of `weave status` minus Python's startup time, in milliseconds."""
     environment = lab.environment("A")
     status = spans_of(lambda: subprocess.run(lab.command("A", "weave", "status"), env=environment, capture_output=True))
     python = spans_of(
@@ -141,7 +141,7 @@ def cli_ms(lab: Lab) -> float:
 
 
 def spans_of(action: Callable[[], object], count: int = 11) -> list[float]:
-    """Time something several times, in milliseconds."""
+    """Run an action `count` times, and return each duration in milliseconds."""
     spans = []
     for _ in range(count):
         begin = time.perf_counter()
@@ -151,7 +151,7 @@ def spans_of(action: Callable[[], object], count: int = 11) -> list[float]:
 
 
 def machine() -> dict[str, object]:
-    """Describe what this ran on."""
+    """Describe the machine that runs the benchmarks."""
     model = re.search(r"model name\s+: (.*)", Path("/proc/cpuinfo").read_text())
     return {
         "kernel": platform.release(),

@@ -39,7 +39,7 @@ DOCKER = ', "--proxy", "--plugin", "--docker-api", "unix://{folder}/docker.sock"
 
 
 def taken_ms(lab: Lab, *words: str) -> tuple[float, float]:
-    """Run a command on the host, which must succeed; return how long it takes, and its processor time."""
+    """Run a command on the host, which must succeed. Return its elapsed time and CPU time."""
     before, begin = resource.getrusage(resource.RUSAGE_CHILDREN), time.perf_counter()
     done = lab.run("A", *words)
     took, after = time.perf_counter() - begin, resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -48,20 +48,20 @@ def taken_ms(lab: Lab, *words: str) -> tuple[float, float]:
 
 
 def launched_ms(lab: Lab) -> tuple[float, float]:
-    """Launch an agent; return how long the command takes, and the processor time of all processes until then."""
+    """Launch an agent. Return the command's elapsed time, and the CPU time of all processes up to then."""
     lab.run("A", "weave", "reset", "--force")
     took, spent = taken_ms(lab, *lab.launch_command("A"))
     return took, spent + sum(map(processor_ns, lab_kernel.processes([lab.namespace("A")]))) / 1e6
 
 
 def attached_ms(lab: Lab, path: str) -> tuple[float, float]:
-    """Attach a container that is not on the network; return how long the command takes, and its processor time."""
+    """Detach a container and attach it again. Return the elapsed time and CPU time of the attach."""
     lab.run("A", "weave", "detach", path)
     return taken_ms(lab, "weave", "attach", path)
 
 
 def shown(name: str, taken: list[tuple[float, float]]) -> str:
-    """Say the medians."""
+    """Format the median elapsed time and CPU time."""
     took, spent = (statistics.median(each) for each in zip(*taken, strict=True))
     return f"{name}: {took:.0f} ms, {spent:.0f} ms of processor time"
 
@@ -74,7 +74,7 @@ def memory_mb(pid: int) -> float:
 
 
 def main(arguments: list[str]) -> int:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     rounds = int(arguments[0]) if arguments else ROUNDS
     with tempfile.TemporaryDirectory() as folder:
         text = LAB.format(pid=os.getpid(), more=DOCKER.format(folder=folder) if "docker" in arguments else "")

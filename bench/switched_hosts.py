@@ -36,12 +36,12 @@ PROGRAMS = {
     "adapters.dns_server": "dns",
     "--no-fastdp": "weaver",
 }
-"""The names of the daemons, by a word of their command lines."""
+"""Maps an argument that identifies a daemon's command line to the daemon's name."""
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """What some hosts have used, since they started or during a period."""
+    """The resource usage of some hosts, since they started or during a period."""
 
     seconds: float
     cpu_s: dict[str, float]
@@ -128,7 +128,7 @@ class SwitchedHosts:
         words = lab.launch_command(host)
         if self.weaver:
             words = (
-                # The router takes PID 1 for its host's, and searches all processes for containers.
+                # The router assumes that PID 1 is in the host's namespace, and scans all processes for containers.
                 *("unshare", "--pid", "--fork", "--mount-proc", "--kill-child"),
                 *(self.weaver, "--name", peer_name(lab.file.name, host), "--nickname", host, "--no-fastdp"),
                 *("--docker-api=", "--host-root=/", f"--db-prefix={directory}/data/", "--ipalloc-range=10.32.0.0/12"),

@@ -15,20 +15,20 @@ from bench.page import page_line
 from bench.policies import policies_lines
 
 Values = dict[str, dict[str, list[float]]]
-"""By network and kind of figure, one value per round."""
+"""By network and metric, one value per round."""
 FAST = (("TCP Gbit/s", "tcp"), ("RTT µs", "rtt"), ("ns/datagram", "udp"), ("ns/round trip", "pingpong"))
 FAST += (("ns/KiB", "bulk"), ("p99 µs", "p99"))
-"""Columns of the fast path's table, beside classic VXLAN."""
+"""The columns of the kernel datapath table, whose baseline is plain VXLAN."""
 SLEEVE = (("TCP Gbit/s", "tcp"), ("not coalesced", "uncoalesced tcp"), ("64 B datagrams/s", "small"))
 SLEEVE += (("RTT µs", "rtt"), ("p99 µs", "p99"))
-"""Columns of the sleeve's table, beside no overlay."""
+"""The columns of the userspace datapath table, whose baseline is the network without an overlay."""
 SLEEVES = tuple(IN_USER_SPACE)
 OTHERS = ("fastd", "nebula", "wireguard-go")
-"""Other projects that encrypt in a process."""
+"""Other projects that encrypt in userspace."""
 
 
 def networks_table(values: Values) -> str:
-    """Return what was measured of networks."""
+    """Format the results of the network benchmarks."""
     processes = [name for name in (*SLEEVES, *OTHERS) if name in values]
     fast = [name for name in values if name not in processes]
     beside = {name: "vxlan + filters" if name.endswith("filters") else "vxlan" for name in fast}
@@ -49,7 +49,7 @@ def networks_table(values: Values) -> str:
 
 
 def agent_lines(agent: dict[str, float]) -> str:
-    """Return what was measured of an agent."""
+    """Format the results of the agent benchmarks."""
     lines = [
         f"attach: {agent['attach_ms']:.1f} ms (target ≤ 60)",
         f"agent idle: {agent['resident_mb']:.0f} MB resident (target ≤ 70), {agent['idle_cpu_percent']:.1f} % (≤ 1)",
@@ -73,7 +73,7 @@ def _process(name: str, values: dict[str, list[float]]) -> str:
 
 
 def _rows(values: Values, beside: dict[str, str], columns: Sequence[tuple[str, str]]) -> list[str]:
-    """Return a table of some networks, each with the one it is compared with."""
+    """Return the rows of a table. `beside` maps each network to its baseline."""
     rows = [("", *(title for title, _ in columns))]
     for name, other in beside.items():
         cells = [name]
@@ -89,7 +89,7 @@ def _rows(values: Values, beside: dict[str, str], columns: Sequence[tuple[str, s
 
 
 def _short(value: float) -> str:
-    """Return a figure with as many digits as mean something."""
+    """Format a value with at most four significant digits, or in thousands if it is large."""
     return f"{value / 1000:.0f}k" if value >= 100_000 else f"{value:.4g}"
 
 

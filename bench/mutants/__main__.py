@@ -21,11 +21,11 @@ from bench.mutants.trial import Broken, Control, Verdict, attempt
 
 VIOLATION_SHOWN = 70
 FEW = 1000
-"""Seeds: what most mutants should not survive."""
+"""Most mutants should be detected within this many seeds."""
 
 
 def main(arguments: list[str]) -> int:
-    """Try mutants and print a table; return the exit status."""
+    """Test the mutants and print a table. Return the exit status."""
     options = _parser().parse_args(arguments)
     try:
         chosen = _chosen(mutants(), options.only)
@@ -46,7 +46,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _chosen(every: tuple[Mutant, ...], names: list[str]) -> tuple[Mutant, ...]:
-    """Return the mutants of these names, or all. Raises: Outdated."""
+    """Return the named mutants, or all if no names are given. Raises: Outdated."""
     unknown = [name for name in names if all(mutant.name != name for mutant in every)]
     if unknown:
         raise Outdated(f"no mutant is called {', '.join(unknown)}; there are: {', '.join(one.name for one in every)}")
@@ -54,14 +54,14 @@ def _chosen(every: tuple[Mutant, ...], names: list[str]) -> tuple[Mutant, ...]:
 
 
 def _verdicts(chosen: tuple[Mutant, ...], jobs: int, seeds_max: int | None) -> Iterator[Verdict]:
-    """Yield what came of each, in their order, as soon as it is known."""
+    """Yield the verdict of each mutant, in order, as soon as it is available."""
     with TemporaryDirectory() as folder, ThreadPoolExecutor(jobs) as pool:
         control = Control(Path(folder))
         yield from pool.map(lambda mutant: attempt(mutant, control, seeds_max), chosen)
 
 
 def _shown(verdicts: Iterable[Verdict]) -> Iterator[Verdict]:
-    """Print verdicts as rows while they pass."""
+    """Print each verdict as a table row, and yield it."""
     print(f"{'mutant':36} {'profile':9} {'seed':>5} {'seeds':>6} {'CPU s':>7}  violation", flush=True)
     for verdict in verdicts:
         mutant = verdict.mutant
@@ -76,7 +76,7 @@ def _found(verdict: Verdict) -> str:
     if not verdict.violation:
         return f"survives: {mutant.survives}" if mutant.survives else f"SURVIVES: {mutant.mistake}"
     lines = verdict.violation.splitlines()
-    # Of a crash the last line says what it was.
+    # The last line of a traceback names the exception.
     text = f"crash: {lines[-1]}" if verdict.kind == "crash" else lines[0]
     text = text if len(text) <= VIOLATION_SHOWN else text[:VIOLATION_SHOWN] + "…"
     if mutant.survives:

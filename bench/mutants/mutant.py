@@ -29,50 +29,50 @@ from typing import Any
 LISTS = Path(__file__).parent
 ROOT = LISTS.parents[1]
 PACKAGES = ("crdt", "core", "sim")
-"""What a run needs; the first two are what may be changed."""
+"""The packages that a simulation needs. Only the first two may be mutated."""
 SEEDS = 1000
 
 
 class Outdated(Exception):
-    """An entry does not fit the code, or is no entry."""
+    """A mutant's definition is invalid, or no longer matches the code."""
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """One replacement."""
+    """One text replacement."""
 
     file: str
     """Path within the repository."""
     old: str
-    """Text that occurs once."""
+    """The text to replace, which must occur exactly once."""
     new: str
-    """What stands there instead."""
+    """The replacement."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """One mistake."""
+    """A deliberate bug."""
 
     name: str
-    """Unique, with hyphens."""
+    """A unique, hyphenated name."""
     mistake: str
-    """One sentence: the error it stands for."""
+    """A one-sentence description of the bug."""
     edits: tuple[Edit, ...]
-    """What makes it."""
+    """The replacements that inject the bug."""
     topic: str
-    """Name of the list it is in."""
+    """The name of the TOML file that defines it, without the extension."""
     profile: str = "all"
-    """The swarm that shall find it."""
+    """The simulation profile that is expected to detect it."""
     by: tuple[str, ...] = ()
-    """Invariants that may catch it, or `crash`."""
+    """The invariants that are expected to detect it, or `crash`."""
     seeds: int = SEEDS
-    """How many it may take."""
+    """The maximum number of seeds to try."""
     survives: str = ""
-    """Why no seed can catch it; empty for one that must be caught."""
+    """Why no seed can detect it; empty if it must be detected."""
 
 
 def mutants(folder: Path = LISTS) -> tuple[Mutant, ...]:
-    """Read all lists, by topic. Raises: Outdated."""
+    """Load the mutants of all TOML files, ordered by topic. Raises: Outdated."""
     found: dict[str, Mutant] = {}
     for path in sorted(folder.glob("*.toml")):
         for entry in tomllib.loads(path.read_text("utf-8")).get("mutant", ()):
@@ -84,7 +84,7 @@ def mutants(folder: Path = LISTS) -> tuple[Mutant, ...]:
 
 
 def changed(mutant: Mutant, root: Path = ROOT) -> Iterator[tuple[str, str]]:
-    """Yield path and new text of every file that a mutant changes. Raises: Outdated."""
+    """Yield the path and new contents of every file that a mutant changes. Raises: Outdated."""
     texts: dict[str, str] = {}
     for edit in mutant.edits:
         text = texts[edit.file] if edit.file in texts else (root / edit.file).read_text("utf-8")
@@ -99,7 +99,7 @@ def changed(mutant: Mutant, root: Path = ROOT) -> Iterator[tuple[str, str]]:
 
 
 def plant(mutant: Mutant | None, folder: Path, root: Path = ROOT) -> None:
-    """Copy the code at `root` to a folder, with a mutant in it if one is given. Raises: Outdated."""
+    """Copy the code at `root` to a directory, and apply the mutant if one is given. Raises: Outdated."""
     texts = [] if mutant is None else list(changed(mutant, root))
     for package in PACKAGES:
         shutil.copytree(root / package, folder / package, ignore=shutil.ignore_patterns("__pycache__"))
@@ -108,7 +108,7 @@ def plant(mutant: Mutant | None, folder: Path, root: Path = ROOT) -> None:
 
 
 def _read(entry: dict[str, Any], topic: str) -> Mutant:
-    """Make a mutant of an entry; the names of its fields are those of `Mutant`, but for the edits. Any: TOML."""
+    """Convert a TOML entry to a mutant. Its keys are the fields of `Mutant`, except for `edit`. Any: TOML."""
     fields = {**entry, "by": tuple(entry.get("by", ())), "topic": topic}
     edits = fields.pop("edit", ())
     try:

@@ -23,23 +23,23 @@ STDERR_SHOWN = 2000
 
 
 class Broken(Exception):
-    """A mutant does not even start, or takes its process with it."""
+    """The mutated code fails to start, or crashes its worker process."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What came of a mutant."""
+    """The result of testing a mutant."""
 
     mutant: Mutant
-    """Which."""
+    """The mutant that was tested."""
     seed: int
-    """The seed that caught it; -1 if none did."""
+    """The seed that detected it; -1 if none did."""
     violation: str
-    """What that seed found; empty if none did."""
+    """The violation that this seed found; empty if the mutant survived."""
     count: int
-    """Seeds run."""
+    """Number of seeds that were run."""
     cpu_s: float
-    """Processor seconds spent, those of checking included."""
+    """CPU time in seconds, including the control runs."""
 
     @property
     def kind(self) -> str:
@@ -48,22 +48,22 @@ class Verdict:
 
     @property
     def is_as_listed(self) -> bool:
-        """Say whether it was caught if it had to be, and only then."""
+        """Return whether the mutant was detected or survived as its definition expects."""
         return bool(self.violation) != bool(self.mutant.survives)
 
 
 class Control:
-    """The code as it is: a seed that it fails, too, says nothing about a mutant."""
+    """The unmutated code. A seed that also fails here is no evidence that a mutant was detected."""
 
     def __init__(self, folder: Path) -> None:
-        """Keep a copy in `folder`, so that the code may be worked on meanwhile."""
+        """Copy the code to `folder`, so that the working tree can be edited during the run."""
         self.folder = folder
         self.found: dict[tuple[str, int], tuple[str, float]] = {}
         self._lock = Lock()
         plant(None, folder)
 
     def check(self, profile: str, seed: int) -> tuple[str, float]:
-        """Return what the code itself violates in a seed, and the processor seconds that it took to see."""
+        """Run a seed on the unmutated code, and return its violation and the CPU seconds used. Results are cached."""
         with self._lock:
             if (profile, seed) in self.found:
                 return self.found[profile, seed][0], 0.0
@@ -75,7 +75,7 @@ class Control:
 
 
 def attempt(mutant: Mutant, control: Control, seeds_max: int | None = None) -> Verdict:
-    """Run seeds from 0 until one catches the mutant, at most `seeds_max` or what its entry allows.
+    """Run seeds from 0 until one detects the mutant, up to `seeds_max` or the mutant's own limit.
 
     Raises: Outdated, Broken.
     """
@@ -101,7 +101,7 @@ def attempt(mutant: Mutant, control: Control, seeds_max: int | None = None) -> V
 
 
 def _run(folder: Path, profile: str, first: int, last: int) -> dict[str, Any]:
-    """Let a process of its own run seeds. Any: JSON."""
+    """Run seeds in a subprocess, and return its result. Any: JSON."""
     command = [sys.executable, "-P", str(WORKER), profile, str(first), str(last)]
     environment = {**os.environ, "PYTHONPATH": str(folder), "PYTHONDONTWRITEBYTECODE": "1"}
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)

@@ -17,23 +17,23 @@ from types import FrameType
 from sim.run import run_seed
 
 SEED_CPU_MAX_S = 10.0
-"""Many times what a seed takes."""
+"""Far more than a seed normally takes."""
 MEMORY_MAX = 2 << 30
-"""Bytes. A mutant that writes for ever must not take the machine with it."""
+"""In bytes. A mutant that allocates without bound must not exhaust the machine's memory."""
 
 
 class Stuck(Exception):
-    """A seed does not come to its end."""
+    """A seed has exceeded its CPU time limit."""
 
 
 def main(profile: str, first: int, last: int) -> None:
-    """Run seeds in `[first, last)` and print what came of them."""
+    """Run seeds in `[first, last)` and print the result."""
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_MAX, MEMORY_MAX))
     signal.signal(signal.SIGPROF, _give_up)
     seed, violation = first, ""
     while seed < last and not violation:
         signal.setitimer(signal.ITIMER_PROF, SEED_CPU_MAX_S)
-        # Whatever the heart raises is in the report, and so is being stuck.
+        # The report includes any exception that the state machine raises, as well as `Stuck`.
         violation = run_seed(seed, profile=profile).violation
         seed += 1
     signal.setitimer(signal.ITIMER_PROF, 0)
