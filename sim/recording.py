@@ -176,7 +176,7 @@ class Replay:
                 difference = _difference(decisions, effects, ignore_wording=self.begun.config.version != VERSION)
             case Failed(then) if not failure:
                 difference = f"recorded: the replica failed: {then}\nnow: {_names(effect_digests(effects).decisions)}"
-            case Failed(then) if not error_text.startswith(then):  # a long one was cut off
+            case Failed(then) if not error_text.startswith(then):  # A long error was truncated.
                 difference = f"recorded: the replica failed: {then}\nnow it fails in another way: {error_text}"
             case _:
                 difference = ""

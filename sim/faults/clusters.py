@@ -215,7 +215,7 @@ def _hide_node(context: GeneratorContext) -> Iterator[Action]:
 
 
 def pods(context: GeneratorContext) -> Iterator[Action]:
-    """Start a pod, change its label, or end its sandbox container."""
+    """Start a pod, change its label, or stop its sandbox container."""
     host = context.host()
     if host is None or not host.config.datapath:
         return

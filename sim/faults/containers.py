@@ -222,7 +222,7 @@ def detached(context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def ended(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """End a container, and sometimes restart it under the same name, as orchestrators do."""
+    """Stop a container, and sometimes restart it under the same name, as orchestrators do."""
     name = context.user(host, is_attached=True)
     if name:
         index = HostIndex(host.index)

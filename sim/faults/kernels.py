@@ -286,7 +286,7 @@ def deleted_objects(context: GeneratorContext) -> Iterator[Action]:
 
 
 def sleeve_exits(context: GeneratorContext) -> Iterator[Action]:
-    """End a sleeve process."""
+    """Terminate a sleeve process."""
     host = context.host()
     if host is not None:
         yield EndSleeve(HostIndex(host.index))

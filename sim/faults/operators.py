@@ -114,7 +114,7 @@ class ResetHost(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
-        # A host that dials no peer would take itself for the founder of a new network.
+        # A host that dials no peer would assume that it is the founder of a new network.
         is_safe = simulation.is_known(host) and simulation.has_agreed(host)
         if host.replica is None or not (is_safe or "amnesia" in simulation.scenario.allow):
             return False

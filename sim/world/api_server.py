@@ -40,7 +40,7 @@ class ApiServer:
         self._revisions: dict[str, int] = {}
         """The number of policy changes in each cluster."""
         self._policies_sent: dict[int, tuple[int, int]] = {}
-        """Per host, the life of the agent that last received the policies, and their revision."""
+        """Per host, the `Host.life` of the agent that last received the policies, and their revision."""
         self._divisions: dict[str, tuple[str, ...]] = {}
         """Per cluster, the peers among which the range is divided. The first proposal wins."""
         self._entropy = random.Random(f"{world.seed}/api-server")

@@ -78,7 +78,7 @@ class FakeKernel:
         self._objects: dict[Key, KernelObject] = {}
         self._former: dict[PeerName, Tunnel] = {}
         self.answered: dict[str, None] = {}
-        """Sessions whose tunnel the peer has had too. Only these replace a former tunnel."""
+        """Sessions whose tunnel the peer has also configured. Only these replace a former tunnel."""
         self._interfaces: dict[Key, int] = {}
         self._without_program: dict[Key, None] = {}
         self._off_bridge: dict[Key, None] = {}
@@ -214,7 +214,7 @@ class FakeKernel:
                 del self._objects[item.key]
 
     def end_sleeve(self) -> tuple[Tunnel, ...]:
-        """End the sleeve process, and return the tunnels that it had."""
+        """Terminate the sleeve process, and return the tunnels that it had."""
         self._tables = None
         return self._forget_tunnels()
 

@@ -49,7 +49,7 @@ class End:
     link: LinkId
     """Its id on that host, which is never reused."""
     life: int = 0
-    """The life of the agent that owns it."""
+    """The `Host.life` of the agent that owns it."""
     is_open: bool = True
     """Whether it has neither been closed nor reported as down."""
     has_ended: bool = False

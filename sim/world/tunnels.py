@@ -21,7 +21,7 @@ from sim.world.names import address_of, nat_address_of
 from sim.world.tcp_connections import Network
 
 FRAME_OVERHEAD = 14 + 50
-"""Bytes of the inner Ethernet header, and of VXLAN, UDP, IP around it."""
+"""Bytes of the inner Ethernet header, and of the outer VXLAN, UDP and IP headers."""
 UP_US = {FASTDP: (1_200_000, 2_200_000), SLEEVE: (500_000, 1_300_000), STREAM: (3_000_000, 6_500_000)}
 """A stream is requested after the other transports have timed out, possibly one after the other."""
 DOWN_US = {FASTDP: (2_200_000, 2_900_000), SLEEVE: (2_200_000, 2_900_000), STREAM: (9_000_000, 11_000_000)}
@@ -37,7 +37,7 @@ LATE_ONE_IN = 4
 LATE_US = (1_500_000, 5_500_000)
 """The extra delay of the first reply in some sessions, in which a sleeve process is slow to start."""
 FOLLOW_US = 300_000
-"""A moved neighbour sends its next probe within this time."""
+"""A neighbour whose NAT mapping has changed sends its next probe within this time."""
 FIRST_PORT = 20_000
 """The first external port that a NAT assigns to the sleeve."""
 NO_ANSWER = "no answer to probes"
@@ -52,11 +52,11 @@ class _State:
     """The state of one transport that one end reports after the detection delay."""
 
     is_open: bool
-    """Whether frames currently get through in both directions."""
+    """Whether frames currently pass in both directions."""
     told: bool | None = None
     """The last reported state; None before the first report."""
     is_spared: bool = False
-    """For a stream: it would work, but a faster transport does."""
+    """For a stream: whether it would work, but is not needed because a faster transport works."""
 
 
 class Tunnels:
@@ -97,7 +97,7 @@ class Tunnels:
     # Forwarding queries.
 
     def carries_vxlan(self, source: int, target: int) -> bool:
-        """Return whether VXLAN gets from one host to another, and is accepted there."""
+        """Return whether VXLAN packets from one host reach another, and are accepted there."""
         network = self._network
         if network.nat(target) is not None or not network.carries(source, target, FASTDP):
             return False
@@ -110,7 +110,7 @@ class Tunnels:
 
     def sleeve(self, source: int, number: int) -> tuple[int, int] | None:
         """Return the host that receives sleeve frames for a short ID, and the sender's short ID there."""
-        # Of an old tunnel and a new one, whichever both ends know carries frames.
+        # While an old and a new tunnel coexist, the one that both ends have configured carries the frames.
         for near in self._hosts[source].kernel.tunnels():
             target, far = self._far_end(near) if near.number == number else (-1, None)
             if source in self._stalls or target in self._stalls:
@@ -178,7 +178,7 @@ class Tunnels:
             end()
 
     def moved(self, host: int) -> None:
-        """Change the external ports of a host's NAT mappings; its neighbours follow."""
+        """Change the external ports of a host's NAT mappings. Its neighbours adopt the new ports."""
         self._moves[host] = self._moves.get(host, 0) + 1
         for near in self._hosts[host].kernel.tunnels():
             target, far = self._far_end(near)
@@ -229,7 +229,7 @@ class Tunnels:
             if self._states.get(watch) is not state:
                 return
             if watch[0] in self._stalls:
-                # The neighbour gets the full time again once this process runs.
+                # The neighbour gets a full timeout again once this process resumes.
                 self._schedule(max(delay_us, STALL_POLL_US), report)
                 return
             state.told = state.is_open
@@ -261,7 +261,7 @@ class Tunnels:
         )
 
     def _carries_sleeve(self, source: int, target: int, far: Tunnel) -> bool:
-        """Return whether the sleeve gets from one host to another; into a NAT only if the end inside has dialled."""
+        """Return whether sleeve packets reach another host. They traverse a NAT only if the host behind it dialled."""
         is_let_in = self._network.nat(target) is None or far.outbound
         return is_let_in and self._network.carries(source, target, SLEEVE)
 
