@@ -127,7 +127,7 @@ class Browser:
         deadline = time.monotonic() + timeout_s
         while not (value := self.evaluate(expression)):
             if time.monotonic() > deadline:
-                raise BrowserError(f"not within {timeout_s:g} s: {expression}; console: {self.console}")
+                raise BrowserError(f"timed out after {timeout_s:g} s: {expression}; console: {self.console}")
             time.sleep(POLL_S)
         return value
 
@@ -178,7 +178,9 @@ class Browser:
             ready, _, _ = select.select([self._from], [], [], max(0.0, deadline - time.monotonic()))
             data = os.read(self._from, READ_SIZE) if ready else b""
             if not data:
-                raise BrowserError(f"{PROGRAM} {'has ended' if ready else f'is silent for {TIMEOUT_S:g} s'}: {what}")
+                raise BrowserError(
+                    f"{PROGRAM} {'has exited' if ready else f'did not respond for {TIMEOUT_S:g} s'}: {what}"
+                )
             *messages, self._rest = (self._rest + data).split(b"\0")
             for message in messages:
                 self._take(json.loads(message))

@@ -61,7 +61,7 @@ def main() -> int:
         for path in paths:
             ratios = [one / bare for one, bare in zip(costs[path.name, kind], costs["native", kind], strict=True)]
             median = statistics.median(costs[path.name, kind])
-            print(f"{path.name:8}{median:9.1f} ns per {unit:9}{statistics.median(ratios):6.2f} of no overlay")
+            print(f"{path.name:8}{median:9.1f} ns per {unit:9}{statistics.median(ratios):6.2f}× the baseline")
     return 0
 
 

@@ -71,10 +71,10 @@ def cni_figures() -> dict[str, float]:
 
 def cni_lines(agent: Mapping[str, float]) -> Iterator[str]:
     """Format the results as lines of text."""
-    for name, where in (("", "alone"), ("_in_crowd", f"beside {CROWD} containers")):
+    for name, where in (("", "on an empty host"), ("_in_crowd", f"with {CROWD} containers")):
         if f"cni_add{name}_ms" in agent:
             spent, ratio = agent[f"cni_add{name}_ms"], agent[f"cni_add{name}_ratio"]
-            yield f"CNI ADD {where}: {spent:.0f} ms (target ≤ 40), {ratio:.2f}× the plugin bridge (≤ 1)"
+            yield f"CNI ADD {where}: {spent:.0f} ms (target ≤ 40), {ratio:.2f}× the bridge plugin (≤ 1)"
 
 
 def _sandboxes(lab: Lab) -> Iterator[tuple[str, str]]:

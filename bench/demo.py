@@ -45,10 +45,10 @@ PROCESS_TIMEOUT_S = 60.0
 IS_VERBOSE = os.environ.get("VERBOSE", "") not in ("", "0")
 CONCLUSION = """
 All checks passed in {seconds:.0f} s. Containers on three hosts reach each other by address and by name, without a
-central server. Packets flow while an agent is dead. A split network works on both sides, and merges again.
+central server. Packets flow while an agent is down. Both sides of a partition keep working, and merge when it heals.
 
-Next:  make play             the same hosts stay running, with the page in the browser
-       make demo VERBOSE=1   also shows what 'weave status' says on each host
+Next:  make play             the same hosts stay running, with the web UI
+       make demo VERBOSE=1   also shows the output of 'weave status' on each host
        README.md             two containers on your own hosts"""
 
 
@@ -64,7 +64,7 @@ class Demo:
     def run(self) -> None:
         """Run all steps in order."""
         self.underlay()
-        self.converge("the agents have found each other and divided the addresses")
+        self.converge("the agents have discovered each other and divided the IP range")
         if IS_VERBOSE:
             self.show()
         self.read_addresses()
@@ -73,10 +73,10 @@ class Demo:
         self.ping_name("c1")
         self.flood()
         self.stream()
-        title("B loses its agent, on purpose, while A pings C through B 1,000 times a second")
+        title("B's agent is deliberately killed while A pings C through B 1,000 times a second")
         self.strike("its processes are killed", self.kill_agent)
         self.strike("it starts again", lambda: self.lab.launch("B"))
-        self.converge("the agents agree again")
+        self.converge("the agents have reconverged")
         self.partition()
 
     # -- checks ------------------------------------------------------------------------------------------------------
@@ -91,7 +91,7 @@ class Demo:
         """Check that A and C have no direct underlay path."""
         near = self.lab.run("A", "ping", "-c1", "-W1", self.lab.address("B", "A")).returncode
         far = self.lab.run("A", "ping", "-c1", "-W1", self.lab.address("C", "B")).returncode
-        self.check("no cable joins A and C, so B must pass their packets on", near == 0 and far != 0)
+        self.check("A and C have no direct link, so B must relay their packets", near == 0 and far != 0)
 
     def converge(self, text: str) -> None:
         """Wait until all hosts report the same, complete topology."""
@@ -128,7 +128,7 @@ class Demo:
             output, _ = process.communicate(timeout=PROCESS_TIMEOUT_S)
             if "3 received" not in output or "duplicates" in output:
                 lost.append(f"{a}→{b}")
-        self.check(f"{text} ({len(pairs)} pairs)", not lost, f"not so: {' '.join(lost)}" if lost else "0 lost")
+        self.check(f"{text} ({len(pairs)} pairs)", not lost, f"failed: {' '.join(lost)}" if lost else "0 lost")
 
     def ping_name(self, name: str) -> None:
         """Ping a container on C by its DNS name, from A."""
@@ -136,7 +136,9 @@ class Demo:
         while (done := self.lab.run("A.a1", "ping", "-c1", "-W1", name)).returncode and time.monotonic() < until:
             time.sleep(POLL_S)
         is_answered = done.returncode == 0 and f"({address})" in done.stdout
-        self.check(f"'ping {name}' on A finds that container on C", is_answered, done.stderr.strip() or address)
+        self.check(
+            f"'ping {name}' on A resolves and reaches that container on C", is_answered, done.stderr.strip() or address
+        )
 
     def flood(self) -> None:
         """Send one broadcast and one multicast from each container. All others must receive each exactly once."""
@@ -216,19 +218,19 @@ class Demo:
 
     def partition(self) -> None:
         """Cut the link A–B, allocate addresses on both sides, heal the partition, and compare the hosts' views."""
-        title("The cable A – B is cut, on purpose; both sides start new containers; the cable is repaired")
+        title("The link A – B is deliberately cut; both sides start new containers; the link is restored")
         self.lab.cut("A", "B")
         for host, name in (("A", "a3"), ("B", "b3"), ("C", "c3")):
             self.lab.add_container(host, name)
             self.lab.attach(host, name)
         split = self.lab.run("A.a1", "ping", "-c1", "-W1", self.addresses["C.c1"]).returncode
-        self.check("while cut, A does not reach C", split != 0)
+        self.check("during the partition, A cannot reach C", split != 0)
         self.lab.heal("A", "B")
         self.converge("after healing, all hosts have equal views of peers and address ranges")
         self.read_addresses()
         twice = [address for address, count in Counter(self.addresses.values()).items() if count > 1]
-        self.check(f"{len(self.addresses)} containers, no address twice", not twice, " ".join(twice))
-        self.ping_all("every container reaches every other, the new ones too")
+        self.check(f"{len(self.addresses)} containers, no duplicate addresses", not twice, " ".join(twice))
+        self.ping_all("every container reaches every other, including the new ones")
         self.ping_name("c3")
 
     # -- views -------------------------------------------------------------------------------------------------------
@@ -263,7 +265,7 @@ def agent_of(lab: Lab, host: str) -> int:
     """Return the PID of a host's agent. Raises: LabError if it is not running."""
     pid = running_pid(Path(lab.environment(host)["WEAVE_RUNTIME_DIR"]))
     if pid is None:
-        raise LabError(f"the agent of {host} has ended by itself")
+        raise LabError(f"the agent of {host} exited unexpectedly")
     return pid
 
 
@@ -305,7 +307,9 @@ def main() -> int:
         return 130
     left = [found.name for found in lab_kernel.namespaces() if found.lab == lab.file.name]
     title("Clean up")
-    demo.check("nothing of the hosts remains", not left and not lab_kernel.directory(lab.file.name).exists())
+    demo.check(
+        "the hosts' namespaces and files are removed", not left and not lab_kernel.directory(lab.file.name).exists()
+    )
     if demo.failures:
         print(f"\nThese checks failed: {'; '.join(demo.failures)}. 'make demo VERBOSE=1' shows more.")
         return 1

@@ -138,7 +138,7 @@ def _filter_bridges(paths: tuple[Network, ...], *, is_on: bool) -> bool:
         try:
             inside(f"/run/netns/{host}", "sysctl", "-qw", f"net.bridge.bridge-nf-call-iptables={int(is_on)}")
         except RuntimeError as error:
-            print(f"  bridged packets are not filtered here: {error}", flush=True)
+            print(f"  br_netfilter is not available: {error}", flush=True)
             return False
     return True
 

@@ -95,7 +95,7 @@ def main(arguments: list[str]) -> int:
         span_s = time.monotonic() - begin
     print(f"sent by each host: {sum(sizes) / count / span_s / 1000:.2f} kB/s")
     for kind, each in times.items():
-        print(f"processor time of each {kind}: {sum(each) / count / span_s / 1e7:.3f} %")
+        print(f"CPU usage of each {kind}: {sum(each) / count / span_s / 1e7:.3f} %")
     return 0
 
 

@@ -35,20 +35,20 @@ def main(size: int, story: str = "") -> None:
         spent = f"{time.process_time():.0f} s, {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10} MB"
         print(f"{text}; {links[0]} to {links[-1]} links, {facts} facts (the simulation so far: {spent})", flush=True)
 
-    say(f"first start: one network after {network.start():.1f} s")
+    say(f"first start: converged after {network.start():.1f} s")
     network.add_containers(10)
     idle = network.measure(IDLE_S)
     messages, size_bytes = (total / size / IDLE_S for total in (sum(idle.messages.values()), idle.size))
     say(f"idle: a host sends {messages:.2f} messages and {size_bytes:.1f} bytes a second")
-    say(f"one fact: at all hosts after {network.measure(2, writes=1).delay_ms(100):.0f} ms")
+    say(f"one update: reached all hosts after {network.measure(2, writes=1).delay_ms(100):.0f} ms")
     if story == "upgrade":
         network.upgrade_in_turn()
-        say("upgraded: no host has lost sight of another")
+        say("upgraded: all hosts stayed reachable")
     if not story:
-        say(f"20 % loss: facts are at all hosts after {network.lose_packets(20):.1f} s")
-        say(f"all restart: one network after {network.restart_all():.1f} s")
-        say(f"split: one network {network.split_and_heal():.1f} s after the heal")
-        say(f"a third vanishes: all others know after {network.lose_a_third():.1f} s")
+        say(f"20 % loss: updates reached all hosts after {network.lose_packets(20):.1f} s")
+        say(f"restart of all hosts: converged after {network.restart_all():.1f} s")
+        say(f"partition: converged {network.split_and_heal():.1f} s after the heal")
+        say(f"a third of the hosts fail: detected by all others after {network.lose_a_third():.1f} s")
 
 
 if __name__ == "__main__":

@@ -50,12 +50,12 @@ def large_page_figures() -> dict[str, float]:
 def large_page_line(figures: dict[str, float]) -> str:
     """Format the results as one line."""
     return (
-        f"the page with {HOSTS} hosts and {CONTAINERS:,} containers: "
-        f"{figures['large_page_afar_frames_per_second']:.0f} frames a second (target ≥ 30), "
-        f"{figures['large_page_afar_frame_ms']:.0f} ms of the browser's processor time each; closer "
+        f"web UI with {HOSTS} hosts and {CONTAINERS:,} containers: "
+        f"{figures['large_page_afar_frames_per_second']:.0f} frames per second (target ≥ 30), "
+        f"{figures['large_page_afar_frame_ms']:.0f} ms of browser CPU time per frame; zoomed in "
         f"{figures['large_page_near_frames_per_second']:.0f} and {figures['large_page_near_frame_ms']:.0f} ms; "
-        f"with {LARGEST[0]:,} and {LARGEST[1]:,}, browser and page start in "
-        f"{figures['largest_page_start_seconds']:.1f} s of processor time"
+        f"with {LARGEST[0]:,} and {LARGEST[1]:,}, the browser and web UI start in "
+        f"{figures['largest_page_start_seconds']:.1f} s of CPU time"
     )
 
 

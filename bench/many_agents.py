@@ -63,7 +63,9 @@ def print_arp_cost(lab: Lab, addresses: dict[str, str]) -> None:
     time.sleep(2 * BUSY_MS / 1_000)
     before = received()
     ping_all(lab, asker, addresses)
-    print(f"a container pings {len(addresses) - 1} others: one of them gets {received() - before} frames", flush=True)
+    print(
+        f"a container pings {len(addresses) - 1} others: one of them receives {received() - before} frames", flush=True
+    )
 
 
 def under_pings(lab: Lab, host: str, address: str, action: Callable[[], str]) -> None:
@@ -88,7 +90,7 @@ def print_idle_cost(lab: Lab, hosts: list[str]) -> None:
     time.sleep(SECONDS)
     span_s, used_ns, size = (now - then for now, then in zip(totals(), before, strict=True))
     counts, share = [len(neighbours(lab, host)) for host in hosts], span_s * len(hosts)
-    cost = f"{used_ns / share / 1e7:.2f} % of a processor, {size / share / 1000:.1f} kB/s"
+    cost = f"{used_ns / share / 1e7:.2f} % of a CPU, {size / share / 1000:.1f} kB/s"
     print(f"an idle host: {min(counts)} to {max(counts)} connections, {cost}", flush=True)
 
 

@@ -76,7 +76,7 @@ class Measurement:
 
     async def run(self) -> None:
         """Run the benchmark and print the results."""
-        print(f"{'':36}{'agent':>12}{'name server':>14}{'all processes':>16}{'peak of agent':>16}")
+        print(f"{'':36}{'agent':>12}{'DNS server':>14}{'all processes':>16}{'agent peak':>16}")
         async with self._step("join the network"):
             neighbour = asyncio.create_task(self._neighbour.run())
             await self._until_last_name_resolves()
@@ -89,15 +89,15 @@ class Measurement:
         neighbour.cancel()
 
     async def _daily_work(self) -> None:
-        async with self._step("a container on another host", ATTACHES):
+        async with self._step("attach a container on another host", ATTACHES):
             for _ in range(ATTACHES):
                 self._neighbour.send(Deltas((self._network.attach(),)))
                 await asyncio.sleep(0.05)
             await self._until_last_name_resolves()
-        async with self._step("a container here, off and on"):
+        async with self._step("detach and attach a local container"):
             for verb in ("detach", "attach"):
                 await self._do("weave", verb, str(self._lab.namespace("A", "a1").path))
-        async with self._step("a link elsewhere fails or is back", 2):
+        async with self._step("a remote link goes down or up", 2):
             facts = self._network.store.delta_for(self._network.store.origins()[1], 0).facts
             key = next(fact.key for fact in facts if fact.key.startswith("link/"))
             for is_up in (False, True):

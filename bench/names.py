@@ -137,19 +137,19 @@ def _beside_knot(folder: Path) -> dict[str, float]:
 def names_lines(figures: dict[str, float]) -> list[str]:
     """Format the results with their targets."""
     beside = [
-        f"{FEW} names: {figures[f'{key}_few_per_s']:.0f} queries per second by {name}, "
-        f"{figures[f'{key}_few_cpu_us']:.1f} µs of processor time each"
-        for key, name in (("names", "the agent's name server"), ("knot", "Knot"))
+        f"{FEW} names: {figures[f'{key}_few_per_s']:.0f} queries per second with {name}, "
+        f"{figures[f'{key}_few_cpu_us']:.1f} µs of CPU time per query"
+        for key, name in (("names", "weavenet's DNS server"), ("knot", "Knot"))
         if f"{key}_few_per_s" in figures
     ]
     return [
         *beside,
-        f"names: {figures['names_queries_per_s']:.0f} queries per second (target ≥ {RATE_TARGET}), "
+        f"DNS: {figures['names_queries_per_s']:.0f} queries per second (target ≥ {RATE_TARGET}), "
         f"{figures['names_lost']:.0f} lost, {NAMES} names, {CHANGES_PER_S} changes per second; "
-        f"{figures['names_query_cpu_us']:.1f} µs of processor time each",
-        f"at {RATE_TARGET // 2} queries per second 99 % within {figures['names_p99_ms']:.2f} ms (target < 2), "
-        f"half within {figures['names_p50_ms']:.2f} ms",
-        f"name server: {figures['names_resident_mb']:.0f} MB resident with {NAMES} names (target ≤ 30), "
+        f"{figures['names_query_cpu_us']:.1f} µs of CPU time per query",
+        f"at {RATE_TARGET // 2} queries per second: p99 latency {figures['names_p99_ms']:.2f} ms (target < 2), "
+        f"median {figures['names_p50_ms']:.2f} ms",
+        f"DNS server: {figures['names_resident_mb']:.0f} MB resident with {NAMES} names (target ≤ 30), "
         f"{figures['names_empty_mb']:.0f} MB with none",
     ]
 

@@ -91,9 +91,9 @@ def page_figures() -> dict[str, float]:
 def page_line(figures: dict[str, float]) -> str:
     """Format the results as one line."""
     return (
-        f"the page with {PEERS} hosts and 1,000 containers: {figures['page_frames_per_second']:.0f} frames a second "
-        f"(target ≥ 30), {figures['page_frame_ms']:.0f} ms of the browser's processor time each; "
-        f"the agent spends {figures['page_cpu_percent']:.1f} % on it, with a change every second (≤ 2)"
+        f"web UI with {PEERS} hosts and 1,000 containers: {figures['page_frames_per_second']:.0f} frames per second "
+        f"(target ≥ 30), {figures['page_frame_ms']:.0f} ms of browser CPU time per frame; "
+        f"the agent uses {figures['page_cpu_percent']:.1f} % of a CPU for it, at one change per second (≤ 2)"
     )
 
 

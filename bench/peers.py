@@ -74,7 +74,7 @@ def peers() -> Iterator[tuple[Network, ...]]:
         ):
             missing = [program for program in needed if not shutil.which(program)]
             if missing:
-                print(f"  without {needed[0]}: {', '.join(missing)} is not installed", flush=True)
+                print(f"  skipping {needed[0]}: {', '.join(missing)} is not installed", flush=True)
                 continue
             print(f"  {needed[0]}: {sh(needed[0], '--version').splitlines()[0]}", flush=True)
             made.append(make(folder, start))

@@ -110,7 +110,7 @@ def policies_lines(figures: dict[str, float]) -> list[str]:
             f"{figures[f'policies_{name}_elsewhere_{kind}']:.2f}× on two"
             for kind in COUNTS
         )
-        lines.append(f"{policies} policies, {pods} pods, cost of a packet (target ≤ 1.10): {'; '.join(said)}")
+        lines.append(f"{policies} policies, {pods} pods, CPU cost per packet (target ≤ 1.10): {'; '.join(said)}")
     return lines
 
 

@@ -69,9 +69,9 @@ def main() -> int:
         agent.update(policies_figures(Path(folder)))
     print("CNI", flush=True)
     agent.update(cni_figures())
-    print("Names", flush=True)
+    print("DNS", flush=True)
     agent.update(names_figures())
-    print("The page", flush=True)
+    print("Web UI", flush=True)
     agent.update(page_figures())
     print("Control plane", flush=True)
     control_plane = control_plane_results(SIZES)
@@ -91,7 +91,7 @@ def measure_networks(figures: Figures, paths: dict[str, Network]) -> None:
         print(f"Round {number + 1} of {ROUNDS}", flush=True)
         for path in paths.values():
             figures.take(path)
-    print("With packets of no more than the MTU between hosts", flush=True)
+    print("Without segmentation offload on the underlay", flush=True)
     some = tuple(path for path in paths.values() if path.workers or path.name in ("native", "vxlan", "ours"))
     with without_coalescing(some):
         for _ in range(UNCOALESCED_ROUNDS):

@@ -63,7 +63,7 @@ def attached_ms(lab: Lab, path: str) -> tuple[float, float]:
 def shown(name: str, taken: list[tuple[float, float]]) -> str:
     """Format the median elapsed time and CPU time."""
     took, spent = (statistics.median(each) for each in zip(*taken, strict=True))
-    return f"{name}: {took:.0f} ms, {spent:.0f} ms of processor time"
+    return f"{name}: {took:.0f} ms, {spent:.0f} ms of CPU time"
 
 
 def memory_mb(pid: int) -> float:
@@ -88,7 +88,7 @@ def main(arguments: list[str]) -> int:
             print(f"memory: {sum(map(memory_mb, pids)):.0f} MB in {len(pids)} processes")
             before = sum(map(processor_ns, pids))
             time.sleep(IDLE_S)
-            print(f"idle: {(sum(map(processor_ns, pids)) - before) / IDLE_S / 1e7:.3f} % of a processor")
+            print(f"idle: {(sum(map(processor_ns, pids)) - before) / IDLE_S / 1e7:.3f} % of a CPU")
     return 0
 
 

@@ -36,13 +36,13 @@ def networks_table(values: Values) -> str:
     lines = [
         *_rows(values, beside, FAST),
         "",
-        "× is the ratio to classic VXLAN (+ filters), median of rounds; targets for ours: TCP ≥ 0.9, RTT ≤ 1.05,",
+        "× is the ratio to plain VXLAN (+ filters), median of rounds; targets for ours: TCP ≥ 0.9, RTT ≤ 1.05,",
         "ns/datagram and ns/KiB ≤ 1.05, with filters ≤ 0.85",
-        f"two hops against one in TCP: {hops:.2f}× (target ≥ 0.7)",
+        f"TCP throughput over two hops relative to one: {hops:.2f}× (target ≥ 0.7)",
         "",
         *_rows(values, dict.fromkeys(("native", "vxlan", "ours", *processes), "native"), SLEEVE),
         "",
-        "× is the ratio to no overlay, median of rounds; targets in TCP: sleeve ≥ 0.3, sealed sleeve ≥ 0.2",
+        "× is the ratio to no overlay, median of rounds; TCP targets: sleeve ≥ 0.3, sealed sleeve ≥ 0.2",
         *(_process(name, values[name]) for name in processes),
     ]
     return "\n".join(lines)
@@ -53,7 +53,7 @@ def agent_lines(agent: dict[str, float]) -> str:
     lines = [
         f"attach: {agent['attach_ms']:.1f} ms (target ≤ 60)",
         f"agent idle: {agent['resident_mb']:.0f} MB resident (target ≤ 70), {agent['idle_cpu_percent']:.1f} % (≤ 1)",
-        f"weave status beyond Python itself: {agent['cli_ms']:.0f} ms (target ≤ 60)",
+        f"weave status, excluding Python startup: {agent['cli_ms']:.0f} ms (target ≤ 60)",
         *cni_lines(agent),
         *names_lines(agent),
         *policies_lines(agent),

@@ -38,10 +38,12 @@ def main(arguments: list[str]) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m bench.mutants", description="Plant mistakes; see who finds them.")
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.mutants", description="Test the simulator with injected bugs."
+    )
     parser.add_argument("--only", metavar="NAME", action="append", default=[], help="try this mutant; may be repeated")
-    parser.add_argument("--seeds", metavar="MAX", type=int, help="seeds per mutant, instead of what its entry says")
-    parser.add_argument("--jobs", metavar="N", type=int, default=1, help="mutants to try at once, each in a process")
+    parser.add_argument("--seeds", metavar="MAX", type=int, help="seeds per mutant, overriding its own limit")
+    parser.add_argument("--jobs", metavar="N", type=int, default=1, help="number of mutants to test in parallel")
     return parser
 
 
