@@ -158,4 +158,5 @@ class Network:
             summary = json.loads(self.containers[name][0].run(f"cat /run/{name}"))
             result.update(((name, target), one) for target, one in summary.items())
         on_all(names, lambda name: self.containers[name][0].run(f"kill $(cat /run/{name}.ready)"))
-        assert not {pair: one["faults"] for pair, one in result.items() if one["faults"]}
+        faults = {pair: one["faults"] for pair, one in result.items() if one["faults"]}
+        assert not faults, faults
