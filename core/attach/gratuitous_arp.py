@@ -55,6 +55,8 @@ BURST_MS = 250
 """Between two bursts."""
 AGAIN_MS = 4_000
 """The delay before an announcement is repeated. Failover from a dead path takes at most 2.5 s."""
+PATH_MS = 10_000
+"""How long after a peer has reconnected its data path may come up. Its missed addresses count as new for that long."""
 CACHED_MS = 60_000
 """The longest that an active neighbour cache keeps a stale MAC address. Linux marks it stale after at most 45 s, waits
 5 s, and then probes for 3 s."""
@@ -176,6 +178,8 @@ class GratuitousArp(Component):
         before, self._reached = self._reached, reached
         if before is None:
             self._new_until_ms.update(dict.fromkeys(self._missed_by, self._context.at.mono_ms + CACHED_MS))
+        elif before is not reached and (lost := before - reached):
+            self._may_have_missed(lost)
         if before is not reached and self._missed_by:
             back = reached | {self._context.me} if before is None else reached - before
             self._rounds_left_of.update(dict.fromkeys(sorted(back), ROUNDS))
@@ -197,6 +201,15 @@ class GratuitousArp(Component):
         elif name == ROUND:
             self._begin_round()
         self._announce_due()
+
+    def _may_have_missed(self, peers: frozenset[PeerName]) -> None:
+        """Record that peers that have become unreachable may have missed all recent announcements.
+
+        A failure is detected late, and a previous holder behind it can keep neighbour caches stale indefinitely.
+        """
+        for attachment, until_ms in self._new_until_ms.items():
+            if self._context.at.mono_ms < until_ms:
+                _store_newest(self._missed_by, attachment, self._missed_by.get(attachment, frozenset()) | peers)
 
     def _repeat_new(self) -> None:
         """Include new addresses in the next rounds, because frames may have been lost."""
@@ -222,12 +235,7 @@ class GratuitousArp(Component):
         """
         now_ms = self._context.at.mono_ms
         pause_ms = (len(self._context.facts.peers()) - 1) // HOSTS_PER_ROUND * ROUND_MS
-        self._due.update(
-            (attachment, None)
-            for attachment, peers in self._missed_by.items()
-            if not peers.isdisjoint(self._rounds_left_of)
-            and (not pause_ms or self._context.me in peers or self._may_be_mistaken(attachment))
-        )
+        self._repeat_missed(is_large=pause_ms > 0)
         if self._rounds and now_ms >= self._next_repetition_ms:
             self._rounds, self._next_repetition_ms = self._rounds - 1, now_ms + pause_ms
             self._due.update((one, None) for one, until_ms in self._new_until_ms.items() if now_ms < until_ms)
@@ -238,6 +246,17 @@ class GratuitousArp(Component):
             self._missed_by = {attachment: peers for attachment, peers in left if peers}
         self._is_round_due = False
         self._plan_round(ROUND_MS)
+
+    def _repeat_missed(self, *, is_large: bool) -> None:
+        """Collect the announcements that returning peers have missed, and repeat them when the data path comes up."""
+        context = self._context
+        for attachment, peers in self._missed_by.items():
+            if not peers.isdisjoint(self._rounds_left_of) and (
+                not is_large or context.me in peers or self._may_be_mistaken(attachment)
+            ):
+                self._due[attachment] = None
+                until_ms = max(self._new_until_ms.get(attachment, 0), context.at.mono_ms + PATH_MS)
+                _store_newest(self._new_until_ms, attachment, until_ms)
 
     def _may_be_mistaken(self, attachment: AttachmentId) -> bool:
         """Return whether a returning host may have a stale entry for an address that is new, manual or taken over."""
