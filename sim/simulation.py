@@ -41,6 +41,8 @@ class Simulation:
         """None unless the hosts are Kubernetes nodes."""
         self.called_dead: dict[str, None] = {}
         """Peers that operators have removed."""
+        self.abandoned: dict[tuple[int, str], None] = {}
+        """Hosts and identifiers of the allocations on deleted nodes. A machine that returns in time still has them."""
         self.reinstalled: dict[int, None] = {}
         """Hosts that were reinstalled."""
         self.former_names: dict[str, None] = {}

@@ -161,3 +161,7 @@ def release_idle_addresses(simulation: Simulation) -> None:
         free = [name for name, user in simulation.expected.users[host.index].items() if not user.is_attached]
         if free:
             GiveBack(HostIndex(host.index), tuple(free)).apply(simulation)
+    while simulation.abandoned:
+        (index, name), _ = simulation.abandoned.popitem()
+        if name not in simulation.expected.users[index]:
+            simulation.command(simulation.world.hosts[index], name, "give-back", Free(name, ""))

@@ -53,8 +53,10 @@ class DeleteNode(HostAction):
         host, server = simulation.world.hosts[self.host], simulation.api_server
         if server is None or not host.is_powered_off or not server.delete(host.index):
             return False
-        for name in tuple(simulation.expected.users[host.index]):
+        for name, user in tuple(simulation.expected.users[host.index].items()):
             simulation.expected.release_all(host.index, name)
+            if not user.is_attached:
+                simulation.abandoned[host.index, name] = None
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
