@@ -1,4 +1,7 @@
-"""All actions that can be applied to a simulated world. Their base classes are in `sim.action`."""
+"""Exports the steps that a simulation can take: injected faults (`CutPower`, `Split`) and user commands (`Attach`).
+
+The steps are defined in `sim/faults/`, and their base classes in `sim.action`.
+"""
 
 from __future__ import annotations
 

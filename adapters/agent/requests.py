@@ -1,7 +1,4 @@
-"""Sends requests from the agent's components to its state machine, and matches the replies to the waiting callers.
-
-The state machine is the replica (`core/replica.py`).
-"""
+"""Sends requests from the agent's asyncio tasks to its state machine (`core.replica`), and awaits the replies."""
 
 from __future__ import annotations
 

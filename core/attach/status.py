@@ -1,4 +1,4 @@
-"""The status of an interface, for `weave status` and `weave report`."""
+"""The data type that describes a container's network interface in `weave status` and `weave report`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The status of the mesh, for the status commands, the report and the topology map. Other modules format it."""
+"""Data types that describe this host's connections and the known peers, for `weave status` and `weave report`.
+
+`core.mesh.build_status` fills them in, and other modules format them.
+"""
 
 from __future__ import annotations
 

@@ -4,8 +4,8 @@
 already exist and cannot be rejected, so `fail_closed_policy_of` fails closed: it replaces the unenforceable parts with
 stricter ones and reports that in `Policy.problem`.
 
-A newer version of ClusterNetworkPolicy may add peer types and fields. An Accept rule with an unknown one matches
-nothing, and a Deny or Pass rule denies everything. Source: the comments in
+A newer version of ClusterNetworkPolicy may add peer types and fields. If a rule contains an unknown type or field, an
+Accept rule matches nothing, and a Deny or Pass rule denies everything. Source: the comments in
 `apis/v1alpha2/clusternetworkpolicy_types.go` of kubernetes-sigs/network-policy-api.
 """
 

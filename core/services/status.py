@@ -1,4 +1,4 @@
-"""The status of services as data, for `weave service` and the report."""
+"""Data types for the status of load-balanced services and their targets, for `weave service` and `weave report`."""
 
 from __future__ import annotations
 

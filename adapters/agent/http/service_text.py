@@ -1,4 +1,4 @@
-"""Formats services as the table of `weave service ls`, and as JSON."""
+"""Formats load-balanced services (a virtual IP and its containers) for `weave service ls`, as a table and as JSON."""
 
 from __future__ import annotations
 

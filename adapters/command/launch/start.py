@@ -1,6 +1,7 @@
-"""The commands `weave launch` and `weave token`: start the agent as `plan.py` decides, and print the join token.
+"""Does the work of `weave launch` and `weave token`, which `adapters.command.lifecycle` dispatches here.
 
-The token is printed as part of the command with which other hosts join the network.
+`launch` starts the agent in the way that `plan.py` has chosen. `saved_join_line` returns the command, including the
+join token, with which other hosts join the network.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Parses the arguments of `weave import`, and runs the step that they name."""
+"""The entry point of `weave import`, which migrates a host from Weave Net while its containers keep running.
+
+It parses the arguments, and runs the selected step, such as `--first`, `--finish`, `--clean` or `--revert`.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Lets the agent control the Docker proxy and the Docker plugin, which are separate asyncio processes.
+"""Serves the control socket inside the Docker proxy and the Docker plugin, through which the agent supervises them.
 
-These helper processes keep running while the agent restarts. `HelperService` serves their control socket
-(`control_socket.py`) on the event loop. A process creates one at startup, calls `begin` once it is serving clients, and
-shuts down when the event `leaving` is set.
+Both are separate asyncio processes that keep running while the agent restarts. Each creates a `HelperService` at
+startup, calls `begin` once it is serving clients, and shuts down when the event `leaving` is set. The protocol is in
+`control_socket.py`.
 """
 
 from __future__ import annotations

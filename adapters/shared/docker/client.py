@@ -1,8 +1,8 @@
 """An asynchronous Docker Engine API client for the proxy and the plugin.
 
-The CLI uses `adapters/command/docker_queries.py` instead. Request paths are unversioned, so the daemon uses its newest
-API version, and only fields that exist in all versions are read. This module uses only the standard library, because
-the CLI also imports it.
+Request paths are unversioned, so the daemon uses its newest API version, and only fields that exist in all versions are
+read. The CLI has a blocking client of its own (`adapters/command/docker_queries.py`). The CLI's code imports this
+module too, so it must use only the standard library.
 """
 
 from __future__ import annotations
