@@ -1,4 +1,4 @@
-"""Entry points of the lifecycle commands: `weave launch`, `agent`, `stop`, `reset`, `upgrade`, `set-password` and `token`.
+"""The entry points of `weave launch`, `agent`, `stop`, `reset`, `upgrade`, `set-password` and `token`.
 
 Each function takes the command's arguments, prints its own output, and returns the exit status.
 """
