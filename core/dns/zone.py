@@ -52,7 +52,7 @@ class Zone(Component):
         """The peers that messages reached then."""
         self._is_server_ready = False
         self._has_caught_up = False
-        """This host has been in sync at least once. Until then, a name without records may exist elsewhere."""
+        """This host has known all names at least once. Until then, a name without records may exist elsewhere."""
         self._is_partial_at_server = False
 
     @property
@@ -163,13 +163,21 @@ class Zone(Component):
         self._changed.clear()
         if not self._context.config.dns:
             return
-        self._has_caught_up = self._has_caught_up or (self._context.in_sync and self._has_copied_records())
+        self._has_caught_up = self._has_caught_up or self._knows_all_names()
         is_whole, is_partial = self._is_server_ready, not self._has_caught_up
         if is_whole:
             updates = [self._served[key] for key in sorted(self._served)]
         if is_whole or updates or (self._is_partial_at_server and not is_partial):
             self._is_server_ready, self._is_partial_at_server = False, is_partial
             self._context.emit(ServeNames(tuple(updates), is_whole, is_partial))
+
+    def _knows_all_names(self) -> bool:
+        """Return whether this host has received the records of its peers, and knows which of those it reaches."""
+        context = self._context
+        if not context.in_sync or not self._has_copied_records():
+            return False
+        # A neighbour counts as connected only when its end of the link is published, which can follow its records.
+        return len(self.connected) > 1 or not any(context.facts.of(context.me, LinkRecord))
 
     def _has_copied_records(self) -> bool:
         """Return False while the records of hosts on Weave Net are missing. Its gateway's first fact follows them."""
