@@ -130,11 +130,12 @@ def test_a_peer_that_comes_within_reach_gets_only_the_announcements_that_it_has_
     alone.reaches(HIGH)
     alone.comes("web", "10.2.1.9/24")
     assert alone.told() == ["web"]
+    alone.passes(CACHED_MS)
     alone.reaches()
     alone.reaches(HIGH)
     alone.fires("round")
     alone.fires("round")
-    assert alone.told() == [], "he was there"
+    assert alone.told() == [], "the peer stayed reachable long after the announcement"
     alone.reaches(LOW, HIGH)
     alone.comes("api", "10.2.1.8/24")
     assert alone.told() == ["api"]
@@ -142,10 +143,27 @@ def test_a_peer_that_comes_within_reach_gets_only_the_announcements_that_it_has_
     assert alone.told() == ["web", "api"], "a frame may not have found the way yet"
     alone.fires("round")
     assert alone.told() == ["web", "api"], "whoever has lost the address may have answered meanwhile"
+    alone.passes(CACHED_MS)
     alone.reaches(HIGH)
     alone.reaches(LOW, HIGH)
     alone.fires("round")
     assert alone.told() == []
+
+
+def test_a_peer_that_is_lost_soon_after_an_announcement_gets_it_again_when_its_path_is_up() -> None:
+    alone = Alone(LOW, HIGH)
+    alone.reaches(LOW, HIGH)
+    alone.comes("web", "10.2.1.9/24")
+    alone.reaches(HIGH)
+    alone.passes(10 * CACHED_MS)
+    alone.told()
+    alone.reaches(LOW, HIGH)
+    alone.fires("round")
+    alone.fires("round")
+    assert alone.told() == ["web", "web"]
+    alone.fails_or_comes_back(LOW, HIGH)
+    alone.fires("round")
+    assert alone.told() == ["web"]
 
 
 def test_a_new_address_is_announced_again_when_a_link_changes() -> None:
