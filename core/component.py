@@ -1,8 +1,9 @@
-"""The base class for the components of the replica, the agent's state machine. `Replica` calls them in order.
+"""Defines the base class for the components of the agent's state machine (`Replica`), such as gossip.
 
-A component overrides the hooks that it needs. Its event and command handlers are registered in `core/replica.py`.
-Handlers return nothing; they write facts (replicated records) and emit effects (requests for I/O) through the
-`Context`. A component receives its dependencies in its constructor, or queries `Context.network` and `Context.kernel`.
+A component overrides the hooks that it needs, and `Replica` calls the components in order. Its event and command
+handlers are registered in `core/replica.py`. Handlers return nothing; they write facts (replicated records) and emit
+effects (requests for I/O) through the `Context`. A component receives its dependencies in its constructor, or queries
+`Context.network` and `Context.kernel`.
 
 Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`).
 """

@@ -1,4 +1,4 @@
-"""The inputs with which the agent's state machine (the replica) starts: its configuration, and its saved state.
+"""Defines the data types from which the agent's state machine (the replica) starts: configuration and saved state.
 
 The agent builds them from the command line and the disk, and the simulator from a scenario. Only the MTU changes at run
 time (`core.mesh.underlay_and_mtu`).

@@ -1,7 +1,7 @@
 """Defines `Context`, the object through which the components of the agent read shared state and produce output.
 
-The components are the parts of the agent's state machine, the replica (`core.replica`). All components share one
-`Context`, from which they read:
+The components, such as gossip, make up the agent's state machine, the replica (`core.replica`). They all share
+one `Context`, from which they read:
 - the configuration, and the time of the current event;
 - the facts, which are the key-value records that all hosts replicate;
 - `network`, which reports the reachable peers, and `kernel`, which reports the observed kernel state.

@@ -1,4 +1,4 @@
-"""The driver: the agent's interface for reading and changing weavenet's objects in this host's kernel.
+"""The driver: reads and changes the devices, addresses, eBPF maps and firewall rules that weavenet has in the kernel.
 
 The reconciler, which brings the kernel to the desired state, calls `observe` or `observe_scope` to dump the current
 state, and `execute` for one operation at a time. Both use the types in `core.kernel.objects`, so observed and desired

@@ -1,4 +1,4 @@
-"""The interface that all components of the agent implement: `AgentPart`.
+"""Defines `AgentPart`, the base class of the agent's I/O components, such as its HTTP server and its watchers.
 
 `main` lists the components, starts them in order (all or none), and closes them in reverse order. A component overrides
 only the methods that it needs, and receives its dependencies through its constructor. Adding a container runtime, a web

@@ -1,6 +1,7 @@
 """The read-only commands `weave version`, `status`, `report`, `ps`, `at` and `why`.
 
-Each queries the agent and returns the text to print. Human-readable output shows container names instead of IDs.
+`at` shows a past state, and `why` explains how a state arose. Each command queries the agent and returns the text to
+print. Human-readable output shows container names instead of IDs.
 """
 
 from __future__ import annotations

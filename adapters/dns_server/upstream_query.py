@@ -1,4 +1,4 @@
-"""One query to one upstream DNS server, over UDP or TCP.
+"""Sends one query to one upstream DNS server, over UDP or TCP, and receives the response.
 
 To resist spoofing (RFC 5452), each exchange has a random message ID and its own socket, so the kernel picks a random
 source port. The socket is connected, so the kernel drops datagrams from other senders. Responses that do not match the

@@ -1,7 +1,7 @@
-"""The agent's PID file, saved options, internal flags and shutdown procedure, shared by the agent and the CLI.
+"""Reads and writes the agent's PID file and saved options, defines its internal flags, and ends its process.
 
-The PID file contains the PID and the process start time, to guard against PID reuse. An agent that was killed leaves
-its socket and PID file behind; both are recognised as stale and replaced.
+The agent and the CLI share this module. The PID file contains the PID and the process start time, to guard against PID
+reuse. An agent that was killed leaves its socket and PID file behind; both are recognised as stale and replaced.
 """
 
 from __future__ import annotations

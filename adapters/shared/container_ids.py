@@ -1,4 +1,4 @@
-"""Container identifiers: Docker's full and short IDs, and the names used for endpoints on Docker networks."""
+"""Defines the formats of container IDs (full, short, and for Docker network endpoints), and shortens IDs in text."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The format of the join token, `weave1-SECRET@ADDRESS`.
+"""Encodes and decodes the join token, `weave1-SECRET@ADDRESS`, with which a new host joins an encrypted network.
 
 The secret is the password and a checksum in base64, so an incomplete paste is detected. The address is plain text, so
 that people can change it.

@@ -1,8 +1,9 @@
 """Implements `weave expose`: the host's own overlay addresses, and the NAT and forwarding rules for external traffic.
 
 The host is attached like a container, with the ID `EXPOSED`, so `core.attach.attachments` allocates and records its
-addresses and responds to the request. This module adds the host-specific kernel objects and the per-subnet options,
-such as masquerading. All rules form one object (`NatRules`), because they are replaced in one nftables transaction.
+addresses and responds to the request. This module adds the host's bridge addresses and firewall rules, and the
+per-subnet options, such as masquerading. All rules form one object (`NatRules`), because they are replaced in one
+nftables transaction.
 
 Source: `weave expose` and the iptables chains WEAVE and WEAVE-EXPOSE of Weave Net (net/bridge.go).
 """

@@ -1,4 +1,4 @@
-"""The resource records that the agent pushes to the DNS server, grouped by name and in response order.
+"""Defines the data types for the records that the agent pushes to the DNS server, grouped by name in response order.
 
 The DNS server is a separate process with no other state. It never queries the agent while a client waits:
 `core.dns.zone` pushes every change immediately (`effects.ServeNames`).

@@ -1,4 +1,4 @@
-"""The three kinds of replicated DNS records (A/AAAA, SRV, TXT), and the filter that selects them for removal."""
+"""Looks up the three kinds of replicated DNS records (A/AAAA, SRV, TXT), and selects those to remove."""
 
 from __future__ import annotations
 

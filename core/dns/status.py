@@ -1,4 +1,4 @@
-"""The status of the DNS records and the DNS server, for `weave status dns` and `weave report`."""
+"""Defines the data types that describe DNS records and the DNS server in `weave status dns` and `weave report`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The names under which recordings store the types that have been renamed.
+"""Maps renamed classes to their original names, which recordings of the agent's events still use.
 
-A recording (`--record`) stores each event, command and kernel object with the name of its class, and the digests of the
-agent's recorded outputs cover these names. A class that is renamed therefore keeps its first name in files.
+A recording (`--record`) stores each event, command and item of kernel state with the name of its class, and the digests
+of the agent's recorded outputs cover these names. A class that is renamed therefore keeps its first name in files.
 """
 
 _STORED_NAMES = {

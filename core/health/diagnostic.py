@@ -1,4 +1,4 @@
-"""The result of one `weave doctor` check, for both text and JSON output."""
+"""Defines the data types for the result of one diagnostic check (`weave doctor`), for both text and JSON output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Counters of the packets that this host's datapath has dropped, by reason.
+"""Defines the data type that holds the numbers of packets that this host's datapath has dropped, by reason.
 
 The agent reads them and exposes them in `weave report` and as metrics, to help diagnose packet loss.
 """

@@ -1,4 +1,4 @@
-"""The status of IPAM, for `weave status ipam`, `weave report`, the metrics and past states (`weave at`).
+"""Defines and builds the IPAM status, for `weave status ipam`, `weave report`, metrics and past states (`weave at`).
 
 `describe` computes it from the replicated state and the allocator's components, without side effects. Other modules
 format it.

@@ -1,4 +1,4 @@
-"""Kernel objects that stop containers from spoofing MAC addresses and from connecting to the agents' ports."""
+"""Defines the data types for the eBPF map and firewall that block MAC spoofing and container access to agent ports."""
 
 from __future__ import annotations
 

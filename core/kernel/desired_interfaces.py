@@ -1,4 +1,4 @@
-"""Builds the desired kernel state of a container's interface, as the objects of `core.kernel.objects`.
+"""Builds the desired state of a container's interface (veth pair, addresses, routes) as `core.kernel.objects` data.
 
 The functions are pure, so a restarted agent computes the same objects as its predecessor.
 """

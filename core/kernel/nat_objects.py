@@ -1,6 +1,6 @@
-"""Kernel objects that connect the overlay to outside networks: NAT rules, bridge addresses and service ports.
+"""Defines the data types for the host's NAT rules, bridge addresses and load-balanced ports.
 
-`core.kernel.objects` describes what all kernel objects have in common.
+These connect the overlay to outside networks. `core.kernel.objects` describes what all such types have in common.
 """
 
 from __future__ import annotations

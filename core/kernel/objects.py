@@ -1,8 +1,9 @@
-"""The kernel objects that weavenet manages (devices, eBPF maps, XFRM state, veth pairs), and the operations on them.
+"""Defines the data types for what weavenet configures in the kernel (kernel objects), and for operations on them.
 
-Every object has a `key`, which identifies it, and a `stage`, which orders its creation; removal uses the reverse order.
-Two objects with the same key and different fields are two versions of the same thing. Each class documents how a
-restarted agent identifies the objects that it owns, because it must not touch any others.
+The objects include devices, eBPF maps, XFRM state and veth pairs. Every object has a `key`, which identifies it, and a
+`stage`, which orders its creation; removal uses the reverse order. Two objects with the same key and different fields
+are two versions of the same thing. Each class documents how a restarted agent identifies the objects that it owns,
+because it must not touch any others.
 
 `core.kernel.plan` compares desired with observed objects, and `datapath/` creates, reads and removes them.
 """

@@ -1,4 +1,4 @@
-"""Defines the kernel objects that enforce network policy: eBPF map entries and an nftables table.
+"""Defines the data types for the eBPF map entries and the nftables table that enforce network policy.
 
 `core/policy` compiles these objects from policies, labels and addresses, and `datapath/` writes them to the kernel. The
 eBPF programs look up a packet's verdict by its protocol, its destination port and two IDs:

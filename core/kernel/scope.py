@@ -1,4 +1,4 @@
-"""The scope of a kernel dump or change notification: some interfaces, the host's own objects, or everything.
+"""Defines how much kernel state a dump or change notification covers: some interfaces, host-wide state, or all.
 
 A host may have a thousand containers, and a change to one does not affect the others. Each notification therefore
 carries a scope, and the reconciler dumps only that. It does a full dump at startup, after lost notifications, and once

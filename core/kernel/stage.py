@@ -1,4 +1,7 @@
-"""The order in which kernel objects are created; removal uses the reverse order. `core.kernel.plan` sorts by it."""
+"""Defines the order in which devices, firewall rules and addresses are created in the kernel.
+
+Removal uses the reverse order. `core.kernel.plan` sorts by it.
+"""
 
 from __future__ import annotations
 

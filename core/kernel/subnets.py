@@ -1,4 +1,4 @@
-"""Kernel objects for subnet isolation: containers in different subnets cannot reach each other.
+"""Defines the data types for the eBPF map entries that keep containers in different subnets from reaching each other.
 
 `core.attach.subnet_isolation` and `core.kernel.desired_interfaces` compute them, and the eBPF programs look them up for
 each frame.

@@ -1,8 +1,9 @@
-"""Finds the links to drop at once because the operator has split the network on purpose with `weave forget`.
+"""Finds the neighbours that an operator has cut off from this host on purpose, so that routes drop them at once.
 
-When the connection to a neighbour closes, routes normally keep using that link for a minute, because the neighbour is
-probably restarting. After a deliberate split, the neighbour will not return, so `core.mesh.dialler` skips that grace
-period for the links that this module finds.
+An operator splits a network with `weave forget`, which stops a host from dialling a peer. When the connection to a
+neighbour closes, routes normally keep using that link for a minute, because the neighbour is probably restarting. After
+a deliberate split, the neighbour will not return, so `core.mesh.dialler` skips that grace period for the links that
+this module finds.
 """
 
 from __future__ import annotations

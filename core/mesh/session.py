@@ -1,4 +1,4 @@
-"""The state of a control connection to a neighbour, while it is open (`Session`) and after it has closed (`Closed`).
+"""Defines the data types for a control connection to a neighbour, while open (`Session`) and once closed (`Closed`).
 
 `Sessions` owns these objects, and notifies `Gossip`, `Dialler` and `Mesh` through `SessionListener`.
 """

@@ -1,4 +1,4 @@
-"""Content hashes that serve as the IDs of policy sets and classes. They are the same in every run and on every host.
+"""Computes the content hashes that identify policy sets and classes. They are the same in every run, on every host.
 
 A set is a group of policies and a class a group of addresses (`core.kernel.policy_objects`). A hash covers the `repr`
 of its value, so renaming a hashed class or field changes the IDs in the kernel's maps.

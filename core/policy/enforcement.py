@@ -1,4 +1,4 @@
-"""Enforces network policy on this host: keeps the kernel's policy objects up to date as policies and containers change.
+"""Enforces network policy on this host: keeps eBPF maps and nftables rules current as policies and containers change.
 
 This module feeds policies and containers into the compiler (`core.policy.compiler`). It passes the resulting eBPF map
 entries and nftables rules to the reconciler, which writes them to the kernel. None of these exist while there is no

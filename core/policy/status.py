@@ -1,4 +1,4 @@
-"""The status of network policy, for `weave policy ls`, `weave status` and the web UI."""
+"""Defines and builds the summary of network policies for `weave policy ls`, `weave status` and the web UI."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Executes `weave service` commands: validates each one, and publishes the service definition to all hosts.
+"""Executes `weave service` commands, which manage load-balanced ports: validates each, and publishes it to all hosts.
 
 Validation uses only this host's view. If two commands run concurrently on different hosts, the definition with the
 higher revision number wins, and any resulting conflict is reported in the service's status.

@@ -1,4 +1,7 @@
-"""The data types for endpoint health checks and their results. `adapters/agent/health_checks` runs the checks."""
+"""Defines the data types for health checks of load-balancer backends (endpoints) and their results.
+
+`adapters/agent/health_checks` runs the checks.
+"""
 
 from __future__ import annotations
 

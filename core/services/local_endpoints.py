@@ -1,4 +1,4 @@
-"""Finds the service endpoints that this host is responsible for, and publishes the healthy ones.
+"""Finds the load-balancer backends (service endpoints) that this host is responsible for, and publishes healthy ones.
 
 - Exports forward a host port to containers. Each host health-checks the target containers that are attached to it, so
   every endpoint is checked once, locally. Other hosts learn the result as a fact (a replicated record).

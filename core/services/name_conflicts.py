@@ -1,4 +1,4 @@
-"""Detects DNS names that a service shares with something else, such as a container.
+"""Detects DNS names that a service (a named, load-balanced port) shares with something else, such as a container.
 
 The other record takes precedence, so such a name does not resolve to the service (`core/dns/zone.py`). Containers reach
 an imported service (one outside the overlay) by its name, so an import under a name that is taken is rejected. An

@@ -1,4 +1,4 @@
-"""An incrementally updated index of all services (`weave service`) and their endpoints, from the records of all hosts.
+"""Indexes the services (named, load-balanced ports) and their backends, incrementally, from the records of all hosts.
 
 Any host can change any service, and the highest revision number wins. The host that wrote an older revision keeps
 publishing it until that host sees the newer one. A removal is also a revision, so a returning host cannot resurrect a

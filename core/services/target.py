@@ -1,4 +1,4 @@
-"""Parses the destinations to which a service forwards, such as `web:8080`, `[fd00::7]:80` and `db.example.com:5432`."""
+"""Parses the backends of a load-balanced port (a service), such as `web:8080`, `[fd00::7]:80` or `example.com:5432`."""
 
 from __future__ import annotations
 

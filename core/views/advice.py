@@ -1,4 +1,4 @@
-"""Troubleshooting advice for failed connections and transports, by problem code."""
+"""Selects the troubleshooting advice for a failed connection or transport, by its problem code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reconstructs a host's status at an earlier time, for `weave at` and `weave why`.
+"""Reconstructs a host's status at an earlier time, which `weave at` shows and `weave why` explains.
 
 The status is computed from facts (replicated records), so the same code works on the facts that the host had then.
 Anything that is not stored as a fact is unavailable: connection errors, pending requests, kernel state and transient

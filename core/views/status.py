@@ -1,4 +1,4 @@
-"""The status of one host as data, for `weave status`, `weave ps`, `weave report`, metrics and the web UI.
+"""Defines the data type for a host's status, for `weave status`, `weave ps`, `weave report`, metrics and the web UI.
 
 `Replica.describe` produces the current status, and `core.views.past_status` a past one. Callers do the formatting.
 """

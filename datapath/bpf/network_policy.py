@@ -1,4 +1,4 @@
-"""Creates, reads and removes the kernel objects of network policy (`core.kernel.policy_objects`).
+"""Creates, reads and removes the eBPF map entries and nftables rules of network policy (`core.kernel.policy_objects`).
 
 `datapath.driver` calls `ensure` and `remove` for each object, and `observe_port` for each veth pair. The policy tables
 and per-interface state are in eBPF maps (`datapath.bpf.policy_maps`). The rules for egress traffic that leaves the

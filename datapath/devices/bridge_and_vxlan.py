@@ -1,4 +1,4 @@
-"""The host's two main devices: the bridge `weave`, and the VXLAN device attached to it (the overlay port).
+"""Creates, reads and removes the bridge `weave` and the VXLAN device attached to it (the overlay port).
 
 `datapath.driver` calls `observe_…` to read a device, `ensure_…` to create or repair it, and `remove` to delete it.
 Other modules share the helpers for finding and deleting links.

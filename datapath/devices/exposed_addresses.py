@@ -1,4 +1,4 @@
-"""The host's own addresses in the container network, which `weave expose` adds to the bridge and `weave hide` removes.
+"""Adds (`weave expose`), lists and removes (`weave hide`) the host's own container-network addresses on the bridge.
 
 Only our addresses are observed, so manually added ones are kept. Our IPv4 addresses have a label. IPv6 has no labels,
 so those are recognised by IFA_F_NODAD, which administrators rarely set.

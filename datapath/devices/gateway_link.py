@@ -1,4 +1,4 @@
-"""The veth pair between our bridge and the bridge inside the migration gateway.
+"""Creates the veth pair between our bridge and the bridge inside the migration gateway.
 
 The gateway is an extra Weave Net router that forwards traffic between Weave Net and weavenet during a migration. The
 pair disappears with the gateway's network namespace, so the agent calls `ensure` periodically. The pair has the same

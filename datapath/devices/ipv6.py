@@ -1,4 +1,4 @@
-"""Per-interface IPv6 sysctls in the calling thread's network namespace.
+"""Reads and sets per-interface IPv6 sysctls in the calling thread's network namespace.
 
 Call `enable` before adding IPv6 addresses, `disable` on interfaces that must have none, and
 `refuse_router_advertisements` on all. The sysctls are missing if the kernel has no IPv6 or the MTU is below 1280.

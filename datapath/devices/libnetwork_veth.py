@@ -1,4 +1,4 @@
-"""Veth pairs for Docker networks. Docker's libnetwork moves the container end into a container and configures it.
+"""Creates, reads and removes the veth pairs of Docker networks. Docker moves and configures the container end.
 
 The Docker plugin requests these pairs (`LibnetworkVeth`). We manage only the host end. Its alias records the whole
 configuration, because libnetwork does not report which namespace the container end is in. The kernel deletes the pair

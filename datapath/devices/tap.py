@@ -1,4 +1,4 @@
-"""The TAP device `weave-sleeve`, through which our eBPF programs exchange frames with the sleeve process.
+"""Creates and reads the TAP device `weave-sleeve`, through which eBPF programs pass frames to and from the sleeve.
 
 `datapath.driver` creates the device before it starts that process, the userspace transport, which then opens the device
 (`datapath.sleeve.tap`). The device is persistent; while no process has it open, its frames are dropped. It is not a

@@ -1,4 +1,4 @@
-"""The nftables maps and rules that forward local ports to backends (DNAT), for services and for published ports.
+"""Generates the nftables maps and rules that forward load-balanced and published ports to their backends (DNAT).
 
 Each IP version has two maps from ports to backends. `addresses<version>` holds the ports that are bound to one local
 address, and takes precedence. `ports<version>` holds the ports that are open on all local addresses. A new connection

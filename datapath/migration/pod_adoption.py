@@ -1,4 +1,4 @@
-"""The kernel operations with which the agent takes over running pods from Weave Net on a Kubernetes node.
+"""Takes over the veth pairs of running pods from Weave Net on a Kubernetes node.
 
 The functions find the veth pairs that Weave Net has created, rename and label them so that the agent recognises them as
 its own, and remove Weave Net's leftover devices and IP sets. `hold` and `release` block a pod's traffic during the

@@ -1,4 +1,4 @@
-"""The sleeve's UDP sockets: a connected socket for each neighbour and unconnected ones for other senders.
+"""Opens and uses the UDP sockets of the sleeve (the userspace transport): connected per neighbour, and unconnected.
 
 All of them share one port through SO_REUSEPORT, and IPv4 and IPv6 have separate sockets. `Sockets` sends to one
 neighbour, and the worker reads from any socket with `receive`.

@@ -1,4 +1,4 @@
-"""Checks the simulator's invariants I15 and I16 on Kubernetes nodes.
+"""Checks two rules for simulated Kubernetes nodes, numbered I15 and I16 in the simulator's list (`invariants`).
 
 I15 The addresses of an existing node are never taken over by another host, unless an operator requests it.
 I16 After faults end, every host knows the labels of all pods and the policies of every cluster, and no host publishes

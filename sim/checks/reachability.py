@@ -1,12 +1,14 @@
-"""Checks that simulated kernels forward frames correctly between endpoints (interfaces on the overlay network).
+"""Checks that simulated hosts deliver frames between overlay interfaces (endpoints) correctly.
+
+These rules must hold; their numbers refer to the simulator's list of invariants in `invariants`:
 
 I5  No frame arrives twice or loops, even while hosts disagree about the topology. An endpoint is up only if it has
     addresses, all of which were assigned to it.
 I9  After faults end, all endpoints reach each other, and a broadcast reaches every other endpoint exactly once.
 I11 Hosts with a password send each other no plaintext VXLAN, unless both trust the underlay network.
 
-The checks trace test frames through a model of the datapath (`sim.world.packets`). `invariants`, which lists all
-numbered invariants, calls this module after each kernel operation and periodically.
+The checks trace test frames through a model of the datapath (`sim.world.packets`). `invariants` calls this module after
+each kernel operation and periodically.
 """
 
 from __future__ import annotations

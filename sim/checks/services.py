@@ -1,4 +1,4 @@
-"""Checks the simulator's invariant I13: after faults end, services (`weave service`) forward to their endpoints.
+"""Checks that simulated load-balanced ports (services) forward to their backends after faults end (invariant I13).
 
 On every host that listens for a service, the port forwards to all healthy endpoints, up to the limit on targets, and to
 nothing else. A removed service has no listener on any host.

@@ -1,7 +1,7 @@
-"""Tracks which services (`weave service`) must exist in a simulation, and where they must forward to.
+"""Tracks which services (load-balanced ports) simulated users have created, so that the checks know what to expect.
 
-Each service is changed on only one host, so its last change is known. The property tests of `core` cover concurrent
-changes.
+It records whether each service must exist, and to which containers it must forward. Each service is changed on only one
+host, so its last change is known. The property tests of `core` cover concurrent changes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Coverage of a batch of simulations: how many runs reached each marked code path and applied each kind of action.
+"""Counts how many runs in a batch of simulations reached each marked code path and applied each kind of action.
 
 The marked paths are in `core.coverage_marks`; an action is a user request or a fault. Anything that no run reached is
 listed first, because the simulator has not tested it.

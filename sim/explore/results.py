@@ -1,4 +1,4 @@
-"""The result of simulating one random seed, and the results file of a batch of seeds (a campaign), one JSON line each.
+"""Defines the result of simulating one random seed, and reads and writes a batch's (campaign's) results as JSON lines.
 
 Apart from `cpu_ms`, a line depends only on the seed, the profile (the selection of workload and faults) and the code,
 so campaigns can be interrupted, resumed and merged. A seed whose worker died has no line.

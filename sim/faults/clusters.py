@@ -1,4 +1,4 @@
-"""Kubernetes workload and faults: node deletions, pod and policy changes, and an unreliable API server.
+"""Simulates Kubernetes activity and faults: node deletions, pod and policy changes, and an unreliable API server.
 
 As in a cloud, a node is deleted only when its machine is down. If the machine comes back, it is a new node with the
 same name.

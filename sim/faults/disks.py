@@ -1,4 +1,4 @@
-"""Disk faults: full, slow and read-only disks, fsync that is not durable, wipes, and rollbacks to a backup."""
+"""Simulates disk faults: full, slow and read-only disks, fsync that is not durable, wipes, and restored backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Middlebox faults: firewalls that block a transport, and NATs that lose their mappings."""
+"""Simulates middlebox faults: firewalls that block a transport, and NATs that lose their mappings."""
 
 from __future__ import annotations
 

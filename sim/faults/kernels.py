@@ -1,4 +1,4 @@
-"""Kernel faults: failing operations, lost notifications, and objects that are deleted, replaced or left behind."""
+"""Simulates kernel faults: failing operations, lost notifications, and deleted, replaced or stale configuration."""
 
 from __future__ import annotations
 

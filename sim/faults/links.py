@@ -1,4 +1,4 @@
-"""Network faults: partitions, latency, packet loss, throttling, corruption, and broken connections."""
+"""Simulates network faults: partitions, latency, packet loss, throttling, corruption, and broken connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Process, machine and clock faults: crashes, power failures, pauses, upgrades, clock steps and clock drift."""
+"""Simulates process, machine and clock faults: crashes, power failures, pauses, upgrades, clock steps and drift."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The network policy workload: `weave policy` commands and container label changes."""
+"""Simulates users who apply and remove network policies (`weave policy`) and change container labels."""
 
 from __future__ import annotations
 

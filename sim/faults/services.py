@@ -1,4 +1,4 @@
-"""The service workload (`weave service`), and endpoints that stop responding."""
+"""Simulates users who create, change and remove load-balanced ports (`weave service`), and unresponsive backends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log of a simulation run: the entries from which transcripts and timelines are rendered.
+"""Defines the data types for the log of a simulation run, from which its text and diagram reports are rendered.
 
 `recorder` writes the log on request. `describe` turns its entries into text, and `transcript` and `picture` select and
 arrange them. All times are virtual microseconds since the start of the run.

@@ -1,4 +1,4 @@
-"""The timeline of a simulation run, as text, HTML or SVG, for the command line and for notebooks.
+"""Renders a simulation run's timeline (each host's events over time) as text, HTML or SVG, for the CLI and notebooks.
 
     show(scenario)                              # display it in a notebook
     print(show(scenario, from_s=10))            # print it as text, starting at ten seconds

@@ -1,4 +1,4 @@
-"""A model of the health checks that the agent runs on the endpoints (backends) of services.
+"""Simulates the health checks that the agent runs on the endpoints (backends) of load-balanced ports.
 
 An endpoint is healthy if a container has its address, and the program in that container responds.
 """

@@ -1,4 +1,4 @@
-"""The names and addresses of simulated hosts, namespaces, containers and software versions."""
+"""Defines the names and addresses of simulated hosts, namespaces, containers and software versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The trace of a simulation run: one line per event with the outputs that it caused, and a hash of all lines.
+"""Records the trace of a simulation run: one line per event with the outputs that it caused, and a hash of all lines.
 
 Two runs are identical if their hashes are equal. Large messages appear as fingerprints.
 """

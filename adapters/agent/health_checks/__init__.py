@@ -1,1 +1,1 @@
-"""Health checks of service endpoints, and detection of the ports that local programs listen on."""
+"""Checks the health of load-balancer backends (`weave service`), and detects the ports that local programs use."""

@@ -1,8 +1,8 @@
 """Schedules the health checks of all service endpoints, about once a second each.
 
-An endpoint is a backend of a `weave service`. The agent's state machine (`core/replica.py`) requests the checks with
-`CheckEndpoints`. Changes are reported back as `EndpointsChecked`, together with the ports that local programs listen
-on.
+An endpoint is a backend of a load-balanced port (`weave service`). The agent's state machine (`core/replica.py`)
+requests the checks with `CheckEndpoints`. Changes are reported back as `EndpointsChecked`, together with the ports that
+local programs listen on.
 
 A single failure may be transient, so a failed check is retried quickly and an endpoint is marked down only after two
 consecutive failures, which takes at most 2.8 s. It is marked up again after two consecutive successes, a second apart.

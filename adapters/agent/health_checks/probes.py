@@ -1,4 +1,4 @@
-"""Implements the two kinds of health check for service endpoints: a half-open TCP connect, and an external program.
+"""Implements the two kinds of health check for load-balancer backends: a half-open TCP connect, and a program.
 
 A TCP check is invisible to the listening application. The check succeeds when the SYN-ACK arrives, and then resets the
 connection instead of sending the final ACK. The application therefore never accepts or logs the connection, and no

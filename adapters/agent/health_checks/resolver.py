@@ -1,4 +1,4 @@
-"""Resolves the host names of service endpoints with this host's resolver.
+"""Resolves the host names of load-balancer backends (the endpoints of `weave service`) with this host's resolver.
 
 Loopback, unspecified and multicast addresses are omitted, because container traffic cannot be forwarded to them.
 """

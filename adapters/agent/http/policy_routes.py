@@ -1,4 +1,7 @@
-"""The routes under `/policies`, which `weave policy` and `weave why` use, and `/labels` for the Docker proxy."""
+"""Serves the HTTP routes for network policies (`/policies`) and for the container labels they select (`/labels`).
+
+`weave policy` and `weave why` use the former, and the Docker proxy uses the latter.
+"""
 
 from __future__ import annotations
 

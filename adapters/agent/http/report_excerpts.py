@@ -1,4 +1,4 @@
-"""Renders parts of the JSON of `weave report`, for clients that do not need the whole report.
+"""Renders the peers, pending requests and alarms as JSON, for clients that do not need the full status report.
 
 `adapters/shared/agent_queries.py` has the paths and the response types.
 """

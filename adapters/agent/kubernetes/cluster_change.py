@@ -7,8 +7,8 @@ other nodes of the new cluster assign, too. It would also gossip the previous cl
 The identity of the cluster is therefore saved beside the journal. Before the journal is opened, `prepare_node` compares
 the saved identity with the identity that the API server reports. If the two differ:
 
-- With no pod attached, the journal and the kernel objects are discarded. The agents of the previous cluster may still
-  dial this node, so the node remembers those agents and refuses their connections (`Config.former_peers`).
+- With no pod attached, the journal and weavenet's kernel state are discarded. The agents of the previous cluster may
+  still dial this node, so the node remembers those agents and refuses their connections (`Config.former_peers`).
 - With pods attached, nothing is discarded, and `ClusterChange` raises an alarm. The same applies if the API server
   reports its identity only after the agent has started.
 """

@@ -1,4 +1,4 @@
-"""Creates the additional components that an agent runs on a Kubernetes node, besides its `NodeAgent`."""
+"""Creates the agent's Kubernetes-only tasks, such as installing the CNI plugin and cleaning up after an uninstall."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes the history: a SQLite log of timestamped changes to the replicated state, for `weave why` and `weave at`.
+"""Writes the history: a SQLite log of timestamped state changes, from which past states are shown and explained.
 
 The agent's main database, the journal (`journal.py`), holds only the current state. Every commit to the journal is
 afterwards appended to the history, from which `history_reader.py` can reconstruct past states. The log is divided into

@@ -1,4 +1,4 @@
-"""Runs `weave at` and `weave why` while the agent is stopped, by reading its history file directly."""
+"""Runs `weave at` (shows a past state) and `weave why` (explains a state) from the history file, without an agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The summary that `weave launch` prints at a terminal: whether the host is connected, and the next steps."""
+"""Builds the summary that `weave launch` prints at a terminal: whether the host is connected, and what to do next."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Helpers for `weave import` that run `ip`, send requests to Docker, wait for conditions and print progress."""
+"""Runs `ip`, queries Docker, waits for conditions and prints progress for `weave import` (migration from Weave Net)."""
 
 from __future__ import annotations
 

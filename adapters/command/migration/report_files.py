@@ -1,4 +1,4 @@
-"""Reads the output of Weave Net's `weave report` and `weave ps` for `weave import`.
+"""Parses the saved status of Weave Net (`weave report`, `weave ps`), to migrate a host to weavenet (`weave import`).
 
 The files come from the user: sizes are limited and every value is checked.
 """

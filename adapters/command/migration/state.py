@@ -1,4 +1,7 @@
-"""The saved state of a host's migration, with which each step can be repeated or undone. It contains no secrets."""
+"""Saves and loads the progress of a host's migration from Weave Net, so that it can be resumed or undone.
+
+The file contains no secrets.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file in which the Docker proxy publishes its addresses, for users who may not use the agent's control socket.
+"""Writes and reads a file with the Docker proxy's addresses, for users who may not use the agent's control socket.
 
 Only root can write the runtime directory, so the file can be trusted, unlike a response from a local TCP port.
 """

@@ -1,4 +1,4 @@
-"""The DNS server's options, which are passed to its process as one argument."""
+"""Defines the DNS server's options, and encodes them as one command-line argument for its process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Docker plugin's options, which are derived from those of `weave launch` and passed to it as one argument."""
+"""Parses the Docker plugin's options from those of `weave launch`, and encodes them as one argument for its process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Delays the agent's startup until `weave import` has stopped Weave Net's router (its daemon).
+"""Delays the agent's startup until `weave import`, which migrates a host from Weave Net, has stopped the old router.
 
 Loading the agent's code and checking the host take most of the agent's startup time. `weave import` therefore starts
 the agent while the router still forwards traffic. That shortens the traffic interruption, and reveals an agent that

@@ -1,4 +1,4 @@
-"""The paths of the migration files that `weave import` and the agent share."""
+"""Defines the paths of the files that the CLI and the agent share while a host is migrated from Weave Net."""
 
 from __future__ import annotations
 

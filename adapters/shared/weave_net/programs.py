@@ -1,4 +1,4 @@
-"""Runs the external programs that a migration needs."""
+"""Runs an external program, such as `ip`, and returns its output, for the migration of a host from Weave Net."""
 
 from __future__ import annotations
 

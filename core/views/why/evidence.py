@@ -1,8 +1,9 @@
-"""The input of `weave why`: one host's facts (replicated records) at one time, and older versions from its history.
+"""Defines the data types from which `weave why` explains how an address, name, peer or service reached its state.
 
-Each sibling module turns this input into the steps of an explanation for one kind of subject. A step cites its fact by
-writer, incarnation (which changes when the writer loses its disk) and sequence number. Times come from the writers'
-wall clocks and are for display only. If a fact has no timestamp, the step shows when this host received it.
+`Evidence` holds one host's facts (replicated records) at one time, and their older versions. Each sibling module turns
+it into the lines of an explanation (`Step`) for one kind of subject. A step cites its fact by writer, incarnation
+(which changes when the writer loses its disk) and sequence number. Times come from the writers' wall clocks and are for
+display only. If a fact has no timestamp, the step shows when this host received it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Resolves the argument of `weave why` to an address, name, peer, container or service, and explains it.
+"""Finds the address, name, peer, container or service that `weave why` is asked about, and explains its state.
 
 `adapters/agent/http/history_text.py` calls it in two steps: `history_search_terms` returns what to load from the
 history, and `explain` returns the explanation. Both are pure. An argument can match several subjects, such as a

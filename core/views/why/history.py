@@ -1,4 +1,4 @@
-"""The data type of one entry that `weave why` reads from a host's history file.
+"""Defines the data type for one entry of a host's history file, from which `weave why` explains how a state arose.
 
 Hosts share their state as facts: replicated records, such as an address lease. The history file logs each version of a
 fact with the time when this host received it, so `weave why` can show earlier states, such as an address's previous

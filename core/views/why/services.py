@@ -1,4 +1,4 @@
-"""Explains a service: which host defined it, which endpoints are healthy, and its previous definitions."""
+"""Explains a service (a load-balanced port): which host defined it, its healthy backends, and earlier definitions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The time axis of a simulation's timeline: maps times to x coordinates, and wraps into strips like lines of text.
+"""Maps times to x coordinates in a simulation's event diagram, and wraps the axis into strips like lines of text.
 
 A *scene* is a period of activity, and all scenes have the same scale. A long idle period collapses into a *break* of
 fixed width, labelled with its duration.

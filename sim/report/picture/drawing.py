@@ -1,4 +1,4 @@
-"""Assembles a simulation's timeline as an SVG file: selects the rows (strips) to show, and notes what is omitted."""
+"""Assembles a simulation's event diagram as an SVG file: selects the rows (strips) to show, and notes omissions."""
 
 from __future__ import annotations
 

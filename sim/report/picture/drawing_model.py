@@ -1,4 +1,4 @@
-"""The contents of a simulation's timeline before layout: grouped events and intervals, with times but no coordinates.
+"""Builds the contents of a simulation's event diagram: grouped events and intervals, with times but no coordinates.
 
 Each host has a horizontal lane, indexed like the host. `NETWORK` is the lane above the hosts, for events that affect
 paths or all hosts.

@@ -1,4 +1,4 @@
-"""The layout of one row (strip) of a simulation's timeline: a network lane, one lane per host, the axis and captions.
+"""Lays out one row (strip) of a simulation's event diagram: a network lane, one lane per host, the axis and captions.
 
 Captions are drawn as flags on poles of different heights, so that no flag covers another flag or its pole.
 """

@@ -1,4 +1,4 @@
-"""The legend of a simulation's timeline, which explains only the symbols that occur in that timeline."""
+"""Draws the legend of a simulation's timeline (its diagram of events), with only the symbols that occur in it."""
 
 from __future__ import annotations
 

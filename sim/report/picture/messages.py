@@ -1,4 +1,4 @@
-"""Draws messages in a simulation's timeline: an arrow if delivered, a bundle for a burst, and a stub if lost."""
+"""Draws messages in a simulation's event diagram: an arrow if delivered, a bundle for a burst, and a stub if lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Renders a simulation's timeline as a self-contained web page, without scripts or network requests."""
+"""Renders a simulation's timeline (its diagram of events) as a web page without scripts or network requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Draws one row (strip) of a simulation's timeline.
+"""Draws one row (strip) of a simulation's timeline, the diagram of each host's events over time.
 
 Its layers are the background, the time axis, the hosts' lanes, kernel operations, writes, responses and captions.
 """

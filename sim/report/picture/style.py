@@ -1,4 +1,7 @@
-"""The CSS of timelines, with a light and a dark palette that follow the reader's preferred colour scheme."""
+"""Defines the CSS for the timeline, a diagram of a simulation run's events with one lane per host.
+
+Its light and dark palettes follow the reader's preferred colour scheme.
+"""
 
 from __future__ import annotations
 

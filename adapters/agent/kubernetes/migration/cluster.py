@@ -1,4 +1,4 @@
-"""The API server requests with which a node takes part in its cluster's migration from Weave Net.
+"""Reads and updates a node's progress in its migration from Weave Net, through the Kubernetes API server.
 
 A label on the Node object holds the node's phase. `packaging/kubernetes/migrate.py` sets `pending` and then
 `requested`; the agent sets `switching` and then `done`. Weave Net's DaemonSet selects only nodes in the first two

@@ -1,4 +1,7 @@
-"""The kernel operations that the migration of a node needs. `adapters.agent.main` supplies them from `datapath`."""
+"""Declares the interfaces through which a node's migration from Weave Net reads and changes network devices.
+
+`adapters.agent.main` supplies the implementations from `datapath`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The processes and files of Weave Net's add-on on this node. The agent's pod shares the node's PID namespace.
+"""Finds and stops Weave Net's daemon on a Kubernetes node, replaces its CNI plugin, and removes its files.
+
+This is part of the node's migration to weavenet. The agent's pod shares the node's PID namespace.
 
 Source: `prog/weave-kube/launch.sh` of Weave Net, and `setup_cni` in its script.
 """

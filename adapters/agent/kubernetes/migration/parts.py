@@ -1,4 +1,8 @@
-"""Creates the additional components that a node's agent runs while its cluster is being migrated from Weave Net."""
+"""Creates the background tasks that a node's agent runs while its Kubernetes cluster is migrated from Weave Net.
+
+They take over the running pods (`adoption.py`), watch the pods of unmigrated nodes (`remote_pods.py`), and keep the
+gateway that forwards traffic between migrated and unmigrated nodes connected (`GatewayUplink`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The state that a node saves just before it stops Weave Net. Once it is saved, the migration is never rolled back."""
+"""Saves and loads a Kubernetes node's migration state, such as the pods that Weave Net has attached.
+
+The node saves it just before it stops Weave Net. Once it is saved, the migration is never rolled back.
+"""
 
 from __future__ import annotations
 
