@@ -1,7 +1,8 @@
-"""Computes the content hashes that identify policy sets and classes. They are the same in every run, on every host.
+"""Computes stable IDs for the entries of the network policy eBPF maps, by hashing their contents.
 
-A set is a group of policies and a class a group of addresses (`core.kernel.policy_objects`). A hash covers the `repr`
-of its value, so renaming a hashed class or field changes the IDs in the kernel's maps.
+An ID names either the policies that apply to a container, or a group of addresses that all rules treat alike
+(`core.kernel.policy_objects`). It is the same in every run and on every host. The hash covers a value's `repr`, so
+renaming a hashed Python class or field changes the IDs.
 """
 
 from __future__ import annotations

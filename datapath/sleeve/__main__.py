@@ -1,4 +1,6 @@
-"""The entry point of the sleeve process (the worker): `python -m datapath.sleeve TAP HOST PORT DIRECTORY`.
+"""The entry point of the worker process for the sleeve, the userspace tunnel that is used where VXLAN cannot be.
+
+    python -m datapath.sleeve TAP HOST PORT DIRECTORY
 
 The agent starts it with the control socket as standard input. The worker outlives its agent, and the next worker finds
 it through a socket in DIRECTORY.

@@ -1,4 +1,4 @@
-"""Counts the sleeve process's drops and errors by reason. The reasons are metric labels, so they must not change."""
+"""Counts the userspace tunnel's drops and errors by reason. The reasons are metric labels, so they must not change."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Receives datagrams from neighbours, and writes the decoded frames to the TAP device.
+"""Receives the userspace tunnel's datagrams from other hosts, and writes the frames in them to the TAP device.
 
-The sleeve process (the worker) calls `FrameReceiver.read` when a UDP socket is readable. Datagrams from TCP streams
-(`streams`) go through the same decoder.
+The worker process of the userspace tunnel (the sleeve) calls `FrameReceiver.read` when a UDP socket is readable.
+Datagrams from TCP streams (`streams`) go through the same decoder.
 """
 
 from __future__ import annotations

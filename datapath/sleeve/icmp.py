@@ -1,9 +1,9 @@
 """Generates ICMP "fragmentation needed" and ICMPv6 "packet too big" errors for packets that exceed the tunnel's MTU.
 
-The sleeve process (the worker) calls this for frames from the TAP device, and writes the error back to the device. The
-error's source address is the packet's destination, as if a router near that host had sent it. No error is sent in
-response to ICMP errors, non-initial fragments or multicast (RFC 1122 §3.2.2). Source: RFC 792 and 1191 (IPv4, type 3
-code 4), RFC 4443 §3.2 (IPv6, type 2).
+The worker process of the userspace tunnel (the sleeve) calls this for frames from the TAP device, and writes the
+error back to the device. The error's source address is the packet's destination, as if a router near that host had sent
+it. No error is sent in response to ICMP errors, non-initial fragments or multicast (RFC 1122 §3.2.2). Source: RFC 792
+and 1191 (IPv4, type 3 code 4), RFC 4443 §3.2 (IPv6, type 2).
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The state of one sleeve tunnel: a neighbour's keys and sockets, and the liveness of each transport to it.
 
-The sleeve process (the worker) creates a `Neighbour` for each tunnel that the agent configures. The worker passes in
-the remote host's messages and probes, and calls `tick` when something is due. The `Neighbour` then decides which probes
-to send, whether to open a TCP stream, when to change keys, and what to report to the agent. It never touches the TAP or
-the agent itself, but calls the worker through `WorkerActions`.
+The worker process of the userspace tunnel (the sleeve) creates a `Neighbour` for each tunnel that the agent
+configures. The worker passes in the remote host's messages and probes, and calls `tick` when something is due. The
+`Neighbour` then decides which probes to send, whether to open a TCP stream, when to change keys, and what to report to
+the agent. It never touches the TAP or the agent itself, but calls the worker through `WorkerActions`.
 
 There are three transports. The fast datapath (VXLAN) is only probed here, because the kernel carries its frames. The
 sleeve (UDP) and the TCP stream carry frames for the worker.

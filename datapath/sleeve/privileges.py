@@ -1,4 +1,7 @@
-"""Drops root privileges before the sleeve process reads its first datagram. Source: capabilities(7), prctl(2)."""
+"""Drops root privileges before the userspace tunnel (the sleeve) reads its first datagram.
+
+Source: capabilities(7), prctl(2).
+"""
 
 from __future__ import annotations
 

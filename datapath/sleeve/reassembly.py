@@ -1,4 +1,4 @@
-"""Reassembles frames that the sleeve has fragmented into several datagrams.
+"""Reassembles frames that the userspace tunnel (the sleeve) has fragmented into several datagrams.
 
 The decoder calls `add` for each fragment, and gets the frame with the last one. Memory and time are bounded: if a
 neighbour sends only incomplete frames, the oldest are evicted, whichever tunnel they belong to.

@@ -1,4 +1,4 @@
-"""A pool of unbound UDP sockets, from which the sleeve process takes one whenever it connects to a neighbour.
+"""Keeps a pool of unbound UDP sockets, from which the userspace tunnel (the sleeve) takes one for each connection.
 
 Only sockets created by root can share the sleeve's port and have large buffers. The sleeve process (the worker)
 therefore fills the pool before it drops privileges, and the agent replenishes it. If there is no agent and the pool is

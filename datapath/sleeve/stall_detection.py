@@ -1,4 +1,4 @@
-"""Tells whether an unresponsive sleeve process is only blocked, or has hung and must be killed.
+"""Tells whether an unresponsive userspace tunnel (sleeve) process is only blocked, or has hung and must be killed.
 
 A process is blocked while it waits for a CPU, or in the kernel: for disk I/O, or for the RTNL lock, which can be held
 for seconds while many containers exit. Killing it would lose its tunnels, and its successor would block as well.

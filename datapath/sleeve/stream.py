@@ -1,4 +1,4 @@
-"""The `stream` transport: carries sleeve datagrams over TCP between two hosts where UDP is blocked.
+"""The `stream` transport: carries the userspace tunnel's datagrams over TCP between two hosts where UDP is blocked.
 
 `streams` opens and accepts the connections; this module implements the framing on one of them. The protocol is:
 

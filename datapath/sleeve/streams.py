@@ -1,7 +1,7 @@
 """Manages the sleeve's TCP connections (streams): dials, accepts and closes them, and passes data to the decoder.
 
-They carry frames where UDP is blocked (`stream`). The sleeve process (the worker) calls `ask` to dial, `take` for an
-inbound connection, and `ready` when a stream is readable or writable.
+They carry frames where UDP is blocked (`stream`). The worker process of the userspace tunnel (the sleeve) calls
+`ask` to dial, `take` for an inbound connection, and `ready` when a stream is readable or writable.
 
 Anyone can connect, so a stream is trusted only after an authentic stream probe has arrived on it. Until then its
 lifetime and memory are tightly limited, and it has no effect: the current stream stays in use until a new one is

@@ -1,4 +1,4 @@
-"""The main loop of the sleeve process (the worker), which forwards frames between the TAP device and neighbours.
+"""The main loop of the sleeve (userspace tunnel) worker: forwards frames between the TAP device and other hosts.
 
 - A frame read from the TAP goes to the neighbour whose short ID (a 12-bit host number) is in its outermost VLAN tag.
 - A frame from a neighbour is written to the TAP, with the neighbour's short ID in that tag.

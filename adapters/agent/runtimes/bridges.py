@@ -1,6 +1,7 @@
-"""Finds the bridges of container networks that have custom names, so that their containers cannot pose as peers.
+"""Finds the Linux bridges that container runtimes have created, so that the firewall can filter their containers.
 
-`datapath/firewall/agent_ports.py` blocks traffic from these bridges to the agents' ports.
+`datapath/firewall/agent_ports.py` blocks traffic from such bridges to the agents' ports, so that no container can pose
+as a peer. It recognises default names such as `docker0` by itself; this module finds the other bridges.
 
 Docker is queried through its API. Podman and CNI runtimes describe their networks in files. These sources are consulted
 when a bridge appears, and again at growing intervals while a bridge is unaccounted for, because a runtime lists a
