@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
+import psutil
 import pytest
 
 from adapters.command.lab.hosts import Lab
@@ -226,6 +227,9 @@ class Capture:
             assert self._process.poll() is None, "tcpdump has ended"
 
     def end(self) -> bytes:
+        # On SIGTERM, tcpdump discards the packets that it has not read yet. It sleeps only when it has read all.
+        tcpdump = psutil.Process(self._process.pid)
+        eventually(lambda: tcpdump.status() == psutil.STATUS_SLEEPING, "an idle tcpdump")
         self._process.terminate()
         return self._process.communicate(timeout=TIMEOUT_S)[0]
 
