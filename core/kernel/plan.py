@@ -62,7 +62,7 @@ def plan(desired: Iterable[KernelObject], observed: Iterable[KernelObject], *, m
     removals = sorted(to_remove.values(), key=creation_order, reverse=True)
     ops = [Op(Verb.REMOVE, item) for item in removals]
     kept = {key: item for key, item in have.items() if key not in to_remove}
-    missing = (item for key, item in want.items() if kept.get(key) != item)
+    missing = (item for key, item in want.items() if kept.get(key) != item or _may_be_lost(item, want, kept))
     for item in sorted(missing, key=lambda item: (not _precedes_repair(item, kept), creation_order(item))):
         ops.append(Op(Verb.CHANGE if item.key in kept else Verb.CREATE, item))
     return tuple(ops)
@@ -162,6 +162,17 @@ def _removals(want: Objects, have: Objects, may_remove: bool) -> Objects:
             if item.key in to_remove:
                 to_remove.update((other.key, other) for other in removed_together_with(item, members))
     return to_remove
+
+
+def _may_be_lost(item: KernelObject, want: Objects, kept: Objects) -> bool:
+    """Return whether an object is the policy of an interface that is about to be changed and brought up.
+
+    If the veth pair was deleted unnoticed, the change recreates it without its policy, so that is written again.
+    """
+    if not isinstance(item, PolicyPort):
+        return False
+    veth, up = ((kind, item.container, item.ifname) for kind in ("endpoint", "up"))
+    return veth in kept and kept[veth] != want.get(veth) and up in want and up not in kept
 
 
 def _precedes_repair(item: KernelObject, kept: Objects) -> bool:
