@@ -2,14 +2,15 @@
 
 After an IP address moves to another container, neighbour caches keep the old MAC address for up to a minute. A host
 cannot always know whether an address was in use before, so it announces every address that it assigns. Announcements
-can be lost, so this module repeats them, at a limited rate: once after a few seconds, and again when connectivity
-between hosts changes.
+can be lost, so this module repeats them, at a limited rate: with exponential backoff for some seconds, and again when
+connectivity between hosts changes.
 
 Source: RFC 5227 §3 (ARP), RFC 4861 §7.2.6 (IPv6).
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import TypeVar
 
@@ -23,6 +24,7 @@ from core.facts.keys import read_attachment_key, turn_key
 from core.facts.types import AttachmentRecord, LinkRecord, TurnRecord, put
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
+    BroadcastTree,
     ContainerAddress,
     ContainerLinkUp,
     LibnetworkVeth,
@@ -53,8 +55,12 @@ BURST_MAX = 64
 """Attachments in one burst: each costs the driver a socket, and every host a few frames."""
 BURST_MS = 250
 """Between two bursts."""
-AGAIN_MS = 4_000
-"""The delay before an announcement is repeated. Failover from a dead path takes at most 2.5 s."""
+BACKOFF_MS = (1_000, 3_000, 7_000, 15_000)
+"""When an announcement is repeated, to cover losses that this host cannot observe: another host may install its
+broadcast trees late, and an idle path may fail and recover between two probes."""
+BACKOFF_LARGE_MS = (4_000,)
+"""The same with more than `HOSTS_PER_ROUND` hosts, and only for the first announcement. Failover from a dead path that
+carries traffic takes at most 2.5 s."""
 PATH_MS = 10_000
 """How long after a peer has reconnected its data path may come up. Its missed addresses count as new for that long."""
 CACHED_MS = 60_000
@@ -73,6 +79,7 @@ class GratuitousArp(Component):
     because the agent does not know which announcements arrived. New addresses are announced again in these cases:
     - Any host writes a link fact, because a link failed, recovered, changed transport or lost frames.
     - A transport to a neighbour comes up. No link fact can report that while the two agents are not connected.
+    - The kernel has received a new broadcast tree. A full disk can delay that until long after the link facts.
     - This host has caught up with its peers. After a reinstall, the other hosts learn this host's short ID only then,
       and drop its frames until they do.
     - The overlay port is back in a bridge that was missing (`_restart`).
@@ -110,8 +117,8 @@ class GratuitousArp(Component):
         """The earliest time for the next burst."""
         self._uncertain: dict[ContainerAddress | ContainerLinkUp, None] = {}
         """Objects whose operation has failed, and may have taken effect all the same."""
-        self._repeat_at_ms: dict[AttachmentId, int] = {}
-        """When to repeat the announcement of a new address."""
+        self._repeat_at_ms: dict[AttachmentId, list[int]] = {}
+        """The remaining times of each announcement's backoff, ascending."""
 
     def ops_done(self, event: OpsDone) -> None:
         """Announce addresses that were added to interfaces that were already up.
@@ -141,6 +148,9 @@ class GratuitousArp(Component):
                 self._announce(attachment, replace(record, addresses=addresses))
         if any(isinstance(item, VxlanPort) for item in done):
             self._restart()
+        elif any(isinstance(item, BroadcastTree) for item in done):
+            self._repeat_new()
+            self._plan_round(AFTER_MS)
 
     def path_up(self, _event: PathUp) -> None:
         """Repeat the announcements of new addresses, because frames may have been lost on this path."""
@@ -192,15 +202,36 @@ class GratuitousArp(Component):
     def timer(self, name: str) -> None:
         """Announce what is due, one burst at a time."""
         if name == AGAIN:
-            now_ms = self._context.at.mono_ms
-            for attachment in [attachment for attachment, due_ms in self._repeat_at_ms.items() if due_ms <= now_ms]:
-                del self._repeat_at_ms[attachment]
-                self._due[attachment] = None
-            if self._repeat_at_ms:
-                self._context.timer(AGAIN, min(self._repeat_at_ms.values()) - now_ms)
+            self._continue_backoff()
         elif name == ROUND:
             self._begin_round()
         self._announce_due()
+
+    def _start_backoff(self, attachments: Iterable[AttachmentId], delays_ms: tuple[int, ...]) -> None:
+        """Schedule the repetitions of announcements that are sent now."""
+        for attachment in attachments:
+            self._repeat_at_ms[attachment] = [self._context.at.mono_ms + delay_ms for delay_ms in delays_ms]
+        self._set_backoff_timer()
+
+    def _continue_backoff(self) -> None:
+        """Collect the repetitions that are due."""
+        now_ms = self._context.at.mono_ms
+        for attachment, times_ms in tuple(self._repeat_at_ms.items()):
+            if times_ms[0] <= now_ms:
+                self._due[attachment] = None
+                times_ms[:] = [at_ms for at_ms in times_ms if now_ms < at_ms]
+            if not times_ms:
+                del self._repeat_at_ms[attachment]
+        self._set_backoff_timer()
+
+    def _set_backoff_timer(self) -> None:
+        if self._repeat_at_ms:
+            due_ms = min(times_ms[0] for times_ms in self._repeat_at_ms.values())
+            self._context.timer(AGAIN, max(due_ms - self._context.at.mono_ms, 0))
+
+    def _pause_ms(self) -> int:
+        """Return the extra time between two repetitions after link changes; 0 unless the network is large."""
+        return (len(self._context.facts.peers()) - 1) // HOSTS_PER_ROUND * ROUND_MS
 
     def _may_have_missed(self, peers: frozenset[PeerName]) -> None:
         """Record that peers that have become unreachable may have missed all recent announcements.
@@ -233,12 +264,13 @@ class GratuitousArp(Component):
         number of hosts, and a returning host triggers announcements only for addresses that are new or may have moved
         away from it.
         """
-        now_ms = self._context.at.mono_ms
-        pause_ms = (len(self._context.facts.peers()) - 1) // HOSTS_PER_ROUND * ROUND_MS
+        now_ms, pause_ms = self._context.at.mono_ms, self._pause_ms()
         self._repeat_missed(is_large=pause_ms > 0)
         if self._rounds and now_ms >= self._next_repetition_ms:
             self._rounds, self._next_repetition_ms = self._rounds - 1, now_ms + pause_ms
             self._due.update((one, None) for one, until_ms in self._new_until_ms.items() if now_ms < until_ms)
+        if pause_ms <= 0:
+            self._start_backoff(self._due, BACKOFF_MS)
         finished = frozenset(peer for peer, rounds in self._rounds_left_of.items() if rounds == 1)
         self._rounds_left_of = {peer: rounds - 1 for peer, rounds in self._rounds_left_of.items() if rounds > 1}
         if finished:
@@ -284,9 +316,7 @@ class GratuitousArp(Component):
     def _arrived(self, attachment: AttachmentId) -> None:
         """Record a newly assigned address, and remember the unreachable peers that will miss its announcement."""
         now_ms = self._context.at.mono_ms
-        if not self._repeat_at_ms:
-            self._context.timer(AGAIN, AGAIN_MS)
-        self._repeat_at_ms[attachment] = now_ms + AGAIN_MS
+        self._start_backoff((attachment,), BACKOFF_LARGE_MS if self._pause_ms() > 0 else BACKOFF_MS)
         self._missed_by.pop(attachment, None)
         # Frames may not yet reach hosts that have only just returned.
         absent = frozenset(self._context.facts.peers()) - ((self._reached or frozenset()) - self._rounds_left_of.keys())

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.attach.gratuitous_arp import AGAIN_MS
+from core.attach.gratuitous_arp import BACKOFF_MS
+from core.facts.types import LinkRecord
 from core.kernel.objects import ContainerAddress
 from core.replica import Replica
 from sim.expected.state import Violation
@@ -19,6 +20,8 @@ from sim.world.packets import EndpointId, Plug
 
 LIMIT_US = 1_500_000
 """A cache entry that is stale at every snapshot for this long is a violation."""
+BACKOFF_US = (BACKOFF_MS[-1] - BACKOFF_MS[-2]) * 1000
+"""The longest interval between two repetitions of an announcement."""
 SWEEP_US = 65_000_000
 """Time for a periodic resync to repair changes whose notifications were lost."""
 SENDERS_MAX = 4
@@ -36,8 +39,9 @@ class MobilityChecks:
     notifications. In those cases, the entry is left to expire by itself.
 
     A slow disk extends the deadline by its delay, because a host reports misdirected frames in a replicated record, and
-    must write that record to disk before sending it. If a path lost the first announcement, the deadline begins with
-    the scheduled repetition: the path may have recovered before any host detected the failure.
+    must write that record to disk before sending it. If a path lost the latest announcement, and the holder's agent
+    has seen no link change since, the path has recovered before any host detected the failure. The deadline then allows
+    for the next repetition.
     """
 
     def __init__(self, simulation: Simulation) -> None:
@@ -49,6 +53,9 @@ class MobilityChecks:
         """The time by which slow disks will have completed all current writes."""
         self._lost: dict[Flow, tuple[object, int]] = {}
         self._arrived: dict[str, tuple[object, bool]] = {}
+        self._links_changed: dict[int, tuple[object, int]] = {}
+        """Per host, the version of its link facts, and the time of the last snapshot before that version."""
+        self._previous_us = 0
 
     def snapshot(self) -> None:
         """Check I14. Raises: Violation."""
@@ -56,6 +63,7 @@ class MobilityChecks:
             return
         self._snapshots += 1
         self._note_arrivals()
+        self._note_link_changes()
         now_us, lost = self._simulation.world.now_us, dict[Flow, tuple[object, int]]()
         self._written_us = max(self._written_us, *(now_us + host.disk.slow_us for host in self._hosts))
         for host, plug, ip in self._flows():
@@ -67,7 +75,7 @@ class MobilityChecks:
             # A new holder, or a restart of either agent, restarts the deadline.
             episode = (other.index, target.endpoint, target.ifindex, other.life, host.life)
             before, since_us = self._lost.get(flow, (None, 0))
-            lost[flow] = (episode, since_us if before == episode else self._start_us(ip))
+            lost[flow] = (episode, since_us if before == episode else self._start_us(other, ip))
             if now_us - lost[flow][1] > LIMIT_US:
                 cached = self._traffic.neighbours.look_up(host, plug, ip)
                 raise Violation(
@@ -76,11 +84,19 @@ class MobilityChecks:
                 )
         self._lost = lost
 
-    def _start_us(self, ip: str) -> int:
+    def _start_us(self, holder: Host, ip: str) -> int:
         """Return when the deadline begins for a cache entry that has just been found stale."""
-        _, lost_us = self._traffic.first_announcements.get(ip, ("", None))
-        repeated_us = 0 if lost_us is None else lost_us + AGAIN_MS * 1000
-        return max(self._simulation.world.now_us, self._written_us, repeated_us)
+        lost_us = self._traffic.lost_announcements.get(ip, -1)
+        is_undetected = lost_us >= self._links_changed[holder.index][1]
+        return max(self._simulation.world.now_us, self._written_us, lost_us + BACKOFF_US if is_undetected else 0)
+
+    def _note_link_changes(self) -> None:
+        """Record which agents have seen a link change since the previous snapshot."""
+        for host in self._hosts:
+            version = host.replica.facts.version(LinkRecord) if isinstance(host.replica, Replica) else ()
+            if self._links_changed.get(host.index, (None, 0))[0] != version:
+                self._links_changed[host.index] = (version, self._previous_us)
+        self._previous_us = self._simulation.world.now_us
 
     def _note_arrivals(self) -> None:
         """Record the holders of the moving addresses, and whether a notification of the move may have been lost."""

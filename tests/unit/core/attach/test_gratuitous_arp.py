@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import random
 
-from core.attach.gratuitous_arp import AGAIN_MS, ATTACHMENTS_MAX, BURST_MAX, BURST_MS, CACHED_MS, TIMER, GratuitousArp
+from core.attach.gratuitous_arp import ATTACHMENTS_MAX, BURST_MAX, BURST_MS, CACHED_MS, TIMER, GratuitousArp
 from core.context import Context, FixedNetwork
 from core.effects import Announce, Effect, SetTimer
 from core.events import AttachRequested, DetachRequested, OpsDone, PathUp, TimerFired
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key, link_key
 from core.facts.types import AttachmentRecord, LinkRecord, put
-from core.kernel.objects import ContainerAddress, Done, Op, OpResult, RetryLater, Verb, VxlanPort
+from core.kernel.objects import BroadcastTree, ContainerAddress, Done, Op, OpResult, RetryLater, Verb, VxlanPort
 from core.kernel.plan import AttachmentId
-from core.types import Instant, PeerName
+from core.types import Instant, PeerName, ShortId
 from crdt.fact import Fact, Origin
 from crdt.store import Store
 from sim.world.kernel import FakeKernel
@@ -263,19 +263,48 @@ def test_an_address_that_came_despite_a_reported_failure_is_announced_once_it_is
     assert host.told() == [("web", BOTH[:1]), ("web", BOTH[1:])]
 
 
-def test_each_new_address_is_announced_again_some_seconds_later() -> None:
+def announcement_times(alone: Alone) -> list[tuple[int, str]]:
+    """Run all timers until none is left, and return when each container was announced."""
+    due_ms: dict[str, int] = {}
+    times: list[tuple[int, str]] = []
+    while True:
+        due_ms.update((one.name, one.due_ms) for one in alone.context.effects if isinstance(one, SetTimer))
+        times += [(alone.context.at.mono_ms, container) for container in alone.told()]
+        if not due_ms:
+            return times
+        name = min(due_ms, key=due_ms.get)
+        alone.context.at = Instant(due_ms.pop(name), 0)
+        alone.gratuitous_arp.timer(name)
+
+
+def test_each_new_address_is_announced_again_at_growing_intervals() -> None:
     alone = Alone()
     alone.comes("web", "10.2.1.9/24")
-    alone.context.at = Instant(AGAIN_MS - 1, 0)
+    alone.passes(500)
     alone.comes("api", "10.2.1.8/24")
-    alone.told()
-    alone.context.at = Instant(AGAIN_MS, 0)
-    alone.fires("again")
+    times = announcement_times(alone)[2:]
+    assert [at_ms for at_ms, name in times if name == "web"] == [1_000, 3_000, 7_000, 15_000]
+    assert [at_ms for at_ms, name in times if name == "api"] == [1_500, 3_500, 7_500, 15_500]
+
+
+def test_the_repetitions_start_over_after_a_link_change_because_other_hosts_may_converge_late() -> None:
+    alone = Alone(LOW, HIGH)
+    alone.reaches(LOW, HIGH)
+    alone.comes("web", "10.2.1.9/24")
+    announcement_times(alone)
+    alone.context.at = Instant(20_000, 0)
+    alone.fails_or_comes_back(LOW, HIGH)
+    assert [at_ms - 20_000 for at_ms, _ in announcement_times(alone)] == [150, 700, 1_700, 3_700, 7_700, 15_700]
+
+
+def test_a_new_address_is_announced_again_when_the_kernel_gets_a_broadcast_tree_late() -> None:
+    alone = Alone(LOW)
+    alone.comes("web", "10.2.1.9/24")
+    announcement_times(alone)
+    tree = BroadcastTree(ShortId(1), None, ((ShortId(2), "10.0.0.9"),))
+    alone.gratuitous_arp.ops_done(OpsDone(((Op(Verb.CHANGE, tree), Done()),)))
+    alone.fires("round")
     assert alone.told() == ["web"]
-    alone.context.at = Instant(2 * AGAIN_MS, 0)
-    alone.fires("again")
-    alone.fires("again")
-    assert alone.told() == ["api"]
 
 
 THOUSAND = tuple(PeerName(f"06:00:00:00:{number >> 8:02x}:{number & 255:02x}") for number in range(1_000))
@@ -290,6 +319,15 @@ def test_among_a_thousand_hosts_whose_links_change_all_the_time_an_address_is_re
         alone.fails_or_comes_back(*THOUSAND[:2])
         alone.fires("round")
     assert alone.told() == ["web"] * 4
+
+
+def test_among_a_thousand_hosts_only_a_new_address_is_repeated_without_a_cause_and_only_once() -> None:
+    alone = Alone(*THOUSAND)
+    alone.reaches(*THOUSAND)
+    alone.comes("web", "10.32.0.9/24")
+    assert announcement_times(alone) == [(0, "web"), (4_000, "web")]
+    alone.fails_or_comes_back(*THOUSAND[:2])
+    assert len(announcement_times(alone)) == 2
 
 
 def test_one_of_a_thousand_hosts_that_is_back_hears_only_of_addresses_that_it_may_have_wrong() -> None:
