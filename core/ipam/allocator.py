@@ -35,6 +35,7 @@ from core.ipam.bootstrap import Bootstrap
 from core.ipam.decommission import ContainerDetacher, Decommission, forget_all
 from core.ipam.delayed_release import DelayedRelease, unattached
 from core.ipam.duplicate_address_detection import DuplicateAddressDetection
+from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.hand_back import HandBacks
 from core.ipam.leases import Leases, is_ident
 from core.ipam.owned_ranges import Space
@@ -68,7 +69,7 @@ from core.types import Address, Cidr, PeerName, RequestId, Subnet
 
 ATTACH = Reason(Cause.ATTACH)
 EARLY_REQUESTS_MAX = 256
-"""The limit of space requests that are queued until this host learns the ring, which takes about a second."""
+"""The limit of space requests that wait until this host learns the ring or the requester's facts, about a second."""
 START_MS = 30_000
 """Time for an ephemeral host to reach the others after its start."""
 CUT_OFF = (
@@ -339,9 +340,10 @@ class Allocator(Component):
         if source == self._context.me or not 0 <= body.lo < body.hi:
             return
         parts = self._ready()
-        if parts is None:
-            # A peer that learns the ring first requests space immediately. Dropping the request would cost it a
-            # timeout.
+        # An owner that vanished before anybody knew it to be ephemeral would block all automatic removals.
+        is_unknown = isinstance(body, SpaceAsk) and body.is_ephemeral and not is_ephemeral(self._context.facts, source)
+        if parts is None or is_unknown:
+            # A new peer requests space immediately. Dropping the request would cost it a timeout.
             if isinstance(body, SpaceAsk) and len(self._early_requests) < EARLY_REQUESTS_MAX:
                 self._early_requests[source, body] = None
             return

@@ -122,6 +122,8 @@ class SpaceAsk:
     """The whole range is required, to claim a specific address."""
     ring: str = ""
     """The sender's ring ID, or empty if it is not specified."""
+    is_ephemeral: bool = field(default=False, repr=False)
+    """The sender was launched with `--ephemeral`. Older versions ignore this, and do not relay it."""
 
 
 @dataclass(frozen=True, slots=True)

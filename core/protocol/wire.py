@@ -355,6 +355,8 @@ def _pack_routed(message: Routed) -> list[object]:
     body = message.body
     bounds = (body.lo.to_bytes(ADDRESS_SIZE, "big"), body.hi.to_bytes(ADDRESS_SIZE, "big"))
     values = [0, *bounds, body.exact, body.ring] if isinstance(body, SpaceAsk) else [1, *bounds, body.why]
+    if isinstance(body, SpaceAsk) and body.is_ephemeral:
+        values.append(True)
     return [message.source, message.destination, message.ttl, values]
 
 
@@ -368,7 +370,8 @@ def _read_routed(fields: _Fields) -> Routed:
     if is_refusal:
         body = SpaceRefused(lo, hi, body_fields.text(REASON_SIZE_MAX))
     else:
-        body = SpaceAsk(lo, hi, body_fields.boolean(), body_fields.text(RING_ID_SIZE_MAX))
+        exact, ring = body_fields.boolean(), body_fields.text(RING_ID_SIZE_MAX)
+        body = SpaceAsk(lo, hi, exact, ring, body_fields.has_more and body_fields.boolean())
     body_fields.end()
     return Routed(source, destination, ttl, body)
 

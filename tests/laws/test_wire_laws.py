@@ -42,7 +42,8 @@ FACTS = st.builds(Fact, st.integers(1, SEQ_MAX), WORDS, WORDS, st.none() | st.bi
 STREAM_HEADS = st.builds(StreamHead, NUMBERS, NUMBERS, st.integers(0, (1 << 128) - 1))
 DELTAS = st.builds(Delta, ORIGINS, NUMBERS, STREAM_HEADS, st.lists(FACTS, max_size=4).map(tuple))
 U64 = st.integers(0, (1 << 64) - 1)
-BODIES = st.builds(SpaceAsk, ADDRESSES, ADDRESSES, st.booleans()) | st.builds(SpaceRefused, ADDRESSES, ADDRESSES, TEXTS)
+ASKS = st.builds(SpaceAsk, ADDRESSES, ADDRESSES, st.booleans(), is_ephemeral=st.booleans())
+BODIES = ASKS | st.builds(SpaceRefused, ADDRESSES, ADDRESSES, TEXTS)
 HELLOS = st.builds(
     Hello,
     st.integers(0, 9),

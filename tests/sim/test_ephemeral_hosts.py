@@ -80,6 +80,15 @@ def test_hosts_that_vanish_together_are_removed_together_after_the_timeout() -> 
     assert network.shows(H0, "alarms") == network.shows(H3, "alarms") == ()
 
 
+def test_a_host_that_vanishes_as_it_gets_its_first_block_is_removed() -> None:
+    network = with_containers("peE")
+    network.do(Start(H2), Take(H2, ("web",)), then_s=0)
+    while len(network.owners(H0)) == len(network.owners(H1)) == 2:
+        network.wait(0.001)
+    network.do(CutPower(H1), CutPower(H2), then_s=TIMEOUT_S + NOTICE_S)
+    assert network.owners() == {"h0": SIZE}
+
+
 def test_a_host_that_has_vanished_later_keeps_its_whole_timeout() -> None:
     network = with_containers("pee")
     network.do(CutPower(H1), then_s=200)
