@@ -1,8 +1,10 @@
-"""The coverage marks: code paths that are reached only when several rare conditions coincide.
+"""Lists the names of rarely reached code paths (coverage marks), whose hits the simulator counts.
 
-A simulation that never reaches such a path has not tested it. The code calls `Context.mark` on each path, a campaign (a
-batch of simulation runs) reports the hit counts, and a test fails if a mark is never hit. Source: FoundationDB's
-CODE_PROBE; TigerBeetle's marks.
+A simulation that never reaches such a path has not tested it, so the code calls `Context.mark` on each path. A test
+fails if the random simulations miss a mark that no scripted scenario or unit test covers. Marks that a correct network
+never reaches are exempt (`sim/explore/coverage.py`).
+
+Source: FoundationDB's CODE_PROBE; TigerBeetle's marks.
 """
 
 from __future__ import annotations

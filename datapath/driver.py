@@ -6,7 +6,7 @@ state can be compared directly. One table maps each kind of object to the functi
 remove it.
 
 A driver works in its process's network namespace and is not thread-safe, except where noted. `execute` never raises a
-kernel error: its result tells whether a retry can help.
+kernel error: its result indicates whether a retry can help.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ class KernelDriver:
         """`port` is the UDP port of the overlay. `secret_of` returns the link secret of a session, 32 bytes; None when
         it is not known. `local_address_of` returns this host's IP address in a session; empty when it is not known.
 
-        The sleeve listens on `host`, or on all addresses if that is empty. Without a `sleeve`, nobody reads the frames
+        The sleeve listens on `host`, or on all addresses if that is empty. Without a `sleeve`, nothing reads the frames
         that the kernel writes to the TAP device.
         """
         self._bridge = bridge
@@ -149,7 +149,7 @@ class KernelDriver:
         self._opened_nftables_cache: NftablesCache | None = None
 
     def close(self) -> None:
-        """Close all descriptors. The kernel goes on forwarding."""
+        """Close all descriptors. The kernel keeps forwarding."""
         self.name_server_namespace.close()
         self.loops.close()
         self.untracked_vxlan.close()
@@ -246,7 +246,7 @@ class KernelDriver:
         return objects
 
     def execute(self, op: Op) -> OpResult:
-        """Execute one operation. After a failure, the result tells whether a retry can help."""
+        """Execute one operation. After a failure, the result indicates whether a retry can help."""
         name = " ".join(op.object.key)
         operations = self.operations[type(op.object)]
         try:

@@ -1,10 +1,8 @@
-"""Tracks how far each local container interface has progressed: recorded, saved to disk, configured in the kernel.
+"""Tracks the setup of each local container interface, and computes its desired kernel state.
 
-`Attachments` records each interface as a fact (a replicated record), and queries its progress here. The reconciler gets
-each container's desired kernel state from here.
-
-An address is configured in the kernel only after it is on disk. Otherwise, a crash could leave an address that the next
-run does not know about. A new veth pair is created earlier (`begin`), but stays down and without addresses.
+An interface is first recorded in memory (by `core.attach.attachments`), then saved to disk, and then configured in the
+kernel. Addresses must be on disk first, or a crash could leave an address in the kernel that the restarted agent does
+not know about. Only the veth pair is created earlier (`begin`); it stays down and without addresses until then.
 """
 
 from __future__ import annotations
@@ -200,7 +198,7 @@ class Interfaces:
         return None
 
     def mac_of(self, attachment: AttachmentId) -> str:
-        """Return the MAC address that this host gives an interface."""
+        """Return the MAC address that this host assigns to an interface."""
         return str(self._context.me) if attachment == EXPOSED else mac_of(self._context.me, *attachment)
 
     # Status.

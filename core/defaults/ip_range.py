@@ -1,4 +1,4 @@
-"""The default IP range, and the reserved IDs that hold addresses and DNS records in place of a container ID."""
+"""The default IP allocation range, and the pseudo container IDs for addresses and DNS records without a container."""
 
 DEFAULT_RANGE = "10.32.0.0/12"
 

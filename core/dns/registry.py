@@ -275,7 +275,7 @@ class Registry(Component):
     # Helpers.
 
     def _wanted(self, command: NameAdd, name: str) -> Iterator[tuple[str, NameRecord | PortRecord | TextRecord]]:
-        """Yield keys and bodies of the facts that a command asks for. Raises: ValueError."""
+        """Yield keys and bodies of the facts that a command specifies. Raises: ValueError."""
         container, at_ms, ttl_s = command.container or EXTERN, self._context.at.wall_ms, command.ttl_s
         if not 0 < len(container.encode()) <= CONTAINER_SIZE_MAX or "/" in container or "\0" in container:
             raise ValueError(f"a container name must be 1 to {CONTAINER_SIZE_MAX} bytes long and must not contain '/'")

@@ -1,8 +1,8 @@
 """Builds the DNS zone from the records of all hosts, and pushes changes to the DNS server.
 
-The records of a name are the union over all hosts that are reachable or were a moment ago (`reachability_hold`). If a
-host has lost its saved state, only what it has published since (its newest incarnation) counts, so removed or stale
-records never reappear. A container's name or a manually added name shadows a service of the same name.
+A name resolves to the records of all reachable hosts. An unreachable host's records are served for a few more seconds
+(`core.dns.reachability_hold`). If a host has lost its saved state, only the records that it has published since then
+count, so deleted records never reappear. A container's name or a manually added name shadows a service of that name.
 
 `core.replica` calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
 change affects are recomputed.
@@ -45,7 +45,7 @@ class Zone(Component):
         self._served: dict[str, NameAnswers] = {}
         self._changed: dict[str, None] = {}
         self._described: dict[str, tuple[NameStatus, ...]] = {}
-        """The status of names that have not changed since it was asked for. Monitoring asks every few seconds."""
+        """The status of names that have not changed since the last request. Monitoring polls every few seconds."""
         self.reached: Collection[PeerName] = ()
         """The peers that frames reached at the last call of `facts_changed`."""
         self.connected: frozenset[PeerName] = frozenset()
@@ -57,7 +57,7 @@ class Zone(Component):
 
     @property
     def is_starting(self) -> bool:
-        """Whether the names of all connected peers are answered because this agent has just started."""
+        """Whether the records of all connected peers are served because this agent has just started."""
         return self._hold.is_starting
 
     def answers(self, key: str) -> NameAnswers | None:
@@ -200,7 +200,7 @@ class Zone(Component):
                     services[record.priority, rank, record.name, record.port] = service
                 case TextRecord():
                     texts.update((text, TextAnswer(text, ttl_s)) for text in record.texts)
-        # If two hosts have given one name the same address by mistake, it is answered once.
+        # If two hosts have registered the same address for a name by mistake, it is returned once.
         once: dict[tuple[str, int], HostAnswer] = {}
         for (_, name, address), host in sorted(hosts.items()):
             once.setdefault((name, address), host)

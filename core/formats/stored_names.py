@@ -1,7 +1,7 @@
-"""Maps renamed classes to their original names, which recordings of the agent's events still use.
+"""Maps renamed classes to their original names, so that existing recordings (`--record`) can still be replayed.
 
-A recording (`--record`) stores each event, command and item of kernel state with the name of its class, and the digests
-of the agent's recorded outputs cover these names. A class that is renamed therefore keeps its first name in files.
+A recording stores the agent's inputs with their class names, and hashes of its outputs that also depend on class names.
+A renamed class must therefore keep its original name in recordings.
 """
 
 _STORED_NAMES = {

@@ -33,4 +33,4 @@ class ReportedProblem(Finding):
     peer: str = ""
     """The other host that it is about, if that has a name."""
     host_to_ping: str = ""
-    """A host that is either down or behind a firewall; a ping tells which."""
+    """A host that is either down or behind a firewall; a ping shows which."""

@@ -128,7 +128,7 @@ class Allocator(Component):
         """When an ephemeral host stops assigning addresses, on the monotonic clock."""
         self._is_shutting_down = False
         self.has_granted = False
-        """Another host has asked for addresses of our ring since the agent started, and was not refused."""
+        """Another host has requested addresses of our ring since the agent started, and was not refused."""
 
     # Requests of users and scripts; others are in `address_requests`.
 
@@ -340,7 +340,7 @@ class Allocator(Component):
         if source == self._context.me or not 0 <= body.lo < body.hi:
             return
         parts = self._ready()
-        # An owner that vanished before anybody knew it to be ephemeral would block all automatic removals.
+        # An owner that vanished before any host knew that it was ephemeral would block all automatic removals.
         is_unknown = isinstance(body, SpaceAsk) and body.is_ephemeral and not is_ephemeral(self._context.facts, source)
         if parts is None or is_unknown:
             # A new peer requests space immediately. Dropping the request would cost it a timeout.

@@ -82,7 +82,7 @@ class Bootstrap:
         """The peers among which the range was first divided; empty while there is no ring."""
         seed = context.config.seed
         self.is_kept_by_api_server = context.config.is_node and seed.mode == "consensus" and not seed.count
-        """Nobody votes."""
+        """The Kubernetes API server stores the decision, so the hosts do not vote."""
         self._kept: tuple[str, ...] = ()
         """The decision that the API server keeps."""
         self.needed_since_ms: int | None = None

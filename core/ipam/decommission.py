@@ -119,7 +119,7 @@ class Decommission:
             self._end()
 
     def timer(self) -> None:
-        """Try the next successor, or refuse the reset if all were silent; without a successor, end the handover."""
+        """Try the next successor, or refuse the reset if none responded; without a successor, end the handover."""
         if self._request is None:
             return
         if self._has_handed_over and self._successor is None:

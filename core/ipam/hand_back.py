@@ -1,8 +1,7 @@
-"""Gives the free addresses of an ephemeral host (`--ephemeral`) to another host when the ephemeral host shuts down.
+"""Transfers the free addresses of a short-lived host (`--ephemeral`) to another host at shutdown.
 
-The allocator calls `start`, and then calls `facts_changed` until the recipient has published that it owns the
-addresses. Unlike a reset (`decommission`), a hand-back changes nothing else. Containers keep their addresses, and the
-ephemeral host remains a member of the ring (`core.ipam.ring`), so that it can come back.
+The transfer is complete when the recipient publishes that it owns the addresses. Unlike `weave reset`, it changes
+nothing else: containers keep their addresses, and the host remains a member of the network, so it can come back.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ class HandBacks:
         self.facts_changed()
 
     def facts_changed(self) -> None:
-        """Answer when the receiver has claimed all that it was granted."""
+        """Respond when the receiver has claimed all that it was granted."""
         if self._waiting is None:
             return
         request, receiver, count = self._waiting

@@ -41,7 +41,7 @@ class Leases:
         self._changed: dict[Address, None] | None = None
         self._reserved: dict[Address, None] = {}
         self.named: list[Address] = []
-        """Addresses that existing containers ask for when they start, ascending. Others get them last."""
+        """Addresses that existing containers request at startup, ascending. They are allocated to others last."""
 
     def of(self, ident: str) -> tuple[Cidr, ...]:
         """Return the addresses of an ident, ascending."""

@@ -330,7 +330,7 @@ class Space:
                 yield run.lo, run.hi, (0, 1, self._context.me, SEED, -self._context.at.wall_ms)
 
     def _merged_grants(self) -> Iterator[Addition]:
-        """Yield grants to nobody that replace adjacent grants, all of which higher claims have replaced.
+        """Yield ownerless grants that each merge adjacent grants which higher claims have superseded.
 
         Merging saves space. A grant to `NOBODY` still keeps this host from using the range. It does not affect other
         hosts, because the claims of the real owners outrank it.

@@ -181,7 +181,7 @@ class RingView:
         return {PeerName(peer): counts[peer] for peer in sorted(counts)}
 
     def free_hint(self, peer: PeerName, lo: Address, hi: Address) -> int:
-        """Estimate how many addresses of a peer are free in `[lo, hi)`; 0 when its hints say that it is full.
+        """Estimate how many addresses of a peer are free in `[lo, hi)`; 0 when its hints show that it is full.
 
         Ranges for which the owner has written no claim count as free.
         """

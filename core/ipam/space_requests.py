@@ -46,11 +46,11 @@ WantedRange = tuple[Address, Address, bool]
 
 
 class Outcome(Enum):
-    """How an owner has answered, or why it was not asked."""
+    """An owner's response, or the reason why no request was sent to it."""
 
     REFUSED = "refused"
     FULL = "full"
-    """Its claims say that it has no free address there, so it was not asked."""
+    """Its claims show no free address in the range, so no request was sent."""
     SILENT = "silent"
     UNREACHABLE = "unreachable"
     ELSEWHERE = "elsewhere"
@@ -65,15 +65,15 @@ class _Request:
     tried: dict[PeerName, Outcome] = field(default_factory=dict)
     """Outcome by owner, in this round."""
     slow: dict[PeerName, None] = field(default_factory=dict)
-    """Owners that have not answered within `PROMPT_MS`."""
+    """Owners that have not responded within `PROMPT_MS`."""
     has_short_timeout: bool = False
-    """The donor has only `PROMPT_MS` to answer."""
+    """The donor has only `PROMPT_MS` to respond."""
     donor: PeerName | None = None
-    """The owner that was asked and has not answered; None while resting."""
+    """The owner whose response is outstanding; None during backoff."""
     due_ms: int = 0
     """When to continue, on the monotonic clock."""
     rounds: int = 0
-    """Rounds that ended after a full rest; rounds that a change cuts short do not count."""
+    """Rounds that ended after a full backoff; rounds that a change cuts short do not count."""
     is_pausing: bool = False
     """Something was granted lately, so the next round starts after `AGAIN_MS`, whatever changes."""
     refusal: str = ""
@@ -162,12 +162,12 @@ class SpaceRequests:
         return sum(1 for owner in self._ring.view().owners(key[0], key[1]) if owner != self._context.me)
 
     def donor(self, key: WantedRange) -> PeerName | None:
-        """Return the owner that was asked and has not answered yet."""
+        """Return the owner whose response is outstanding."""
         request = self._requests.get(key)
         return None if request is None else request.donor
 
     def is_on_other_ring(self, owner: PeerName) -> bool:
-        """Return whether an owner cannot be asked because it has moved to another ring."""
+        """Return whether an owner is skipped because it has moved to another ring."""
         return self._membership.is_on_other_ring(owner)
 
     def void_grant(self, address: Address) -> tuple[PeerName | None, PeerName | None]:
@@ -190,7 +190,7 @@ class SpaceRequests:
         return "it is not responding" if request.rounds >= CLAIM_ROUNDS_MAX else ""
 
     def _advance(self, request: _Request) -> None:
-        """Ask the next owner, or rest."""
+        """Send the request to the next owner, or back off."""
         lo, hi, exact = request.key
         request.is_pausing = False
         network, ranked = self._context.network, self._ranked(request)
@@ -216,7 +216,7 @@ class SpaceRequests:
         request.due_ms = self._context.at.mono_ms + REST_MS
 
     def _ranked(self, request: _Request) -> list[tuple[int, PeerName]]:
-        """Return the owners that were not tried yet, in the order in which to ask them, each with its free hint."""
+        """Return the owners that were not tried yet, in the order in which to try them, each with its free hint."""
         (lo, hi, _), context, view = request.key, self._context, self._ring.view()
         owners = [owner for owner in view.owners(lo, hi) if owner != context.me and owner not in request.tried]
         ranked = sorted(((view.free_hint(owner, lo, hi), owner) for owner in owners), key=lambda entry: -entry[0])

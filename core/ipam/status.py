@@ -35,7 +35,7 @@ ALL_LOST = "all IP ranges owned by unreachable peers - use 'rmpeer' if they are 
 WAITING = "waiting for IP(s) to become available"
 READY = "ready"
 CONFLICTS_SHOWN_MAX = 100
-"""Conflicts that one status lists; the first ones tell what happened."""
+"""The maximum number of conflicts in a status. The first ones are enough to diagnose the cause."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,7 @@ class Takeover:
     - A voter that dies can be added as a target. An ephemeral host that was added only because it cannot vote is not
       removed until its own timeout expires.
     - A target leaves the list once it is removed or comes back.
-    - A remover that restarts asks all voters again, because their fences (votes) may have passed to another remover.
+    - A remover that restarts requests all votes (fences) again, because they may have passed to another remover.
 
     Limitation: a host is not asked to vote if no voter knows it, or if the voters consider it dead after an earlier
     removal. Addresses that a target granted to such a host may be allocated twice, and are then reported as a conflict.

@@ -119,7 +119,7 @@ class TakeoverVotes(Component):
             record = active.get(taker)
             if record is not None and target in record.targets:
                 continue
-            # Only the incarnation that asked may end its takeover, or a later one that has adopted its facts.
+            # Only the incarnation that started a takeover may end it, or a later one that has adopted its facts.
             incarnation = facts.incarnation(taker) or 0
             if taker in absent or incarnation == fence.incarnation or facts.adopted(taker) >= fence.incarnation:
                 self._context.write(gone(key, FenceRecord))
@@ -169,7 +169,7 @@ def fences_for(context: Context, taker: PeerName, record: TakeoverRecord) -> dic
 
 
 def unanswered(context: Context, taker: PeerName, record: TakeoverRecord, voters: Iterable[PeerName]) -> list[PeerName]:
-    """Return the voters that have not given all fences that a takeover asks for."""
+    """Return the voters that have not published all fences that a takeover requires."""
     answers = fences_for(context, taker, record).values()
     return [peer for peer in voters if peer != taker and not all(peer in fences for fences in answers)]
 

@@ -1,4 +1,8 @@
-"""Defines the data types for the eBPF map and firewall that block MAC spoofing and container access to agent ports."""
+"""Defines the data types for two kernel objects that keep a container from impersonating a container or a host.
+
+One is an eBPF map of the MAC addresses in use, which prevents MAC spoofing. The other is an nftables table that blocks
+traffic from containers to weavenet's control and tunnel ports.
+"""
 
 from __future__ import annotations
 

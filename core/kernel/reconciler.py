@@ -281,7 +281,7 @@ class Reconciler(Component):
             self._context.timer(DUMP_TIMER, DEBOUNCE_MS)
 
     def ops_done(self, event: OpsDone) -> None:
-        """Process the results of an `Execute`. Call this before asking `has`."""
+        """Process the results of an `Execute`. Call this before calling `has`."""
         self._is_busy = False
         for op, result in event.results:
             if isinstance(op.object, PolicyChange):

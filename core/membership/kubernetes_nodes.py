@@ -88,7 +88,7 @@ class ClusterNodes(Component):
         self._retry_at_ms = 0
         self._retry_ms = RETRY_MS
         self.wants_list = False
-        """The server must be asked again before this host may remove a node; see `NodesListed.is_fresh`."""
+        """The nodes must be listed again before this host may remove one; see `NodesListed.is_fresh`."""
 
     def division(self) -> tuple[str, ...]:
         """Return the peers to propose to the API server for the initial division; empty while there is no proposal.

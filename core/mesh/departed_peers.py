@@ -1,11 +1,10 @@
-"""Detects that the host at a dialled address has left the network, through `weave reset` or `weave rmpeer`.
+"""Detects that the host at a peer address has left the network (`weave reset`) or was removed (`weave rmpeer`).
 
-Every member of the network publishes the fact (replicated record) `home/self`, and deletes that fact in a reset. A
-removal is recorded in facts too. This module reads only facts, so a departure is still known after this agent restarts.
-A host stops counting as departed when it publishes facts again.
+Both are visible in the replicated records: a reset deletes the host's membership record (`home/self`), and a removal
+adds a record. A departure is therefore still known after this agent restarts. It ends when the host rejoins.
 
-A departure only affects the status output. An address that the operator has configured is still dialled, because a host
-that is relaunched at that address without peers has no other way to rejoin.
+The result is used only to report status and problems. A configured address is still dialled, because a host that is
+relaunched there without peers has no other way to rejoin.
 """
 
 from __future__ import annotations

@@ -288,7 +288,7 @@ class Gossip(Component):
         facts, graph = self._context.facts, self._topology.graph
         if not self._is_dense or peer == self._context.me:
             return frozenset()
-        # The graph may be older than the facts. A new link serves its end at once, and news of a failed link must get
+        # The graph may be older than the facts. A new link serves its end at once, and a link failure must be announced
         # around that link at once.
         linked = frozenset(graph.neighbours(peer) if peer in graph.indices else ())
         served = [peer]
@@ -420,7 +420,7 @@ class Gossip(Component):
                 case Corrupt(_, why):
                     if delta.since == 0:
                         return f"stream of {origin.peer}: {why}"
-                    # The copy here may be the wrong one, so ask for the whole stream.
+                    # The copy here may be the wrong one, so request the whole stream.
                     self._context.mark("gossip.corrupt-replaced")
                     needs.append((origin, 0))
         self._ask(link, needs)

@@ -1,8 +1,8 @@
-"""Tracks outstanding gossip requests: which neighbour was asked for a host's new records, and which others have them.
+"""Tracks this host's outstanding requests for replicated records, so that it requests each from only one neighbour.
 
-Several neighbours announce the same change almost simultaneously, and it is requested from the first. `Gossip` records
-the others here for two reasons: they need no announcement of what they already have, and one of them is the fallback if
-the request times out.
+Several neighbours announce the same new records almost simultaneously, and `core.mesh.gossip` requests them from the
+first. This module remembers the other neighbours for two reasons: the records need not be announced back to them, and
+one of them is the fallback if the request times out.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from core.types import LinkId
 from crdt.fact import Origin
 
 REQUEST_TIMEOUT_MS = 2_000
-"""The timeout after which another neighbour is asked. Each response to a request that is no newer restarts it: a new
-host requests everything at once, and needs many seconds to read the facts of a large network."""
+"""The timeout after which a request is sent to another neighbour. A response to this or an earlier request restarts it,
+because a new host requests everything at once, and needs many seconds to read the facts of a large network."""
 
 
 @dataclass(slots=True)
@@ -22,9 +22,9 @@ class _Request:
     """A request for the new facts of one origin."""
 
     link: LinkId
-    """The neighbour that was asked."""
+    """The neighbour to which the request was sent."""
     at_ms: int
-    """When it was asked, on the monotonic clock."""
+    """When the request was sent, on the monotonic clock."""
     offers: dict[LinkId, int] = field(default_factory=dict)
     """The neighbours that have announced new facts, and up to which number."""
 
@@ -43,7 +43,7 @@ class PendingRequests:
         return bool(self._requests)
 
     def offered(self, origin: Origin, seq: int, link: LinkId, now_ms: int) -> bool:
-        """Record that a neighbour has new facts of an origin; return whether to ask it for them now."""
+        """Record that a neighbour has new facts of an origin; return whether to request them from it now."""
         request = self._requests.get(origin)
         if request is None:
             self._requests[origin] = _Request(link, now_ms, {link: seq})
@@ -58,7 +58,7 @@ class PendingRequests:
         """Record that a neighbour has sent an origin's facts up to a number.
 
         Returns the neighbours that have announced facts, with their numbers. If one has announced even newer facts, the
-        second value is the neighbour to ask next.
+        second value is the neighbour to try next.
         """
         request = self._requests.get(origin)
         if request is None:
@@ -74,7 +74,7 @@ class PendingRequests:
         return request.offers, self._ask_next(origin, now_ms) if request.link == link else None
 
     def lost(self, link: LinkId, now_ms: int) -> tuple[tuple[Origin, LinkId | None], ...]:
-        """Remove a neighbour; return the origins it was asked for, each with the neighbour to ask instead, if any."""
+        """Remove a neighbour; return the origins requested from it, each with a fallback neighbour, if any."""
         self._progress.pop(link, None)
         orphaned = []
         for origin, request in self._requests.items():
@@ -84,7 +84,7 @@ class PendingRequests:
         return tuple((origin, self._ask_next(origin, now_ms)) for origin in orphaned)
 
     def overdue(self, now_ms: int) -> tuple[tuple[Origin, LinkId | None], ...]:
-        """Return the origins whose requests have timed out, each with the neighbour to ask instead, if any."""
+        """Return the origins whose requests have timed out, each with a fallback neighbour, if any."""
         late = [origin for origin, request in self._requests.items() if self._is_late(request, now_ms)]
         for origin in late:
             self._requests[origin].offers.pop(self._requests[origin].link, None)

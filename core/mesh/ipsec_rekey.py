@@ -64,7 +64,7 @@ class _Associations:
     used: int = LOST
     """The neighbour's epoch that this host uses for sending, and has confirmed."""
     renewal_requested: int = LOST
-    """The neighbour's newest epoch for which this host has asked for a replacement."""
+    """The neighbour's newest epoch for which this host has requested a replacement."""
     installed: dict[tuple[str, ...], EspAssociation] = field(default_factory=dict)
     """The associations that the kernel was once known to hold."""
     due_ms: dict[str, int] = field(default_factory=dict)

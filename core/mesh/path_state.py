@@ -1,8 +1,8 @@
-"""The two state machines behind the choice of a transport (`core.mesh.transport_selection`).
+"""Defines two state machines that track which transports (VXLAN, UDP or TCP) to a neighbouring host work.
 
-`PathState` is the state of one transport (VXLAN, UDP or TCP) to one neighbouring host. `ProberState` is the state of
-the prober, which sends this host's liveness probes to that neighbour. An input that a transition table does not list
-for a state leaves the state unchanged.
+`PathState` is whether one transport is up. `ProberState` is whether the process that sends this host's liveness probes
+is running and reporting on that neighbour. `core.mesh.transport_selection` uses both to choose a transport. An input
+that is not in a transition table leaves the state unchanged.
 """
 
 from __future__ import annotations

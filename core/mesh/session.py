@@ -1,6 +1,6 @@
-"""Defines the data types for a control connection to a neighbour, while open (`Session`) and once closed (`Closed`).
+"""Defines the data types for a control connection to another host, while open (`Session`) and once closed (`Closed`).
 
-`Sessions` owns these objects, and notifies `Gossip`, `Dialler` and `Mesh` through `SessionListener`.
+`core.mesh.sessions` manages the connections, and notifies other components through `SessionListener`.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ HEARTBEAT_MS = 10_000
 SILENCE_MS = 30_000
 """A neighbour that is silent for this long is considered dead. Source: Weave Net."""
 FRESH_MS = 15_000
-"""One and a half heartbeats. If the neighbour was heard within this time, the connection worked until its end."""
+"""One and a half heartbeats. If a message arrived within this time, the connection worked until it closed."""
 HANDSHAKE_MS = 10_000
 """The timeout for the peer's Hello."""
 ANSWER_MS = 2_000
@@ -466,7 +466,7 @@ class Sessions(Component):
     def _hold_or_retract_link(self, peer: PeerName, session: Session) -> None:
         """Decide how long the link of a session that has ended remains.
 
-        If the neighbour was heard shortly before, the link (`link/<peer>`) is held, so an agent restart changes no
+        If a message arrived shortly before, the link (`link/<peer>`) is held, so an agent restart changes no
         routes and no kernel state. If the connection had been silent, the link is down at once, and only the kernels
         may keep using it (`core.mesh.stalled_neighbours`).
         """

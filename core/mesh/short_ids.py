@@ -1,10 +1,10 @@
-"""Assigns short IDs: 12-bit numbers that identify peers in the datapath. Every peer chooses its own at random.
+"""Chooses this host's short ID, the 12-bit number that identifies it in the datapath, and looks up those of others.
 
-On a collision the lower peer name keeps the id, and the other peer chooses again as soon as it notices. A peer keeps
-its id across restarts, so that no kernel state has to change. That holds even if its saved state was lost or rolled
-back: its own kernel still has the id, and other hosts have the records that it published earlier.
+Each host picks a free ID at random. If two pick the same one, the host with the lower peer name (its permanent ID, in
+MAC address format) keeps it, and the other picks again.
 
-`Mesh` calls `settle` whenever the replicated state has changed, once this host has caught up with its peers.
+A host keeps its short ID across restarts, so that no kernel state has to change. If its saved state was lost or rolled
+back, it recovers the ID from its own kernel, or from the records that other hosts have replicated.
 """
 
 from __future__ import annotations

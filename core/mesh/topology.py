@@ -249,9 +249,9 @@ def separated_peers(
 ) -> frozenset[PeerName]:
     """Return the peers in parts of the network that were separated from this host's part on purpose.
 
-    That is so for every part that cannot be reached and in which a peer was told to forget a peer of this part, or the
-    reverse. `neighbours` are the peers with a session, because a held link does not prove reachability. `forgotten` has
-    pairs: the peer that was told, and the peer to forget. O(peers + links) for each pair.
+    An unreachable part counts if `weave forget` was run on one side of the split for a peer on the other side.
+    `neighbours` are the peers with a session, because a held link does not prove reachability. `forgotten` has pairs:
+    the peer on which the command was run, and the peer to forget. O(peers + links) for each pair.
     """
     own = 1 << graph.indices[me]
     rest = Graph(graph.names, graph.indices, tuple(links & ~own for links in graph.adjacency))

@@ -1,6 +1,9 @@
-"""Limits the rate of work that topology changes cause, without delaying the first change after a quiet period.
+"""Rate-limits route computations and gossip announcements while the topology keeps changing.
 
-Source: the SPF back-off of link-state routing protocols (RFC 8405), with the hold time that doubles as in OSPF routers.
+The first change after a quiet period is not delayed. During a burst of changes, the hold time between runs doubles up
+to a limit, as in the SPF throttling of OSPF routers.
+
+Source: the SPF back-off of link-state routing protocols (RFC 8405).
 """
 
 from __future__ import annotations

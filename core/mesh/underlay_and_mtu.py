@@ -1,11 +1,11 @@
-"""Publishes this host's underlay addresses and link MTU, and selects the container MTU.
+"""Selects the container MTU, and publishes this host's addresses on the underlay (the network between the hosts).
 
-The I/O layer reports both in `UnderlayChanged`. Network policies identify a host by its addresses. The overlay is a
-single Ethernet segment, so every host without `--mtu` uses the lowest MTU that any reachable host has published. The
-result becomes `Context.config.mtu`, and the reconciler updates the interfaces in place.
+Each host publishes the largest container MTU that fits its underlay links. The overlay is a single Ethernet segment, so
+every host without `--mtu` uses the lowest value among the reachable hosts. The result becomes `Context.config.mtu`, and
+existing interfaces are updated in place. The MTU decreases immediately, but increases only after `MTU_RAISE_DELAY_MS`,
+so that restarting a host does not change it.
 
-The MTU decreases immediately, but increases only after `MTU_RAISE_DELAY_MS`, so that restarting a host does not change
-it.
+Network policies use the published addresses to identify hosts.
 """
 
 from __future__ import annotations

@@ -92,7 +92,7 @@ class Tables:
         self._in_force: dict[int, _InForce] = {}
         self._cluster_policies = 0
         self._port_names: dict[str, int] = {}
-        """How many policies in force ask for a named port at the other end."""
+        """How many policies in force refer to a named port at the other end."""
         self._peer_users: dict[int, int] = {}
         self._numbers, self._set_numbers = Numbers(), Numbers()
         self._identities: dict[ClassId, PeerIdentity] = {}

@@ -79,7 +79,7 @@ def policy_of(document: Any) -> Policy:
 
 
 def fail_closed_policy_of(document: Any) -> Policy:
-    """Parse a policy that exists already. What cannot be enforced becomes stricter, and `problem` says why.
+    """Parse a policy that exists already. What cannot be enforced becomes stricter, and `problem` explains why.
 
     Raises: PolicyError if it has no kind or name.
     """

@@ -1,7 +1,8 @@
-"""Finds the policy rules that can match a class of addresses, without reading all the other rules.
+"""Indexes network policy rules by the sources or destinations that they select.
 
-A class is a group of addresses that no policy distinguishes. Thousands of policies may select one container, and each
-may add a class. Comparing every class with every rule is quadratic.
+The policy compiler needs the rules that match each class, a group of addresses that all policies treat alike. Thousands
+of policies may select one container, and each may add a class, so comparing every class with every rule would take
+quadratic time.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Compiles the policies of a container, for one group of remote addresses, into the kernel's port-prefix rules.
+"""Computes which protocols and ports a container's policies allow to or from one group of remote addresses.
 
-`core/policy/compiler.py` calls it for every pair of a set (the policies that select a container in one direction) and a
-class (addresses that no policy distinguishes) on this host. The result covers every protocol and port, with as few
-prefixes as possible.
+The result is a default verdict and a list of exceptions. The kernel looks them up by longest prefix match, so each port
+range is split into as few bit prefixes as possible, just as an address range is split into CIDRs.
+
+`core/policy/compiler.py` calls `verdicts` for each group of addresses that all policies treat alike.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Detects DNS names that a service (a named, load-balanced port) shares with something else, such as a container.
+"""Detects services (named, load-balanced ports) whose DNS name is also used by a container or by `weave dns-add`.
 
-The other record takes precedence, so such a name does not resolve to the service (`core/dns/zone.py`). Containers reach
-an imported service (one outside the overlay) by its name, so an import under a name that is taken is rejected. An
-exported service (containers behind a host port) is still reachable by that port, so a conflict only causes a warning.
+In a conflict, the name does not resolve to the service (`core/dns/zone.py`). The consequence depends on the service:
+- An import forwards from containers to outside servers. Containers reach it by name, so it is rejected if the name is
+  taken.
+- An export forwards from a host port to containers. The port still works, so a conflict only causes a warning.
 """
 
 from __future__ import annotations

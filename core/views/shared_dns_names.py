@@ -1,4 +1,4 @@
-"""Finds DNS names that resolve to containers of several Compose projects, for `weave doctor`. Pure."""
+"""Finds DNS names that resolve to containers of more than one Docker Compose project, for `weave doctor`."""
 
 from __future__ import annotations
 

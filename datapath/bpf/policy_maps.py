@@ -1,7 +1,7 @@
 """Reads and writes the eBPF maps that enforce network policy (`bpf/policy.h`).
 
-`Programs` creates one `PolicyMaps`. `datapath.driver` uses it for per-interface policy state (`PolicyPort`), for the
-cluster-wide tables (`PolicyEntry`) and for the drop log. `core.kernel.policy_objects` defines these objects.
+The maps hold the policies of each local interface, the rules and the address groups that they refer to, and a log of
+dropped packets. `core.kernel.policy_objects` defines the data types of the entries.
 
 Every change increments the policy epoch, a generation counter, which makes the programs re-evaluate each connection on
 its next packet.

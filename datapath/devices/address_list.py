@@ -1,8 +1,8 @@
-"""Distinguishes our addresses on a container's interface from those that the container adds, as keepalived does.
+"""Records which addresses weavenet has added to a container's interface, so that it never removes any others.
 
-Our addresses are listed in the interface's alias (IFLA_IFALIAS), so the list lives as long as the interface, even if
-the agent's database is lost. An address enters the list before it is added to the interface, and leaves the list only
-after it has been removed from the interface.
+Programs in the container, such as keepalived, may add addresses of their own. Ours are listed in the interface's alias
+(IFLA_IFALIAS), so the list lives as long as the interface, even if the agent's database is lost. An address enters the
+list before it is added to the interface, and leaves the list only after it has been removed from the interface.
 
 The kernel's own ways to tag an address are unsuitable: address labels do not exist for IPv6, and IFA_PROTO needs Linux
 5.18.

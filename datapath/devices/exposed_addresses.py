@@ -1,7 +1,8 @@
-"""Adds (`weave expose`), lists and removes (`weave hide`) the host's own container-network addresses on the bridge.
+"""Adds, lists and removes the host's own overlay addresses on the bridge, for `weave expose` and `weave hide`.
 
-Only our addresses are observed, so manually added ones are kept. Our IPv4 addresses have a label. IPv6 has no labels,
-so those are recognised by IFA_F_NODAD, which administrators rarely set.
+Only addresses that weavenet has added are listed, so the agent does not remove those of an administrator. weavenet
+marks its IPv4 addresses with an address label. IPv6 has no labels, so its IPv6 addresses are recognised by the flag
+IFA_F_NODAD, which administrators rarely set.
 """
 
 from __future__ import annotations

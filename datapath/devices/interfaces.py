@@ -1,7 +1,7 @@
 """Reads links, addresses, routes and routing rules in the calling thread's network namespace.
 
-Links are parsed here, and only the attributes that the datapath needs: a host may have thousands, and dumping 600 takes
-21 ms this way against 260 ms with pyroute2. Everything else is decoded by pyroute2.
+pyroute2 decodes all messages except those for links. A host may have thousands of links, so this module parses them
+itself and reads only the attributes that it needs. Dumping 600 links takes 21 ms this way, and 260 ms with pyroute2.
 """
 
 from __future__ import annotations

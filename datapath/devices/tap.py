@@ -1,9 +1,9 @@
-"""Creates and reads the TAP device `weave-sleeve`, through which eBPF programs pass frames to and from the sleeve.
+"""Creates and inspects the TAP device `weave-sleeve`, which connects the eBPF programs to the userspace transport.
 
-`datapath.driver` creates the device before it starts that process, the userspace transport, which then opens the device
+`datapath.driver` creates the device, and then starts the process of that transport (the sleeve), which opens it
 (`datapath.sleeve.tap`). The device is persistent; while no process has it open, its frames are dropped. It is not a
-bridge port, because its frames are already addressed to a host (`bpf/weave.bpf.c`). Its alias records the sleeve's UDP
-port.
+bridge port, because its frames are already addressed to a host (`bpf/weave.bpf.c`). Its interface alias records the
+sleeve's UDP port.
 """
 
 from __future__ import annotations

@@ -81,8 +81,8 @@ class NftablesCache:
     def replaced(self, value: object, *tables: str) -> None:
         """Store what a transaction of ours has made of tables, unless others have changed any since `recall`.
 
-        The transaction must have changed something; otherwise somebody else's change could be taken for it. Raises:
-        OSError.
+        The transaction must have changed something; otherwise another process's change could be mistaken for it.
+        Raises: OSError.
         """
         if self._generation is None:
             return

@@ -1,14 +1,14 @@
-"""Exempts VXLAN packets from connection tracking: the nftables table `weave-notrack`.
+"""Exempts VXLAN packets from connection tracking, with the nftables table `weave-notrack`.
 
 The VXLAN source port is a hash of the inner flow, so each connection between containers would create one or two
-conntrack entries, and a full table drops new connections. However, untracked packets skip NAT and do not match
-`ct state new`. A neighbour's packets are therefore exempted only while
+conntrack entries, and a full conntrack table drops new connections. However, untracked packets skip NAT and do not
+match `ct state new`. Packets to and from a neighbouring host are therefore exempted only while both conditions hold:
 
-* no firewall rule depends on their state (`datapath.firewall.stateful_rules`), and
-* a probe packet to that neighbour is tracked but not translated.
+* No firewall rule depends on their conntrack state (`datapath.firewall.stateful_rules`).
+* No NAT rule applies to them. To check this, the module sends a probe to that host and reads its conntrack entry.
 
-A new neighbour costs one probe. Both conditions are checked again for all neighbours whenever the host's rules change.
-Exemptions expire unless they are renewed, so tracking resumes if no agent is watching the rules.
+Both conditions are checked again for all neighbours whenever the host's rules change. Exemptions expire unless they are
+renewed, so tracking resumes if no agent is watching the rules.
 """
 
 from __future__ import annotations

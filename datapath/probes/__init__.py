@@ -1,1 +1,1 @@
-"""Liveness probes of all transports between hosts, VXLAN included. They run in the process of `datapath.sleeve`."""
+"""Liveness probes for the paths between hosts. The userspace transport's process sends them all, even over VXLAN."""

@@ -17,12 +17,12 @@ from typing import NamedTuple
 INTERVAL_MS = 250
 """Time between probes of a transport that is needed."""
 SILENT_MS = 2_500
-"""A neighbour that is silent for this long beyond the announced time counts as not heard."""
+"""A neighbour that is silent for this long beyond the announced time counts as down."""
 SLOW_SILENT_MS = 9_250
 """The same where slow detection is harmless: ten seconds in total for a neighbour that probes once a second."""
 IDLE_INTERVAL_MS = 2_000
 """Time between probes of a transport that has been down for `IDLE_AFTER_MS`. Recovery is still noticed in time. 0.1.0
-would take a longer pause for silence, and it may be receiving our probes."""
+would treat a longer pause as a failure, and it may be receiving our probes."""
 IDLE_AFTER_MS = 30_000
 LATE_AFTER_MS = 750
 """A reply is requested from a neighbour whose probe is this late."""
@@ -40,7 +40,7 @@ COUNT_EVERY_MS = 200
 """After a silence, probes that follow one another faster count as one. Otherwise many replies within one lucky second
 would look like a working path."""
 HEARD_FIRST = 2
-"""The probes needed before a new neighbour counts as heard."""
+"""The number of probes that must arrive from a new neighbour before the inbound direction counts as up."""
 HEARD_AGAIN = 6
 """The same after a silence. Frames use another transport then, and should not return to one that flaps."""
 HEARD_AGAIN_LAST = 3
@@ -93,9 +93,9 @@ class Liveness:
     def __init__(self, now_ms: int, heard_again: int = HEARD_AGAIN) -> None:
         self._heard_again = heard_again
         self.hears = False
-        """Whether we receive the neighbour's probes; each of our probes says so."""
+        """Whether we receive the neighbour's probes; each of our probes reports this."""
         self.is_heard = False
-        """Whether the neighbour says that it receives our probes."""
+        """Whether the neighbour reports that it receives our probes."""
         self.due_ms = now_ms
         """When to send the next probe."""
         self.proved_ms = now_ms
@@ -175,7 +175,7 @@ class Liveness:
             self.due_ms = min(self.due_ms, max(now_ms, self._sent_ms + ANSWER_MIN_MS))
 
     def note_traffic(self, now_ms: int) -> None:
-        """Record that something other than a probe came from the neighbour. It only prolongs the state "heard"."""
+        """Record traffic other than a probe from the neighbour. It keeps `hears` true, but never sets it."""
         if self.hears:
             self._heard_ms = now_ms
 
@@ -192,7 +192,7 @@ class Liveness:
     def stand_in_for(self, other: Liveness, now_ms: int) -> None:
         """Start to watch this transport because the probes of another are late.
 
-        Unless the neighbour is heard on this one, both go down together. So traffic does not move to a transport that
+        Unless packets arrive on this one, both go down together. So traffic does not move to a transport that
         needs the neighbour's process while only its kernel is running.
         """
         if self._pace is not WATCHED:

@@ -37,7 +37,7 @@ class Kernel(Protocol):
 
 
 class Usage:
-    """Tells neighbours whether frames go to them."""
+    """Marks each `Neighbour` as in use or idle."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
@@ -46,7 +46,7 @@ class Usage:
         self._due_ms = 0
 
     def look(self, neighbours: Mapping[int, Neighbour], now_ms: int) -> int:
-        """Tell each neighbour whether frames have gone to it lately, if a check is due; return when the next one is.
+        """If a check is due, mark the neighbours to which frames were sent recently; return when the next one is due.
 
         `neighbours` are given by short ID.
         """

@@ -158,7 +158,7 @@ class Way:
     UDP socket and TCP stream are passed with the message."""
 
     host: str
-    """The address from which the neighbour was last heard."""
+    """The source address of the neighbour's latest datagram."""
     port: int
     is_up: bool
     """Whether datagrams get through in both directions."""
@@ -192,7 +192,7 @@ _TYPES: dict[str, type[Message]] = {kind.__name__: kind for kind in get_args(Mes
 
 
 class ControlError(Exception):
-    """A packet is not a valid message; the message says why."""
+    """A packet is not a valid message. The exception's text gives the reason."""
 
 
 def encode(message: Message, secret: bytes = bytes(SECRET_SIZE)) -> bytearray:

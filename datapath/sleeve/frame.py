@@ -1,11 +1,12 @@
-"""Parses and rewrites frames in the format of the TAP device: virtio-net header, Ethernet, three VLAN tags, packet.
+"""Parses and rewrites, in place, the headers of the frames on the TAP device of the sleeve (the userspace transport).
 
-The VLAN tags identify the next hop and the source and destination hosts (`bpf/weave.bpf.c`). The encoder and decoder
-use these functions to change headers in place.
+A frame consists of a virtio-net header, an Ethernet header with three VLAN tags, and the packet. The tags identify the
+next hop, the source host and the destination host (`bpf/weave.bpf.c`).
 
-A super-frame is a TCP or UDP GSO frame that holds the payload of many segments. The sender splits it into datagrams,
-and the receiver builds one valid frame from whatever part arrives (`fix_run`). Source: virtio 1.2 §5.1.6; RFC 1071 and
-1624 (checksums), 9293 (TCP), 8200 (IPv6).
+A TCP or UDP GSO frame, called a super-frame, is sent as several datagrams that each repeat its headers (the template).
+If some of them are lost, `fix_run` corrects the headers so that the consecutive ones that arrived form a valid frame.
+
+Source: virtio 1.2 §5.1.6; RFC 1071 and 1624 (checksums), 9293 (TCP), 8200 (IPv6).
 """
 
 from __future__ import annotations

@@ -189,7 +189,7 @@ def hand_over(connection: socket.socket, state: WorkerState) -> None:
 
 
 def state_of(neighbour: Neighbour, secret: bytearray, *, is_up: bool) -> TunnelState:
-    """Return the state of a tunnel for the next worker; `is_up` says whether it works in both directions."""
+    """Return the state of a tunnel for the next worker; `is_up` is whether it works in both directions."""
     sending, receiving, stream = neighbour.sending, neighbour.receiving, neighbour.stream
     wanted = replace(
         neighbour.wanted, send_epoch=sending.keys.epoch, receive_epoch=receiving.keys.epoch, newest=receiving.replay.top

@@ -36,7 +36,7 @@ TAG_SIZE = 8
 
 
 def direction_of(*, outbound: bool) -> bytes:
-    """Return the direction in which one end sends; `outbound` says whether that end has opened the connection."""
+    """Return the direction in which one end sends; `outbound` is whether that end has opened the connection."""
     return DIALLER if outbound else ACCEPTOR
 
 

@@ -1,12 +1,12 @@
-"""The state of one sleeve tunnel: a neighbour's keys and sockets, and the liveness of each transport to it.
+"""Holds the state of one tunnel to a neighbouring host: its keys, its sockets, and which transports to it work.
 
-The worker process of the userspace tunnel (the sleeve) creates a `Neighbour` for each tunnel that the agent
-configures. The worker passes in the remote host's messages and probes, and calls `tick` when something is due. The
-`Neighbour` then decides which probes to send, whether to open a TCP stream, when to change keys, and what to report to
-the agent. It never touches the TAP or the agent itself, but calls the worker through `WorkerActions`.
+There are three transports: VXLAN in the kernel (the fast datapath), UDP in userspace (the sleeve), and TCP in userspace
+(the stream). All three are probed from here, although VXLAN traffic never passes through this process.
 
-There are three transports. The fast datapath (VXLAN) is only probed here, because the kernel carries its frames. The
-sleeve (UDP) and the TCP stream carry frames for the worker.
+The sleeve process (the worker) creates a `Neighbour` for each tunnel that the agent configures, passes it the remote
+host's messages and probes, and calls `tick` when a timer is due. The `Neighbour` decides which probes to send, whether
+to open a TCP connection, when to rekey, and what to report to the agent. The worker performs these actions
+(`WorkerActions`).
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ through for a long time, probes are small, and a full-size one accompanies every
 FULL_SIZE_EVERY = 4
 """On a path that is up and unused, only every fourth probe has full size. If that one is lost, all do."""
 SMALL_SILENT_MS = 6_000
-"""After this time without small probes they count as not heard. They come once a second, or every two seconds when
-nothing else is heard."""
+"""Small probes count as lost if none arrives for this long. They are sent once a second, or every two seconds when
+nothing else is received."""
 NEWEST_MS = 2_000
 """Time between reports of the highest counter received. Datagrams newer than the last report could be replayed once to
 a worker that starts after this one."""
@@ -78,7 +78,7 @@ _ip = functools.lru_cache(8_192)(ip_address)
 
 
 class WorkerActions(Protocol):
-    """What a neighbour asks the worker to do."""
+    """The I/O that the worker performs for a `Neighbour`."""
 
     def send_control(self, neighbour: Neighbour, body: bytes, size: int) -> None:
         """Send a message in a datagram, padded to `size` bytes."""
@@ -107,7 +107,7 @@ class Neighbour:
         self.wanted = wanted
         """The tunnel's configuration from the agent."""
         self._has_aes = aead.is_aegis_fast()
-        # Probes tell whether both ends are fast at AES. Until then, use the cipher that is fast on every machine.
+        # Probes report whether both ends are fast at AES. Until then, use the cipher that is fast on every machine.
         cipher = aead.CHACHA if wanted.is_sealed else aead.PLAIN
         ciphers = (aead.AEGIS, aead.CHACHA) if wanted.is_sealed else (aead.PLAIN,)
         chain = keys.Chain(secret, ours, wanted.send_epoch, is_sealed=wanted.is_sealed)
@@ -171,7 +171,7 @@ class Neighbour:
         return (before.address, before.port) != (wanted.address, wanted.port)
 
     def note_usage(self, now_ms: int, *, is_used: bool) -> None:
-        """Record whether frames go to this neighbour. A new neighbour counts as used until this says otherwise. After
+        """Record whether frames go to this neighbour. A new neighbour counts as used until it is marked idle. After
         the last frame, the path is still watched until a probe has proved that it works."""
         if is_used:
             self._used_ms = now_ms
@@ -199,7 +199,7 @@ class Neighbour:
 
     def on_stream_end(self, stream: Stream | None, why: str, now_ms: int) -> None:
         """Record that a stream has ended, or that none can be opened. An incoming stream that was never in use changes
-        nothing, because anybody can open one."""
+        nothing, because anyone can open one."""
         port = self.wanted.stream_port or self.wanted.port
         self.due_ms = now_ms
         if stream is not None and stream is self.stream:

@@ -1,11 +1,12 @@
-"""Path MTU discovery: finds the largest datagram that gets through to a neighbour.
+"""Discovers the path MTU to a neighbouring host: the largest UDP datagram that the userspace transport can send to it.
 
-`Neighbour` calls `tick`, sends a probe of the size that it returns, and calls `acked` when the neighbour has confirmed
-it. The size in use is checked periodically, because paths change. ICMP messages play no role, since networks may
-drop or forge them. While no frames take the path, `rest` stops the checks as soon as a search is over.
+The search uses acknowledged probes, because networks may drop ICMP errors. The kernel's path MTU is only its upper
+limit. Paths change, so the result is confirmed periodically while the path carries traffic.
 
-Sizes are bytes of UDP payload, and multiples of 8. Time is always an argument. Source: RFC 8899 (packetization layer
-path MTU discovery for datagrams); the search is binary, as in RFC 4821 §7.3.
+The module does no I/O and reads no clock. The caller sends a probe of the size that `tick` returns, and calls `acked`
+when the neighbour acknowledges it. Sizes are bytes of UDP payload, and multiples of 8.
+
+Source: RFC 8899 (packetization layer path MTU discovery for datagrams); the search is binary, as in RFC 4821 §7.3.
 """
 
 from __future__ import annotations

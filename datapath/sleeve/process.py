@@ -370,7 +370,7 @@ class Sleeve:
                     yield from tuple(self._working_paths.values())
             case Spare(is_ipv6):
                 family = socket.AF_INET6 if is_ipv6 else socket.AF_INET
-                # If this fails, the worker asks again with its next heartbeat.
+                # If this fails, the worker repeats the request with its next heartbeat.
                 with contextlib.suppress(OSError), unbound_socket(family) as unbound:
                     self._send_with_fd(message, unbound)
             case Failed(why):

@@ -1,8 +1,10 @@
-"""Replay protection: accepts each counter of a sender once, in any order within a window.
+"""Detects replayed datagrams in the sleeve (the userspace transport) with a sliding window, as IPsec does.
 
-The decoder calls `fresh` before it decrypts datagrams, and `accept` once they have proved to be authentic. The window
-is one integer, so a whole run of datagrams is checked with a shift and a mask. Source: RFC 6479 (sliding windows), RFC
-4303 §3.4.3.
+Each datagram has a sequence number, its counter. A counter is accepted only once, in any order within the window. The
+decoder calls `fresh` before it decrypts a batch of datagrams, and `accept` once they are authenticated. The window is a
+bitmap in one integer, so a whole batch is recorded with a shift and a mask.
+
+Source: RFC 6479, RFC 4303 §3.4.3.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Opens and uses the UDP sockets of the sleeve (the userspace transport): connected per neighbour, and unconnected.
+"""Opens the UDP sockets of the sleeve (the userspace transport), and sends and receives datagrams on them.
 
-All of them share one port through SO_REUSEPORT, and IPv4 and IPv6 have separate sockets. `Sockets` sends to one
-neighbour, and the worker reads from any socket with `receive`.
+Each neighbouring host gets a connected socket (`Sockets`), so that the kernel demultiplexes its datagrams and reports
+the path MTU. Datagrams from any other address arrive on an unconnected socket, of which there is one per IP version.
+All sockets share one port through SO_REUSEPORT.
 
-Connecting a socket lets the kernel demultiplex datagrams by neighbour and report the path MTU. Datagrams are never
-fragmented by IP; `pmtu` discovers how large they may be.
+Datagrams are never fragmented by IP; `pmtu.py` discovers how large they may be.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ Address = tuple[str, int]
 
 
 def open_unconnected(host: str, port: int) -> tuple[socket.socket, ...]:
-    """Return the unconnected sockets: one on `host`; or without that, one for each IP version that the kernel has.
+    """Return one unconnected socket on `host`, or if that is empty, one per IP version that the kernel supports.
 
     Raises: OSError.
     """

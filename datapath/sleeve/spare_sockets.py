@@ -1,8 +1,8 @@
-"""Keeps a pool of unbound UDP sockets, from which the userspace tunnel (the sleeve) takes one for each connection.
+"""Keeps a pool of unbound UDP sockets for the unprivileged process of the sleeve (the userspace transport).
 
-Only sockets created by root can share the sleeve's port and have large buffers. The sleeve process (the worker)
-therefore fills the pool before it drops privileges, and the agent replenishes it. If there is no agent and the pool is
-empty, the worker continues with the connected sockets that it has.
+The process needs a new socket whenever it connects to another host, but only sockets created by root can share its port
+and have large buffers. It therefore fills the pool before it drops privileges, and the agent replenishes the pool. If
+the pool is empty while no agent is running, existing sockets keep working and new connections wait.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ POOL_SIZE = 16
 
 
 class SpareSockets:
-    """The pool."""
+    """The pool of unbound sockets, by address family."""
 
     def __init__(self, ask: Callable[[Spare], object]) -> None:
         """Fill the pool; `ask` sends a message to the agent. Raises: OSError."""

@@ -1,7 +1,9 @@
-"""Tells whether an unresponsive userspace tunnel (sleeve) process is only blocked, or has hung and must be killed.
+"""Decides whether an unresponsive sleeve process (the userspace transport) is only blocked, or has hung.
 
-A process is blocked while it waits for a CPU, or in the kernel: for disk I/O, or for the RTNL lock, which can be held
-for seconds while many containers exit. Killing it would lose its tunnels, and its successor would block as well.
+A hung process must be killed. A blocked one is waiting for a CPU, for disk I/O, or for the RTNL lock, which can be held
+for seconds while many containers exit. Killing a blocked process would lose its tunnels, and its replacement would
+block as well.
+
 Source: proc_pid_stat(5).
 """
 

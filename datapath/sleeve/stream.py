@@ -49,7 +49,7 @@ _PADDING = bytes(8)
 
 
 class StreamProtocolError(Exception):
-    """The other end violated the stream protocol; the message says how."""
+    """The other end violated the stream protocol; the message describes how."""
 
 
 class Stream:

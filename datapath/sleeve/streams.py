@@ -1,11 +1,10 @@
-"""Manages the sleeve's TCP connections (streams): dials, accepts and closes them, and passes data to the decoder.
+"""Manages the TCP connections (streams) over which the userspace transport carries frames where UDP is blocked.
 
-They carry frames where UDP is blocked (`stream`). The worker process of the userspace tunnel (the sleeve) calls
-`ask` to dial, `take` for an inbound connection, and `ready` when a stream is readable or writable.
+This module dials, accepts and closes the connections, and passes received data to the decoder. `stream.py` implements
+the framing on each connection.
 
-Anyone can connect, so a stream is trusted only after an authentic stream probe has arrived on it. Until then its
-lifetime and memory are tightly limited, and it has no effect: the current stream stays in use until a new one is
-authenticated.
+Anyone can connect, so a new connection is trusted only after an authenticated probe has arrived on it. Until then, its
+lifetime and memory are tightly limited, and the existing connection to that host stays in use.
 """
 
 from __future__ import annotations

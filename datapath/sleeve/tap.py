@@ -1,6 +1,7 @@
-"""Opens the TAP device through which the worker exchanges frames with the kernel, with checksum and GSO offloads.
+"""Opens the TAP device through which the sleeve (the userspace transport) exchanges frames with the kernel.
 
-The agent creates the device (`datapath.devices.tap`); this module runs in the worker.
+It also enables checksum and segmentation offloads. The device must already exist: the agent creates it
+(`datapath.devices.tap`).
 
 Source: Documentation/networking/tuntap.rst, linux/if_tun.h.
 """

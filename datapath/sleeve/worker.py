@@ -283,7 +283,7 @@ class Worker:
             self._take_stream(bytes.fromhex(message.tag), socket.socket(fileno=FD.unpack(ancillary[0][2])[0]))
         elif isinstance(message, Spare):
             if not ancillary:
-                # This process has reached its open file limit. It will ask again with the next heartbeat.
+                # This process has reached its open file limit. It repeats the request with the next heartbeat.
                 return
             self._spares.add(FD.unpack(ancillary[0][2])[0])
             for neighbour, remote in tuple(self._awaiting_socket.items()):

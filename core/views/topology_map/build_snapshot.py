@@ -179,7 +179,7 @@ def _tries(status: Status) -> Iterator[tuple[str, Item]]:
                     "address": connection.address,
                     "outbound": connection.outbound,
                     "state": connection.state,
-                    # The text says how long ago it was, which would change the item every second.
+                    # The text includes the elapsed time, which would change the item every second.
                     "info": connection.info.partition(" (")[0] if connection.state == "failed" else connection.info,
                     "peer": connection.peer or "",
                     # Rounded to the second: it is computed from two clocks each time.

@@ -1,6 +1,6 @@
-"""Chooses a display name, namespace and ports for each container in the topology map. Runtime IDs are never shown.
+"""Chooses the name, namespace and ports that the web UI's topology map shows for each container.
 
-`draw` creates one `ContainerNames` per snapshot, from the snapshot's own inputs, and queries it for each container.
+A container runtime's hexadecimal ID is never used as a name.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Explains an address: its current and previous holders, and how its range came to the host that allocated it."""
+"""Explains an IP address for `weave why`: its current and previous holders, and which hosts have owned its range."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from crdt.fact import Origin
 WITNESSES_MAX = 3
 """Hosts that are cited for the first division of the range; as a rule there are no more."""
 EARLIER_MAX = 20
-"""Earlier holders that are shown; of more, the newest."""
+"""The maximum number of previous holders that are shown. The newest are kept."""
 
 
 def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step, ...]]:
@@ -94,7 +94,7 @@ def _conflicts(evidence: Evidence, address: Address) -> Iterator[Step]:
 
 
 def _earlier(evidence: Evidence, address: Address) -> Iterator[Step]:
-    """Yield who had the address before, newest first."""
+    """Yield the previous holders of the address, newest first."""
     steps = []
     for fact in evidence.replaced(AddressRecord):
         if fact.body.address == address:

@@ -100,7 +100,7 @@ def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
 def explain(what: str, past: Past, history: tuple[HistoryFact, ...], history_error: str = "") -> Explanation:
     """Explain a word. O(all facts).
 
-    `history` holds the facts that the history found for `history_search_terms`; `history_error` says why there are
+    `history` holds the facts that the history found for `history_search_terms`; `history_error` explains why there are
     none.
     """
     evidence = Evidence(past, history, history_error)

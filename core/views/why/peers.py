@@ -1,4 +1,7 @@
-"""Explains a peer for `weave why`: its route, its removal, any loss of its saved state, its links and its addresses."""
+"""Explains a host's state for `weave why`: the route to it, its links, and how many addresses it owns.
+
+The explanation also shows whether the host was removed (`weave rmpeer`) or has lost its saved state.
+"""
 
 from __future__ import annotations
 
