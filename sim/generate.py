@@ -1,7 +1,7 @@
-"""Generates a simulation scenario from a seed: hosts, topology, IP ranges, duration, and the hosts that must converge.
+"""Generates a simulation scenario from a random seed: its hosts, topology, IP ranges and duration.
 
-`draw` returns a scenario without steps (timed user requests and faults). `sim.run` adds them during the run, using the
-generators in `sim.faults`.
+Some scenarios require only a subset of the hosts to converge after faults end. `draw` returns a scenario without steps
+(timed user requests and faults). `sim.run` adds them during the run, using the generators in `sim.faults`.
 """
 
 from __future__ import annotations

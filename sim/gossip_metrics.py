@@ -1,7 +1,7 @@
-"""Measures the cost and the latency of gossip in a simulated world: messages, bytes, duplicates and delays.
+"""Measures the gossip protocol in a simulation: messages and bytes sent, duplicates, and propagation delay.
 
-A *write* is the allocation of an address to a container with a unique name, so the replicated record that it creates is
-easy to follow from host to host.
+Duplicates and delay are measured by following test writes from host to host. A write is the allocation of an address to
+a container with a unique name, which makes the resulting replicated record easy to recognise.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""Simulates a live migration from Weave Net: hosts move one by one while both sides allocate, under faults.
+"""Simulates a live, host-by-host migration from Weave Net, with crashes, partitions and ongoing address allocation.
 
-Migrated hosts run the agent's real state machine (`Replica`). Weave Net is a model: each address has one owner, a
-router allocates its lowest free address, and running routers grant each other parts of their ranges. A host that moves
-finds its containers in the kernel, with MAC addresses that it would not have chosen.
+Migrated hosts run the agent's real state machine (`Replica`). Weave Net is a simple model: each address belongs to one
+host, a host allocates its lowest free address, and hosts grant each other parts of their ranges. A newly migrated host
+must adopt the container interfaces that Weave Net left in its kernel, including their MAC addresses.
 
-`migrate` checks after every step that no address is on two interfaces and that migrated containers are unchanged. At
-the end, it checks that the placeholder peer, which stands for the unmigrated hosts, owns no addresses. `make soak` runs
-it on fresh random seeds.
+`migrate` checks after every step that no address is used by two containers, and that Weave Net's containers keep their
+addresses. At the end, it checks that no address range is still reserved for Weave Net. `make soak` runs it with fresh
+random seeds.
 """
 
 from __future__ import annotations

@@ -89,13 +89,13 @@ class Simulation:
         return knows and not is_leaving
 
     def may_lose_state(self, host: Host) -> bool:
-        """Return whether a host may lose its state, because others hold it or nobody depends on it yet."""
+        """Return whether a host may lose its state, because others hold it or no host depends on it yet."""
         return self.is_remembered(host) or self.is_dispensable(host)
 
     def is_dispensable(self, host: Host) -> bool:
         """Return whether a host may forget its vote: all have its facts, and a majority of voters keep their state.
 
-        A fact that is still in flight could arrive after the host's next incarnation has concluded that nobody has it.
+        A fact that is still in flight could arrive after the host's next incarnation has concluded that no host has it.
         """
         replicas = {other.index: other.replica for other in self.world.hosts if isinstance(other.replica, Replica)}
         if len(replicas) < len(self.world.hosts) or not self.can_call(host):

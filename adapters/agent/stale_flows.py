@@ -1,11 +1,12 @@
-"""Makes Weave Net's routers flush their Open vSwitch flows after a host has been migrated.
+"""Makes Weave Net's routers (its daemons) flush their stale Open vSwitch flows after a host has been migrated.
 
-For about two seconds after a router has stopped, the others have no route to it, but still locate its containers'
-MAC addresses there. With the fast datapath, a frame to one of them then installs a flow that drops. The flow survives
-when the address reappears behind the migration gateway, and never expires while it has traffic.
+For about two seconds after the migrated host's router stops, the other routers have no route to it, but still map its
+containers' MAC addresses to it. A frame for one of those addresses then installs a drop flow. That flow never expires
+while it has traffic, even when the address is reachable again through the migration gateway, the extra router that
+forwards traffic between Weave Net and weavenet.
 
-Only a topology change flushes the flows of all routers, and their API cannot cause one. So the gateway's agent briefly
-connects to the gateway as a peer.
+Only a topology change flushes the flows of all routers, and their API cannot cause one. The agent on the gateway's host
+therefore connects to the gateway as a Weave Net peer, and disconnects again.
 
 Source: `relay` and `NewNetworkRouter` in Weave Net's `router/network_router.go`.
 """
@@ -46,7 +47,7 @@ class StaleFlows(AgentPart):
         self._note = note
 
     async def run(self) -> None:
-        """Work until `weave import --finish` has removed the gateway's directory."""
+        """Run until `weave import --finish` has removed the gateway's directory."""
         known, rounds = 0, ROUNDS
         while self._gateway.parent.exists():
             if (count := len(self._peers())) != known:

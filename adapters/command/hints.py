@@ -1,8 +1,8 @@
-"""Prints a hint to standard error when a command had nothing to do, or when there is a problem to point out.
+"""Prints a hint to standard error after some commands, for example when `weave forget` was given an unknown peer.
 
-Weave Net scripts remove peers and addresses without checking that they exist, and rely on exit status 0 and unchanged
-output. Interactive users want to know about a mistyped name. Some commands therefore read the state first, and print a
-hint after their result. If the agent does not respond, no hint is printed, because it might be wrong.
+Such cases cannot be errors, because scripts written for Weave Net rely on exit status 0 and unchanged output. An
+interactive user still wants to know about a mistyped name. Where necessary, the agent's state is read before the
+command changes it. If that request fails, no hint is printed, because the hint might be wrong.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""The slow path, for queries that `Table.answer` did not answer: malformed, unusual and external ones.
+"""Handles the DNS queries that the fast path (`answers.py`) did not answer, by parsing them fully with dnslib.
 
-The event loop (`worker.py`) calls `reply_to`. dnslib parses the whole query, which the fast path never does. Malformed
-and unsupported queries get an error, unusual ones for the weave domain are reduced to an ordinary query for the table,
-and those for external names are left to the forwarder.
+The event loop (`worker.py`) calls `reply_to`, which distinguishes three cases:
+
+- A malformed or unsupported query gets an error response.
+- A query for the weave domain with unusual flags or extra records is stripped of them, and retried on the fast path.
+- A query for an external name is left to the caller, which forwards it to an upstream server.
 """
 
 from __future__ import annotations

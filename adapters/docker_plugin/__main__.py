@@ -149,7 +149,7 @@ class Plugin:
         return servers
 
     async def _find_peers(self, agent: Agent, docker: Docker) -> None:
-        """Tell the agent to connect to each swarm node, once per node."""
+        """Instruct the agent to connect to each swarm node, once per node."""
         known: dict[str, None] = {}
         while True:
             try:

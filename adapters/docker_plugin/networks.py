@@ -122,7 +122,7 @@ class Networks:
 
 
 def wants_multicast(options: Body, default: bool, note: WriteLog) -> bool:
-    """Return whether the options of a network (`docker network create -o`) ask for multicast. Raises: PluginError."""
+    """Return whether the options of a network (`docker network create -o`) enable multicast. Raises: PluginError."""
     is_wanted = default
     for name, value in options.items():
         if name != MULTICAST:

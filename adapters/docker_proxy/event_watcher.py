@@ -76,7 +76,7 @@ class Watch(EventWatcher):
             self.begin(self._refresh_static_addresses, event.identity)
 
     def on_docker_down(self) -> None:
-        """Tell the agent that Docker is down, so that it keeps the addresses of Docker's containers."""
+        """Notify the agent that Docker is down, so that it keeps the addresses of Docker's containers."""
         if self._is_docker_up:
             self._is_docker_up = False
             self.begin(self._report_to_agent)

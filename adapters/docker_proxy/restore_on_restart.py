@@ -1,6 +1,7 @@
-"""Restores the addresses and DNS names from `weave attach` and `weave dns-add` when a container restarts.
+"""Restores the addresses and DNS names that `weave attach` and `weave dns-add` gave a container, when it restarts.
 
-The attacher calls this after every start, once the container has the addresses that it was created with.
+`attacher.py` calls this module after every container start, once the container has the addresses that it was created
+with.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Tracks the static addresses (`WEAVE_CIDR` or `--ip`) of all Docker containers, including stopped ones.
 
-The agent allocates these addresses to other containers only as a last resort. They are cached in a file, because at
-boot Docker starts containers before its API responds.
+The proxy reports them to the agent, which then avoids allocating them to other containers unless it has no other
+address. The list is cached in a file, because at boot Docker starts containers before its API can be queried.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Reads and writes the agent's PID file and saved options, defines its internal flags, and ends its process.
+"""Tracks and stops the agent's process, using a PID file in the runtime directory.
 
-The agent and the CLI share this module. The PID file contains the PID and the process start time, to guard against PID
-reuse. An agent that was killed leaves its socket and PID file behind; both are recognised as stale and replaced.
+The PID file also contains the process start time, so a stale file is detected even if the PID has been reused. A second
+file holds the options of the last run. This module also defines the internal options with which the CLI starts the
+agent.
 """
 
 from __future__ import annotations

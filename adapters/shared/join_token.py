@@ -15,7 +15,7 @@ from adapters.shared.command_line import Failure
 
 FORM = re.compile(r"weave1-([\w-]+)@([\w\[:]\S*)", re.ASCII)
 FRAGMENT = re.compile(r"(?i:weave1)\W(?:[\w-]+@|dy[4-7])", re.ASCII)
-"""What remains of a damaged token. The secret of a generated password starts with `dy4` to `dy7`, which tells a
+"""What remains of a damaged token. The secret of a generated password starts with `dy4` to `dy7`, which distinguishes a
 truncated token from a host name such as `weave1-node3`."""
 DAMAGED = (
     "the token is incomplete or mistyped: copy it again, without quotation marks or punctuation around it; "

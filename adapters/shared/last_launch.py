@@ -1,6 +1,6 @@
-"""Finds out with which options and data directory the agent was last launched, whether or not it is still running.
+"""Finds the options and the data directory with which the agent was last launched, even if it is no longer running.
 
-It also has helpers that parse the options of `weave launch`, and that build the record which is saved for each launch.
+`describe` collects what `saved_config.py` stores about a launch: its arguments, environment and auto-detected options.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 `weave rmpeer` declares a host dead and hands its address ranges to another host. If the removed host is in fact alive,
 it keeps allocating from those ranges until it learns of the removal, so duplicates are unavoidable. This module exempts
 the addresses that such a host holds or allocates in that period, and no later ones. It also exempts the addresses that
-a reinstalled host allocates before it hears from its former peers.
+a reinstalled host allocates before its former peers reconnect.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class AllowedDuplicates:
     - A host that was skipped, that is, not consulted about the removal. It loses any range that it has received from
       the removed host, but keeps allocating from that range.
 
-    A removal skips the hosts that the removing host has never heard of, or considers dead. A forced removal also skips
+    A removal skips the hosts that the removing host does not know of, or considers dead. A forced removal also skips
     the hosts that did not respond.
     """
 
@@ -107,7 +107,7 @@ class AllowedDuplicates:
                 self._allow(body.lo, body.hi)
 
     def note_isolated_founder(self, host: Host) -> None:
-        """Record the allocations that a reinstalled host made before it heard from its peers."""
+        """Record the allocations that a reinstalled host made before its former peers reconnected."""
         assert host.replica is not None, "it has just handled an event"
         for _, lease in host.replica.facts.of(host.config.peer, AddressRecord):
             self._allow(lease.address, lease.address + 1)

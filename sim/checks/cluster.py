@@ -1,8 +1,8 @@
-"""Checks two rules for simulated Kubernetes nodes, numbered I15 and I16 in the simulator's list (`invariants`).
+"""Checks the simulator's invariants for Kubernetes nodes, I15 and I16.
 
 I15 The addresses of an existing node are never taken over by another host, unless an operator requests it.
-I16 After faults end, every host knows the labels of all pods and the policies of every cluster, and no host publishes
-    containers that have exited.
+I16 After faults end, every host knows the labels of all pods and the network policies of every cluster, and no host
+    still advertises the labels of a pod that has exited.
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ def note_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ..
 
 
 def is_isolated_after_reinstall(simulation: Simulation, host: Host) -> bool:
-    """Return whether a reinstalled host has not heard from its peers yet, and so may reuse their addresses."""
+    """Return whether a reinstalled host's allocations are still provisional, and so may conflict with its peers'."""
     replica = host.replica
     return host.index in simulation.reinstalled and isinstance(replica, Replica) and _may_still_yield(replica)
 

@@ -1,7 +1,7 @@
 """Checks that simulated load-balanced ports (services) forward to their backends after faults end (invariant I13).
 
-On every host that listens for a service, the port forwards to all healthy endpoints, up to the limit on targets, and to
-nothing else. A removed service has no listener on any host.
+On every host that listens for a service, the port forwards to all healthy backends (at most `TARGETS_MAX` per address
+family), and to nothing else. A removed service has no listener on any host.
 """
 
 from __future__ import annotations

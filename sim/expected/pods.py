@@ -1,4 +1,7 @@
-"""Tracks the label that each simulated pod must have: the last one that its host acknowledged."""
+"""Tracks the Kubernetes label that the simulator's checks expect on each pod.
+
+That is the label of the last change that the pod's host acknowledged. While a change is pending, none is expected.
+"""
 
 from __future__ import annotations
 

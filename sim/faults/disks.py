@@ -222,7 +222,7 @@ def rollbacks(context: GeneratorContext) -> Iterator[Action]:
 
 
 def _lose_state(context: GeneratorContext, kind: Callable[[HostIndex], Action]) -> Iterator[Action]:
-    """Wipe or roll back a disk, if other hosts hold its facts or nobody depends on them."""
+    """Wipe or roll back a disk, if other hosts hold its facts or no host depends on them."""
     host = context.entropy.choice(context.simulation.world.hosts)
     if context.simulation.may_lose_state(host):
         yield kind(HostIndex(host.index))

@@ -1,4 +1,8 @@
-"""Simulates a reinstalled first host: launched without peers, it starts containers before other hosts connect."""
+"""Simulates a reinstall of the network's first host, which loses its disk and its containers.
+
+That host is launched without a list of peers, so it assumes that the network is new. It starts containers before the
+other hosts reconnect, and may assign addresses that are already in use.
+"""
 
 from __future__ import annotations
 

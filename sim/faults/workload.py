@@ -1,6 +1,6 @@
 """The simulator's workload generator: a random mix of user requests, at random times and on random hosts.
 
-All requests are valid: a container is detached only while it is attached, and nobody releases another's address.
+All requests are valid: a container is detached only while it is attached, and users release only their own addresses.
 `sim.run` creates a `Workload` for each run that is generated from a random seed.
 """
 

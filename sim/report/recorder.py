@@ -1,8 +1,8 @@
 """Runs a simulation scenario and records its events in a `RunLog`, for reports.
 
 The recorder sits between the simulated world and its invariant checks and forwards every event, so a violation is the
-last entry that it records. It keeps only the newest messages, writes and operations, but all actions, starts, crashes
-and partitions. Runs without a report have no recorder, and no overhead.
+last entry that it records. It keeps all of the scenario's steps, agent starts, crashes and partitions, but only the
+newest messages, disk writes and kernel operations. Runs without a report have no recorder, and no overhead.
 """
 
 from __future__ import annotations

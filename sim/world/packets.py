@@ -1,12 +1,13 @@
-"""A symbolic model of frame forwarding: who receives a frame, how often, via which hosts, and why copies are dropped.
+"""Models frame forwarding in the simulator: where each copy of a frame is delivered, or why it is dropped.
 
-The rules are those of `datapath/bpf/weave.bpf.c`, in the same order and with the same names, together with the
-behaviour of the Linux bridge. `tests/kernel/test_packets_contract.py` sends the same frames through both and compares
-the results. Forwarding takes no time, so tables do not change while a frame is in flight. What the programs learn from
-a frame is part of the result, and the caller applies it, so `send` is a pure function.
+The model mirrors the Linux bridge and the eBPF programs in `datapath/bpf/weave.bpf.c`, whose rules it applies in the
+same order and under the same names. `tests/kernel/test_packets_contract.py` compares the model with a real kernel.
 
-Not modelled: frame sizes, fragments, ICMP errors, NAT, several MAC addresses behind one endpoint, and the bridge's own
-learning, which has no effect because every endpoint has a static entry.
+Forwarding takes no time, so tables do not change while a frame is in flight. `send` is a pure function: it returns the
+entries that the programs would learn from the frame, and the caller applies them.
+
+Not modelled: frame sizes, fragments, ICMP errors, NAT, several MAC addresses behind one container interface (endpoint),
+and the bridge's own learning, which has no effect because every endpoint has a static entry.
 """
 
 from __future__ import annotations

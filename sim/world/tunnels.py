@@ -1,4 +1,4 @@
-"""Simulates the liveness probes that tell an agent which transports work on its tunnel to a neighbouring host.
+"""Simulates the liveness probes with which an agent finds the working transports to a neighbouring host.
 
 A tunnel has three transports: kernel VXLAN, the sleeve (UDP in userspace), and a TCP stream as a last resort. The model
 sends no probes. Instead, it checks whether the simulated network currently passes each transport in both directions,

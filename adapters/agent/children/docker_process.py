@@ -1,4 +1,4 @@
-"""Starts, supervises and stops the process of the Docker proxy or of the Docker plugin; `DockerProcess` serves both.
+"""Starts, supervises and stops the processes of the Docker proxy and the Docker plugin.
 
 The proxy and the plugin are separate processes, so that gigabytes of Docker API traffic do not slow down the agent. The
 agent works without either process. Both processes keep running when the agent restarts, and the next agent adopts them

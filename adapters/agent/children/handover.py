@@ -4,7 +4,7 @@ The DNS server, the Docker proxy and the Docker plugin are each a `PersistentPro
 process if the version and the options are unchanged. Otherwise the agent replaces the process without downtime:
 
 1. The agent starts a new process, which inherits the listening sockets.
-2. Once the new process is serving, the agent tells the old process to drain and exit.
+2. Once the new process is serving, the agent instructs the old process to drain and exit.
 
 If the agent dies between these steps, the next agent finds both processes and completes the replacement.
 `adapters/shared/children/control_socket.py` implements the helper's side of this protocol.
@@ -206,7 +206,7 @@ class PersistentProcess(ChildProcess):
         return adopted.connection
 
     def retire_predecessors(self) -> None:
-        """Tell the previous processes to drain and exit. Call this once this agent's process is serving clients."""
+        """Instruct the previous processes to drain and exit. Call this once this agent's process is serving clients."""
         for process in self._predecessors:
             process.send(LEAVE if process.state == SERVING else END)
             process.close()

@@ -1,1 +1,1 @@
-"""Checks the health of load-balancer backends (`weave service`), and detects the ports that local programs use."""
+"""Checks the health of load-balancer backends (`weave service`), and whether local programs use a service's port."""

@@ -1,4 +1,4 @@
-"""Formats load-balanced services (a virtual IP and its containers) for `weave service ls`, as a table and as JSON."""
+"""Formats services (load-balanced ports) and their backends for `weave service ls`, as a table and as JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parses nodes, pods and other objects in API server responses. Pure; an invalid field is treated as missing."""
+"""Parses nodes, pods and other objects in Kubernetes API responses. An invalid field is treated as missing."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Updates the saved configuration at each start of the agent, and reports the options in effect in `weave status`.
+"""Updates the configuration saved on disk at each start of the agent, and reports its options in `weave status`.
 
-Any local user can read the status, so it contains no secrets. The key fingerprints are available only to root.
+Any local user can read the status, so it contains no secrets. A separate, root-only HTTP route returns hashes of the
+encryption keys, with which commands check whether a password matches that of the running agent.
 """
 
 from __future__ import annotations

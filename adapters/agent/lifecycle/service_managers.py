@@ -1,4 +1,4 @@
-"""Cooperates with the supervisors that restart the agent: systemd for its unit, and Docker for its container."""
+"""Notifies systemd when the agent is ready, and detects whether it runs in a new or restarted Docker container."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Opens a TCP connection to a host name or address, over IPv4 or IPv6, whichever connects first.
 
-IPv4 is tried first, because its header is smaller, and version 0.1.0 sends VXLAN over IPv4 only. Source: RFC 8305
-("Happy Eyeballs"), which prefers IPv6 and has a shorter delay before it tries the other family.
+This follows RFC 8305 ("Happy Eyeballs"), except that IPv4 is tried first and gets a longer head start. IPv4 is
+preferred because its header is smaller, and because weavenet 0.1.0 sends VXLAN only over IPv4.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import socket
 from typing import Any
 
 HEAD_START_S = 1.5
-"""IPv6 is tried as well if IPv4 has not answered for this time. By then TCP has sent its SYN twice, and the shortest
+"""IPv6 is tried as well if IPv4 has not connected in this time. By then TCP has sent its SYN twice, and the shortest
 interval between two dials (`REDIAL_MS`) has not passed yet."""
 CONTROL_MSS = 536
 """Largest TCP segment of a control connection, in both directions. Every path carries it (RFC 9293 §3.7.1), so a path
@@ -22,7 +22,7 @@ MTU black hole cannot stall the connection over which hosts learn of each other.
 
 
 async def call(host: str, port: int) -> socket.socket:
-    """Return a connection to the first address of `host` that answers. Raises: OSError."""
+    """Return a connection to the first address of `host` that accepts it. Raises: OSError."""
     results = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
     ipv4 = [address for family, *_, address in results if family == socket.AF_INET]
     ipv6 = [address for family, *_, address in results if family == socket.AF_INET6]
@@ -49,7 +49,7 @@ async def call(host: str, port: int) -> socket.socket:
 async def _connect(
     family: socket.AddressFamily, addresses: list[Any], after: asyncio.Task[socket.socket] | None = None
 ) -> socket.socket:
-    """Return a connection to the first of `addresses` that answers.
+    """Return a connection to the first of `addresses` that accepts it.
 
     With `after`, begin when that attempt has failed, or after `HEAD_START_S`. Raises: OSError of the last address.
     """

@@ -81,4 +81,4 @@ def _scalar_bytes(scalar: int) -> bytes:
 
 
 PARAMETERS = _Params(_Group())
-"""The group and the blinding elements M and N. These are the package's; nobody knows their discrete logarithms."""
+"""The group and the blinding elements M and N. They come from `spake2`; their discrete logarithms are unknown."""

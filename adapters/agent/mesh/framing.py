@@ -98,7 +98,7 @@ class EncryptedChannel:
     Each direction has its own keys. TCP delivers in order, so the nonce is a counter that is never sent. If a frame was
     changed, omitted, repeated or reflected, decrypting it fails.
 
-    The first encrypted byte of a frame is a marker: it says whether this is the last frame under the present key. After
+    The first encrypted byte of a frame is a flag that marks the last frame under the current key. After
     such a frame, both ends switch this direction to the next key and delete the old secret. No frame is lost and
     neither end waits; the other direction is not affected. The secrets of a connection cannot be derived from anything
     that is stored elsewhere. So even an attacker who takes over the host cannot decrypt frames under a deleted key.

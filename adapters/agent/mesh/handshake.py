@@ -30,7 +30,7 @@ from core.protocol.key_derivation import STREAM_PREAMBLE, STREAM_TAG_SIZE
 MAGIC = b"weave"
 VERSION_MIN, VERSION_MAX = 3, 3
 WEAVE_NET_VERSION_MAX = 2
-"""Versions 1 and 2 are Weave Net's. Its handshake begins in the same way, so each side can say why it refuses."""
+"""Versions 1 and 2 are Weave Net's. Its handshake has the same prefix, so both sides can report the mismatch."""
 HAS_PASSWORD, WANTS_NEW, HAS_TWO, THROTTLED = 0x01, 0x02, 0x04, 0x08
 """Flags. Only a dialler sets the second, only an acceptor the last two. Older versions ignore unknown flags."""
 RANDOM_SIZE = 32
@@ -93,7 +93,7 @@ class Refused:
 
 @dataclass(frozen=True, slots=True)
 class StreamRequested:
-    """The dialler, which has not proved anything yet, asks to use the connection as a TCP stream of frames.
+    """The dialler, which is not authenticated yet, requests to use the connection as a TCP stream of frames.
 
     Such a connection begins with `frame` instead of `weave`, and has no handshake. It carries container traffic
     (`datapath/sleeve/stream.py`), and this module reads only its tag.
@@ -188,12 +188,12 @@ class Handshake:
     def ended(self, why: str, code: Problem = Problem.CONNECTION_CLOSED) -> Refused:
         """End the handshake because the connection has closed or timed out; return the outcome."""
         if self._has_tried_password and self._is_dialler and code is Problem.CONNECTION_CLOSED:
-            # An acceptor rejects a proof by closing the connection. Silence says nothing about the password.
+            # An acceptor rejects a proof by closing the connection. A timeout does not imply a wrong password.
             return self._refuse(Problem.WRONG_PASSWORD, f"{NOT_ACCEPTED} ({why})")
         return self._refuse(code, f"{why} in the handshake" if self._transcript else f"{why} before the handshake")
 
     def throttle(self) -> bytes:
-        """End the handshake of an acceptor without looking at the share; return the bytes that tell the dialler why."""
+        """Reject an inbound handshake without processing the share; return the rejection to send to the dialler."""
         self._refuse(Problem.THROTTLED, TOO_MANY)
         return _refusing_preamble(HAS_PASSWORD | THROTTLED)
 
@@ -308,7 +308,7 @@ class Handshake:
 
 
 def _refusing_preamble(flags: int) -> bytes:
-    """Return a preamble that only tells the dialler why the connection is closed. No key depends on it."""
+    """Return a preamble that only carries the reason for rejecting the connection. No key depends on it."""
     return MAGIC + bytes((VERSION_MIN, VERSION_MAX, flags)) + bytes(RANDOM_SIZE)
 
 

@@ -1,4 +1,7 @@
-"""Read-only queries for the CNI and netavark plugins: the desired attachments, and their actual state in the kernel."""
+"""Looks up the container interfaces that the agent manages, and compares them with the kernel's state.
+
+The CNI and netavark plugins use these read-only queries. An attachment is the agent's record of one such interface.
+"""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ class History:
     than by time, because the wall clock may step backwards.
 
     The history can miss changes: after a disk error, after a crash between the journal write and the history write, and
-    after the journal is restored from a backup. In each case a new segment is started, which tells readers about the
+    after the journal is restored from a backup. In each case a new segment is started, so that readers can detect the
     gap. Replaying the newest segment then yields the content of the journal again.
     """
 

@@ -128,7 +128,7 @@ class JournalFile:
     def commit(self, persists: Sequence[Persist]) -> list[str | None]:
         """Write all commits in one transaction; return for each why it failed, or None if it succeeded.
 
-        After an error of the disk nothing is written. The file is synced if one of the commits asks for that. O(facts
+        After a disk error, nothing is written. The file is synced if any of the commits has the `sync` flag. O(facts
         in the deltas), regardless of the length of the streams."""
         database = self._database
         is_sync = any(persist.sync for persist in persists)

@@ -1,4 +1,4 @@
-"""The cleanup of `weave stop`, `weave reset` and package removal, which runs after the agent has exited."""
+"""Cleans up the host after the agent has exited, for `weave stop`, `weave reset` and the removal of the package."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Periodic maintenance: rotates the log, and reports containers whose network namespace has disappeared unannounced."""
+"""Periodically rotates the agent's log, and detects attached containers whose network namespace no longer exists."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Watches the sleeve process, which carries frames in userspace and probes the paths to other hosts.
+"""Forwards events from the sleeve process to the agent's state machine (`core/replica.py`), and logs its crashes.
 
-Its events (paths going up or down) are forwarded to the agent's state machine (`core/replica.py`), and its death is
-logged.
+The sleeve process carries frames in userspace and probes the paths to other hosts. Its events report that a path has
+gone up or down.
 """
 
 from __future__ import annotations

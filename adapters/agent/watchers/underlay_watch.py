@@ -1,6 +1,7 @@
-"""Polls the host's underlay (its addresses and the MTU towards neighbours), and runs periodic host maintenance jobs.
+"""Polls this host's underlay addresses and the MTU towards its peers, and reports changes to the agent's state machine.
 
-Reading interfaces can block for seconds on a busy host, so all of it runs on worker threads.
+This module also has `PeriodicJob`, which repeats a task such as raising the kernel's neighbour cache limits. Both use
+worker threads, because reading interfaces can block for seconds on a busy host.
 """
 
 from __future__ import annotations

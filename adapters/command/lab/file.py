@@ -99,7 +99,7 @@ class Container:
     name: str
     """Unique on its host."""
     addresses: tuple[str, ...] = ()
-    """Arguments of `weave attach`, such as `10.2.1.1/24` or `net:default`; none asks for the default subnet."""
+    """Arguments of `weave attach`, such as `10.2.1.1/24` or `net:default`; empty for the default subnet."""
     attach: bool = False
     """Attach it when the lab comes up."""
 

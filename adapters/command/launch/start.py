@@ -1,7 +1,7 @@
-"""Does the work of `weave launch` and `weave token`, which `adapters.command.lifecycle` dispatches here.
+"""Implements `weave launch`, which starts the agent, and `weave token`, which prints the command to join the network.
 
-`launch` starts the agent in the way that `plan.py` has chosen. `saved_join_line` returns the command, including the
-join token, with which other hosts join the network.
+`plan.py` determines the agent's options and encryption key. This module then starts the agent as a background process,
+a systemd unit or a Docker container.
 """
 
 from __future__ import annotations

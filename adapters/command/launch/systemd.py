@@ -25,7 +25,7 @@ from adapters.shared.saved_config import Launch
 
 NO_RESTART = "--no-restart"
 LAUNCHED = "launched.pid"
-"""The PID file of the agent that `weave launch` started, to tell it from one that systemd has restarted."""
+"""The PID file of the agent that `weave launch` started, to distinguish it from one that systemd has restarted."""
 POLL_S = 0.5
 """How often the unit's state is polled while the agent has not reported yet."""
 LOG_LINES = 5

@@ -73,7 +73,7 @@ def endpoints_of(container: Description) -> dict[str, str]:
 def of_container(
     name: str, label: str, outer: Mapping[int, Description], endpoints: Mapping[str, str]
 ) -> Iterator[Interface]:
-    """Yield the interfaces of a container that lead to one of the ports `outer`. Raises: Failure."""
+    """Yield the interfaces of a container whose veth peer is one of the ports in `outer`. Raises: Failure."""
     container = container_of(name)
     for ifname, inner in links(container.netns).items():
         port, mac = outer.get(inner.get("link_index", 0)), str(inner.get("address"))

@@ -77,10 +77,10 @@ def _cni_steps() -> Iterator[Step]:
 
 
 def _shim_steps(settings: Settings) -> Iterator[Step]:
-    """Yield what lets the containers of Weave Net's proxy restart without its volume.
+    """Yield the steps that let containers created through Weave Net's proxy restart without its volume.
 
-    They mount `/w` from the volume's directory by path. A symbolic link in its place leads to our shim, and Docker does
-    not take a link for a volume, so pruning leaves it alone.
+    They mount `/w` from the volume's directory by path. A symlink in its place points to our shim. Docker does not
+    treat a symlink as a volume, so pruning leaves it alone.
     """
     volumes, proxy = Path(docker("GET", "/info")["DockerRootDir"], "volumes"), settings.proxy
     descriptions = filter(None, (inspect(item["Id"]) for item in docker("GET", "/containers/json?all=1")))

@@ -122,7 +122,7 @@ def _describe(router: Router, plan: State, *, is_first: bool) -> None:
 def _resume(router: Router, saved: State) -> int:
     if not (state.data_directory() / JOURNAL_FILE).exists():
         return _attempt(router, saved, lambda: switch.launch_after_router(router, saved))
-    # An agent has run, and may have told other hosts of its ranges.
+    # An agent has run, and may have announced its ranges to other hosts.
     if not is_agent_running():
         switch.launch_after_router(router, saved)
     return _complete(saved)
@@ -180,7 +180,7 @@ def _await_first_host(saved: State) -> None:
 
 
 def _carry_over(saved: State) -> bool:
-    """Give the agent what the kernel does not tell it, and remove Weave Net's rules; return whether all succeeded."""
+    """Pass the agent the state it cannot read from the kernel, and remove Weave Net's rules; return True on success."""
     settings, requests = settings_of(saved.launch), list[tuple[str, str, list[tuple[str, str]]]]()
     for holder, cidrs in saved.leases.items():
         requests += [("PUT", f"/ip/{holder}/{cidr}", []) for cidr in cidrs]

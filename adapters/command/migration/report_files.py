@@ -66,7 +66,7 @@ def read_ps(path: Path) -> tuple[OldContainer, ...]:
 
 
 def options_of(report: OldReport, mtu: int | None) -> list[str]:
-    """Return the words of a `weave launch` that goes on where Weave Net has stopped; `mtu` of its containers."""
+    """Return the `weave launch` arguments that match Weave Net's configuration; `mtu` is that of its containers."""
     args = [*identity_options(report), "--port", str(report.port), "--ipalloc-range", report.universe]
     if report.universe and report.subnet not in ("", report.universe):
         args += ["--ipalloc-default-subnet", report.subnet]

@@ -41,12 +41,12 @@ from core.defaults import COPIED_RECORDS, DOCKER_IDENT_PREFIX
 STAND_IN = "weave-revert"
 """The container of the router's copy."""
 SIGNAL = "weave:reverted"
-"""The holder of the DNS record by which a host says that it has claimed its addresses."""
+"""The holder of the DNS record with which a host signals that it has claimed its addresses."""
 WAIT_TIMEOUT_S = 600.0
 
 
 def roll_back(router: Router, saved: State) -> None:
-    """Undo the migration of a host that no other migrated host has heard of. Raises: Failure, DockerError."""
+    """Undo the migration of a host that no other migrated host knows of yet. Raises: Failure, DockerError."""
     if saved.phase == Phase.SWITCHING and not router.is_running:
         log("Starting Weave Net again")
         _remove_weavenet(router, saved)
@@ -198,7 +198,7 @@ def _obstacle(api: RouterApi, saved: State, others: dict[str, str]) -> str:
     held = {cidr for cidrs in api.leases().values() for cidr in cidrs} if saved.old.universe else set()
     for cidr, holder in _wanted_leases(saved).items():
         owner = report.owner_of(cidr.partition("/")[0])
-        # Nobody allocates from the ranges of a dead host, and nobody can be asked for them.
+        # Addresses in a dead host's ranges cannot be claimed, but no host allocates them either.
         if cidr not in held and (owner is None or owner.is_connected):
             try:
                 api.request("PUT", f"/ip/{holder}/{cidr}")

@@ -60,7 +60,7 @@ class HelperService:
         return not self.ending.is_set() and not self.is_abandoned
 
     def begin(self) -> None:
-        """Report readiness to the agent, which then tells the previous process to drain and exit."""
+        """Report readiness to the agent, which then instructs the previous process to drain and exit."""
         self._control.state = SERVING
         self._report_ready()
 

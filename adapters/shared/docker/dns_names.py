@@ -51,7 +51,7 @@ def dns_names(
     elif hostname and "." not in fqdn and hostname.lower() != socket.gethostname().partition(".")[0].lower():
         names.append(f"{hostname}.{domain}")
     if short and (not hostname or short != name):
-        # It stands in for a hostname, and other groups may have the same.
+        # The short name replaces a hostname, and other groups may use the same one.
         names.append(_completed(short, group, domain))
     if name and short == name:
         names.append(_completed(name, domain, domain))

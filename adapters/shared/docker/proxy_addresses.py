@@ -1,6 +1,7 @@
-"""Writes and reads a file with the Docker proxy's addresses, for users who may not use the agent's control socket.
+"""Publishes the Docker proxy's listening addresses in a file, so that `weave env` works for unprivileged users.
 
-Only root can write the runtime directory, so the file can be trusted, unlike a response from a local TCP port.
+Such users cannot query the agent's control socket. Only root can write to the file's directory, so the file can be
+trusted, unlike a response from a local TCP port.
 """
 
 from __future__ import annotations

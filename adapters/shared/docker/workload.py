@@ -1,7 +1,8 @@
-"""Extracts a Docker container's identity for network policy: its name, labels and policy namespace.
+"""Extracts what network policies use to select a Docker container: its name, labels and namespace.
 
-The proxy and `weave attach` send it with every attach request, and the agent publishes it (`core/policy/workloads.py`)
-before the container is connected.
+This is a namespace in the Kubernetes sense, taken from the label `weave.namespace` or else from the Compose project.
+The Docker proxy and `weave attach` send these values with every attach request. The agent publishes them to other hosts
+(`core/policy/workloads.py`) before it connects the container.
 """
 
 from __future__ import annotations

@@ -160,7 +160,7 @@ def read_options(
     except OptionsError:
         if has_proxy or is_required:
             raise
-        # The variables are meant for Docker clients, and no option has asked for Docker support.
+        # The variables are meant for Docker clients, and no option has enabled Docker support.
         return None
     if server_tls is not None and client is not None and client.is_mutual and not parsed.tlsverify:
         # Clients authenticate to the proxy as they would to the daemon.

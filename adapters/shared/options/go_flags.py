@@ -1,7 +1,7 @@
-"""Converts a Weave Net style command line of `weave launch` for argparse. Uses only the standard library.
+"""Rewrites the arguments of `weave launch` from Go's flag syntax, which Weave Net uses, into argparse's syntax.
 
-Weave Net uses Go's flag syntax, which allows a single dash and `--flag=false`. Its options for features that weavenet
-lacks are rejected with a reason and an alternative, unless they turn the feature off.
+Go's syntax allows a single dash and `--flag=false`. Weave Net options for features that weavenet lacks are rejected
+with a reason and an alternative, unless they turn the feature off. This module uses only the standard library.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ def first_host(report: OldReport) -> str:
 
 
 def check_first_host(report: OldReport, advice: str) -> None:
-    """Refuse unless a later host can be migrated; `advice` says how to start a gateway. Raises: Failure."""
+    """Check that a host other than the first can migrate; `advice` explains how to start a gateway. Raises: Failure."""
     first = first_host(report)
     if not first or report.gateways == (gateway_name(report),):
         raise Failure(f"Weave Net has no connection to a migration gateway: {advice}")

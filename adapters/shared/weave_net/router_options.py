@@ -96,7 +96,7 @@ class RouterOptions:
             yield f"--{name}={str(self.is_set(name)).lower()}"
         has_tcp = any(name == "H" and value.startswith("tcp://") for name, value in self.pairs)
         if has_tcp and not (self.is_set("tls") or self.is_set("tlsverify")):
-            # Weave Net's script has detected TLS already, or was told not to.
+            # Weave Net's script has already run TLS detection, or detection was disabled.
             yield "--no-detect-tls"
 
 

@@ -1,6 +1,7 @@
 """Draws one row (strip) of a simulation's timeline, the diagram of each host's events over time.
 
-Its layers are the background, the time axis, the hosts' lanes, kernel operations, writes, responses and captions.
+Each public function draws one layer, such as the time axis, the hosts' lanes, kernel operations, disk writes, or
+responses to user requests.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ POLL_S = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """What the labels of a Node say."""
+    """A node's role in the migration, parsed from its labels."""
 
     phase: str
     """Empty for a node that has joined during the migration."""

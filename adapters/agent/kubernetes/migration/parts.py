@@ -1,7 +1,9 @@
 """Creates the background tasks that a node's agent runs while its Kubernetes cluster is migrated from Weave Net.
 
-They take over the running pods (`adoption.py`), watch the pods of unmigrated nodes (`remote_pods.py`), and keep the
-gateway that forwards traffic between migrated and unmigrated nodes connected (`GatewayUplink`).
+- `Adoption` takes over the node's running pods.
+- `RemotePods` watches the pods on other nodes, for network policies.
+- `GatewayUplink` reconnects the migration gateway to the bridge after a restart. The gateway runs on one node, and
+  forwards traffic between migrated and unmigrated nodes.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ class GatewayUplink(AgentPart):
         self._socket = gateway_socket(settings.data)
 
     async def run(self) -> None:
-        """Work until `weave import --finish` has removed the gateway's directory. Raises: OSError."""
+        """Run until `weave import --finish` has removed the gateway's directory. Raises: OSError."""
         while self._socket.parent.exists():
             # `MigrationPart` raises the alarm for a gateway that does not respond.
             with contextlib.suppress(ConnectionError, FileNotFoundError):

@@ -1,8 +1,9 @@
-"""Supplies network policy with the labels of pods on nodes that still run Weave Net, where no agent publishes them.
+"""Watches the pods on other nodes during a migration from Weave Net, so that network policies can select them.
 
-Until the migration is finished, each agent watches all pods of the cluster, as Weave Net's policy controller
-(weave-npc) did on the same node. These labels are not replicated to other nodes. If an agent has published a container
-with the same address as one of these pods, that container takes precedence.
+Normally, each node's agent publishes the labels of its own pods, but an unmigrated node has no agent. Until the
+migration is finished, every agent therefore watches all pods in the API server, as Weave Net's policy controller
+(weave-npc) did. The results are not replicated to other nodes. If another agent publishes a container with the same
+address as one of these pods, that container takes precedence.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class RemotePods(AgentPart):
     ) -> None:
         """`cluster` waits for the cluster's identity.
 
-        `listed` is a recent list of pods, if there is one. It saves time during the pause, and is emptied afterwards.
+        `listed` is a recent list of pods, if there is one. It shortens the traffic outage, and is emptied after use.
         """
         self._client = client
         self._node = node

@@ -1,7 +1,7 @@
 """Installs the CNI plugin binary, and writes the network configuration through which container runtimes find it.
 
 On a Kubernetes node the agent does this (`adapters/agent/kubernetes/node_plugins.py`); elsewhere `weave setup-cni`
-does. When uninstalling, call `remove_network` first.
+does. To uninstall, remove the configuration before the binary, so that no runtime tries to execute a missing plugin.
 """
 
 from __future__ import annotations

@@ -72,7 +72,7 @@ class PublishedPorts:
 
 
 def listeners_of(request: Json, addresses: Iterable[str]) -> tuple[Listener, ...]:
-    """Return the ports that Podman asks to forward to a container with these addresses. Raises: CniError."""
+    """Return the port mappings that Podman requests for a container with these addresses. Raises: CniError."""
     # Use the first address of each family.
     own = {":" in address: address for address in reversed(tuple(addresses))}.values()
     listeners = [listener for item in objects(request, "port_mappings") for listener in _of(item, own)]
