@@ -20,17 +20,17 @@ from tests.support.timeouts import UNIT_TIMEOUT_S
 
 ME = PeerName("7e:21:4a:70:2f:45")
 BORN_S = 1_700_000_000
-"""The wall clock's seconds in these tests."""
+"""The wall-clock time in these tests, in seconds."""
 HISTORY_SIZE = 1 << 20
 
 
 def clock() -> Instant:
-    """Return a moment that does not depend on when the test runs."""
+    """Return a fixed instant, independent of when the test runs."""
     return Instant(0, BORN_S * 1000 + 999)
 
 
 class Desk:
-    """An open journal, its reports, and a store that was told the same."""
+    """An open journal, its commit results, and an in-memory store that receives the same changes."""
 
     def __init__(
         self, path: Path, peer: PeerName = ME, at: Callable[[], Instant] = clock, history_size_max: int = 0
@@ -50,35 +50,35 @@ class Desk:
 
     @property
     def me(self) -> Origin:
-        """Return our own stream's name."""
+        """Return the origin of this host's own fact stream."""
         return self.recovered.origin
 
     def submit(self, *deltas: Delta, dropped: Sequence[Origin] = (), sync: bool = True) -> Ticket:
-        """Hand in a commit."""
+        """Submit a commit without waiting for it."""
         self._last += 1
         ticket = Ticket(self._last)
         self.journal.submit(Persist(ticket, deltas, tuple(dropped), sync), self._done)
         return ticket
 
     def say(self, key: str, body: bytes | None = b"body", origin: Origin | None = None) -> Delta:
-        """Write a change of a stream, our own unless told; return its delta."""
+        """Write a change to a fact stream, by default this host's own, and return its delta."""
         return self.store.write(origin or self.me, [Change(key, "kind.1", body)])
 
     def report(self) -> tuple[Ticket, str | None]:
-        """Wait for the next report."""
+        """Wait for the next commit result."""
         while not self.reports:
             self._posted.get(timeout=UNIT_TIMEOUT_S)()
         return self.reports.pop(0)
 
     def commit(self, *deltas: Delta, dropped: Sequence[Origin] = (), sync: bool = True) -> str | None:
-        """Hand in a commit and wait for what became of it."""
+        """Submit a commit, wait for it, and return its error, or None on success."""
         ticket = self.submit(*deltas, dropped=dropped, sync=sync)
         reported, why = self.report()
         assert reported == ticket
         return why
 
     def close(self) -> None:
-        """Close the journal and take the reports that are left."""
+        """Close the journal and collect the remaining commit results."""
         self.journal.close()
         while not self._posted.empty():
             self._posted.get()()
@@ -88,7 +88,7 @@ class Desk:
 
 
 def held(recovered: Recovered) -> Store:
-    """Return what was recovered as a store."""
+    """Return the recovered fact streams as a store."""
     store = Store()
     for delta in recovered.streams:
         store.join(delta)
@@ -96,7 +96,7 @@ def held(recovered: Recovered) -> Store:
 
 
 def write_until_killed(path: Path) -> None:
-    """Commit as fast as it goes, and print the number of our newest fact once it is confirmed."""
+    """Commit as fast as possible, and print the sequence number of our newest fact once it is confirmed."""
     desk = Desk(path, history_size_max=HISTORY_SIZE)
     print("ready", desk.me.incarnation, flush=True)
     other = Origin("other", 1)

@@ -17,7 +17,7 @@ def nobody_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
 
 
-def test_findings_are_printed_without_signs_that_do_something(
+def test_doctor_replaces_control_characters_in_findings(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(
@@ -27,7 +27,7 @@ def test_findings_are_printed_without_signs_that_do_something(
     assert capsys.readouterr().out == "wrong  names: ?[31mred?\n       → do so\n0 checks are ok\n"
 
 
-def test_an_agent_looks_at_its_options_first_and_then_whether_it_is_root(
+def test_agent_validates_options_before_checking_for_root(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
@@ -37,7 +37,9 @@ def test_an_agent_looks_at_its_options_first_and_then_whether_it_is_root(
     assert capsys.readouterr() == ("", "weave must be run as 'root' when run locally\n")
 
 
-def test_what_a_host_lacks_is_an_error(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_setup_fails_and_lists_missing_host_requirements(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setattr("adapters.agent.main.lacking", lambda: ("no vxlan", "no nftables"))
     assert main(["setup"]) == 1
     assert capsys.readouterr() == ("", "no vxlan\nno nftables\n")

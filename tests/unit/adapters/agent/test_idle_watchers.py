@@ -116,7 +116,7 @@ def test_a_poll_of_the_dns_listeners_reads_no_addresses() -> None:
         assert (reads, listeners.addresses) == ([], (("127.0.0.1", 0),))
 
 
-def test_dns_listeners_without_addresses_are_polled_until_their_table_can_be_written() -> None:
+def test_dns_listeners_are_polled_while_the_nftables_redirect_fails() -> None:
     unused: Any = None
     redirect: Any = SimpleNamespace(alarm=lambda: "cannot write the nftables table")
     assert Listeners(ServerOptions(port=0), (), unused, redirect, unused).needs_polling

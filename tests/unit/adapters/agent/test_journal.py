@@ -27,7 +27,7 @@ from tests.unit.adapters.agent.journals import BORN_S, HISTORY_SIZE, ME, Desk, c
 OTHER = Origin("7e:00:00:00:00:02", 5)
 THIRD = Origin("7e:00:00:00:00:03", 1)
 USER_VERSION = slice(60, 64)
-"""Bytes of the file. Source: SQLite's file format, §1.3."""
+"""The byte range of `user_version` in the database header. Source: SQLite's file format, §1.3."""
 
 
 @pytest.fixture
@@ -35,10 +35,10 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "data" / "journal.db"
 
 
-# What is kept.
+# Persistence.
 
 
-def test_a_new_journal_is_empty_and_names_this_life_by_the_clock(path: Path) -> None:
+def test_new_journal_is_empty_and_takes_its_incarnation_from_the_clock(path: Path) -> None:
     desk = Desk(path)
     assert desk.recovered.origin == Origin(ME, BORN_S)
     assert desk.recovered.streams == ()
@@ -49,7 +49,7 @@ def test_a_new_journal_is_empty_and_names_this_life_by_the_clock(path: Path) -> 
     again.close()
 
 
-def test_the_next_life_finds_what_was_confirmed(path: Path) -> None:
+def test_confirmed_commits_are_recovered_after_a_restart(path: Path) -> None:
     desk = Desk(path)
     assert desk.commit(desk.say("a", b"1"), desk.say("b", b"2"), desk.say("x", b"3", OTHER)) is None
     assert desk.commit(desk.say("a", None)) is None
@@ -61,7 +61,7 @@ def test_the_next_life_finds_what_was_confirmed(path: Path) -> None:
     again.close()
 
 
-def test_dropped_streams_are_gone_and_may_come_again(path: Path) -> None:
+def test_dropped_stream_is_deleted_and_can_be_stored_again(path: Path) -> None:
     desk = Desk(path)
     first = desk.say("x", b"1", OTHER)
     desk.commit(first, desk.say("y", b"2", THIRD))
@@ -74,7 +74,7 @@ def test_dropped_streams_are_gone_and_may_come_again(path: Path) -> None:
     assert Desk(path).store.origins() == (OTHER, THIRD)
 
 
-def test_a_whole_stream_replaces_what_was_held(path: Path) -> None:
+def test_full_stream_replaces_the_stored_one(path: Path) -> None:
     writer, desk = Store(), Desk(path)
     desk.commit(writer.write(OTHER, [Change(f"gone-{index}", "k", b"") for index in range(200)]))
     for index in range(200):
@@ -87,7 +87,7 @@ def test_a_whole_stream_replaces_what_was_held(path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_the_file_holds_what_a_store_holds_after_the_same_deltas(path: Path, seed: int) -> None:
+def test_journal_matches_an_in_memory_store_after_random_deltas(path: Path, seed: int) -> None:
     entropy = random.Random(seed)
     desk = Desk(path)
     origins = (desk.me, OTHER, THIRD)
@@ -99,7 +99,7 @@ def test_the_file_holds_what_a_store_holds_after_the_same_deltas(path: Path, see
         dropped: list[Origin] = []
         for _ in range(entropy.randint(1, 3)):
             origin = entropy.choice(origins)
-            # So many deletions that floors rise.
+            # Use enough deletions to raise the floors.
             body = entropy.choice((None, None, None, b"", b"body", bytes(3_000)))
             writers.write(origin, [Change(f"key-{entropy.randint(0, 300)}", "k", body)])
             head = store.head(origin)
@@ -116,7 +116,7 @@ def test_the_file_holds_what_a_store_holds_after_the_same_deltas(path: Path, see
     assert Desk(path).store == store
 
 
-def test_deletions_are_forgotten_when_the_floor_passes_them(path: Path) -> None:
+def test_tombstones_below_the_floor_are_discarded(path: Path) -> None:
     desk = Desk(path)
     for index in range(2 * DELETIONS_KEPT_MAX):
         desk.submit(desk.say(f"key-{index}"), desk.say(f"key-{index}", None), desk.say("other"))
@@ -128,7 +128,7 @@ def test_deletions_are_forgotten_when_the_floor_passes_them(path: Path) -> None:
     again.close()
 
 
-def test_what_is_not_new_changes_nothing(path: Path) -> None:
+def test_duplicate_and_outdated_deltas_change_nothing(path: Path) -> None:
     desk = Desk(path)
     first, second = desk.say("a"), desk.say("b")
     for delta in (first, second, second, first):
@@ -137,7 +137,7 @@ def test_what_is_not_new_changes_nothing(path: Path) -> None:
     assert Desk(path).store == desk.store
 
 
-def test_a_commit_costs_what_it_changes_and_not_what_is_held(path: Path) -> None:
+def test_commit_writes_only_the_changed_rows(path: Path) -> None:
     desk = Desk(path)
     desk.commit(desk.store.write(desk.me, [Change(f"key-{index}", "k", b"body") for index in range(5_000)]))
     database = desk.journal._file._database
@@ -147,7 +147,7 @@ def test_a_commit_costs_what_it_changes_and_not_what_is_held(path: Path) -> None
     desk.close()
 
 
-# In which order, and when.
+# Ordering and timing.
 
 
 def test_commits_are_confirmed_in_order_synced_or_not(path: Path) -> None:
@@ -157,7 +157,7 @@ def test_commits_are_confirmed_in_order_synced_or_not(path: Path) -> None:
     desk.close()
 
 
-def test_what_waits_for_the_disk_becomes_one_transaction(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_queued_commits_are_batched_into_one_transaction(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     batches: list[int] = []
     is_free = threading.Event()
     commit = JournalFile.commit
@@ -178,7 +178,7 @@ def test_what_waits_for_the_disk_becomes_one_transaction(path: Path, monkeypatch
     assert len(desk.reports) == 50
 
 
-def test_what_needs_no_sync_waits_for_company(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsynced_commits_wait_to_be_batched_with_a_synced_one(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     batches: list[int] = []
     commit = JournalFile.commit
 
@@ -193,7 +193,7 @@ def test_what_needs_no_sync_waits_for_company(path: Path, monkeypatch: pytest.Mo
         for index in range(3):
             desk.submit(desk.say(f"key-{index}-{number}"), sync=index == 2)
             for _ in range(50):
-                # Give the writer every chance to be too early.
+                # Give the writer thread every chance to commit too early.
                 os.sched_yield()
         for _ in range(3):
             desk.report()
@@ -201,7 +201,7 @@ def test_what_needs_no_sync_waits_for_company(path: Path, monkeypatch: pytest.Mo
     assert batches == [3] * 10
 
 
-def test_only_commits_that_ask_for_it_wait_for_the_platters(path: Path) -> None:
+def test_only_synced_commits_use_synchronous_full(path: Path) -> None:
     desk = Desk(path)
     said: list[str] = []
     desk.journal._file._database.set_trace_callback(said.append)
@@ -214,7 +214,7 @@ def test_only_commits_that_ask_for_it_wait_for_the_platters(path: Path) -> None:
     desk.close()
 
 
-def test_closing_writes_what_waits(path: Path) -> None:
+def test_close_flushes_pending_commits(path: Path) -> None:
     desk = Desk(path)
     for index in range(20):
         desk.submit(desk.say(f"key-{index}"), sync=False)
@@ -224,7 +224,7 @@ def test_closing_writes_what_waits(path: Path) -> None:
     assert Desk(path).store == desk.store
 
 
-def test_commits_are_written_even_if_the_loop_has_ended(path: Path) -> None:
+def test_commits_are_written_even_if_the_event_loop_is_closed(path: Path) -> None:
     def closed(_: object) -> None:
         raise RuntimeError("Event loop is closed")
 
@@ -237,7 +237,7 @@ def test_commits_are_written_even_if_the_loop_has_ended(path: Path) -> None:
     assert Desk(path).store == store
 
 
-def test_a_bug_in_the_writer_reaches_the_loop(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writer_thread_exception_is_raised_in_the_event_loop(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(*_: object) -> None:
         raise AssertionError("a bug")
 
@@ -249,10 +249,12 @@ def test_a_bug_in_the_writer_reaches_the_loop(path: Path, monkeypatch: pytest.Mo
     desk.close()
 
 
-# What is refused.
+# Failed commits.
 
 
-def test_more_than_may_wait_is_refused_in_its_place(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_commits_beyond_the_queue_limit_fail_and_are_reported_in_order(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     is_free = threading.Event()
     commit = JournalFile.commit
     monkeypatch.setattr(JournalFile, "commit", lambda self, persists: is_free.wait(20) and commit(self, persists))
@@ -269,7 +271,7 @@ def test_more_than_may_wait_is_refused_in_its_place(path: Path, monkeypatch: pyt
     desk.close()
 
 
-def test_a_delta_that_does_not_reach_back_is_refused_whole_and_its_company_is_not(path: Path) -> None:
+def test_commit_with_a_sequence_gap_fails_atomically_without_affecting_its_batch(path: Path) -> None:
     desk = Desk(path)
     desk.commit(desk.say("a"))
     desk.say("lost")
@@ -293,7 +295,7 @@ def test_a_delta_that_does_not_reach_back_is_refused_whole_and_its_company_is_no
     again.close()
 
 
-def test_a_write_error_is_said_and_the_next_commit_is_tried(path: Path) -> None:
+def test_write_error_is_reported_and_the_next_commit_succeeds(path: Path) -> None:
     desk = Desk(path)
     desk.commit(desk.say("a"))
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -311,10 +313,10 @@ def test_a_write_error_is_said_and_the_next_commit_is_tried(path: Path) -> None:
     assert Desk(path).store == desk.store
 
 
-def test_whatever_goes_wrong_leaves_nothing_behind_and_nothing_in_the_way(path: Path) -> None:
+def test_failed_commit_is_rolled_back_and_does_not_block_later_ones(path: Path) -> None:
     desk = Desk(path)
     desk.commit(desk.say("a"))
-    # An error after which SQLite itself keeps the transaction.
+    # This error makes SQLite keep the transaction open.
     desk.journal._file._database.execute(
         "CREATE TEMP TRIGGER t BEFORE INSERT ON main.facts WHEN new.key = 'bad' BEGIN SELECT RAISE(ABORT, 'no'); END"
     )
@@ -361,7 +363,7 @@ def can_mount() -> bool:
 
 
 @pytest.mark.skipif(not can_mount(), reason="neither root nor user namespaces: cannot make a small disk")
-def test_a_full_disk_is_said_with_what_to_do_and_works_again_when_there_is_room(tmp_path: Path) -> None:
+def test_full_disk_is_reported_with_advice_and_commits_resume_once_space_is_free(tmp_path: Path) -> None:
     command = f'mount -t tmpfs -o size=256k none {tmp_path} && exec "$@"'
     run = subprocess.run(
         ["unshare", "-rm", "sh", "-c", command, "-", sys.executable, "-c", FULL_DISK, str(tmp_path)],
@@ -376,11 +378,11 @@ def test_a_full_disk_is_said_with_what_to_do_and_works_again_when_there_is_room(
     assert run.stdout.splitlines() == [text, text, "None", "True"]
 
 
-# Kills.
+# Crashes.
 
 
 @pytest.mark.parametrize("lines", [1, 2, 15, 60])
-def test_a_killed_process_loses_nothing_that_was_confirmed(path: Path, lines: int) -> None:
+def test_sigkill_loses_no_confirmed_commit(path: Path, lines: int) -> None:
     script = Path(__file__).with_name("journals.py")
     with subprocess.Popen(
         [sys.executable, str(script), str(path)],
@@ -393,7 +395,7 @@ def test_a_killed_process_loses_nothing_that_was_confirmed(path: Path, lines: in
         for _ in range(lines):
             child.stdout.readline()
         child.kill()
-        # What it still said before it died counts as well.
+        # Confirmations that the child printed just before it was killed count as well.
         said = [line for line in child.stdout.read().split("\n")[:-1] if line]
     confirmed = int(said[-1]) if said else 3 * lines
     desk = Desk(path, history_size_max=HISTORY_SIZE)
@@ -407,10 +409,10 @@ def test_a_killed_process_loses_nothing_that_was_confirmed(path: Path, lines: in
     desk.close()
 
 
-# Who may have it.
+# Locking and permissions.
 
 
-def test_a_second_agent_is_refused_with_the_pid_of_the_first(path: Path) -> None:
+def test_second_agent_cannot_open_a_locked_journal(path: Path) -> None:
     desk = Desk(path)
     with pytest.raises(JournalBusy) as caught:
         Desk(path)
@@ -420,7 +422,7 @@ def test_a_second_agent_is_refused_with_the_pid_of_the_first(path: Path) -> None
     Desk(path).close()
 
 
-def test_only_root_can_read_it(path: Path) -> None:
+def test_journal_files_are_accessible_only_to_their_owner(path: Path) -> None:
     desk = Desk(path)
     desk.commit(desk.say("a"))
     assert path.parent.stat().st_mode & 0o777 == 0o700
@@ -430,7 +432,7 @@ def test_only_root_can_read_it(path: Path) -> None:
     desk.close()
 
 
-def test_a_place_where_nothing_can_be_is_an_error_for_people(tmp_path: Path) -> None:
+def test_unusable_journal_path_is_reported_with_advice(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(JournalError, match=r"cannot open .*: file exists; the directory must be writable"):
         Desk(tmp_path / "file" / "journal.db")

@@ -17,7 +17,7 @@ from tests.unit.adapters.agent.journals import BORN_S, ME, Desk
 OTHER = Origin("7e:00:00:00:00:02", 5)
 THIRD = Origin("7e:00:00:00:00:03", 1)
 USER_VERSION = slice(60, 64)
-"""Bytes of the file. Source: SQLite's file format, §1.3."""
+"""The byte range of `user_version` in the database header. Source: SQLite's file format, §1.3."""
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def filled(path: Path, *, peer: PeerName = ME) -> Store:
-    """Make a journal with streams of three origins, and return what is in it."""
+    """Create a journal with fact streams of three origins, and return its contents."""
     desk = Desk(path, peer)
     for index in range(40):
         body = f"own-{index:03}-".encode() * 20
@@ -42,7 +42,7 @@ def overwrite(path: Path, old: bytes, new: bytes) -> None:
     path.write_bytes(content.replace(old, new, 1))
 
 
-def test_a_foreign_stream_that_is_wrong_is_forgotten_and_heard_again(path: Path) -> None:
+def test_corrupt_stream_of_another_peer_is_dropped_and_can_be_stored_again(path: Path) -> None:
     store = filled(path)
     overwrite(path, b"third", b"thirD")
     desk = Desk(path)
@@ -58,7 +58,7 @@ def test_a_foreign_stream_that_is_wrong_is_forgotten_and_heard_again(path: Path)
     again.close()
 
 
-def test_a_wrong_stream_of_our_own_begins_a_new_life(path: Path) -> None:
+def test_corrupt_own_stream_starts_a_new_incarnation(path: Path) -> None:
     store = filled(path)
     overwrite(path, b"own-007-", b"own-008-")
     desk = Desk(path)
@@ -72,7 +72,7 @@ def test_a_wrong_stream_of_our_own_begins_a_new_life(path: Path) -> None:
     assert Desk(path).me == Origin(ME, BORN_S + 1)
 
 
-def test_the_newest_life_of_ours_is_the_present_one(path: Path) -> None:
+def test_highest_own_incarnation_is_the_current_one(path: Path) -> None:
     desk = Desk(path)
     reborn = Origin(ME, desk.me.incarnation + 3)
     desk.commit(desk.say("a"), desk.say("a", b"2", reborn))
@@ -95,7 +95,7 @@ def test_the_newest_life_of_ours_is_the_present_one(path: Path) -> None:
         "fingerprint = zeroblob(16)",
     ],
 )
-def test_a_wrong_head_of_our_own_begins_a_new_life_with_a_name_that_can_be_followed(path: Path, change: str) -> None:
+def test_corrupt_own_stream_head_starts_a_new_incarnation_close_to_the_old_one(path: Path, change: str) -> None:
     filled(path)
     with sqlite3.connect(path) as database:
         database.execute(f"UPDATE streams SET {change} WHERE peer = '{ME}'")
@@ -113,7 +113,7 @@ def test_a_wrong_head_of_our_own_begins_a_new_life_with_a_name_that_can_be_follo
 
 
 @pytest.mark.parametrize("content", [b"not a database at all" * 100, b"SQLite format 3\0" + bytes(84), b"\xff" * 8192])
-def test_garbage_is_set_aside_and_a_new_journal_begun(path: Path, content: bytes) -> None:
+def test_invalid_database_is_moved_aside_and_a_new_journal_is_created(path: Path, content: bytes) -> None:
     path.parent.mkdir(mode=0o700)
     path.write_bytes(content)
     desk = Desk(path)
@@ -130,7 +130,7 @@ def test_garbage_is_set_aside_and_a_new_journal_begun(path: Path, content: bytes
 
 
 @pytest.mark.parametrize("new", [b"checksum BLO\xff", b"checkSum BLOB", b"chequsum BLOB", b"checksum BLO("])
-def test_damaged_tables_are_set_aside(path: Path, new: bytes) -> None:
+def test_journal_with_a_corrupt_schema_is_moved_aside(path: Path, new: bytes) -> None:
     filled(path)
     overwrite(path, b"checksum BLOB", new)
     desk = Desk(path)
@@ -171,7 +171,7 @@ def test_the_database_of_another_program_is_set_aside_whole(path: Path) -> None:
     desk.close()
 
 
-def test_a_journal_from_the_future_is_left_alone(path: Path) -> None:
+def test_journal_with_a_newer_schema_is_refused_and_not_modified(path: Path) -> None:
     filled(path)
     with sqlite3.connect(path) as database:
         database.execute("PRAGMA user_version = 99")
@@ -182,11 +182,11 @@ def test_a_journal_from_the_future_is_left_alone(path: Path) -> None:
     assert path.read_bytes() == content
 
 
-def test_a_new_life_never_takes_an_old_ones_name_though_the_clock_went_back(path: Path) -> None:
+def test_incarnation_increases_after_corruption_even_if_the_clock_went_back(path: Path) -> None:
     filled(path)
     size = path.stat().st_size
     with path.open("r+b") as file:
-        # The last pages are gone, the first ones, with our name, are not.
+        # The last pages are lost, but the first ones, which hold our origin, survive.
         file.truncate(size - 8192)
     desk = Desk(path, at=lambda: Instant(0, 5_000))
     assert "was moved to" in desk.journal.recovered_notes[0]
@@ -195,7 +195,7 @@ def test_a_new_life_never_takes_an_old_ones_name_though_the_clock_went_back(path
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_whatever_happens_to_the_bytes_only_verified_streams_come_back(path: Path, seed: int) -> None:
+def test_only_intact_streams_are_recovered_after_random_corruption(path: Path, seed: int) -> None:
     entropy = random.Random(seed)
     store = filled(path)
     intact = path.read_bytes()
@@ -209,7 +209,7 @@ def test_whatever_happens_to_the_bytes_only_verified_streams_come_back(path: Pat
             content[at : at + 512] = entropy.randbytes(len(content[at : at + 512]))
         case 2:
             del content[entropy.randrange(100, len(content)) :]
-    # Whether a newer version wrote it is no question of this test.
+    # Keep the schema version intact: this test is not about journals of newer versions.
     content[USER_VERSION] = intact[USER_VERSION]
     path.write_bytes(content)
     desk = Desk(path)

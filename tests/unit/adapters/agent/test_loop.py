@@ -76,7 +76,7 @@ Script = dict[type[Event], list[Effect]]
 
 
 class Scripted(Watcher):
-    """A replica that answers events from a table, each kind once, and remembers what it was told and when."""
+    """A fake replica that returns scripted effects once per event type, and records every event and its time."""
 
     def __init__(self, script: Script) -> None:
         super().__init__()
@@ -90,7 +90,7 @@ class Scripted(Watcher):
 
 
 class Driver:
-    """A kernel that remembers who did what."""
+    """A fake kernel driver that records its operations and the threads that called it."""
 
     def __init__(self) -> None:
         self.done: list[Op] = []
@@ -120,7 +120,7 @@ class Driver:
 
 
 class Stage(AgentPart):
-    """A loop with all that surrounds it."""
+    """An event loop with its journal, kernel driver and transport."""
 
     def __init__(self, path: Path, replica: Scripted | Replica | None = None, *, peer: PeerName = ME) -> None:
         self.driver = Driver()
@@ -133,23 +133,23 @@ class Stage(AgentPart):
             self.begin(replica)
 
     def begin(self, replica: Scripted | Replica) -> None:
-        """Make the loop; the replica may want to know first what was recovered."""
+        """Create the loop. This is a separate step because a replica may need the recovered state first."""
         self.loop = Loop(replica, self.journal, self.driver, note=self._note)
         self.transport = Transport(self.loop.report, port=0, host=LOOPBACK, note=self._note)
 
     def start(self) -> None:
-        """Let it begin."""
+        """Start the loop."""
         self.loop.begin((self.transport, self))
 
     def effects(self) -> dict[type[Effect], Callable[[Any], None]]:
-        """Carry out what other parts of an agent would."""
+        """Return handlers for the effects that other components of an agent would execute."""
         return {Answer: self._answer, ProbeAddresses: self._probe, CheckEndpoints: lambda _: None}
 
     def _probe(self, effect: ProbeAddresses) -> None:
         asyncio.get_running_loop().call_soon(self.loop.report, AddressesProbed(effect.probe, ()))
 
     async def ask(self, command: Allocate | Lookup | Prime) -> Ok | Refusal:
-        """Ask the replica something and wait for the answer."""
+        """Send a command to the replica and wait for the response."""
         request = RequestId(len(self.answers) + 1)
         self.answers[request] = asyncio.get_running_loop().create_future()
         self.loop.report(CommandReceived(request, command))
@@ -185,7 +185,7 @@ def run(test: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(asyncio.wait_for(test(), 3 * UNIT_TIMEOUT_S))
 
 
-def test_effects_are_carried_out_from_left_to_right(tmp_path: Path) -> None:
+def test_effects_are_executed_in_order(tmp_path: Path) -> None:
     async def test() -> None:
         effects: list[Effect] = [
             Note(LogLevel.INFO, "one"),
@@ -200,7 +200,7 @@ def test_effects_are_carried_out_from_left_to_right(tmp_path: Path) -> None:
     run(test)
 
 
-def test_what_happens_before_the_start_waits_for_it(tmp_path: Path) -> None:
+def test_events_reported_before_the_start_are_queued(tmp_path: Path) -> None:
     async def test() -> None:
         async with staged(tmp_path, {}) as (stage, replica):
             stage.loop.report(KernelChanged())
@@ -237,7 +237,7 @@ def test_an_event_caused_by_an_effect_comes_after_all_effects(tmp_path: Path) ->
     run(test)
 
 
-def test_events_come_with_both_clocks(tmp_path: Path) -> None:
+def test_events_carry_monotonic_and_wall_clock_time(tmp_path: Path) -> None:
     async def test() -> None:
         async with staged(tmp_path, {}) as (stage, replica):
             before = now()
@@ -275,7 +275,7 @@ def test_commits_are_reported_in_order_and_are_on_disk(tmp_path: Path) -> None:
     run(test)
 
 
-def test_timers_fire_once_not_early_and_the_last_word_counts(tmp_path: Path) -> None:
+def test_timers_fire_once_never_early_and_can_be_replaced_or_cancelled(tmp_path: Path) -> None:
     async def test() -> None:
         start = now().mono_ms
         effects: list[Effect] = [
@@ -298,7 +298,7 @@ def test_timers_fire_once_not_early_and_the_last_word_counts(tmp_path: Path) -> 
     run(test)
 
 
-def test_a_timer_may_be_set_again_by_what_follows_from_it(tmp_path: Path) -> None:
+def test_timer_can_be_rearmed_by_its_own_event(tmp_path: Path) -> None:
     async def test() -> None:
         script: Script = {Started: [SetTimer("x", 0)], TimerFired: [SetTimer("x", 0)]}
         async with staged(tmp_path, script) as (stage, replica):
@@ -308,7 +308,7 @@ def test_a_timer_may_be_set_again_by_what_follows_from_it(tmp_path: Path) -> Non
     run(test)
 
 
-def test_the_kernel_is_worked_on_in_order_by_one_other_thread(tmp_path: Path) -> None:
+def test_kernel_operations_run_in_order_on_one_dedicated_thread(tmp_path: Path) -> None:
     async def test() -> None:
         news = Announce("c1", "ethwe", ME, ("10.32.0.1/12",))
         async with staged(tmp_path, {Started: [DumpKernel(), Execute(OPS), news, DumpKernel()]}) as (stage, replica):
@@ -327,7 +327,7 @@ def test_the_kernel_is_worked_on_in_order_by_one_other_thread(tmp_path: Path) ->
     run(test)
 
 
-def test_questions_to_the_kernel_wait_their_turn_on_its_thread(tmp_path: Path) -> None:
+def test_run_on_kernel_thread_waits_for_earlier_operations(tmp_path: Path) -> None:
     async def test() -> None:
         async with staged(tmp_path, {Started: [Execute(OPS)]}) as (stage, _):
             stage.start()
@@ -337,7 +337,7 @@ def test_questions_to_the_kernel_wait_their_turn_on_its_thread(tmp_path: Path) -
     run(test)
 
 
-def test_links_are_dialled_spoken_on_and_hung_up(tmp_path: Path) -> None:
+def test_dial_send_and_hangup_effects_drive_the_transport(tmp_path: Path) -> None:
     async def test() -> None:
         replica = Scripted({})
         stage = Stage(tmp_path, replica)
@@ -368,7 +368,7 @@ class Fragile(Scripted):
         return super().apply(event, at)
 
 
-def test_a_bug_in_the_replica_is_the_end(tmp_path: Path) -> None:
+def test_replica_exception_stops_the_loop(tmp_path: Path) -> None:
     async def test() -> None:
         replica = Fragile({Started: [SetTimer("x", 0)]})
         stage = Stage(tmp_path, replica)
@@ -383,7 +383,7 @@ def test_a_bug_in_the_replica_is_the_end(tmp_path: Path) -> None:
     run(test)
 
 
-def test_a_bug_in_a_driver_is_the_end(tmp_path: Path) -> None:
+def test_kernel_driver_exception_stops_the_loop(tmp_path: Path) -> None:
     async def test() -> None:
         async with staged(tmp_path, {Started: [Execute(OPS)]}) as (stage, replica):
             stage.driver.is_broken = True
@@ -395,7 +395,7 @@ def test_a_bug_in_a_driver_is_the_end(tmp_path: Path) -> None:
     run(test)
 
 
-def test_a_bug_in_the_journal_is_the_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_journal_exception_stops_the_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         def broken(*_: object) -> None:
             raise AssertionError("a bug in the journal")
@@ -409,7 +409,7 @@ def test_a_bug_in_the_journal_is_the_end(tmp_path: Path, monkeypatch: pytest.Mon
     run(test)
 
 
-def test_a_bug_while_a_link_is_read_is_the_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_message_decoder_exception_stops_the_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         def broken(_: object) -> None:
             raise AssertionError("a bug in the codec")
@@ -427,7 +427,7 @@ def test_a_bug_while_a_link_is_read_is_the_end(tmp_path: Path, monkeypatch: pyte
     run(test)
 
 
-def test_what_the_operating_system_refuses_is_no_bug(tmp_path: Path) -> None:
+def test_os_error_in_asyncio_is_logged_and_does_not_stop_the_loop(tmp_path: Path) -> None:
     async def test() -> None:
         async with staged(tmp_path, {}) as (stage, replica):
             context = {
@@ -460,7 +460,7 @@ def host(number: int, **more: object) -> Config:
 
 
 async def living(path: Path, config: Config, *, seed: int) -> Stage:
-    """Start a host with a real replica on what its journal holds."""
+    """Start a host with a real replica, from the state in its journal."""
     stage = Stage(path, peer=config.peer)
     stage.begin(Replica(config, stage.recovered, random.Random(seed)))
     await stage.transport.start()
@@ -468,7 +468,7 @@ async def living(path: Path, config: Config, *, seed: int) -> Stage:
     return stage
 
 
-def test_two_hosts_meet_give_addresses_and_remember_them(tmp_path: Path) -> None:
+def test_two_hosts_allocate_distinct_addresses_that_survive_a_restart(tmp_path: Path) -> None:
     async def test() -> None:
         one = await living(tmp_path / "1", host(1), seed=1)
         two = await living(tmp_path / "2", host(2, targets=(f"{LOOPBACK}:{one.transport.port}",)), seed=2)
@@ -477,7 +477,7 @@ def test_two_hosts_meet_give_addresses_and_remember_them(tmp_path: Path) -> None
         assert isinstance(second, Ok)
         assert first != second
         await two.close()
-        # A new process finds what was answered, and nothing else has it.
+        # A restarted agent recovers the lease, and does not allocate its address to another container.
         again = await living(tmp_path / "2", host(2, targets=(f"{LOOPBACK}:{one.transport.port}",)), seed=3)
         assert again.recovered.origin == two.recovered.origin
         assert await again.ask(Allocate("c2", "")) == second

@@ -13,28 +13,28 @@ Kind = TypeVar("Kind")
 
 
 class Watcher:
-    """Takes reports in the order of their coming."""
+    """Collects events in the order in which they are reported."""
 
     def __init__(self) -> None:
         self.events: list[Event] = []
         self._changed = asyncio.Event()
 
     def report(self, event: Event) -> None:
-        """Take a report."""
+        """Record an event."""
         self.events.append(event)
         self._changed.set()
 
     def all(self, kind: type[Kind]) -> list[Kind]:
-        """Return the reports of one kind."""
+        """Return the events of one type."""
         return [event for event in self.events if isinstance(event, kind)]
 
     async def next(self, kind: type[Kind], count: int = 1) -> Kind:
-        """Wait until there are `count` reports of a kind; return the last of them."""
+        """Wait until there are `count` events of a type, and return the last of those."""
         await self.until(lambda: len(self.all(kind)) >= count)
         return self.all(kind)[count - 1]
 
     async def until(self, is_so: Callable[[], bool]) -> None:
-        """Wait until something is so; looked at after every report."""
+        """Wait until a condition holds; it is checked after every event."""
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             while not is_so():
                 self._changed.clear()

@@ -20,7 +20,7 @@ LIMIT_S = 30.0
 
 
 class Launch:
-    """What a launch does with the processes around the agent."""
+    """Starts and stops the Docker helper processes as a launch does."""
 
     def __init__(self, folder: Path, *words: str) -> None:
         env = {"WEAVE_RUNTIME_DIR": str(folder / "run"), "WEAVE_DATA_DIR": str(folder / "data")}
@@ -34,7 +34,7 @@ class Launch:
         self.said = asyncio.Queue[str]()
 
     async def start(self) -> str:
-        """Start the processes; return what the launch is told."""
+        """Start the processes and return the readiness message that the launch receives."""
         for part in self.parts:
             await part.start()
         self._telling = asyncio.create_task(main.notify_when_ready(self.parts, self._log, self.said.put_nowait))
@@ -46,7 +46,9 @@ class Launch:
             await part.close(is_over=is_over)
 
 
-def test_what_is_late_is_said_and_comes_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_proxy_and_plugin_are_reported_as_not_ready_and_become_ready_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(main, "READY_TIMEOUT_S", 0.0)
 
     async def play() -> None:
@@ -63,7 +65,7 @@ def test_what_is_late_is_said_and_comes_later(tmp_path: Path, monkeypatch: pytes
     assert not (tmp_path / "run/weave.sock").exists()
 
 
-def test_an_agent_without_them_ends_those_of_an_earlier_one(tmp_path: Path) -> None:
+def test_agent_without_docker_helpers_stops_those_of_the_previous_agent(tmp_path: Path) -> None:
     async def play() -> None:
         async with asyncio.timeout(LIMIT_S):
             first = Launch(tmp_path, "--proxy", "--plugin=false")
@@ -77,7 +79,7 @@ def test_an_agent_without_them_ends_those_of_an_earlier_one(tmp_path: Path) -> N
     asyncio.run(play())
 
 
-def test_a_proxy_takes_the_port_of_an_earlier_one_that_listened_on_another_address(tmp_path: Path) -> None:
+def test_new_proxy_takes_over_the_port_when_the_listen_address_changes(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
 

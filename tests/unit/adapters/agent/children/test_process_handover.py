@@ -86,7 +86,7 @@ def started(process: PersistentProcess, sockets: dict[str, socket.socket]) -> so
     return connection
 
 
-def test_the_next_agent_takes_over_what_it_would_start(folder: Path) -> None:
+def test_next_agent_adopts_a_helper_with_the_same_command_line(folder: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         first = process_of(folder)
         started(first, {"here": listener}).close()
@@ -98,7 +98,7 @@ def test_the_next_agent_takes_over_what_it_would_start(folder: Path) -> None:
         assert second.pid == first.pid
 
 
-def test_another_process_inherits_the_sockets_and_the_first_leaves_when_it_serves(folder: Path) -> None:
+def test_replacement_helper_inherits_sockets_and_the_old_one_drains_once_it_is_ready(folder: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         first = process_of(folder)
         started(first, {"here": listener}).close()
@@ -117,7 +117,7 @@ def test_another_process_inherits_the_sockets_and_the_first_leaves_when_it_serve
     assert third.pid == second.pid, "who leaves is left alone"
 
 
-def test_one_that_never_served_is_ended_by_an_agent_that_wants_another(folder: Path) -> None:
+def test_helper_that_never_became_ready_is_stopped_when_it_is_replaced(folder: Path) -> None:
     first = process_of(folder, "waits")
     connection = first.connect({})
     until(lambda: list(states(folder).values()) == [STARTING])
@@ -128,7 +128,7 @@ def test_one_that_never_served_is_ended_by_an_agent_that_wants_another(folder: P
     until(lambda: list(states(folder).values()) == [SERVING])
 
 
-def test_one_that_hangs_is_killed(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unresponsive_helper_is_killed(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(takeover, "GREETING_S", 0.5)
     first = process_of(folder)
     started(first, {})
@@ -140,7 +140,7 @@ def test_one_that_hangs_is_killed(folder: Path, monkeypatch: pytest.MonkeyPatch)
     started(second, {})
 
 
-def test_an_agent_that_is_short_of_descriptors_lets_a_healthy_process_live(folder: Path) -> None:
+def test_agent_out_of_file_descriptors_does_not_kill_a_healthy_helper(folder: Path) -> None:
     with contextlib.ExitStack() as stack:
         listeners = {str(number): stack.enter_context(socket.create_server(("127.0.0.1", 0))) for number in range(4)}
         first = process_of(folder)
@@ -161,7 +161,7 @@ def test_an_agent_that_is_short_of_descriptors_lets_a_healthy_process_live(folde
     assert second.pid == first.pid
 
 
-def test_sockets_of_the_dead_and_of_strangers_are_no_processes(folder: Path) -> None:
+def test_stale_control_sockets_and_regular_files_are_ignored_and_removed(folder: Path) -> None:
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(folder / f"{PROXY}-1.sock"))
     (folder / f"{PROXY}-2.sock").write_text("a file")
@@ -170,7 +170,7 @@ def test_sockets_of_the_dead_and_of_strangers_are_no_processes(folder: Path) -> 
 
 
 @pytest.mark.parametrize("alone_s", [0.2, 100.0])
-def test_a_process_without_an_agent_ends_after_its_time_or_without_its_socket(folder: Path, alone_s: float) -> None:
+def test_orphaned_helper_exits_after_its_timeout_or_when_its_socket_is_removed(folder: Path, alone_s: float) -> None:
     first = process_of(folder, alone_s=alone_s)
     started(first, {}).close()
     if alone_s > 1:
@@ -180,12 +180,12 @@ def test_a_process_without_an_agent_ends_after_its_time_or_without_its_socket(fo
     until(lambda: not is_alive(first.pid or 0))
 
 
-def test_a_command_that_cannot_run_is_an_error_that_is_told(folder: Path) -> None:
+def test_missing_helper_executable_raises_an_os_error(folder: Path) -> None:
     with pytest.raises(OSError, match="No such file"):
         PersistentProcess(PROXY, (str(folder / "none"),), folder, alone_s=1.0).connect({})
 
 
-def test_no_word_but_those_known_does_anything(folder: Path) -> None:
+def test_unknown_control_command_closes_the_connection_and_the_helper_survives(folder: Path) -> None:
     first = process_of(folder)
     connection = started(first, {})
     for word in ("nonsense", "", "x" * 100_000, "serv"):
@@ -199,7 +199,7 @@ def test_no_word_but_those_known_does_anything(folder: Path) -> None:
     connection.close()
 
 
-def test_one_has_ended_when_the_command_that_ends_it_returns(folder: Path) -> None:
+def test_stop_processes_waits_until_the_helper_has_exited(folder: Path) -> None:
     first = process_of(folder, "serves", "slowly")
     started(first, {})
     assert first.pid is not None
@@ -207,7 +207,7 @@ def test_one_has_ended_when_the_command_that_ends_it_returns(folder: Path) -> No
     assert not is_alive(first.pid)
 
 
-def test_one_that_is_only_starting_is_ended_too(folder: Path) -> None:
+def test_helper_that_is_still_starting_can_be_stopped(folder: Path) -> None:
     first = process_of(folder)
     first.connect({})
     pid = first.pid

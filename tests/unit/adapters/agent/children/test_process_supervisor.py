@@ -13,13 +13,13 @@ from adapters.agent.children.supervisor import Supervisor
 
 
 class Process:
-    """Stands for a `PersistentProcess` that has ended."""
+    """A fake `PersistentProcess` that has exited."""
 
     def reap(self) -> int:
         return 1
 
 
-def test_a_process_is_started_once_the_system_permits_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failure_to_spawn_a_helper_is_logged_and_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(supervisor, "RESTART_S", 0.0)
     refusals: list[Exception] = [OSError(12, "no memory"), RuntimeError("can't start new thread")]
     notes: list[str] = []

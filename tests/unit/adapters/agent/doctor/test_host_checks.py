@@ -20,7 +20,7 @@ from core.health.diagnostic import LOOK, OK, WRONG, Finding
         (("10-flannel.conflist", "10-weave.conflist"), WRONG, "10-flannel.conflist takes precedence over"),
     ],
 )
-def test_the_first_configuration_by_name_is_that_of_the_pods(
+def test_cni_config_check_reports_missing_shadowed_and_additional_configs(
     tmp_path: Path, files: tuple[str, ...], verdict: str, named: str
 ) -> None:
     for name in files:
@@ -30,7 +30,7 @@ def test_the_first_configuration_by_name_is_that_of_the_pods(
     assert named in finding.result
 
 
-def test_what_is_wrong_comes_first_and_what_is_ok_is_counted() -> None:
+def test_summary_lists_errors_first_truncates_warnings_and_counts_passed_checks() -> None:
     many = [Finding(LOOK, "peers", f"h{number}\nis away") for number in range(12)]
     found = [Finding(OK, "kernel", "6.1"), *many, Finding(WRONG, "disk", "full", "make room"), Finding(OK, "MTU", "1")]
     lines = summary(found).splitlines()

@@ -23,7 +23,7 @@ PACE = Pace(interval_s=0.05, again_s=0.01, timeout_s=0.2, free_s=0.0)
 
 
 class Watch:
-    """A checker and what it has said."""
+    """A checker and the events that it has reported."""
 
     def __init__(self, programs: Path, names: dict[str, Resolved], pace: Pace) -> None:
         self.names = names
@@ -58,7 +58,7 @@ def port_of(server: socket.socket) -> int:
     return int(server.getsockname()[1])
 
 
-def test_an_endpoint_that_answers_fails_and_returns_never_sees_a_connection() -> None:
+def test_tcp_check_reports_failure_and_recovery_without_reaching_accept() -> None:
     async def look() -> None:
         async with watch() as seen:
             with listener() as server:
@@ -85,7 +85,7 @@ def test_an_endpoint_that_answers_fails_and_returns_never_sees_a_connection() ->
         ("--++", "?--+"),
     ],
 )
-def test_one_look_changes_nothing_but_the_first_answer(looks: str, verdicts: str) -> None:
+def test_health_state_needs_consecutive_results_except_for_the_first_success(looks: str, verdicts: str) -> None:
     state, found = HealthState(), ""
     for look in looks:
         state.record_result("" if look == "+" else "no answer")
@@ -93,10 +93,10 @@ def test_one_look_changes_nothing_but_the_first_answer(looks: str, verdicts: str
     assert found == verdicts
 
 
-def test_no_answer_is_a_failure_and_delays_no_other_check() -> None:
+def test_check_timeout_is_a_failure_and_does_not_delay_other_checks() -> None:
     async def look() -> None:
         with listener() as deaf, listener() as server, contextlib.ExitStack() as stack:
-            # A queue that is full: the kernel drops who else comes.
+            # Fill the accept queue, so that the kernel drops further SYNs.
             deaf.listen(0)
             for _ in range(3):
                 caller = stack.enter_context(socket.socket())
@@ -112,7 +112,7 @@ def test_no_answer_is_a_failure_and_delays_no_other_check() -> None:
     asyncio.run(look())
 
 
-def test_of_a_name_those_addresses_count_that_answer_and_it_may_move() -> None:
+def test_hostname_check_reports_only_healthy_addresses_or_the_dns_error() -> None:
     async def look() -> None:
         with listener() as one:
             async with watch(db=Resolved((LOOPBACK, "127.0.0.2"))) as seen:
@@ -126,7 +126,7 @@ def test_of_a_name_those_addresses_count_that_answer_and_it_may_move() -> None:
     asyncio.run(look())
 
 
-def test_what_needs_no_look_counts_as_it_is() -> None:
+def test_check_type_none_reports_all_resolved_addresses_as_healthy() -> None:
     async def look() -> None:
         async with watch(db=Resolved(("192.0.2.7", "192.0.2.8"))) as seen:
             seen.checker.check(CheckEndpoints((Check("db", 53, "none"),), ()))
@@ -136,7 +136,7 @@ def test_what_needs_no_look_counts_as_it_is() -> None:
     asyncio.run(look())
 
 
-def test_a_program_of_the_host_decides_if_root_put_it_there(tmp_path: Path) -> None:
+def test_check_script_runs_only_if_valid_and_its_exit_status_decides(tmp_path: Path) -> None:
     program, evil = tmp_path / "is-odd", tmp_path / "evil"
     program.write_text('#!/bin/sh\n[ "$1" = 192.0.2.7 ] && exit $(( ($2 + 1) % 2 ))\n')
     program.chmod(0o755)
@@ -160,7 +160,7 @@ def test_a_program_of_the_host_decides_if_root_put_it_there(tmp_path: Path) -> N
     assert not (tmp_path / "done").exists()
 
 
-def test_ports_that_programs_have_are_told_at_every_question_and_every_change() -> None:
+def test_ports_in_use_are_reported_on_every_request_and_every_change() -> None:
     async def look() -> None:
         async with watch() as seen:
             with listener(address="0.0.0.0") as server, listener() as hidden:
@@ -175,7 +175,7 @@ def test_ports_that_programs_have_are_told_at_every_question_and_every_change() 
     asyncio.run(look())
 
 
-def test_a_program_that_restarts_does_not_lose_its_port() -> None:
+def test_closed_port_is_reported_as_free_only_after_a_grace_period() -> None:
     async def look() -> None:
         async with watch(pace=replace(PACE, free_s=3.0)) as seen:
             with listener(address="0.0.0.0") as server:
@@ -189,7 +189,7 @@ def test_a_program_that_restarts_does_not_lose_its_port() -> None:
     asyncio.run(look())
 
 
-def test_what_is_asked_for_no_more_is_not_looked_at() -> None:
+def test_removed_check_is_no_longer_run() -> None:
     async def look() -> None:
         async with watch() as seen:
             with listener() as server, listener() as other:

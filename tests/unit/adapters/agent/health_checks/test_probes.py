@@ -14,8 +14,8 @@ import pytest
 from adapters.agent.health_checks.probes import TcpChecks, run_check_program
 
 
-def test_a_check_is_over_though_another_process_still_has_its_socket() -> None:
-    """A process that is being forked has all sockets until it runs its program, which takes a while on a busy host."""
+def test_tcp_check_completes_while_a_duplicate_of_its_socket_is_open() -> None:
+    """A forked child holds a copy of every socket until it calls exec, which can take a while on a busy host."""
     problems: list[dict[str, Any]] = []
 
     async def run() -> str:
@@ -45,7 +45,9 @@ def test_a_check_is_over_though_another_process_still_has_its_socket() -> None:
         (b"#!/no/such/shell -e\n", "its interpreter /no/such/shell is not installed"),
     ],
 )
-def test_a_script_that_cannot_run_is_explained(tmp_path: Path, script: bytes, cause: str) -> None:
+def test_check_script_with_crlf_bom_or_missing_interpreter_is_diagnosed(
+    tmp_path: Path, script: bytes, cause: str
+) -> None:
     (tmp_path / "check").write_bytes(script)
     (tmp_path / "check").chmod(0o700)
     assert cause in run_check_program(tmp_path, "check", "127.0.0.1", 80)

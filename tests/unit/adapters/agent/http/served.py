@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 class Surroundings:
-    """Stands for loop, kernel and journal: each request is done at once."""
+    """A fake event loop, kernel and journal that complete every request immediately."""
 
     history_error = ""
     name_server_namespace = None
@@ -64,7 +64,7 @@ def with_server(
     look: Callable[[Surroundings, Get], Awaitable[None]],
     book: Playbook | None = None,
 ) -> list[Event]:
-    """Run a server, and a look at it; return what it has asked for. `Get` takes a socket and a path."""
+    """Run `look` against a server and return the events that the server sent. `Get` takes a socket and a path."""
     around = Surroundings()
     if book is None:
         book = Playbook()

@@ -46,7 +46,7 @@ DATA = {
         ("{{.IPAM.None}}", "<nil>"),
     ],
 )
-def test_a_template_is_rendered_as_by_go(template: str, text: str) -> None:
+def test_template_output_matches_go(template: str, text: str) -> None:
     assert render(template, DATA) == text
 
 
@@ -74,7 +74,7 @@ def test_a_template_is_rendered_as_by_go(template: str, text: str) -> None:
         ('{{printf "%.99999999f" 1}}', "wider than"),
     ],
 )
-def test_a_wrong_template_is_told_what_is_wrong(template: str, words: str) -> None:
+def test_invalid_template_raises_an_error_that_names_the_cause(template: str, words: str) -> None:
     with pytest.raises(TemplateError, match=re.escape(words)):
         render(template, DATA)
 
@@ -96,7 +96,7 @@ WORDS = " 0" * 3_000
         "{{" * 30_000,
     ],
 )
-def test_no_template_keeps_a_thread_busy(template: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expensive_template_is_aborted_by_the_resource_limits(template: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "STEPS_MAX", limits.STEPS_MAX // 50)
     monkeypatch.setattr(limits, "GENERATED_SIZE_MAX", limits.GENERATED_SIZE_MAX // 50)
     with pytest.raises(TemplateError):
@@ -111,7 +111,7 @@ def test_no_template_keeps_a_thread_busy(template: str, monkeypatch: pytest.Monk
         ("{{" + "9" * 5_000 + "}}", "bad number"),
     ],
 )
-def test_no_template_is_nested_deeper_than_can_be_read(template: str, words: str) -> None:
+def test_excessive_nesting_and_overlong_numbers_are_rejected(template: str, words: str) -> None:
     with pytest.raises(TemplateError, match=words):
         render(template, DATA)
 
@@ -121,7 +121,7 @@ def test_all_connections_of_a_large_network_can_be_listed() -> None:
     assert render(template, LARGE).count(";") == 15_000
 
 
-def test_a_part_that_is_off_is_nothing_and_not_an_error() -> None:
+def test_disabled_report_section_evaluates_to_nil() -> None:
     template = "{{if .DNS}}on{{else}}off{{end}} {{.DNS}} {{with .DNS}}{{.Domain}}{{end}}"
     assert render(template, DATA, ("DNS",)) == "off <nil> "
     with pytest.raises(TemplateError, match="can't evaluate field Domain"):

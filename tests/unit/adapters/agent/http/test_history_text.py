@@ -1,4 +1,4 @@
-"""`weave at` and `weave why` against a history file, without an agent."""
+"""Tests `weave at` and `weave why` against a history file, without an agent."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ ADDRESS = address_of("10.32.0.7")
 
 
 class Diary:
-    """Writes facts of two hosts into a history, at seconds after a day's beginning."""
+    """Writes the facts of two hosts to a history, at times given in seconds after `DAY_MS`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -106,14 +106,14 @@ def ask(path: Path, second: int, what: str, argument: str = "") -> str:
     return at(CONFIG, path, NOW_MS, f"{DAY_MS // 1000 + second}", what, argument)
 
 
-def test_services_are_as_they_were(path: Path) -> None:
+def test_at_shows_the_services_that_existed_at_that_time(path: Path) -> None:
     before, after = (ask(path, second, "status", "services").splitlines() for second in (65, 75))
     assert before[1:] == ["# the reasons for failed health checks are not recorded"]
     assert after[2:4] == ["NAME  KIND    PORT    HOSTS  TARGETS", "web   export  80/tcp  all    app:80"]
     assert "bob defined it (service export)" in ask(path, 75, "why", "web")
 
 
-def test_status_is_as_it_was(path: Path) -> None:
+def test_at_status_shows_the_state_at_that_time(path: Path) -> None:
     early, linked, cut = (ask(path, second, "status") for second in (15, 35, 45))
     assert early.startswith(
         "# as of 2023-11-14 22:13:35 UTC on this host; the last change arrived at 2023-11-14 22:13:30\n"
@@ -126,13 +126,13 @@ def test_status_is_as_it_was(path: Path) -> None:
     assert "Status: ready" in early
 
 
-def test_the_range_is_that_of_then(path: Path) -> None:
+def test_at_status_shows_the_past_ip_range_not_the_configured_one(path: Path) -> None:
     for universe in (None, universe_of("10.99.0.0/16")):
         moved = replace(CONFIG, universe=universe)
         assert "Range: 10.32.0.0/24" in at(moved, path, NOW_MS, f"{DAY_MS // 1000 + 35}", "status", "")
 
 
-def test_the_parts_of_status_are_as_they_were(path: Path) -> None:
+def test_at_shows_past_connections_peers_targets_ipam_and_containers(path: Path) -> None:
     assert "-> 192.0.2.2:6783        established fastdp 7e:00:00:00:00:02(bob)" in ask(
         path, 35, "status", "connections"
     )
@@ -146,7 +146,7 @@ def test_the_parts_of_status_are_as_they_were(path: Path) -> None:
     assert "02:00:00:00:00:07" not in ask(path, 55, "ps")
 
 
-def test_the_report_says_as_of_when_and_takes_a_template(path: Path) -> None:
+def test_at_report_includes_as_of_and_accepts_a_template(path: Path) -> None:
     found = json.loads(ask(path, 35, "report"))
     assert found["AsOf"] == {
         "AskedMS": DAY_MS + 35_999,
@@ -161,7 +161,7 @@ def test_the_report_says_as_of_when_and_takes_a_template(path: Path) -> None:
         ask(path, 35, "report", "{{.Nothing}}")
 
 
-def test_why_at_some_time_knows_nothing_of_later(path: Path) -> None:
+def test_at_why_ignores_later_events(path: Path) -> None:
     assert "10.32.0.7 is held by web on ann\n" in ask(path, 35, "why", "10.32.0.7")
     gone_since = ask(path, 55, "why", "10.32.0.7")
     assert "10.32.0.7 is not in use\n" in gone_since
@@ -169,7 +169,7 @@ def test_why_at_some_time_knows_nothing_of_later(path: Path) -> None:
     assert "bob" not in gone_since.partition("its range")[0]
 
 
-def test_why_now_tells_who_had_it_before(path: Path) -> None:
+def test_why_lists_the_previous_holders_of_an_address(path: Path) -> None:
     found = why(CONFIG, path, NOW_MS, None, "10.32.0.7")
     text = why_text(found)
     assert text.startswith(
@@ -182,14 +182,14 @@ def test_why_now_tells_who_had_it_before(path: Path) -> None:
     assert (read["kind"], read["steps"][0]["at_ms"]) == ("address", DAY_MS + 60_000)
 
 
-def test_what_cannot_be_printed_is_not(path: Path, tmp_path: Path) -> None:
+def test_why_replaces_control_characters_in_nicknames(path: Path, tmp_path: Path) -> None:
     diary = Diary(tmp_path / "other.db")
     diary.write(1, OTHER, put(peer_key(), PeerRecord("a\x1b[2J\nb", "0.1.0", 6783, 0)))
     text = why_text(why(CONFIG, None, NOW_MS, diary.streams(), OTHER))
     assert text.startswith("a?[2J?b (7e:00:00:00:00:02) is unreachable from this host\n")
 
 
-def test_why_needs_no_history(path: Path, tmp_path: Path) -> None:
+def test_why_works_with_a_missing_or_corrupt_history(path: Path, tmp_path: Path) -> None:
     diary = Diary(tmp_path / "other.db")
     diary.write(1, ME, put(peer_key(), PeerRecord("ann", "0.1.0", 6783, 0)))
     assert why(CONFIG, None, NOW_MS, diary.streams(), "ann").headline == f"ann ({ME}) is this host"
@@ -198,7 +198,7 @@ def test_why_needs_no_history(path: Path, tmp_path: Path) -> None:
     assert any("cannot read the history" in step.text for step in found.steps)
 
 
-def test_what_cannot_be_asked_is_refused(path: Path) -> None:
+def test_at_rejects_unknown_sections_and_times_without_history(path: Path) -> None:
     with pytest.raises(UnknownSection):
         ask(path, 35, "status", "everything")
     with pytest.raises(UnknownSection):
@@ -209,11 +209,11 @@ def test_what_cannot_be_asked_is_refused(path: Path) -> None:
         at(CONFIG, path.with_name("none"), NOW_MS, "-1m", "status", "")
 
 
-# Words.
+# Argument parsing.
 
 
 class Asked(Exception):
-    """The path that was asked for."""
+    """Carries the path that was requested."""
 
 
 def asked(*words: str, verb: str = "at") -> str:
@@ -225,7 +225,7 @@ def asked(*words: str, verb: str = "at") -> str:
     return str(caught.value)
 
 
-def test_words_become_a_question() -> None:
+def test_at_and_why_arguments_are_encoded_as_query_parameters() -> None:
     assert asked("-5m", "status") == "/at?time=-5m&what=status&argument="
     assert asked("5m", "ago", "status", "ipam") == "/at?time=5m+ago&what=status&argument=ipam"
     assert asked("2026-11-25", "10:15", "ps", "web") == "/at?time=2026-11-25+10%3A15&what=ps&argument="
@@ -238,23 +238,23 @@ def test_words_become_a_question() -> None:
     "words",
     [(), ("-5m",), ("-5m", "sing"), ("-5m", "status", "a", "b"), ("-5m", "report", "-f"), ("-5m", "why"), ("ago",)],
 )
-def test_other_words_make_no_sense(words: tuple[str, ...]) -> None:
+def test_at_rejects_invalid_arguments(words: tuple[str, ...]) -> None:
     with pytest.raises(BadArguments):
         history.at(list(words), lambda *_: "")
 
 
 @pytest.mark.parametrize("words", [(), ("a", "b"), ("--yaml",), ("--json",)])
-def test_why_wants_one_word(words: tuple[str, ...]) -> None:
+def test_why_requires_exactly_one_subject(words: tuple[str, ...]) -> None:
     with pytest.raises(BadArguments):
         history.why(list(words), lambda *_: "")
 
 
-def test_ps_shows_the_containers_that_were_asked_for() -> None:
+def test_at_ps_shows_only_the_requested_containers() -> None:
     answer = "# as of then\nweb 02:00 10.1/8\ndb 02:01 10.2/8\n"
     assert history.at(["-5m", "ps", "db"], lambda *_: answer) == "# as of then\ndb 02:01 10.2/8\n"
 
 
-def test_a_refusal_is_passed_on() -> None:
+def test_at_reports_the_error_response_of_the_agent() -> None:
     def refuse(*_: str) -> str:
         raise Refused(400, "no such time")
 
@@ -262,7 +262,7 @@ def test_a_refusal_is_passed_on() -> None:
         history.at(["-5m", "status"], refuse)
 
 
-def test_without_an_agent_the_file_is_read(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_at_and_why_read_the_history_file_if_no_agent_is_running(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     options = ["--name", ME, "--docker-api=", "--ipalloc-range", str(UNIVERSE), "--data-dir", str(path.parent)]
     write_options(path.parent, options)
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(path.parent))

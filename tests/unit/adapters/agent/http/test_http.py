@@ -16,7 +16,7 @@ from core.types import RequestId
 from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 
 
-def test_the_status_is_there_before_all_is_ready_and_says_so(tmp_path: Path) -> None:
+def test_status_and_readyz_return_503_until_the_agent_is_ready(tmp_path: Path) -> None:
     async def look(around: Surroundings, get: Get) -> None:
         door = str(tmp_path / "control.sock")
         status, text = await get(door, "GET /status")
@@ -32,7 +32,7 @@ def test_the_status_is_there_before_all_is_ready_and_says_so(tmp_path: Path) -> 
     with_server(tmp_path, ("--proxy=true", "-H", "unix:///p.sock"), look)
 
 
-def test_scripts_cannot_claim_an_address_that_no_interface_can_have(tmp_path: Path) -> None:
+def test_claim_of_a_network_broadcast_or_loopback_address_returns_400(tmp_path: Path) -> None:
     async def look(_around: Surroundings, get: Get) -> None:
         door = str(tmp_path / "control.sock")
         for cidr in ("10.2.1.0/24", "10.2.1.255/24", "127.0.0.1/8"):
@@ -44,7 +44,7 @@ def test_scripts_cannot_claim_an_address_that_no_interface_can_have(tmp_path: Pa
     assert len(with_server(tmp_path, (), look)) == 3
 
 
-def test_only_who_asks_is_told_that_no_name_was_removed(tmp_path: Path) -> None:
+def test_delete_name_returns_a_remark_only_if_requested(tmp_path: Path) -> None:
     async def look(_around: Surroundings, get: Get) -> None:
         door = str(tmp_path / "control.sock")
         assert await get(door, "DELETE /name/web") == (204, "")
@@ -53,7 +53,7 @@ def test_only_who_asks_is_told_that_no_name_was_removed(tmp_path: Path) -> None:
     with_server(tmp_path, (), look)
 
 
-def test_a_second_socket_serves_everything_to_root(tmp_path: Path) -> None:
+def test_http_addr_unix_socket_serves_the_full_api_with_mode_0600(tmp_path: Path) -> None:
     second = tmp_path / "second.sock"
 
     async def look(_around: Surroundings, get: Get) -> None:
@@ -66,7 +66,7 @@ def test_a_second_socket_serves_everything_to_root(tmp_path: Path) -> None:
     assert not second.exists()
 
 
-def test_a_file_that_is_no_socket_is_left_alone(tmp_path: Path) -> None:
+def test_regular_file_at_the_socket_path_is_not_overwritten(tmp_path: Path) -> None:
     precious = tmp_path / "precious"
     precious.write_text("thesis")
 
@@ -78,7 +78,7 @@ def test_a_file_that_is_no_socket_is_left_alone(tmp_path: Path) -> None:
     assert precious.read_text() == "thesis"
 
 
-def test_the_socket_of_an_agent_that_was_killed_is_taken_over(tmp_path: Path) -> None:
+def test_stale_control_socket_is_replaced(tmp_path: Path) -> None:
     import socket
 
     with socket.socket(socket.AF_UNIX) as left:
@@ -90,7 +90,7 @@ def test_the_socket_of_an_agent_that_was_killed_is_taken_over(tmp_path: Path) ->
     with_server(tmp_path, (), look)
 
 
-def test_who_can_never_be_found_is_refused_by_name_and_not_called(tmp_path: Path) -> None:
+def test_connect_rejects_an_invalid_hostname_and_dials_the_other_peers(tmp_path: Path) -> None:
     name = "x" * 64
 
     async def look(_around: Surroundings, get: Get) -> None:
@@ -102,7 +102,7 @@ def test_who_can_never_be_found_is_refused_by_name_and_not_called(tmp_path: Path
 
 
 @pytest.mark.parametrize("option", ["--http-addr", "--status-addr", "--metrics-addr"])
-def test_no_door_at_loopback_answers_a_page_that_has_led_its_name_here(tmp_path: Path, option: str) -> None:
+def test_loopback_listeners_reject_unknown_host_headers_against_dns_rebinding(tmp_path: Path, option: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = f"127.0.0.1:{free.getsockname()[1]}"
 
@@ -116,7 +116,7 @@ def test_no_door_at_loopback_answers_a_page_that_has_led_its_name_here(tmp_path:
 
 
 @pytest.mark.parametrize("option", ["--http-addr", "--status-addr"])
-def test_beyond_loopback_only_monitors_may_use_any_name(tmp_path: Path, option: str) -> None:
+def test_wildcard_listener_accepts_any_host_header_only_for_metrics_and_readyz(tmp_path: Path, option: str) -> None:
     with socket.create_server(("", 0)) as free:
         port = free.getsockname()[1]
 
@@ -134,7 +134,7 @@ def test_beyond_loopback_only_monitors_may_use_any_name(tmp_path: Path, option: 
     with_server(tmp_path, (f"{option}=0.0.0.0:{port}", "--http-names=other,Weave.example.org"), look)
 
 
-def test_a_template_finds_the_drivers_of_docker_s_networks_or_nothing(tmp_path: Path) -> None:
+def test_report_has_docker_driver_names_only_if_the_plugin_is_enabled(tmp_path: Path) -> None:
     found = list[str]()
 
     async def look(_around: Surroundings, get: Get) -> None:

@@ -20,14 +20,14 @@ Talk = Callable[[str], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWrite
 class Clock:
     now_s = 1000.0
     heard = 0
-    """Requests that wait, of all there were."""
+    """The number of requests that have reached `/waits`."""
 
     def __call__(self) -> float:
         return self.now_s
 
 
 def with_door(look: Callable[[Talk, Clock, asyncio.Event], Awaitable[None]]) -> None:
-    """Open a door for `MAX` clients: `/` answers, `/waits` once the event is set, `/large` much."""
+    """Serve up to `MAX` clients: `/` responds at once, `/waits` once the event is set, `/large` with a large body."""
 
     async def run() -> None:
         go_on, clock = asyncio.Event(), Clock()
@@ -74,7 +74,7 @@ async def is_hung_up(reader: asyncio.StreamReader) -> bool:
 
 
 @pytest.mark.parametrize("text", ["", "GET / HTTP/1.1\r\nHost: loc"])
-def test_silent_clients_make_room_for_others(text: str) -> None:
+def test_idle_connections_are_evicted_at_the_connection_limit(text: str) -> None:
     async def look(talk: Talk, _clock: Clock, _go_on: asyncio.Event) -> None:
         silent = [await talk(text) for _ in range(MAX * 3)]
         reader, _ = await talk(get("/"))
@@ -86,7 +86,7 @@ def test_silent_clients_make_room_for_others(text: str) -> None:
     with_door(look)
 
 
-def test_who_says_half_a_request_is_hung_up_on_after_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_incomplete_requests_and_idle_keep_alive_connections_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LOOK_S", 0.01)
 
     async def look(talk: Talk, clock: Clock, _go_on: asyncio.Event) -> None:
@@ -103,7 +103,7 @@ def test_who_says_half_a_request_is_hung_up_on_after_a_while(monkeypatch: pytest
     with_door(look)
 
 
-def test_nobody_who_is_being_answered_has_to_go() -> None:
+def test_active_requests_are_not_evicted_and_a_new_client_gets_503() -> None:
     async def look(talk: Talk, clock: Clock, go_on: asyncio.Event) -> None:
         waiting = [await talk(get("/waits")) for _ in range(MAX)]
         while clock.heard < MAX:
@@ -117,7 +117,7 @@ def test_nobody_who_is_being_answered_has_to_go() -> None:
     with_door(look)
 
 
-def test_few_large_answers_wait_for_slow_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_response_gets_503_while_too_many_are_unread(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LARGE_MAX", 2)
 
     async def look(talk: Talk, _clock: Clock, _go_on: asyncio.Event) -> None:
@@ -133,12 +133,12 @@ def test_few_large_answers_wait_for_slow_readers(monkeypatch: pytest.MonkeyPatch
     with_door(look)
 
 
-def test_all_who_ask_at_once_get_one_reading_and_then_the_thread_rests() -> None:
+def test_concurrent_requests_share_one_read_and_reads_are_rate_limited() -> None:
     readings: list[int] = []
 
     async def read() -> int:
         readings.append(len(readings))
-        # As a status of a large network does.
+        # Simulate the time that the status of a large network takes.
         time.sleep(0.01)
         return readings[-1]
 

@@ -27,7 +27,7 @@ LONG_NAMES = tuple(f"{'n' * 240}{index}" for index in range(TARGETS_MAX))
     ],
     ids=("connect", "forget", "policy rm"),
 )
-def test_the_longest_list_arrives_whole(
+def test_list_of_the_maximum_length_is_not_truncated(
     tmp_path: Path, path: str, form: list[tuple[str, str]], command: Command
 ) -> None:
     async def send(_around: Surroundings, _get: Get) -> None:

@@ -65,11 +65,11 @@ def snapshot() -> Status:
     return book.replica.describe(Instant(book.now_ms, 1_700_000_000_000))
 
 
-def test_status_is_the_template_that_scripts_parse() -> None:
+def test_status_text_matches_the_format_that_scripts_parse() -> None:
     assert status_text.status_text(snapshot()) == STATUS
 
 
-def test_status_and_report_have_what_the_parts_say_and_whether_all_is_ready() -> None:
+def test_status_and_report_include_component_entries_and_readiness() -> None:
     proxy = Entry((("Service", "proxy"), ("Address", "unix:///w.sock")), "Proxy", {"Addresses": ["unix:///w.sock"]})
     assert "Service: proxy\n        Address: unix:///w.sock\n" in status_text.status_text(snapshot(), [proxy])
     found = report(snapshot(), Counters(), [proxy], is_ready=False)
@@ -77,7 +77,7 @@ def test_status_and_report_have_what_the_parts_say_and_whether_all_is_ready() ->
     assert found["Ready"] is False
 
 
-def test_one_line_per_connection() -> None:
+def test_status_connections_prints_one_line_per_connection() -> None:
     first, second = status_text.connections_text(snapshot()).splitlines()
     expected = f"<- 10.0.0.9:6783         established unencrypted fastdp {HIGH}(n9) encrypted=false mtu=1376"
     assert first == expected
@@ -86,7 +86,7 @@ def test_one_line_per_connection() -> None:
     )
 
 
-def test_peers_targets_and_shares() -> None:
+def test_status_peers_targets_and_ipam_have_the_expected_format() -> None:
     status = snapshot()
     link = f"   <- 10.0.0.9:6783         {HIGH + '()':<37} pending"
     assert status_text.peers_text(status) == f"{ME}(me)\n{link}\n"
@@ -94,7 +94,7 @@ def test_peers_targets_and_shares() -> None:
     assert status_text.ipam_text(status) == f"{ME + '(me)':<37}      256 IPs (100.0% of total) (1 active)\n"
 
 
-def test_the_shares_are_followed_by_what_is_blocked_and_why() -> None:
+def test_status_ipam_lists_pending_allocations_alarms_and_conflicts() -> None:
     status = snapshot()
     assert status.ipam is not None
     waits = (PendingStatus("web", ("10.32.0.0/24",), False, "no free address: wait for h2"),)
@@ -114,7 +114,7 @@ def test_the_shares_are_followed_by_what_is_blocked_and_why() -> None:
     )
 
 
-def test_the_report_has_the_fields_that_templates_name() -> None:
+def test_report_has_the_fields_that_templates_reference() -> None:
     found = json.loads(json.dumps(report(snapshot(), Counters())))
     assert found["Router"]["Name"] == ME
     assert found["Router"]["Targets"] == ["10.0.0.7"]
@@ -127,7 +127,7 @@ def test_the_report_has_the_fields_that_templates_name() -> None:
     assert "Proxy" not in found, "what is off is left out"
 
 
-def test_metrics_go_by_their_old_names() -> None:
+def test_metrics_keep_the_names_and_format_of_weave_net() -> None:
     status = snapshot()
     lines = Metrics().text(status, Counters()).decode().splitlines()
     assert 'weave_connections{encryption="",state="established",type="fastdp"} 1' in lines
@@ -151,7 +151,7 @@ def test_a_host_without_connections_has_series_for_established_ones_only() -> No
     assert ['state="established"' in line and line.endswith(" 0") for line in lines] == [True] * 6
 
 
-def test_a_target_that_leads_back_to_this_host_is_no_failed_connection() -> None:
+def test_connection_to_self_is_not_counted_as_failed_in_metrics() -> None:
     status = snapshot()
     own = ConnectionStatus("10.0.0.5:6783", True, "failed", None, "", f"{OURSELF}, will not retry", (), None)
     own = replace(own, code=Problem.OWN_ADDRESS)
@@ -170,7 +170,7 @@ def test_encryption_and_trusted_subnets_are_shown() -> None:
     assert (router["Encryption"], router["TrustedSubnets"]) == (True, ["10.0.0.0/8", "192.168.0.0/24"])
 
 
-def test_what_was_dropped_is_told_by_reason() -> None:
+def test_drop_counters_appear_by_reason_in_report_and_metrics() -> None:
     counters = Counters({"loop": 3}, {"input": 2}, {"datagrams not authentic": 7}, 1, "nft: is not installed")
     assert report(snapshot(), counters)["Weavenet"]["Dropped"] == {
         "Programs": {"loop": 3},
@@ -188,7 +188,7 @@ def test_what_was_dropped_is_told_by_reason() -> None:
     assert "weave_translated_connections 5" in told
 
 
-def test_each_family_has_its_own_shares_and_large_counts_stay_exact() -> None:
+def test_dual_stack_ranges_are_reported_separately_with_exact_counts() -> None:
     book = Playbook(config(universe=universe_of("10.32.0.0/24,fd00::/64")))
     book.start()
     book.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
@@ -221,7 +221,7 @@ TAKE = Allocate("c1", "")
 
 
 def ipam_block(book: Playbook) -> str:
-    """Return what `weave status` says of addresses, line by line as it is printed."""
+    """Return the IPAM section of `weave status`, exactly as it is printed."""
     shown = status_text.status_text(book.replica.describe(Instant(book.now_ms, 0)))
     start = shown.index("        Service: ipam\n")
     return shown[start : shown.index("\n\n", start) + 1]
@@ -258,9 +258,7 @@ def block_of(state: str, universe: str = "10.32.0.0/24") -> str:
         ),
     ],
 )
-def test_the_state_of_allocation_is_told_in_weave_nets_words(
-    seed: SeedMode, commands: tuple[Command, ...], state: str
-) -> None:
+def test_ipam_status_uses_the_wording_of_weave_net(seed: SeedMode, commands: tuple[Command, ...], state: str) -> None:
     book = Playbook(config(universe=UNIVERSE, seed=seed))
     book.start()
     for number, command in enumerate(commands, 1):
@@ -268,7 +266,7 @@ def test_the_state_of_allocation_is_told_in_weave_nets_words(
     assert ipam_block(book) == block_of(state)
 
 
-def test_prime_answers_with_nothing_once_the_range_is_divided() -> None:
+def test_prime_returns_an_empty_response_only_once_the_ring_exists() -> None:
     waiting = Playbook(config(universe=UNIVERSE, seed=SeedMode("consensus", count=3)))
     waiting.start()
     assert of(waiting.happens(CommandReceived(RequestId(1), Prime())), Answer) == []
@@ -277,7 +275,7 @@ def test_prime_answers_with_nothing_once_the_range_is_divided() -> None:
     assert of(ready.happens(CommandReceived(RequestId(1), Prime())), Answer) == [Answer(RequestId(1), Ok(""))]
 
 
-def test_a_range_that_is_told_anew_is_divided_anew_and_the_old_one_is_as_it_was() -> None:
+def test_changed_ip_range_starts_idle_and_the_old_range_keeps_its_leases() -> None:
     book = Playbook(config(universe=UNIVERSE, seed=SeedMode("consensus", count=1)))
     book.start()
     book.happens(CommandReceived(RequestId(1), TAKE))
@@ -291,7 +289,7 @@ def test_a_range_that_is_told_anew_is_divided_anew_and_the_old_one_is_as_it_was(
     assert [str(cidr) for cidr in book.replica.allocator.held("c1")] == ["10.32.0.1/24"]
 
 
-def test_services_have_a_block_a_part_of_the_report_and_metrics_where_there_are_any() -> None:
+def test_services_appear_in_status_report_and_metrics() -> None:
     place = EndpointStatus(address_of("10.32.0.7"), 80, ME, "")
     dead = EndpointStatus(address_of("10.32.0.8"), 80, ME, "connection refused")
     web = ServiceStatus("web", "export", "tcp", 80, (), ("web:80",), "tcp", (place, dead), "", 7)
@@ -311,7 +309,7 @@ def test_services_have_a_block_a_part_of_the_report_and_metrics_where_there_are_
         assert f"\n{line}\n" in told
 
 
-def test_what_peers_call_themselves_does_nothing_to_a_terminal_and_makes_no_lines_of_its_own() -> None:
+def test_control_characters_in_peer_nicknames_are_replaced_in_status_output() -> None:
     host = BusyHost()
     record = PeerRecord("evil\x1b]0;owned\x07\n02:00:00:00:00:77(made up)", "1", 6783, 0)
     host.hears(Origin(HIGH, 1), [put(peer_key(), record)])

@@ -34,13 +34,13 @@ NOW_MS = int(NOW.timestamp() * 1000)
         ("15:30:20", "2026-11-25T15:30:20.500"),
     ],
 )
-def test_times_that_people_type(text: str, meant: str) -> None:
+def test_relative_absolute_and_unix_times_are_parsed(text: str, meant: str) -> None:
     expected = datetime.fromisoformat(meant).replace(tzinfo=UTC)
     assert datetime.fromtimestamp(moment(text, NOW_MS) / 1000, UTC) == expected
 
 
 @pytest.mark.parametrize("text", ["15:31", "2099-01-01", "2026-11-25T15:30:22Z", "9999999999"])
-def test_the_future_is_not_known(text: str) -> None:
+def test_future_time_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="is in the future"):
         moment(text, NOW_MS)
 
@@ -63,12 +63,12 @@ def test_the_future_is_not_known(text: str) -> None:
         "٣:15",
     ],
 )
-def test_what_is_no_time_is_refused_with_the_forms(text: str) -> None:
+def test_invalid_time_is_rejected_with_the_accepted_formats(text: str) -> None:
     with pytest.raises(ValueError, match="expected 2026-11-25T10:15:00Z"):
         moment(text, NOW_MS)
 
 
-def test_any_text_is_a_time_or_refused() -> None:
+def test_random_input_parses_to_a_past_time_or_raises_value_error() -> None:
     entropy = random.Random(3)
     for _ in range(3_000):
         text = "".join(entropy.choices("0123456789-:.TZ+ smhdago\0é", k=entropy.randrange(14)))

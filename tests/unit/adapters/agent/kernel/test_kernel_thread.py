@@ -20,7 +20,7 @@ HELD = (Identity(ShortId(7)),)
 
 
 class Kernel:
-    """A kernel that cannot be looked at for some times."""
+    """A fake kernel whose first reads raise the given errors."""
 
     def __init__(self, *errors: Exception) -> None:
         self.errors = list(errors)
@@ -49,7 +49,7 @@ class Kernel:
 
 
 def outcome_of(kernel: Kernel, act: Callable[[KernelThread], None]) -> tuple[Event | BaseException, list[str]]:
-    """Return the first event or bug that is told, and what was said before."""
+    """Return the first event or exception that the thread reports, and the messages that it logged before."""
     said: list[str] = []
 
     async def test() -> Event | BaseException:
@@ -70,7 +70,7 @@ def outcome_of(kernel: Kernel, act: Callable[[KernelThread], None]) -> tuple[Eve
     return asyncio.run(test()), said
 
 
-def test_a_look_that_fails_is_taken_again_and_said(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_kernel_read_is_logged_and_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kernel_thread, "RETRY_MIN_S", 0.001)
     kernel = Kernel(*(OSError(errno.EMFILE, "too many open files") for _ in range(3)))
     told, said = outcome_of(kernel, lambda thread: thread.observe())
@@ -81,12 +81,12 @@ def test_a_look_that_fails_is_taken_again_and_said(monkeypatch: pytest.MonkeyPat
     assert "too many open files" in said[0]
 
 
-def test_a_part_is_told_as_a_part() -> None:
+def test_partial_kernel_dump_is_reported_with_its_scope() -> None:
     told, _ = outcome_of(Kernel(), lambda thread: thread.observe(HOST_SCOPE))
     assert told == KernelDumped(HELD, HOST_SCOPE)
 
 
-def test_a_bug_is_passed_on() -> None:
+def test_unexpected_exception_is_propagated_without_a_retry() -> None:
     kernel = Kernel(AssertionError("a bug"))
     told, said = outcome_of(kernel, lambda thread: thread.observe())
     assert isinstance(told, AssertionError)

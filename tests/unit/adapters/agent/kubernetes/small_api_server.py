@@ -24,14 +24,14 @@ Oddity = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def recorded(version: str) -> dict[str, Any]:
-    """Return what a server of that version has said."""
+    """Return the responses that were recorded from an API server of this version."""
     packed = (Path(__file__).parent / f"recorded-{version}.json.xz").read_bytes()
     found: dict[str, Any] = json.loads(lzma.decompress(packed))
     return found
 
 
 class SmallApiServer:
-    """Serves lists, watches and patches, and something odd when told to."""
+    """Serves lists, watches and patches, and can inject faulty responses."""
 
     def __init__(self, version: str = "1.36") -> None:
         self.recording = recorded(version)
@@ -39,14 +39,14 @@ class SmallApiServer:
         self.lists["networkpolicies"] = {"metadata": {"resourceVersion": "1"}, "items": []}
         self.lists["daemonsets"] = {"metadata": {"resourceVersion": "1"}, "items": []}
         self.asked: list[str] = []
-        """Method, path and query of each request."""
+        """The method, path and query of each request."""
         self.headers: list[dict[str, str]] = []
         self.patches: list[Json] = []
         self.odd: deque[Oddity] = deque()
-        """What answers the next requests instead."""
+        """Handlers that replace the normal ones for the next requests."""
         self.page_size = 2
         self.config_map: Json | None = None
-        """The only one there may be, `kube-system/weave-net`."""
+        """The only ConfigMap that this server supports, `kube-system/weave-net`."""
         self._changes: dict[str, list[Json]] = {name: [] for name in self.lists}
         self._changed = asyncio.Condition()
         self._watching: list[str] = []
@@ -54,7 +54,7 @@ class SmallApiServer:
 
     @property
     def access(self) -> ApiAccess:
-        """How to reach it."""
+        """Return the URL and credentials of this server."""
         return ApiAccess(self.url, token="secret")
 
     async def __aenter__(self) -> SmallApiServer:
@@ -73,13 +73,13 @@ class SmallApiServer:
         await self._runner.cleanup()
 
     async def tell(self, what: str, *events: Json) -> None:
-        """Send events to all watches of nodes or pods, those to come included."""
+        """Send events to all current and future watches of a resource."""
         async with self._changed:
             self._changes[what] += events
             self._changed.notify_all()
 
     async def watched(self, what: str) -> None:
-        """Wait until somebody watches that."""
+        """Wait until a client watches the resource."""
         async with asyncio.timeout(UNIT_TIMEOUT_S), self._changed:
             await self._changed.wait_for(lambda: what in self._watching)
 
@@ -105,7 +105,7 @@ class SmallApiServer:
         return web.json_response({"kind": "List", "metadata": meta, "items": items[begin:end]})
 
     async def _config_map(self, request: web.Request) -> web.StreamResponse:
-        """Serve one object as a real server does: it is replaced only by somebody who has seen it as it is."""
+        """Serve the ConfigMap with optimistic concurrency, like a real server: updates need the current version."""
         item = self.config_map
         if request.method == "GET":
             return web.json_response(item or {"message": "not found"}, status=404 if item is None else 200)
@@ -138,7 +138,7 @@ class SmallApiServer:
 
 
 def _is_meant(item: Json, request: web.Request) -> bool:
-    """Say whether an object is among those that a field selector asks for."""
+    """Return whether an object matches the request's field selector."""
     name, _, value = request.query.get("fieldSelector", "").partition("=")
     found: Any = item
     for part in filter(None, name.split(".")):
@@ -147,7 +147,7 @@ def _is_meant(item: Json, request: web.Request) -> bool:
 
 
 def says(text: bytes, status: int = 200) -> Oddity:
-    """Answer with some bytes."""
+    """Return a handler that responds with a fixed body and status."""
 
     async def answer(_request: web.Request) -> web.StreamResponse:
         return web.Response(body=text, status=status, content_type="application/json")

@@ -77,7 +77,7 @@ async def hang_up(request: web.Request) -> web.StreamResponse:
         (hang_up, "isconnected"),
     ],
 )
-def test_a_wrong_answer_is_an_error(
+def test_invalid_response_raises_an_api_error(
     answer: Callable[[web.Request], Awaitable[web.StreamResponse]], why: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(api_client, "ANSWER_SIZE_MAX", 1_000 if why.startswith("more") else 1_000_000)
@@ -100,7 +100,9 @@ def test_a_wrong_answer_is_an_error(
         ("x" * 2_000, 0),
     ],
 )
-def test_a_wrong_event_ends_a_watch(line: str, status: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_event_or_malformed_event_aborts_the_watch(
+    line: str, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(api_client, "EVENT_SIZE_MAX", 1_000)
 
     async def work(server: SmallApiServer, client: ApiClient) -> None:
@@ -113,7 +115,7 @@ def test_a_wrong_event_ends_a_watch(line: str, status: int, monkeypatch: pytest.
     with_client(work)
 
 
-def test_a_server_that_is_not_there_is_an_error() -> None:
+def test_refused_connection_raises_an_api_error() -> None:
     async def work(server: SmallApiServer, client: ApiClient) -> None:
         await server.__aexit__(None, None, None)
         with pytest.raises(ApiError, match="cannot connect: connection refused"):
@@ -122,7 +124,7 @@ def test_a_server_that_is_not_there_is_an_error() -> None:
     with_client(work)
 
 
-def test_a_server_that_says_nothing_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_response_timeout_raises_an_api_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(api_client, "ANSWER_S", 0.05)
 
     async def silent(_request: web.Request) -> web.StreamResponse:
@@ -141,7 +143,7 @@ def test_a_server_that_says_nothing_is_an_error(monkeypatch: pytest.MonkeyPatch)
     ("is_silent", "why"),
     [(False, "connection refused$"), (True, r"timed out \(this node calls from 127.0.0.1\).*route")],
 )
-def test_a_server_out_of_reach_is_described_for_people(
+def test_connect_error_distinguishes_refusal_from_timeout(
     monkeypatch: pytest.MonkeyPatch, is_silent: bool, why: str
 ) -> None:
     async def ask(port: int) -> None:

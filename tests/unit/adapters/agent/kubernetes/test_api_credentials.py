@@ -28,7 +28,7 @@ def written(folder: Path, text: str) -> str:
 @pytest.mark.parametrize(
     ("host", "url"), [("10.96.0.1", "https://10.96.0.1:443"), ("fd00::1", "https://[fd00::1]:443")]
 )
-def test_a_pod_uses_its_service_account_and_reads_a_new_token(tmp_path: Path, host: str, url: str) -> None:
+def test_pod_uses_its_service_account_and_rereads_a_rotated_token(tmp_path: Path, host: str, url: str) -> None:
     access = from_service_account({"KUBERNETES_SERVICE_HOST": host}, str(tmp_path))
     assert access.url == url
     with pytest.raises(AccessError, match="token cannot be read"):
@@ -41,7 +41,7 @@ def test_a_pod_uses_its_service_account_and_reads_a_new_token(tmp_path: Path, ho
         access.context()
 
 
-def test_certificates_of_old_clusters_will_do(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_x509_strict_mode_is_disabled_for_certificates_of_old_clusters(monkeypatch: pytest.MonkeyPatch) -> None:
     def as_since_python_3_13(cadata: str | None) -> ssl.SSLContext:
         made = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         made.verify_flags |= ssl.VERIFY_X509_STRICT
@@ -54,7 +54,7 @@ def test_certificates_of_old_clusters_will_do(monkeypatch: pytest.MonkeyPatch) -
     assert not context.verify_flags & ssl.VERIFY_X509_STRICT, "it demands identifiers of keys"
 
 
-def test_outside_of_pods_it_says_what_to_do() -> None:
+def test_error_outside_a_pod_suggests_the_kubeconfig_option() -> None:
     with pytest.raises(AccessError, match="name a kubeconfig with --kubeconfig"):
         from_service_account({})
 
@@ -81,12 +81,14 @@ def test_a_kubeconfig_is_read_as_json_and_as_yaml(tmp_path: Path) -> None:
         ({"users": [{"name": "u", "user": {"client-key-data": "%"}}]}, "client-key-data is no base64"),
     ],
 )
-def test_a_wrong_kubeconfig_is_an_error(tmp_path: Path, change: dict[str, object], why: str) -> None:
+def test_invalid_kubeconfig_is_rejected_with_the_cause(tmp_path: Path, change: dict[str, object], why: str) -> None:
     with pytest.raises(AccessError, match=why):
         from_kubeconfig(written(tmp_path, json.dumps({**CONFIG, **change})))
 
 
-def test_yaml_without_the_package_says_how_to_do_without(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_yaml_kubeconfig_without_pyyaml_suggests_a_kubectl_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(sys.modules, "yaml", None)
     with pytest.raises(AccessError, match="kubectl config view --raw"):
         from_kubeconfig(written(tmp_path, "a: b"))
@@ -94,6 +96,6 @@ def test_yaml_without_the_package_says_how_to_do_without(tmp_path: Path, monkeyp
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be"])
 @pytest.mark.parametrize("head", ["", "# YAML\r\n"])
-def test_a_kubeconfig_may_come_from_windows(tmp_path: Path, encoding: str, head: str) -> None:
+def test_kubeconfig_in_utf_16_or_with_a_bom_is_read(tmp_path: Path, encoding: str, head: str) -> None:
     (tmp_path / "config").write_text(head + json.dumps(CONFIG), encoding)
     assert from_kubeconfig(str(tmp_path / "config")).token == "secret"

@@ -112,7 +112,7 @@ def test_with_pods_nothing_is_discarded_and_the_alarm_outlasts_restarts(tmp_path
 
 
 @pytest.mark.usefixtures("_brief_waits")
-def test_a_start_needs_the_api_server_only_if_that_is_another_one(tmp_path: Path) -> None:
+def test_startup_requires_the_api_server_only_if_its_url_has_changed(tmp_path: Path) -> None:
     async def test(node: Node, old: SmallApiServer, new: SmallApiServer) -> None:
         assert await node.alarm_in(old, OLD) == ""
         for server in (old, new):
@@ -144,7 +144,7 @@ def test_an_interrupted_discard_is_repeated_and_keeps_the_former_peers(tmp_path:
 @pytest.mark.parametrize(
     ("incarnation", "target", "is_refused"), [(7, None, True), (8, None, False), (7, "10.0.0.9", False)]
 )
-def test_a_former_peer_is_refused_unless_it_has_started_afresh_or_was_dialled(
+def test_former_peer_is_refused_unless_it_has_a_new_incarnation_or_was_dialled(
     incarnation: int, target: str | None, is_refused: bool
 ) -> None:
     book = Playbook(config(former_peers=(FORMER_PEER,)))

@@ -15,7 +15,7 @@ from core.events import Command
 
 
 class Node:
-    """Stands for agent and plugin: it fails as often as it has failures."""
+    """A fake agent and CNI plugin that fail once for each queued refusal or failure."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -49,7 +49,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
     return Node(tmp_path)
 
 
-def test_a_node_has_its_address_before_pods_can_come(node: Node) -> None:
+def test_cni_config_is_written_only_after_the_node_is_exposed(node: Node) -> None:
     node.refusals = ["no agreement on the addresses"]
     node.failures = [CniError(TRY_AGAIN, "no address yet")]
     node.offer("10.32.0.1/12")
@@ -61,7 +61,7 @@ def test_a_node_has_its_address_before_pods_can_come(node: Node) -> None:
     ]
 
 
-def test_a_node_gets_another_address_than_one_that_somebody_has(node: Node) -> None:
+def test_node_falls_back_to_any_address_if_the_requested_one_is_in_use(node: Node) -> None:
     node.failures = [CniError(REFUSED, "a pod has it")]
     node.offer("10.32.0.1/12")
     assert node.exposed == [""]

@@ -27,7 +27,7 @@ ALL = [(f"dkk{number}", (f"10.98.0.{number}",)) for number in (1, 2, 3)]
 
 
 class Lab:
-    """A server, an agent on one of its nodes, and a replica that writes down what it is told."""
+    """An API server, an agent on one of its nodes, and a fake replica that records the events that it receives."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("version", ["1.20", "1.36"])
-def test_all_nodes_are_reported_and_this_one_says_that_its_network_is_there(version: str) -> None:
+def test_all_nodes_are_reported_and_network_unavailable_is_cleared(version: str) -> None:
     async def work(lab: Lab) -> None:
         await lab.until(lambda: lab.lists and lab.server.patches)
         (found,) = lab.lists
@@ -127,7 +127,7 @@ def test_all_nodes_are_reported_and_this_one_says_that_its_network_is_there(vers
     with_lab(work, version)
 
 
-def test_the_server_keeps_how_the_range_is_divided_and_gets_it_back_if_it_has_lost_it() -> None:
+def test_range_division_is_stored_in_the_config_map_and_restored_if_deleted() -> None:
     names = ("0a:00:00:00:00:01",)
 
     async def work(lab: Lab) -> None:
@@ -143,7 +143,7 @@ def test_the_server_keeps_how_the_range_is_divided_and_gets_it_back_if_it_has_lo
     with_lab(work, universe="10.32.0.0/12")
 
 
-def test_a_server_that_keeps_no_division_is_an_alarm() -> None:
+def test_invalid_range_division_in_the_config_map_raises_an_alarm() -> None:
     async def work(lab: Lab) -> None:
         await lab.until(lambda: lab.agent.alarm())
         assert "no pod gets an address before it does: apply the manifest of this version" in lab.agent.alarm()
@@ -152,7 +152,7 @@ def test_a_server_that_keeps_no_division_is_an_alarm() -> None:
     with_lab(work, universe="10.32.0.0/12", kept="somebody")
 
 
-def test_heartbeats_are_no_news_and_a_deleted_node_is() -> None:
+def test_node_heartbeat_is_ignored_and_node_deletion_is_reported() -> None:
     async def work(lab: Lab) -> None:
         await lab.until(lambda: lab.lists)
         first, _, last = lab.server.lists["nodes"]["items"]
@@ -167,7 +167,7 @@ def test_heartbeats_are_no_news_and_a_deleted_node_is() -> None:
     with_lab(work)
 
 
-def test_the_replica_gets_a_fresh_list_when_it_wants_one() -> None:
+def test_nodes_are_relisted_when_the_replica_requests_it() -> None:
     async def work(lab: Lab) -> None:
         await lab.until(lambda: lab.lists)
         lab.wants_nodes = True
@@ -178,7 +178,7 @@ def test_the_replica_gets_a_fresh_list_when_it_wants_one() -> None:
 
 
 @pytest.mark.parametrize("version", ["1.20", "1.36"])
-def test_labels_and_named_ports_of_pods_here_are_published_and_known_to_the_plugin(version: str) -> None:
+def test_labels_and_named_ports_of_local_pods_are_published_and_cached(version: str) -> None:
     async def work(lab: Lab) -> None:
         events = lab.server.recording["pod-events"]
         here = [event for event in events if event["object"].get("spec", {}).get("nodeName") == NODE]
@@ -197,7 +197,7 @@ def test_labels_and_named_ports_of_pods_here_are_published_and_known_to_the_plug
     with_lab(work, version)
 
 
-def test_a_pod_that_no_watch_has_shown_yet_is_asked_for() -> None:
+def test_pod_missing_from_the_watch_cache_is_fetched_from_the_api_server() -> None:
     async def work(lab: Lab) -> None:
         (web, *_) = [event["object"] for event in lab.server.recording["pod-events"]]
         lab.server.lists["pods"]["items"] = [web]
@@ -210,7 +210,7 @@ def test_a_pod_that_no_watch_has_shown_yet_is_asked_for() -> None:
     with_lab(work)
 
 
-def test_without_the_server_a_pod_of_the_journal_can_restart_and_others_wait() -> None:
+def test_only_journalled_pods_are_resolved_while_the_api_server_is_down() -> None:
     async def work(lab: Lab) -> None:
         await lab.server.__aexit__(None, None, None)
         lab.published = [SetWorkload("old", "default", "web", "u1", ("app=web",), ())]
@@ -225,7 +225,7 @@ def test_without_the_server_a_pod_of_the_journal_can_restart_and_others_wait() -
 
 
 def annotations(uid: str) -> dict[str, str]:
-    """Return those of a pod that kubelet has made of a file, or of one that says so."""
+    """Return the annotations of a kubelet's mirror pod, which any other pod can forge."""
     return {"kubernetes.io/config.hash": uid, "kubernetes.io/config.mirror": uid}
 
 
@@ -234,7 +234,7 @@ def pod_named(namespace: str, name: str, uid: str, *, claims: str = "", app: str
     return {"metadata": about | ({"annotations": annotations(claims)} if claims else {}), "spec": {"nodeName": NODE}}
 
 
-def test_only_kubelet_s_copies_of_static_pods_have_the_identity_that_an_annotation_says() -> None:
+def test_config_hash_annotation_overrides_the_uid_only_for_mirror_pods() -> None:
     forged = pod_named("evil", "x", "u-x")
     forged["metadata"]["annotations"] = {"kubernetes.io/config.hash": "u1"}
     found = pod_of(forged)
@@ -242,7 +242,7 @@ def test_only_kubelet_s_copies_of_static_pods_have_the_identity_that_an_annotati
     assert found.uid == "u-x"
 
 
-def test_a_pod_that_says_it_is_another_one_is_ignored() -> None:
+def test_pod_that_forges_the_uid_of_another_pod_is_ignored() -> None:
     async def work(lab: Lab) -> None:
         async def tell(kind: str, pod: dict[str, Any]) -> None:
             await lab.server.tell("pods", {"type": kind, "object": pod})
@@ -267,8 +267,8 @@ def test_a_pod_that_says_it_is_another_one_is_ignored() -> None:
 
 @pytest.mark.parametrize("is_first", [True, False])
 @pytest.mark.parametrize("is_published", [True, False])
-def test_the_order_of_a_list_does_not_say_whose_an_identity_is(is_first: bool, is_published: bool) -> None:
-    """After a restart, what was published counts: two static pods have nothing else to tell them apart."""
+def test_forged_pod_uid_is_ignored_regardless_of_list_order(is_first: bool, is_published: bool) -> None:
+    """After a restart, the published workload decides, because nothing else distinguishes two static pods."""
     real = pod_named("shop", "web", "u-of-the-server" if is_published else "u1", claims="u1" if is_published else "")
     forged = pod_named("evil", "x", "u-x", claims="u1", app="admin")
     last = pod_named("shop", "last", "u2")
@@ -283,7 +283,7 @@ def test_the_order_of_a_list_does_not_say_whose_an_identity_is(is_first: bool, i
     with_lab(work, published=(SetWorkload("c1", "shop", "web", "u1"),) if is_published else ())
 
 
-def test_of_two_static_pods_with_one_identity_the_runtime_knows_which_is_which() -> None:
+def test_uid_conflict_between_static_pods_is_resolved_by_the_cni_request() -> None:
     pods = [pod_named("evil", "x", "u-x", claims="u1"), pod_named("shop", "web", "u-of-the-server", claims="u1")]
 
     async def work(lab: Lab) -> None:
@@ -297,8 +297,8 @@ def test_of_two_static_pods_with_one_identity_the_runtime_knows_which_is_which()
     with_lab(work)
 
 
-def test_a_static_pod_is_published_by_the_identity_with_which_it_restarts() -> None:
-    """Without the server, only the journal says which labels it has."""
+def test_static_pod_is_published_under_its_kubelet_uid() -> None:
+    """While the API server is down, the journal is the only source of the pod's labels."""
     about = {"namespace": "default", "name": "web-n2", "uid": "u-of-the-server", "resourceVersion": "100001"}
     about |= {"labels": {"app": "web"}, "annotations": annotations("u-of-kubelet")}
 
@@ -316,7 +316,7 @@ def test_a_static_pod_is_published_by_the_identity_with_which_it_restarts() -> N
     with_lab(later, published=(published,))
 
 
-def test_a_pod_of_the_journal_is_known_when_its_old_container_is_forgotten() -> None:
+def test_journalled_pod_is_still_resolved_after_its_old_container_is_removed() -> None:
     web = SetWorkload("old", "default", "web", "u1", ("app=web",), ())
 
     async def work(lab: Lab) -> None:
@@ -327,7 +327,7 @@ def test_a_pod_of_the_journal_is_known_when_its_old_container_is_forgotten() -> 
     with_lab(work, published=(web,))
 
 
-def test_a_server_that_is_slow_does_not_keep_the_plugin_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pod_lookup_times_out_if_the_api_server_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_agent, "WORKLOAD_TIMEOUT_S", 0.05)
 
     async def work(lab: Lab) -> None:
@@ -344,7 +344,7 @@ def test_a_server_that_is_slow_does_not_keep_the_plugin_waiting(monkeypatch: pyt
     with_lab(work)
 
 
-def test_it_goes_on_when_the_server_was_away_has_forgotten_or_answers_with_old_data() -> None:
+def test_watch_recovers_from_410_gone_and_ignores_a_stale_list() -> None:
     async def work(lab: Lab) -> None:
         await lab.server.watched("nodes")
         await lab.server.watched("pods")
@@ -365,7 +365,7 @@ def test_it_goes_on_when_the_server_was_away_has_forgotten_or_answers_with_old_d
     with_lab(work)
 
 
-def test_labels_that_change_while_the_server_is_asked_count() -> None:
+def test_label_update_during_a_pod_lookup_overrides_the_stale_response() -> None:
     def pod(version: str, app: str) -> dict[str, Any]:
         about = {"namespace": "shop", "name": "web", "uid": "u1", "resourceVersion": version, "labels": {"app": app}}
         return {"metadata": about, "spec": {"nodeName": NODE}}
@@ -386,7 +386,7 @@ def test_labels_that_change_while_the_server_is_asked_count() -> None:
     with_lab(work)
 
 
-def test_policies_are_reported_whole_and_then_as_they_change() -> None:
+def test_policies_are_reported_in_full_and_then_incrementally() -> None:
     policy = {"metadata": {"name": "p", "namespace": "shop", "resourceVersion": "2"}, "spec": {"podSelector": {}}}
 
     def listed(lab: Lab) -> list[PoliciesListed]:
@@ -409,7 +409,7 @@ def test_policies_are_reported_whole_and_then_as_they_change() -> None:
     with_lab(work)
 
 
-def test_an_answer_that_is_no_list_does_not_count_as_an_empty_one() -> None:
+def test_malformed_list_response_is_not_treated_as_an_empty_list() -> None:
     async def run() -> None:
         async with SmallApiServer() as server:
             server.odd += [says(b"{}")] * 5
@@ -424,7 +424,7 @@ def test_an_answer_that_is_no_list_does_not_count_as_an_empty_one() -> None:
     asyncio.run(run())
 
 
-def test_garbage_is_waited_out() -> None:
+def test_node_list_is_retried_after_malformed_responses() -> None:
     async def work(lab: Lab) -> None:
         await lab.until(lambda: lab.lists)
 

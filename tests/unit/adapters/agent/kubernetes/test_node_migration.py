@@ -1,4 +1,4 @@
-"""The parts of a node's migration from Weave Net that need no kernel."""
+"""Tests the parts of a node's migration from Weave Net that need no kernel."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_a_pod_does_not_get_the_labels_of_the_previous_holder_of_its_address() -
 
 
 @pytest.mark.usefixtures("cni_cache")
-def test_a_pod_that_was_replaced_under_its_name_counts_as_deleted() -> None:
+def test_pod_recreated_with_the_same_name_counts_as_deleted() -> None:
     successor = pod("new")
     successor["metadata"]["uid"] = "another"
     (found,) = sandboxes.identify([INTERFACE], LEASES, [successor])
@@ -66,7 +66,7 @@ def test_a_node_with_a_pod_that_cannot_be_adopted_is_refused(cni_cache: Path) ->
         sandboxes.identify([INTERFACE], LEASES, [pod("new")])
 
 
-def test_the_state_counts_only_for_its_own_migration(tmp_path: Path) -> None:
+def test_saved_node_state_is_loaded_only_for_the_same_migration(tmp_path: Path) -> None:
     assert state.load(tmp_path, "one") is None
     pods = (OldPod(INTERFACE, SetWorkload("abc123", "shop", "new", "uid-new", ("app=new",))),)
     saved = NodeState("one", "02:00:00:00:00:01", ((1, 5),), pods, is_gateway=True)
@@ -77,7 +77,7 @@ def test_the_state_counts_only_for_its_own_migration(tmp_path: Path) -> None:
         state.load(tmp_path, "one")
 
 
-def test_the_cni_plugin_of_weave_net_can_be_put_back(tmp_path: Path) -> None:
+def test_cni_plugin_of_weave_net_can_be_replaced_and_restored(tmp_path: Path) -> None:
     with pytest.raises(Failure, match="CNI plugin is not in"):
         old_add_on.replace_plugin(tmp_path)
     (tmp_path / "weave-plugin-2.8.1").write_text("theirs")
@@ -107,7 +107,7 @@ def test_the_final_drop_rule_is_removed_only_together_with_weave_npc() -> None:
     assert deleted(":WEAVE-NPC - [0:0]", "-A FORWARD -o weave -j WEAVE-NPC", drop) == ["WEAVE-NPC", "DROP"]
 
 
-def test_remote_pods_follow_an_address_from_one_pod_to_the_next() -> None:
+def test_remote_pod_watch_tracks_an_address_that_is_reused_by_another_pod() -> None:
     async def scenario() -> None:
         events = asyncio.Queue[RemotePodsListed]()
         first, second = pod("first", "10.32.0.7"), pod("second", "10.32.0.7")

@@ -28,7 +28,7 @@ def write(folder: Path, files: dict[str, str]) -> None:
 
 @pytest.fixture
 def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """That of a node on which containerd runs."""
+    """Return the root directory of a fake node that runs containerd."""
     made = tmp_path / "1/root"
     (made / "usr").mkdir(parents=True)
     write(tmp_path, {"00/comm": "containerd\n", "00/cmdline": "", "00/ns/net": "", f"{os.getppid()}/cmdline": SHIM})
@@ -46,7 +46,7 @@ def alarm(root: Path, *with_host_port: str) -> str:
     return plugins.alarm()
 
 
-def test_no_folder_of_a_distribution_is_made(root: Path) -> None:
+def test_install_creates_no_directories_under_usr(root: Path) -> None:
     assert alarm(root) == ""
     assert not any((root / "usr").iterdir())
     assert (root / "run" / install.READY).exists()
@@ -61,13 +61,15 @@ def test_no_folder_of_a_distribution_is_made(root: Path) -> None:
         ({"etc/cni/net.d/10-weave.conflist": '{"plugins": [{"type": "portmap"}]}'}, "names the plugin portmap"),
     ],
 )
-def test_what_the_runtime_does_not_find_is_an_alarm(root: Path, files: dict[str, str], says: str) -> None:
+def test_plugin_or_config_that_the_runtime_cannot_find_raises_an_alarm(
+    root: Path, files: dict[str, str], says: str
+) -> None:
     write(root, files)
     assert says in alarm(root)
 
 
 @pytest.mark.parametrize("text", [f'grpc.address = "/run/other.sock"\n{CNI}bin_dir = "/srv"', "[", "plugins = 5"])
-def test_another_containerd_and_a_broken_file_say_nothing(root: Path, text: str) -> None:
+def test_unrelated_or_invalid_containerd_config_raises_no_alarm(root: Path, text: str) -> None:
     write(root, {CONFIG: text})
     assert alarm(root) == ""
 
@@ -80,7 +82,7 @@ def test_the_socket_of_containerd_is_found_in_version_4_of_its_configuration(roo
     assert "looks for plugins in /srv," in alarm(root)
 
 
-def test_cri_o_finds_the_plugin_and_a_link_to_portmap_in_its_own_folder(root: Path, tmp_path: Path) -> None:
+def test_cri_o_plugin_directory_is_used_and_a_portmap_symlink_is_followed(root: Path, tmp_path: Path) -> None:
     write(tmp_path, {"00/comm": "crio\n", f"{os.getppid()}/cmdline": "conmon"})
     write(root, {"etc/crio/crio.conf.d/a": 'crio.network.plugin_dirs = ["/usr/libexec/cni"]', "srv/all": ""})
     (root / "usr/libexec/cni").mkdir(parents=True)

@@ -21,12 +21,12 @@ UNKNOWN = ApiError("not found", 404)
 
 
 class Server(ApiClient):
-    """Has one ClusterNetworkPolicy, and answers questions for that kind with errors first."""
+    """Serves one ClusterNetworkPolicy, but fails the first requests for that kind."""
 
     def __init__(self, *errors: ApiError | None) -> None:
         super().__init__(ApiAccess("http://127.0.0.1"))
         self.errors = list(errors)
-        """One for each question, lists and watches alike; None for an answer."""
+        """One entry for each list or watch request; None lets the request succeed."""
 
     async def items(self, path: str, selector: str = "") -> tuple[list[Json], str]:
         if not path.endswith(CLUSTER):
@@ -54,7 +54,7 @@ def names(event: PoliciesListed) -> list[str]:
 
 
 def followed(server: Server, is_enough: Callable[[list[PoliciesListed]], bool]) -> tuple[list[list[str]], list[str]]:
-    """Return the policies of each report until there are enough of them, and the troubles that are left."""
+    """Collect reports until `is_enough`; return the policy names in each, and the problems that remain."""
 
     async def run() -> tuple[list[list[str]], list[str]]:
         told: list[PoliciesListed] = []
@@ -77,23 +77,23 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(policy_watcher, "DOUBT_S", 0.001)
 
 
-def test_a_server_that_was_away_and_does_not_know_the_kind_is_no_trouble() -> None:
+def test_api_error_is_cleared_once_the_server_returns_404_for_the_crd() -> None:
     server = Server(ApiError("refused"), *[UNKNOWN] * 100_000)
     assert followed(server, bool) == ([[]], [])
 
 
-def test_policies_stay_while_a_server_that_has_just_begun_does_not_know_their_kind() -> None:
+def test_cluster_policies_survive_a_transient_404_from_a_restarting_server() -> None:
     server = Server(None, UNKNOWN, None)
     assert followed(server, lambda told: len(told) == 2) == ([["p"], ["p"]], [])
 
 
-def test_policies_go_when_their_kind_stays_away() -> None:
+def test_cluster_policies_are_removed_after_persistent_404s() -> None:
     server = Server(None, *[UNKNOWN] * 100_000)
     assert followed(server, lambda told: len(told) == 2) == ([["p"], []], [])
 
 
 class NewerServer(Server):
-    """Has the kind only in a version whose policies cannot be read here, beside a version with other kinds."""
+    """Serves the kind only in an unsupported API version; the other version has only other kinds."""
 
     async def read(self, path: str) -> Json:
         versions = [{"version": "v1alpha1"}, {"version": "v2"}]
@@ -105,7 +105,7 @@ class NewerServer(Server):
         return await super().items(path)
 
 
-def test_a_new_agent_keeps_the_copies_of_policies_that_it_cannot_read_in_a_newer_version() -> None:
+def test_unsupported_crd_version_keeps_replicated_policies_and_raises_an_alarm() -> None:
     async def run() -> None:
         told = asyncio.Queue[PoliciesListed]()
         watch = PolicyWatch(NewerServer(), told.put_nowait, lambda *_: None, lambda key: f"copy of {key}")
@@ -118,7 +118,7 @@ def test_a_new_agent_keeps_the_copies_of_policies_that_it_cannot_read_in_a_newer
 
 
 class BetaServer(Server):
-    """Has the kind only as v1beta1."""
+    """Serves the kind only as v1beta1."""
 
     async def read(self, path: str) -> Json:
         return {"versions": [{"version": "v1beta1"}], "resources": [{"name": CLUSTER}]}
@@ -129,7 +129,7 @@ class BetaServer(Server):
         return await super().items(path)
 
 
-def test_v1beta1_is_followed_without_an_alarm() -> None:
+def test_v1beta1_cluster_policies_are_watched_without_an_alarm() -> None:
     async def run() -> None:
         told = asyncio.Queue[PoliciesListed]()
         watch = PolicyWatch(BetaServer(), told.put_nowait, lambda *_: None, lambda _key: "a copy")
@@ -142,7 +142,7 @@ def test_v1beta1_is_followed_without_an_alarm() -> None:
 
 
 @pytest.mark.parametrize("hint", [ClusterPolicyHints(is_writer=True), ClusterPolicyHints(copies=("policy//p",))])
-def test_a_node_of_a_large_cluster_polls_again_only_as_the_writer_or_when_a_copy_appears(
+def test_large_cluster_node_polls_for_the_crd_only_as_writer_or_if_a_copy_appears(
     hint: ClusterPolicyHints,
 ) -> None:
     async def run() -> None:

@@ -17,7 +17,7 @@ A, B = "0a:00:00:00:00:01", "0a:00:00:00:00:02"
 
 
 def kept(*steps: tuple[str, ...], item: dict[str, Any] | None = None, odd: tuple[Any, ...] = ()) -> list[Any]:
-    """Let nodes propose one after the other; return what each gets, and the object at the end."""
+    """Submit proposals in order; return the division that each node gets, followed by the final ConfigMap."""
 
     async def run() -> list[Any]:
         async with SmallApiServer() as server:
@@ -32,14 +32,14 @@ def kept(*steps: tuple[str, ...], item: dict[str, Any] | None = None, odd: tuple
     return asyncio.run(run())
 
 
-def test_the_first_proposal_counts() -> None:
+def test_first_proposed_range_division_wins() -> None:
     *found, item = kept((), (A, B), (B,), ())
     assert found == [(), (A, B), (A, B), (A, B)]
     assert item["data"] == {"divided-among.10.32.0.0_12_fd00___64": f"{A} {B}"}
 
 
-def test_what_else_is_there_stays() -> None:
-    """Weave Net's add-on has an object of this name, too."""
+def test_other_config_map_keys_and_annotations_are_preserved() -> None:
+    """Weave Net's add-on uses a ConfigMap of the same name."""
     about = {"name": "weave-net", "resourceVersion": "5", "annotations": {"kube-peers.weave.works/peers": "{}"}}
     item = {"metadata": about, "data": {"divided-among.10.32.0.0_12": B}}
     found, after = kept((A,), item=item)
@@ -48,14 +48,14 @@ def test_what_else_is_there_stays() -> None:
     assert after["metadata"]["annotations"] == about["annotations"]
 
 
-def test_a_node_that_was_slower_gets_what_the_other_one_wrote() -> None:
+def test_node_that_loses_the_write_race_adopts_the_winning_division() -> None:
     async def run() -> None:
         async with SmallApiServer() as server:
             server.config_map = {"metadata": {"resourceVersion": "5"}}
             one, other = ApiClient(server.access), ApiClient(server.access)
 
             async def late(request: web.Request) -> web.StreamResponse:
-                # Both have read the same version by now.
+                # Both nodes read the same resource version.
                 old = web.json_response(server.config_map)
                 assert await keep(other, RANGE, (B,)) == (B,)
                 return old
@@ -68,7 +68,7 @@ def test_a_node_that_was_slower_gets_what_the_other_one_wrote() -> None:
     asyncio.run(run())
 
 
-def test_names_that_are_none_and_refusals_are_errors() -> None:
+def test_invalid_peer_names_and_403_responses_raise_api_errors() -> None:
     with pytest.raises(ApiError, match="has no names of peers, but 'somebody else'"):
         kept((A,), item={"data": {"divided-among.10.32.0.0_12_fd00___64": "somebody else"}})
     with pytest.raises(ApiError, match="it answers 403"):

@@ -13,7 +13,7 @@ from adapters.agent.kubernetes.service_ranges import ServiceRanges
     ("first", "is_alarm"),
     [("10.43.0.1", True), ("fd00::1", True), ("10.96.0.1", False), ("api.example", False), ("", False)],
 )
-def test_the_first_service_stands_for_a_range_that_is_not_listed(first: str, is_alarm: bool) -> None:
+def test_api_service_ip_inside_the_pod_range_raises_an_alarm(first: str, is_alarm: bool) -> None:
     client = ApiClient(ApiAccess("http://127.0.0.1"))
     ranges = ServiceRanges(client, ("10.32.0.0/12", "fd00::/64"), {"KUBERNETES_SERVICE_HOST": first})
     assert bool(ranges.alarm()) == is_alarm

@@ -21,18 +21,18 @@ THERE = {"name": "weave-net", "uid": "1"}
         ("ADDED", THERE, False),
         ("MODIFIED", THERE, False),
         ("DELETED", THERE, True),
-        # By kubectl delete --cascade=foreground: the pods go first.
+        # `kubectl delete --cascade=foreground` deletes the pods first.
         (
             "MODIFIED",
             {**THERE, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["foregroundDeletion"]},
             True,
         ),
-        # By --cascade=orphan: the pods stay.
+        # `--cascade=orphan` keeps the pods.
         ("MODIFIED", {**THERE, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["orphan"]}, False),
         ("DELETED", {**THERE, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["orphan"]}, False),
     ],
 )
-def test_a_node_is_cleaned_only_if_the_daemon_set_goes_with_its_pods(
+def test_daemon_set_deletion_is_final_unless_its_pods_are_orphaned(
     kind: str, about: dict[str, object], expected: bool
 ) -> None:
     assert is_final_deletion(kind, {"metadata": about}) == expected
@@ -44,7 +44,7 @@ def test_an_agent_without_a_daemon_set_never_cleans_its_host(tmp_path: Path) -> 
     assert is_removed({"WEAVE_RUNTIME_DIR": str(tmp_path), VARIABLE: "kube-system/weave-net"})
 
 
-def test_directories_are_emptied_and_what_links_lead_to_stays(tmp_path: Path) -> None:
+def test_emptying_a_directory_does_not_follow_symlinks(tmp_path: Path) -> None:
     elsewhere, data = tmp_path / "elsewhere", tmp_path / "data"
     (data / "shim").mkdir(parents=True)
     (data / "shim" / "file").touch()
@@ -60,7 +60,7 @@ def test_directories_are_emptied_and_what_links_lead_to_stays(tmp_path: Path) ->
     ("status", "comes_back", "is_cleaned"),
     [(401, False, True), (403, False, True), (200, False, False), (503, False, False), (401, True, False)],
 )
-def test_a_node_is_cleaned_only_if_the_rights_are_gone_and_no_daemon_set_comes(
+def test_node_is_cleaned_only_if_access_is_revoked_and_no_daemon_set_reappears(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, comes_back: bool, is_cleaned: bool
 ) -> None:
     monkeypatch.setattr(uninstall, "ASK_S", 20.0 if comes_back else 0.2)

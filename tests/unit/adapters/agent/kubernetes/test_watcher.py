@@ -14,7 +14,7 @@ from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
 class SlowServer(ApiClient):
-    """Answers to a list when it is told to."""
+    """Responds to a list request only once `may_answer` is set."""
 
     def __init__(self) -> None:
         super().__init__(ApiAccess("http://127.0.0.1"))
@@ -32,7 +32,7 @@ class SlowServer(ApiClient):
 
 
 class FlakyServer(ApiClient):
-    """Breaks off each watch after one change."""
+    """Resets each watch after one event."""
 
     def __init__(self) -> None:
         super().__init__(ApiAccess("http://127.0.0.1"))
@@ -45,7 +45,7 @@ class FlakyServer(ApiClient):
         raise ApiError("connection reset")
 
 
-def test_a_watch_that_has_told_something_begins_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backoff_is_reset_after_a_watch_delivers_an_event(monkeypatch: pytest.MonkeyPatch) -> None:
     waits: list[float] = []
 
     async def pause(least_s: float) -> None:
@@ -69,7 +69,7 @@ def test_a_watch_that_has_told_something_begins_again_soon(monkeypatch: pytest.M
 
 
 class BriefServer(FlakyServer):
-    """Ends each watch at once, as planned; the last one stays."""
+    """Closes each watch immediately and without an error, except for the fourth, which stays open."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -83,7 +83,7 @@ class BriefServer(FlakyServer):
 
 
 @pytest.mark.parametrize(("is_long", "pauses"), [(True, 0), (False, 3)])
-def test_a_watch_that_has_lasted_is_followed_by_the_next_at_once(
+def test_watch_restarts_without_delay_only_if_it_was_long_lived(
     monkeypatch: pytest.MonkeyPatch, is_long: bool, pauses: int
 ) -> None:
     waits: list[float] = []
@@ -109,7 +109,7 @@ def test_a_watch_that_has_lasted_is_followed_by_the_next_at_once(
     assert len(waits) == pauses
 
 
-def test_a_list_that_takes_long_is_not_begun_again() -> None:
+def test_relist_request_does_not_restart_a_list_in_progress() -> None:
     async def run() -> None:
         server, listed = SlowServer(), asyncio.Event()
         nodes = watcher.Watcher(

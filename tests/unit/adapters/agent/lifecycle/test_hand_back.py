@@ -42,7 +42,7 @@ def install(directory: Path, program: str, output: str) -> None:
         ("no-init-system", "stopping", False),
     ],
 )
-def test_the_init_system_decides(
+def test_addresses_are_handed_back_only_if_the_init_system_reports_a_shutdown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, program: str, output: str, is_shutdown: bool
 ) -> None:
     install(tmp_path, program, output)

@@ -1,4 +1,4 @@
-"""A process raises its limit of open files as far as the host allows."""
+"""Tests that a process raises its soft limit on open files as far as needed, up to the hard limit."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from adapters.agent.lifecycle.open_file_limit import WANTED, raise_limit
     ("before", "after"),
     [((1_024, 4_096), 4_096), ((1_024, 1 << 20), WANTED), ((1 << 20, 1 << 20), 1 << 20), ((1_024, 1_024), 1_024)],
 )
-def test_the_limit_rises_as_far_as_the_host_lets_it(
+def test_soft_open_file_limit_is_raised_within_the_hard_limit_and_never_lowered(
     monkeypatch: pytest.MonkeyPatch, before: tuple[int, int], after: int
 ) -> None:
     limits = [before]

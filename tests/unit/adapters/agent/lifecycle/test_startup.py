@@ -66,7 +66,7 @@ def test_the_unit_gets_options_and_variables_but_no_password(env: dict[str, str]
     assert startup.resolve([], {}, env, is_awaited=False).args == [], "another unit of this name has launched it"
 
 
-def test_only_the_agent_that_a_launch_waits_for_takes_its_peers(env: dict[str, str]) -> None:
+def test_only_the_first_agent_after_a_launch_reports_readiness_and_does_not_resume(env: dict[str, str]) -> None:
     saved_config.write_unit_launch(launch_of(["host1"], env), None)
     systemd_unit.RUNTIME.mkdir()
     os.mkfifo(systemd_unit.RUNTIME / systemd_unit.ANSWER)
@@ -100,9 +100,7 @@ def test_a_resumed_agent_dials_the_peers_of_the_launch_until_the_journal_has_the
     assert (config.targets, config.resume) == (("host1", "host2"), uses_journal)
 
 
-def test_a_host_that_joined_keeps_its_key_under_any_supervisor_but_not_in_a_pod(
-    env: dict[str, str], tmp_path: Path
-) -> None:
+def test_saved_key_is_used_unless_in_a_pod_or_a_password_is_supplied(env: dict[str, str], tmp_path: Path) -> None:
     del env["NOTIFY_SOCKET"]
     saved_config.update(tmp_path, lambda _: SavedConfig(encryption=Encryption.REQUIRED).with_key(KEY))
     assert startup.resolve([], {}, env, is_awaited=False).key == KEY
@@ -112,7 +110,7 @@ def test_a_host_that_joined_keeps_its_key_under_any_supervisor_but_not_in_a_pod(
     assert (supplied.key, supplied.saves_key) == (stretched("other"), False)
 
 
-def test_a_skipped_password_stops_all_but_a_host_that_already_runs_unencrypted(
+def test_skipped_password_line_is_fatal_unless_the_host_already_runs_unencrypted(
     env: dict[str, str], tmp_path: Path
 ) -> None:
     etc_default_weave.FILE.write_text("export WEAVE_PASSWORD=secret\n")

@@ -11,7 +11,7 @@ LOOPBACK = "127.0.0.1"
 
 
 async def greeted(port: int, key: bytes | None = None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connect and carry out the handshake."""
+    """Connect and perform the handshake."""
     reader, writer = await asyncio.open_connection(LOOPBACK, port)
     outcome = await greet(reader, writer, key)
     assert isinstance(outcome, HandshakeSucceeded), outcome
@@ -21,5 +21,5 @@ async def greeted(port: int, key: bytes | None = None) -> tuple[asyncio.StreamRe
 async def greet(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, key: bytes | None = None, *, is_dialler: bool = True
 ) -> HandshakeSucceeded | Refused:
-    """Carry out the handshake on a connection."""
+    """Perform the handshake on an open connection."""
     return await Authenticator(key).authenticate(reader, writer, LOOPBACK, is_dialler=is_dialler)

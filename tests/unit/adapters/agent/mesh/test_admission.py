@@ -1,4 +1,4 @@
-"""The limit on wrong passwords from one address."""
+"""Tests the rate limit on failed password attempts from one address."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class Clock:
         return self.now
 
 
-def test_some_failures_in_a_row_and_then_one_every_now_and_then() -> None:
+def test_failed_attempts_are_limited_to_a_burst_and_then_a_fixed_rate() -> None:
     clock = Clock()
     admission = AttemptLimiter(clock)
     assert [admission.charge("a") for _ in range(BURST + 2)] == [True] * BURST + [False] * 2
@@ -23,14 +23,14 @@ def test_some_failures_in_a_row_and_then_one_every_now_and_then() -> None:
     assert allowed == 1000 / INTERVAL_S
 
 
-def test_other_addresses_are_not_affected() -> None:
+def test_throttling_one_address_does_not_affect_others() -> None:
     admission = AttemptLimiter(Clock())
     while admission.charge("a"):
         pass
     assert admission.charge("b")
 
 
-def test_many_ipv6_addresses_of_one_network_gain_little() -> None:
+def test_ipv6_addresses_in_one_prefix_share_a_rate_limit() -> None:
     clock = Clock()
     admission = AttemptLimiter(clock)
     assert [admission.charge("fd00::1") for _ in range(BURST + 1)] == [True] * BURST + [False], "one address alone"
@@ -49,7 +49,7 @@ def test_a_success_over_ipv6_is_refunded_to_the_network_too() -> None:
     assert len(admission) == 0
 
 
-def test_what_went_well_costs_nothing_however_often() -> None:
+def test_successful_attempts_are_never_throttled() -> None:
     admission = AttemptLimiter(Clock())
     for _ in range(100):
         assert admission.charge("a")
@@ -57,7 +57,7 @@ def test_what_went_well_costs_nothing_however_often() -> None:
     assert len(admission) == 0
 
 
-def test_attempts_at_once_count_as_those_in_turn() -> None:
+def test_concurrent_attempts_count_against_the_burst_until_refunded() -> None:
     admission = AttemptLimiter(Clock())
     assert sum(admission.charge("a") for _ in range(100)) == BURST
     admission.refund("a")
@@ -65,7 +65,7 @@ def test_attempts_at_once_count_as_those_in_turn() -> None:
     assert not admission.charge("a")
 
 
-def test_an_address_is_forgiven_in_the_end() -> None:
+def test_full_burst_is_restored_after_an_idle_period() -> None:
     clock = Clock()
     admission = AttemptLimiter(clock)
     while admission.charge("a"):
@@ -74,7 +74,7 @@ def test_an_address_is_forgiven_in_the_end() -> None:
     assert sum(admission.charge("a") for _ in range(100)) == BURST
 
 
-def test_many_addresses_do_not_fill_the_memory_nor_free_the_worst() -> None:
+def test_limiter_table_is_bounded_and_keeps_the_worst_offender() -> None:
     admission = AttemptLimiter(Clock())
     while admission.charge("worst"):
         pass

@@ -1,4 +1,4 @@
-"""Host names with IPv4 and IPv6 addresses: which one is dialled, when, and the error if none answers."""
+"""Tests dialling a dual-stack hostname: which address is used, when, and the error if both fail."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PATIENCE_S = 10
 
 @pytest.fixture(autouse=True)
 def both(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let every name have both loopback addresses, IPv6 first, as resolvers put them."""
+    """Resolve every name to both loopback addresses, with IPv6 first as resolvers order them."""
 
     def resolve(_: object, port: int, *__: object, **___: object) -> list[object]:
         found = ((socket.AF_INET6, (IPV6, port, 0, 0)), (socket.AF_INET, (IPV4, port)))
@@ -29,7 +29,7 @@ def both(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @contextlib.contextmanager
 def listening(port: int, *hosts: str) -> Iterator[int]:
-    """Listen on some of the addresses, all on one port."""
+    """Listen on the given addresses, all on the same port."""
     with contextlib.ExitStack() as stack:
         for host in hosts:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -39,7 +39,7 @@ def listening(port: int, *hosts: str) -> Iterator[int]:
 
 
 def called(port: int) -> str:
-    """Call, and return at which address somebody has answered."""
+    """Dial the dual-stack name and return the address that accepted the connection."""
 
     async def test() -> str:
         with await asyncio.wait_for(call("both", port), PATIENCE_S) as made:
@@ -48,12 +48,12 @@ def called(port: int) -> str:
     return asyncio.run(test())
 
 
-def test_ipv4_is_taken_where_both_answer() -> None:
+def test_ipv4_is_preferred_if_both_families_accept() -> None:
     with listening(0, IPV4, IPV6) as port:
         assert called(port) == IPV4
 
 
-def test_ipv6_is_taken_at_once_where_ipv4_is_refused() -> None:
+def test_dial_falls_back_to_ipv6_if_ipv4_is_refused() -> None:
     with listening(0, IPV6) as port:
         assert called(port) == IPV6
 
@@ -61,7 +61,7 @@ def test_ipv6_is_taken_at_once_where_ipv4_is_refused() -> None:
 def test_ipv6_is_used_if_ipv4_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "HEAD_START_S", 0.05)
     with socket.socket() as full, contextlib.ExitStack() as callers:
-        # One connection fills the backlog of a socket that nobody accepts on.
+        # One connection fills the backlog, because the socket never accepts.
         full.bind((IPV4, 0))
         full.listen(0)
         for _ in range(2):
@@ -72,7 +72,7 @@ def test_ipv6_is_used_if_ipv4_does_not_answer(monkeypatch: pytest.MonkeyPatch) -
             assert called(port) == IPV6
 
 
-def test_both_reasons_are_told() -> None:
+def test_dial_error_includes_the_cause_for_both_families() -> None:
     with listening(0, IPV4) as port:
         pass
     with pytest.raises(OSError, match="connection refused over IPv4, connection refused over IPv6"):

@@ -1,4 +1,4 @@
-"""A byte stream is split into messages, and rejected if a frame is too large."""
+"""Tests that a byte stream is split into messages, and rejected if a frame is too large."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ STREAM = b"".join(packed(encode(message)) for message in MESSAGES)
 
 
 class Reversing:
-    """A channel that changes every byte's place, and wants a mark at the end."""
+    """A fake cipher that reverses the bytes and requires a trailing marker."""
 
     overhead = 1
 
@@ -37,7 +37,7 @@ class Reversing:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_messages_come_out_whole_however_the_stream_is_torn(seed: int) -> None:
+def test_messages_are_reassembled_from_arbitrary_segments(seed: int) -> None:
     entropy = random.Random(seed)
     frames = FrameReader(PlaintextChannel())
     read: list[Message] = []
@@ -49,12 +49,12 @@ def test_messages_come_out_whole_however_the_stream_is_torn(seed: int) -> None:
     assert tuple(read) == MESSAGES
 
 
-def test_nothing_is_held_back_when_a_frame_ends_with_the_data() -> None:
+def test_frame_is_delivered_as_soon_as_its_last_byte_arrives() -> None:
     frames = FrameReader(PlaintextChannel())
     assert list(frames.feed(packed(encode(Heartbeat())))) == [Heartbeat()]
 
 
-def test_the_largest_stream_passes_in_one_frame() -> None:
+def test_largest_fact_stream_fits_in_one_frame() -> None:
     store = Store()
     me = Origin("peer", 1)
     body = bytes(FACT_BODY_SIZE_MAX)
@@ -65,13 +65,13 @@ def test_the_largest_stream_passes_in_one_frame() -> None:
 
 
 @pytest.mark.parametrize("size", [0, FRAME_SIZE_MAX + 1, (1 << 32) - 1])
-def test_a_length_out_of_bounds_is_refused_before_anything_of_the_frame_is_kept(size: int) -> None:
+def test_invalid_frame_length_is_rejected_before_the_payload_arrives(size: int) -> None:
     frames = FrameReader(PlaintextChannel())
     with pytest.raises(PeerFault, match=f"invalid frame size: {size} bytes .expected 1 to {FRAME_SIZE_MAX}"):
         list(frames.feed(struct.pack(">I", size)))
 
 
-def test_a_length_at_the_bound_is_waited_for() -> None:
+def test_frame_of_the_maximum_length_is_buffered_until_complete() -> None:
     frames = FrameReader(PlaintextChannel())
     assert list(frames.feed(struct.pack(">I", FRAME_SIZE_MAX))) == []
     assert list(frames.feed(bytes(FRAME_SIZE_MAX - 1))) == []
@@ -86,12 +86,12 @@ def test_messages_before_a_broken_frame_are_delivered() -> None:
         next(feeding)
 
 
-def test_a_truncated_stream_yields_nothing_more() -> None:
+def test_truncated_frame_yields_no_message() -> None:
     for size in range(LENGTH_SIZE + len(encode(Heartbeat()))):
         assert list(FrameReader(PlaintextChannel()).feed(packed(encode(Heartbeat()))[:size])) == []
 
 
-def test_every_frame_passes_the_channel() -> None:
+def test_every_frame_is_decrypted_by_the_channel() -> None:
     channel = Reversing()
     stream = b"".join(packed(channel.seal(encode(message))) for message in MESSAGES)
     assert tuple(FrameReader(channel).feed(stream)) == MESSAGES

@@ -37,7 +37,7 @@ FLIGHTS = ("preamble and share of the dialler", "preamble and share of the accep
 
 @dataclass
 class Side:
-    """A handshake, with what it has been told and not yet wanted."""
+    """One side of a handshake, and the input that it has received but not yet consumed."""
 
     machine: Handshake
     waiting: bytes = b""
@@ -55,12 +55,12 @@ class Side:
 
 
 def sides(ours: bytes | None, theirs: bytes | None) -> tuple[Side, Side]:
-    """A dialler and an acceptor."""
+    """Return a dialler and an acceptor."""
     return Side(Handshake(is_dialler=True, key=ours)), Side(Handshake(is_dialler=False, key=theirs))
 
 
 def talk(dialler: Side, acceptor: Side, change: tuple[int, int, int] | None = None) -> list[bytes]:
-    """Carry every byte over, up to one changed: flight, place, bits; return the flights as they were said."""
+    """Run the handshake and return the flights as sent. `change` corrupts one byte: (flight, offset, XOR mask)."""
     flights: list[bytes] = []
     said, to = dialler.machine.begin(), acceptor
     while said:
@@ -73,7 +73,7 @@ def talk(dialler: Side, acceptor: Side, change: tuple[int, int, int] | None = No
 
 
 @pytest.mark.parametrize("key", [None, KEY])
-def test_two_with_the_same_password_or_none_share_secrets_of_their_own(key: bytes | None) -> None:
+def test_matching_passwords_or_none_yield_fresh_shared_secrets(key: bytes | None) -> None:
     agreements = []
     for _ in range(2):
         dialler, acceptor = sides(key, key)
@@ -88,7 +88,7 @@ def test_two_with_the_same_password_or_none_share_secrets_of_their_own(key: byte
     assert len(dict.fromkeys(agreements)) == 4
 
 
-def test_with_another_password_both_say_so_and_the_acceptor_has_not_said_its_proof() -> None:
+def test_wrong_password_fails_on_both_sides_before_the_acceptor_sends_its_proof() -> None:
     dialler, acceptor = sides(KEY, OTHER)
     flights = talk(dialler, acceptor)
     assert acceptor.end() == Refused(WRONG)
@@ -105,7 +105,7 @@ def test_with_another_password_both_say_so_and_the_acceptor_has_not_said_its_pro
         (None, KEY, (ONLY_REMOTE_PASSWORD, ONLY_LOCAL_PASSWORD)),
     ],
 )
-def test_with_and_without_refuse_each_other_both_with_the_reason(
+def test_password_on_only_one_side_is_refused_with_the_reason_on_both(
     ours: bytes | None, theirs: bytes | None, words: tuple[str, str]
 ) -> None:
     dialler, acceptor = sides(ours, theirs)
@@ -116,14 +116,14 @@ def test_with_and_without_refuse_each_other_both_with_the_reason(
 
 
 @pytest.mark.parametrize("flight", range(4), ids=FLIGHTS)
-def test_any_byte_changed_on_the_way_breaks_the_handshake(flight: int) -> None:
+def test_any_byte_modified_in_transit_fails_the_handshake(flight: int) -> None:
     size = (PREAMBLE_SIZE + SHARE_SIZE, PREAMBLE_SIZE + SHARE_SIZE, PROOF_SIZE, PROOF_SIZE)[flight]
     for place in range(size):
         for bits in (0x01, 0x80):
             dialler, acceptor = sides(KEY, KEY)
             talk(dialler, acceptor, (flight, place, bits))
             assert isinstance(dialler.end(), Refused), (place, bits)
-            # The very last message is the acceptor's: nobody can change its mind by changing that.
+            # The acceptor sends the last flight, so modifying that flight cannot change the acceptor's outcome.
             assert isinstance(acceptor.end(), HandshakeSucceeded if flight == 3 else Refused), (place, bits)
 
 
@@ -143,7 +143,7 @@ def test_an_attacker_cannot_downgrade_two_ends_with_a_password() -> None:
         assert isinstance(acceptor.end(), Refused)
 
 
-def test_a_newer_peer_cannot_be_talked_into_an_older_version(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_protocol_version_downgrade_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "VERSION_MAX", 5)
     dialler, acceptor = sides(KEY, KEY)
     talk(dialler, acceptor)
@@ -157,7 +157,7 @@ def test_a_newer_peer_cannot_be_talked_into_an_older_version(monkeypatch: pytest
         assert isinstance(acceptor.end(), Refused)
 
 
-def test_a_newer_and_an_older_peer_speak_what_both_know(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peers_with_different_maximum_versions_negotiate_a_common_one(monkeypatch: pytest.MonkeyPatch) -> None:
     dialler = Side(Handshake(is_dialler=True, key=KEY))
     monkeypatch.setattr(module, "VERSION_MAX", 5)
     acceptor = Side(Handshake(is_dialler=False, key=KEY))
@@ -170,7 +170,7 @@ def test_a_newer_and_an_older_peer_speak_what_both_know(monkeypatch: pytest.Monk
     assert isinstance(dialler.end(), HandshakeSucceeded)
 
 
-def test_weave_net_s_own_peers_learn_that_they_are_too_old() -> None:
+def test_weave_net_peer_is_recognised_and_refused_in_either_role() -> None:
     acceptor = Side(Handshake(is_dialler=False, key=None))
     assert acceptor.hear(b"weave\1\2").startswith(b"weave\3\3")
     dialler = Side(Handshake(is_dialler=True, key=KEY))
@@ -182,7 +182,7 @@ def test_weave_net_s_own_peers_learn_that_they_are_too_old() -> None:
         assert not side.machine.is_guess
 
 
-def test_a_recorded_session_opens_nothing_in_either_role() -> None:
+def test_replayed_handshake_is_refused_in_either_role() -> None:
     dialler, acceptor = sides(KEY, KEY)
     first, second, third, fourth = talk(dialler, acceptor)
     victim = Side(Handshake(is_dialler=False, key=KEY))
@@ -195,7 +195,7 @@ def test_a_recorded_session_opens_nothing_in_either_role() -> None:
     assert caller.end() == Refused(WRONG)
 
 
-def test_own_words_sent_back_are_refused() -> None:
+def test_reflected_handshake_messages_are_refused() -> None:
     for key in (None, KEY):
         caller = Side(Handshake(is_dialler=True, key=key))
         caller.hear(caller.machine.begin())
@@ -208,8 +208,8 @@ def test_own_words_sent_back_are_refused() -> None:
     assert "invalid SPAKE2 share" in refused.reason
 
 
-def test_a_share_made_from_the_right_guess_alone_counts_as_an_attempt() -> None:
-    # The blinding element times the password: what remains is the neutral element, which is no point to go on with.
+def test_share_that_unblinds_to_the_identity_is_refused_and_counts_as_a_guess() -> None:
+    # The share is the blinding element times the password, so unblinding yields the identity, an invalid point.
     scalar = PARAMETERS.group.password_to_scalar(KEY)
     acceptor = Side(Handshake(is_dialler=False, key=KEY))
     share = PARAMETERS.M.scalarmult(scalar).to_bytes()
@@ -230,33 +230,33 @@ def test_a_share_made_from_the_right_guess_alone_counts_as_an_attempt() -> None:
         bytes.fromhex("26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05"),
     ],
 )
-def test_points_of_small_order_and_other_encodings_are_refused_before_anything_is_computed(share: bytes) -> None:
+def test_small_order_and_non_canonical_points_are_refused_without_a_reply(share: bytes) -> None:
     assert not is_element(share)
     acceptor = Side(Handshake(is_dialler=False, key=KEY))
     assert acceptor.hear(b"weave\3\3\1" + bytes(32) + share) == b""
     assert isinstance(acceptor.end(), Refused)
 
 
-def test_one_guess_per_connection_as_a_caller() -> None:
-    """A stranger with a list of passwords, one of them right, that it did not make its share from."""
+def test_dialler_gets_only_one_password_guess_per_connection() -> None:
+    """An attacker has a list that contains the right password, but derived its share from another one."""
     acceptor = Side(Handshake(is_dialler=False, key=KEY))
     stranger = Side(Handshake(is_dialler=True, key=OTHER))
     proof = stranger.hear(acceptor.hear(stranger.machine.begin()))
     heard = acceptor.hear(proof)
-    # The connection is over, and nothing was heard that depends on the password beyond the share.
+    # The handshake is over, and the share was the only message that depended on the password.
     assert heard == b""
     assert acceptor.end() == Refused(WRONG)
     with pytest.raises(AssertionError):
         acceptor.machine.receive(proof)
 
 
-def test_shares_of_the_same_password_have_nothing_in_common() -> None:
+def test_shares_for_the_same_password_are_distinct_valid_points() -> None:
     shares = [Handshake(is_dialler=True, key=KEY).begin()[PREAMBLE_SIZE:] for _ in range(20)]
     assert len(dict.fromkeys(shares)) == 20
     assert all(is_element(share) for share in shares)
 
 
-def test_the_package_s_own_arithmetic_comes_to_the_same_key() -> None:
+def test_fast_group_arithmetic_interoperates_with_the_spake2_package() -> None:
     fast = SPAKE2_A(KEY, idA=DIALLER, idB=ACCEPTOR, params=PARAMETERS)
     plain = SPAKE2_B(KEY, idA=DIALLER, idB=ACCEPTOR)
     one, other = fast.start(), plain.start()
@@ -267,7 +267,7 @@ def test_the_package_s_own_arithmetic_comes_to_the_same_key() -> None:
     assert backwards.finish(other) == fast.finish(one)
 
 
-def test_secrets_do_not_show() -> None:
+def test_secrets_do_not_appear_in_repr_or_str() -> None:
     dialler, acceptor = sides(KEY, KEY)
     talk(dialler, acceptor)
     agreed = dialler.end()
@@ -292,7 +292,7 @@ def test_secrets_do_not_show() -> None:
         ),
     ),
 )
-def test_hostile_bytes_end_in_a_reason_and_nothing_else(is_dialler: bool, has_password: bool, data: bytes) -> None:
+def test_arbitrary_input_never_crashes_or_authenticates(is_dialler: bool, has_password: bool, data: bytes) -> None:
     side = Side(Handshake(is_dialler=is_dialler, key=KEY if has_password else None))
     said = len(side.machine.begin()) + len(side.hear(data))
     outcome = side.end()

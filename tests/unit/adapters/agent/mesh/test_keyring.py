@@ -18,7 +18,7 @@ def secret(index: int) -> bytes:
     return index.to_bytes(32, "big")
 
 
-def test_a_secret_is_found_by_its_session_until_a_minute_after_its_last_connection() -> None:
+def test_secret_expires_a_minute_after_its_last_connection_closes() -> None:
     clock = Clock()
     keyring = Keyring(clock)
     session = keyring.add(secret(1), "192.0.2.1")
@@ -36,7 +36,7 @@ def test_a_secret_is_found_by_its_session_until_a_minute_after_its_last_connecti
     assert not keyring._secrets
 
 
-def test_a_secret_that_is_used_again_stays() -> None:
+def test_secret_that_is_added_again_does_not_expire() -> None:
     clock = Clock()
     keyring = Keyring(clock)
     session = keyring.add(secret(1))
@@ -46,7 +46,7 @@ def test_a_secret_that_is_used_again_stays() -> None:
     assert keyring.secret_of(session) == secret(1)
 
 
-def test_nothing_needs_to_be_asked_for_a_secret_to_go() -> None:
+def test_prune_removes_expired_secrets_without_a_lookup() -> None:
     clock = Clock()
     keyring = Keyring(clock)
     keyring.discard(keyring.add(secret(1)))
@@ -56,7 +56,7 @@ def test_nothing_needs_to_be_asked_for_a_secret_to_go() -> None:
     assert module.GRACE_S == 60
 
 
-def test_connections_that_come_and_go_do_not_fill_the_memory() -> None:
+def test_number_of_unused_secrets_is_bounded_under_connection_churn() -> None:
     keyring = Keyring(Clock())
     kept = keyring.add(secret(0))
     for index in range(1, 3 * UNUSED_MAX):
@@ -66,7 +66,7 @@ def test_connections_that_come_and_go_do_not_fill_the_memory() -> None:
     assert keyring.secret_of(session_of(secret(3 * UNUSED_MAX - 1))) is not None, "the newest are kept"
 
 
-def test_a_keyring_does_not_show_what_it_holds() -> None:
+def test_keyring_repr_does_not_reveal_secrets() -> None:
     keyring = Keyring()
     keyring.add(secret(7))
     assert repr(keyring) == "<Keyring of 1 sessions>"

@@ -1,4 +1,4 @@
-"""Encrypted frames can be decrypted only in their order, and keys change without losing a frame."""
+"""Tests that encrypted frames can be decrypted only in order, and that rekeying loses no frame."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CONTROL = b"c" * 32
 
 
 class Clock:
-    """Seconds that pass when told to."""
+    """A clock that the test advances manually."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -32,7 +32,7 @@ def pair(clock: Clock | None = None) -> tuple[EncryptedChannel, EncryptedChannel
     return EncryptedChannel(CONTROL, is_dialler=True, now=now), EncryptedChannel(CONTROL, is_dialler=False, now=now)
 
 
-def test_frames_open_at_the_other_end_both_ways_and_are_not_to_be_read_on_the_way() -> None:
+def test_frames_round_trip_in_both_directions_and_hide_the_plaintext() -> None:
     one, other = pair()
     for frame in (b"", b"x", b"a frame of some length" * 10_000):
         for sender, receiver in ((one, other), (other, one)):
@@ -42,13 +42,13 @@ def test_frames_open_at_the_other_end_both_ways_and_are_not_to_be_read_on_the_wa
             assert receiver.open(sealed) == frame
 
 
-def test_the_same_frame_never_looks_the_same() -> None:
+def test_same_plaintext_never_yields_the_same_ciphertext() -> None:
     one, other = pair()
     seen = [side.seal(b"frame") for _ in range(10) for side in (one, other)]
     assert len(dict.fromkeys(seen)) == 20
 
 
-def test_a_changed_byte_anywhere_is_a_fault() -> None:
+def test_any_modified_byte_fails_authentication() -> None:
     size = len(b"frame") + OVERHEAD
     for place in range(size):
         one, other = pair()
@@ -61,7 +61,7 @@ def test_a_changed_byte_anywhere_is_a_fault() -> None:
 @pytest.mark.parametrize(
     "what", ["repeated", "left out", "reordered", "sent back", "cut short", "of another connection"]
 )
-def test_a_frame_that_is_not_in_its_place_is_a_fault(what: str) -> None:
+def test_replayed_reordered_reflected_truncated_or_foreign_frame_is_rejected(what: str) -> None:
     one, other = pair()
     first, second = one.seal(b"first"), one.seal(b"second")
     if what == "repeated":
@@ -81,13 +81,13 @@ def test_a_frame_that_is_not_in_its_place_is_a_fault(what: str) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=100))
-def test_random_bytes_are_a_fault_and_nothing_else(data: bytes) -> None:
+def test_random_bytes_raise_only_a_peer_fault(data: bytes) -> None:
     _, other = pair()
     with pytest.raises(PeerFault):
         other.open(data)
 
 
-def test_an_unknown_marker_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unknown_rekey_marker_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     one, other = pair()
     monkeypatch.setattr(module, "NOT_LAST", b"\7")
     sealed = one.seal(b"frame")
@@ -97,11 +97,13 @@ def test_an_unknown_marker_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("name", "limit"), [("FRAMES_MAX", 7), ("BYTES_MAX", 50)])
-def test_keys_move_on_by_volume_and_nothing_is_lost(monkeypatch: pytest.MonkeyPatch, name: str, limit: int) -> None:
+def test_rekeying_by_frame_or_byte_count_loses_no_frames(
+    monkeypatch: pytest.MonkeyPatch, name: str, limit: int
+) -> None:
     monkeypatch.setattr(module, name, limit)
     one, other = pair()
     under_way = [(index, one.seal(b"frame %d" % index)) for index in range(100)]
-    # The other direction stands still meanwhile, and is not disturbed.
+    # The other direction keeps its key meanwhile, and is unaffected.
     assert one.open(other.seal(b"back")) == b"back"
     for index, sealed in under_way:
         assert other.open(sealed) == b"frame %d" % index
@@ -111,7 +113,7 @@ def test_keys_move_on_by_volume_and_nothing_is_lost(monkeypatch: pytest.MonkeyPa
     assert keys == (other._in.key, other._in._secret)
 
 
-def test_keys_move_on_by_time() -> None:
+def test_channel_rekeys_when_the_key_reaches_its_maximum_age() -> None:
     clock = Clock()
     one, other = pair(clock)
     for hour in range(5):
@@ -121,14 +123,14 @@ def test_keys_move_on_by_time() -> None:
         assert other.open(one.seal(b"late")) == b"late"
 
 
-def test_a_key_that_is_gone_cannot_be_had_from_what_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rekeying_provides_forward_secrecy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "FRAMES_MAX", 2)
     one, _ = pair()
     kept = one.seal(b"first"), one.seal(b"last under this key")
     left = [getattr(direction, name) for direction in (one._out, one._in) for name in ("key", "_secret")]
     assert CONTROL not in left
     left += [derive(secret, CONTROL_LABEL, way, 0) for secret in left for way in (FROM_DIALLER, FROM_ACCEPTOR)]
-    # Whoever takes the channel over as it is now, in either role, does not open what was sealed before.
+    # An attacker who obtains the current state cannot decrypt earlier frames, in either role.
     for index, sealed in enumerate(kept):
         for key in left:
             channel = EncryptedChannel(CONTROL, is_dialler=False)
@@ -137,7 +139,7 @@ def test_a_key_that_is_gone_cannot_be_had_from_what_is_left(monkeypatch: pytest.
                 channel.open(sealed)
 
 
-def test_the_largest_frame_passes_the_reader_and_a_larger_one_does_not() -> None:
+def test_frame_size_limit_allows_exactly_for_the_encryption_overhead() -> None:
     one, other = pair()
     frames = FrameReader(other)
     assert list(frames.feed(packed(one.seal(encode(Heartbeat()))))) == [Heartbeat()]

@@ -29,7 +29,7 @@ LOOPBACK = "127.0.0.1"
 
 
 def whole_stream() -> Message:
-    """Make a message of nearly 1 MiB."""
+    """Return a message of nearly 1 MiB."""
     body = bytes(FACT_BODY_SIZE_MAX)
     return Deltas((Store().write(Origin("peer", 1), [Change(f"key-{index}", "k", body) for index in range(60)]),))
 
@@ -47,7 +47,7 @@ async def listening() -> AsyncIterator[tuple[Transport, Watcher]]:
 
 @contextlib.asynccontextmanager
 async def connected() -> AsyncIterator[tuple[tuple[Transport, Watcher, LinkId], tuple[Transport, Watcher, LinkId]]]:
-    """Two transports, the first of which has dialled the second."""
+    """Yield two transports, the first of which has dialled the second."""
     async with listening() as (one, one_saw), listening() as (two, two_saw):
         one.dial(f"{LOOPBACK}:{two.port}")
         out, into = await one_saw.next(LinkUp), await two_saw.next(LinkUp)
@@ -56,7 +56,7 @@ async def connected() -> AsyncIterator[tuple[tuple[Transport, Watcher, LinkId], 
 
 @contextlib.asynccontextmanager
 async def stranger() -> AsyncIterator[tuple[Transport, Watcher, asyncio.StreamReader, asyncio.StreamWriter]]:
-    """A transport, and somebody who writes bytes to it by hand."""
+    """Yield a transport and a raw client connection to it that has completed the handshake."""
     async with listening() as (transport, watcher):
         reader, writer = await greeted(transport.port)
         await watcher.next(LinkUp)
@@ -94,7 +94,7 @@ def test_messages_arrive_in_order_both_ways() -> None:
     run(test)
 
 
-def test_a_whole_stream_arrives() -> None:
+def test_message_of_nearly_1_mib_is_delivered() -> None:
     async def test() -> None:
         async with connected() as ((one, _, out), (_, two_saw, into)):
             one.send(out, whole_stream())
@@ -103,7 +103,7 @@ def test_a_whole_stream_arrives() -> None:
     run(test)
 
 
-def test_names_are_resolved_and_every_dial_is_a_link_of_its_own() -> None:
+def test_hostname_is_resolved_and_each_dial_gets_its_own_link() -> None:
     async def test() -> None:
         async with listening() as (one, one_saw), listening() as (two, _):
             for count in (1, 2):
@@ -116,7 +116,7 @@ def test_names_are_resolved_and_every_dial_is_a_link_of_its_own() -> None:
     run(test)
 
 
-def test_a_closed_port_is_a_failed_dial() -> None:
+def test_dial_to_a_closed_port_fails_with_connection_refused() -> None:
     async def test() -> None:
         async with listening() as (one, saw):
             with socket.socket() as unused:
@@ -139,7 +139,7 @@ def test_a_closed_port_is_a_failed_dial() -> None:
         ("x" * 300, ""),
     ],
 )
-def test_a_target_that_cannot_be_is_a_failed_dial_with_a_reason(target: str, reason: str) -> None:
+def test_dial_to_a_malformed_target_fails_with_a_reason(target: str, reason: str) -> None:
     async def test() -> None:
         async with listening() as (one, saw):
             one.dial(target)
@@ -150,7 +150,7 @@ def test_a_target_that_cannot_be_is_a_failed_dial_with_a_reason(target: str, rea
     run(test)
 
 
-def test_an_unknown_host_is_a_failed_dial_and_asked_for_again_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unresolvable_host_fails_the_dial_and_is_looked_up_on_every_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         asked: list[object] = []
 
@@ -173,7 +173,7 @@ def test_an_unknown_host_is_a_failed_dial_and_asked_for_again_each_time(monkeypa
 
 @contextlib.contextmanager
 def silent_place() -> Iterator[str]:
-    """Make a place where nobody answers: one connection fills the backlog of a socket that nobody accepts on."""
+    """Yield an address that drops SYNs: one connection fills the backlog of a socket that never accepts."""
     with socket.socket() as full, contextlib.ExitStack() as callers:
         full.bind((LOOPBACK, 0))
         full.listen(0)
@@ -184,7 +184,7 @@ def silent_place() -> Iterator[str]:
         yield f"{LOOPBACK}:{full.getsockname()[1]}"
 
 
-def test_a_dial_without_answer_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unanswered_dial_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "DIAL_TIMEOUT_S", 0.05)
         monkeypatch.setattr(module, "CLOSE_TIMEOUT_S", 0.05)
@@ -197,7 +197,7 @@ def test_a_dial_without_answer_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     run(test)
 
 
-def test_a_new_dial_takes_the_place_of_one_that_is_not_answered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_dial_supersedes_a_pending_dial_to_the_same_target(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "DIAL_TIMEOUT_S", 0.2)
         with silent_place() as target:
@@ -224,7 +224,7 @@ async def listening_everywhere() -> AsyncIterator[tuple[Transport, Watcher]]:
 
 
 @pytest.mark.parametrize("loopback", [LOOPBACK, "::1"])
-def test_callers_of_both_families_are_known_by_their_own_address(loopback: str) -> None:
+def test_dual_stack_listener_reports_ipv4_and_ipv6_client_addresses(loopback: str) -> None:
     async def test() -> None:
         async with listening_everywhere() as (one, one_saw), listening_everywhere() as (two, two_saw):
             one.dial(str(HostPort(loopback, two.port)))
@@ -234,7 +234,7 @@ def test_callers_of_both_families_are_known_by_their_own_address(loopback: str) 
     run(test)
 
 
-def test_ipv4_inside_ipv6_is_ipv4() -> None:
+def test_ipv4_mapped_ipv6_address_is_reported_as_ipv4() -> None:
     async def test() -> None:
         async with listening() as (one, one_saw), listening() as (two, _):
             one.dial(f"[::ffff:{LOOPBACK}]:{two.port}")
@@ -243,7 +243,7 @@ def test_ipv4_inside_ipv6_is_ipv4() -> None:
     run(test)
 
 
-def test_a_kernel_without_ipv6_listens_and_calls_by_ipv4(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listen_and_dial_use_ipv4_if_the_kernel_has_no_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
     make = socket.socket
 
     class Old(make):  # type: ignore[misc, valid-type]  # sockets of a kernel that was started with ipv6.disable=1
@@ -264,13 +264,13 @@ def test_a_kernel_without_ipv6_listens_and_calls_by_ipv4(monkeypatch: pytest.Mon
     run(test)
 
 
-def test_the_default_port_is_that_of_weave() -> None:
+def test_target_port_defaults_to_6783_or_the_local_port() -> None:
     assert parse_target("host") == ("host", 6783)
     assert parse_target("host", 7000) == ("host", 7000), "peers listen where we do, unless it is said"
     assert parse_target("10.0.0.1:99") == ("10.0.0.1", 99)
 
 
-def test_a_port_in_use_is_said_with_what_to_do() -> None:
+def test_port_in_use_error_includes_advice() -> None:
     async def test() -> None:
         async with listening() as (one, _):
             second = Transport(Watcher().report, port=one.port, host=LOOPBACK)
@@ -293,7 +293,7 @@ def test_a_port_in_use_is_said_with_what_to_do() -> None:
         (packed(b"\x91\xcc\xff"), "unknown type 255"),
     ],
 )
-def test_bytes_that_are_no_message_end_the_reading_with_the_rule(sent: bytes, rule: str) -> None:
+def test_malformed_frame_stops_reading_and_reports_the_violation(sent: bytes, rule: str) -> None:
     async def test() -> None:
         async with stranger() as (transport, saw, reader, writer):
             writer.write(packed(encode(Heartbeat())) + sent + packed(encode(Heartbeat())))
@@ -301,13 +301,13 @@ def test_bytes_that_are_no_message_end_the_reading_with_the_rule(sent: bytes, ru
             assert rule in fault.reason
             transport.hangup(fault.link)
             assert await reader.read() == b""
-            # What came before the fault was heard, nothing after it; and a hang-up is no news.
+            # Only the message before the violation is delivered, and a local hang-up reports no LinkDown.
             assert [type(event) for event in saw.events] == [LinkUp, Received, ProtocolViolated]
 
     run(test)
 
 
-def test_a_misbehaving_peer_harms_no_other() -> None:
+def test_protocol_violation_does_not_affect_other_connections() -> None:
     async def test() -> None:
         async with stranger() as (transport, saw, _, writer), listening() as (other, _):
             other.dial(f"{LOOPBACK}:{transport.port}")
@@ -315,7 +315,7 @@ def test_a_misbehaving_peer_harms_no_other() -> None:
             writer.write(bytes(100))
             await saw.next(ProtocolViolated)
             for count in range(1, 4):
-                # It may say more before it is hung up on; nobody reads that.
+                # The peer may send more data before it is disconnected; that data is not read.
                 writer.write(bytes(100))
                 other.send(LinkId(1), Heartbeat())
                 assert await saw.next(Received, count) == Received(good, Heartbeat())
@@ -324,7 +324,7 @@ def test_a_misbehaving_peer_harms_no_other() -> None:
     run(test)
 
 
-def test_a_connection_closed_in_the_middle_of_a_frame_is_down() -> None:
+def test_eof_in_the_middle_of_a_frame_reports_link_down() -> None:
     async def test() -> None:
         async with stranger() as (_, saw, _, writer):
             writer.write(packed(encode(Heartbeat()))[:-1])
@@ -335,7 +335,7 @@ def test_a_connection_closed_in_the_middle_of_a_frame_is_down() -> None:
     run(test)
 
 
-def test_a_reset_connection_is_down_and_forgotten() -> None:
+def test_connection_reset_reports_link_down_and_later_sends_are_ignored() -> None:
     async def test() -> None:
         async with stranger() as (transport, saw, _, writer):
             connection: socket.socket = writer.get_extra_info("socket")
@@ -349,7 +349,7 @@ def test_a_reset_connection_is_down_and_forgotten() -> None:
     run(test)
 
 
-def test_what_was_sent_before_hanging_up_arrives_though_we_read_nothing_any_more() -> None:
+def test_hangup_delivers_pending_messages_despite_unread_input() -> None:
     async def test() -> None:
         async with connected() as ((one, one_saw, out), (two, two_saw, into)):
             # Unread data in our socket would make a plain close reset the connection.
@@ -365,7 +365,7 @@ def test_what_was_sent_before_hanging_up_arrives_though_we_read_nothing_any_more
     run(test)
 
 
-def test_hanging_up_on_a_peer_that_does_not_read_takes_no_longer_than_the_limit(
+def test_hangup_on_a_peer_that_does_not_read_aborts_after_the_close_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def test() -> None:
@@ -376,7 +376,7 @@ def test_hanging_up_on_a_peer_that_does_not_read_takes_no_longer_than_the_limit(
                 transport.send(link, whole_stream())
             transport.hangup(link)
             await transport.close()
-            # Cut off: what had not fitted into the kernel's buffers never arrives.
+            # The connection was aborted, so data that did not fit into the kernel's buffers never arrives.
             read = 0
             with contextlib.suppress(ConnectionResetError):
                 while data := await reader.read(1 << 20):
@@ -386,7 +386,7 @@ def test_hanging_up_on_a_peer_that_does_not_read_takes_no_longer_than_the_limit(
     run(test)
 
 
-def test_closing_lets_the_peer_have_what_was_sent() -> None:
+def test_closing_the_transport_flushes_pending_messages() -> None:
     async def test() -> None:
         async with listening() as (two, two_saw):
             one_saw = Watcher()
@@ -404,7 +404,7 @@ def test_closing_lets_the_peer_have_what_was_sent() -> None:
     run(test)
 
 
-def test_a_peer_that_reads_too_slowly_is_cut_off_and_the_others_are_not(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_reader_is_disconnected_without_affecting_other_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         limit = 3 * 1024 * 1024
         monkeypatch.setattr(module, "UNSENT_SIZE_MAX", limit)
@@ -428,7 +428,7 @@ def test_a_peer_that_reads_too_slowly_is_cut_off_and_the_others_are_not(monkeypa
     run(test)
 
 
-def test_too_many_strangers_are_turned_away_until_one_has_said_something(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unauthenticated_connection_holds_its_slot_until_its_first_message(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "UNAUTHENTICATED_MAX", 2)
         async with listening() as (transport, saw):
@@ -447,7 +447,7 @@ def test_too_many_strangers_are_turned_away_until_one_has_said_something(monkeyp
     run(test)
 
 
-def test_strangers_that_leave_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_closed_unauthenticated_connection_frees_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "UNAUTHENTICATED_MAX", 1)
         async with listening() as (transport, saw):
@@ -460,14 +460,14 @@ def test_strangers_that_leave_make_room(monkeypatch: pytest.MonkeyPatch) -> None
     run(test)
 
 
-def test_nothing_is_read_while_what_was_read_is_being_handled() -> None:
+def test_receive_buffer_stays_bounded_while_messages_are_handled() -> None:
     async def test() -> None:
         handled: list[int] = []
         waiting: list[int] = []
         saw = Watcher()
 
         def report(event: object) -> None:
-            # The reader's buffer when a message is handed over: bounded, whatever the peer has sent.
+            # Record the reader's buffer size at each delivery. It must be bounded, however much the peer sends.
             if isinstance(event, Received):
                 handled.append(1)
                 waiting.append(sum(len(connection.reader._buffer) for connection in transport._connections.values()))  # type: ignore[attr-defined]  # what the test is about
@@ -487,7 +487,7 @@ def test_nothing_is_read_while_what_was_read_is_being_handled() -> None:
     run(test)
 
 
-def test_connections_are_kept_alive_and_do_not_wait_for_more_to_send() -> None:
+def test_connections_set_tcp_nodelay_keepalive_and_user_timeout() -> None:
     async def test() -> None:
         async with connected() as ((one, _, out), (two, _, into)):
             for transport, link in ((one, out), (two, into)):

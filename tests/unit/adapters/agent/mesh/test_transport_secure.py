@@ -58,8 +58,8 @@ async def listening(key: bytes | None) -> AsyncIterator[tuple[Transport, Watcher
 
 @contextlib.asynccontextmanager
 async def silent_server() -> AsyncIterator[str]:
-    """Take calls and say nothing; yields where."""
-    # Kept here: newer versions of Python close a connection whose writer nobody holds.
+    """Yield the address of a server that accepts connections and never responds."""
+    # Keep references: newer versions of Python close a connection when its writer is garbage-collected.
     calls: list[asyncio.StreamWriter] = []
     server = await asyncio.start_server(lambda _, writer: calls.append(writer), LOOPBACK, 0)
     try:
@@ -72,7 +72,7 @@ async def silent_server() -> AsyncIterator[str]:
 
 @contextlib.asynccontextmanager
 async def wiretap(port: int) -> AsyncIterator[tuple[int, list[bytes]]]:
-    """Listen in between; yields the port to dial, and what was carried over either way."""
+    """Run a recording TCP proxy; yield its port and the data that it has forwarded in either direction."""
     heard: list[bytes] = []
     tasks: list[asyncio.Task[None]] = []
 
@@ -99,7 +99,7 @@ async def wiretap(port: int) -> AsyncIterator[tuple[int, list[bytes]]]:
 
 
 @pytest.mark.parametrize("key", [None, KEY])
-def test_both_ends_name_the_session_alike_and_hold_its_secret(key: bytes | None) -> None:
+def test_both_ends_derive_the_same_session_id_and_secret(key: bytes | None) -> None:
     async def test() -> None:
         async with listening(key) as (one, one_saw, one_keys), listening(key) as (two, two_saw, two_keys):
             one.dial(f"{LOOPBACK}:{two.port}")
@@ -116,7 +116,7 @@ def test_both_ends_name_the_session_alike_and_hold_its_secret(key: bytes | None)
     run(test)
 
 
-def test_a_secret_leaves_with_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_session_secret_expires_after_its_connection_closes(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         async with listening(KEY) as (one, one_saw, keys), listening(KEY) as (two, two_saw, _):
             one.dial(f"{LOOPBACK}:{two.port}")
@@ -132,7 +132,7 @@ def test_a_secret_leaves_with_its_connection(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize("key", [None, KEY])
-def test_what_peers_say_can_be_read_on_the_way_only_without_a_password(key: bytes | None) -> None:
+def test_messages_are_plaintext_on_the_wire_only_without_a_password(key: bytes | None) -> None:
     async def test() -> None:
         async with (
             listening(key) as (one, one_saw, _),
@@ -149,7 +149,7 @@ def test_what_peers_say_can_be_read_on_the_way_only_without_a_password(key: byte
     run(test)
 
 
-def test_keys_move_on_under_way_and_every_message_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rekeying_on_a_live_connection_loses_no_messages(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(framing, "FRAMES_MAX", 3)
         async with listening(KEY) as (one, one_saw, _), listening(KEY) as (two, two_saw, _):
@@ -176,7 +176,7 @@ def test_keys_move_on_under_way_and_every_message_arrives(monkeypatch: pytest.Mo
         (KEY, OTHER + NEWLINE_MARKER, f"{NOT_ACCEPTED} (EOF)", f"{WRONG}; {OWN_TRAILING_NEWLINE}"),
     ],
 )
-def test_mixed_networks_refuse_each_other_and_both_sides_learn_why(
+def test_password_mismatch_is_reported_on_both_sides(
     dialler: bytes | None, acceptor: bytes | None, dialler_hears: str, acceptor_hears: str
 ) -> None:
     async def test() -> None:
@@ -214,7 +214,7 @@ def test_one_dial_finds_a_common_password_if_there_is_one(dialler: bytes | None,
     run(test)
 
 
-def test_an_older_version_gets_in_with_the_old_password() -> None:
+def test_older_version_authenticates_with_the_old_password() -> None:
     async def test() -> None:
         assert Handshake(is_dialler=True, key=OTHER).begin().startswith(b"weave\3\3\1"), "as older versions begin"
         async with listening(KEY + OTHER) as (transport, saw, _):
@@ -225,7 +225,7 @@ def test_an_older_version_gets_in_with_the_old_password() -> None:
     run(test)
 
 
-def test_the_old_password_gets_its_turn_when_only_one_guess_is_left() -> None:
+def test_old_password_is_tried_next_if_throttling_allows_only_one_attempt() -> None:
     async def test() -> None:
         async with listening(KEY + OTHER) as (one, saw, _), listening(OTHER) as (two, _, _):
             now = 0.0
@@ -240,12 +240,12 @@ def test_the_old_password_gets_its_turn_when_only_one_guess_is_left() -> None:
     run(test)
 
 
-def test_nothing_can_be_put_into_a_sealed_connection() -> None:
+def test_plaintext_injected_into_an_encrypted_connection_is_rejected() -> None:
     async def test() -> None:
         async with listening(KEY) as (transport, saw, _):
             _, writer = await greeted(transport.port, KEY)
             await saw.next(LinkUp)
-            # What a peer without the seal would say.
+            # This is what a peer without the session key would send.
             writer.write(packed(encode(Heartbeat())) * 3)
             assert "encrypted frame" in (await saw.next(ProtocolViolated)).reason
             assert not saw.all(Received)
@@ -265,7 +265,7 @@ def test_nothing_can_be_put_into_a_sealed_connection() -> None:
         (b"weave\3\3\1" + bytes(50), "EOF in the handshake"),
     ],
 )
-def test_strangers_are_hung_up_on_and_status_can_say_why(said: bytes, reason: str) -> None:
+def test_invalid_handshake_closes_the_connection_and_reports_the_reason(said: bytes, reason: str) -> None:
     async def test() -> None:
         async with listening(KEY) as (transport, saw, _):
             reader, writer = await asyncio.open_connection(LOOPBACK, transport.port)
@@ -279,7 +279,7 @@ def test_strangers_are_hung_up_on_and_status_can_say_why(said: bytes, reason: st
     run(test)
 
 
-def test_a_stranger_that_says_nothing_is_hung_up_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_handshake_with_a_silent_peer_times_out_in_both_directions(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(authenticator, "HANDSHAKE_TIMEOUT_S", 0.05)
         async with listening(KEY) as (one, one_saw, _), listening(KEY) as (transport, saw, _):
@@ -287,7 +287,7 @@ def test_a_stranger_that_says_nothing_is_hung_up_on(monkeypatch: pytest.MonkeyPa
             assert (await saw.next(LinkDown)).reason == "timed out after 0.05 seconds before the handshake"
             assert await reader.read() == b""
 
-            # The other way round: somebody takes our call and is silent.
+            # The other direction: a server accepts our connection and sends nothing.
             async with silent_server() as place:
                 one.dial(place)
                 assert "timed out after" in (await one_saw.next(DialFailed)).reason
@@ -295,7 +295,7 @@ def test_a_stranger_that_says_nothing_is_hung_up_on(monkeypatch: pytest.MonkeyPa
     run(test)
 
 
-def test_guesses_of_one_address_are_limited_and_calls_to_it_go_on() -> None:
+def test_inbound_password_guesses_are_throttled_without_blocking_outbound_dials() -> None:
     async def test() -> None:
         async with listening(KEY) as (one, saw, _), listening(KEY) as (two, _, _):
             for count in range(1, BURST + 3):
@@ -305,14 +305,14 @@ def test_guesses_of_one_address_are_limited_and_calls_to_it_go_on() -> None:
                 reason = (await saw.next(LinkDown, count)).reason
                 assert reason == (WRONG if count <= BURST else TOO_MANY)
                 writer.transport.abort()
-            # We may still call whoever is at that address.
+            # Outbound connections to the throttled address still work.
             one.dial(f"{LOOPBACK}:{two.port}")
             assert (await saw.next(LinkUp, BURST + 3)).outbound
 
     run(test)
 
 
-def test_guesses_made_at_once_are_limited_as_well() -> None:
+def test_concurrent_password_guesses_are_throttled() -> None:
     async def test() -> None:
         async with listening(KEY) as (one, saw, _):
             ends = [await asyncio.open_connection(LOOPBACK, one.port) for _ in range(4 * BURST)]
@@ -327,7 +327,7 @@ def test_guesses_made_at_once_are_limited_as_well() -> None:
     run(test)
 
 
-def test_leaving_before_the_proof_counts_as_a_guess_and_leaving_before_the_share_does_not() -> None:
+def test_disconnect_counts_as_a_guess_only_after_the_share_was_sent() -> None:
     async def test() -> None:
         async with listening(KEY) as (one, saw, _):
             begun = Handshake(is_dialler=True, key=OTHER).begin()
@@ -347,7 +347,7 @@ def test_leaving_before_the_proof_counts_as_a_guess_and_leaving_before_the_share
     run(test)
 
 
-def test_one_whom_we_call_has_one_guess_per_call_and_not_many_of_them() -> None:
+def test_password_guesses_by_a_dialled_server_are_throttled() -> None:
     async def test() -> None:
         async def pose(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await greet(reader, writer, OTHER, is_dialler=False)
@@ -365,7 +365,7 @@ def test_one_whom_we_call_has_one_guess_per_call_and_not_many_of_them() -> None:
     run(test)
 
 
-def test_strangers_that_are_slow_make_room_for_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_handshakes_are_evicted_to_admit_a_real_peer(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "UNAUTHENTICATED_MAX", 4)
         async with listening(None) as (one, _, _), listening(None) as (two, saw, _):
@@ -398,7 +398,7 @@ def test_closing_does_not_wait_for_handshakes() -> None:
 
 
 @pytest.mark.parametrize("key", [None, KEY])
-def test_a_connection_that_asks_for_frames_is_handed_over_as_it_is(key: bytes | None) -> None:
+def test_stream_transport_request_hands_over_the_raw_socket(key: bytes | None) -> None:
     async def test() -> None:
         taken: list[tuple[bytes, socket.socket]] = []
         watcher = Watcher()
@@ -410,7 +410,7 @@ def test_a_connection_that_asks_for_frames_is_handed_over_as_it_is(key: bytes | 
             take_stream=lambda tag, connection: taken.append((tag, socket.socket(fileno=os.dup(connection.fileno())))),
         )
         await transport.start()
-        # As often as nobody could guess: it says nothing about passwords.
+        # More connections than the guess limit allows: a stream request reveals nothing about the password.
         for number in range(20):
             reader, writer = await asyncio.open_connection(LOOPBACK, transport.port)
             writer.write(STREAM_PREAMBLE + bytes(7) + bytes((number,)))
@@ -432,7 +432,7 @@ def test_a_connection_that_asks_for_frames_is_handed_over_as_it_is(key: bytes | 
     run(test)
 
 
-def test_a_requested_stream_is_closed_if_nothing_takes_it() -> None:
+def test_stream_request_is_closed_if_there_is_no_handler() -> None:
     async def test() -> None:
         async with listening(None) as (transport, watcher, _):
             reader, writer = await asyncio.open_connection(LOOPBACK, transport.port)

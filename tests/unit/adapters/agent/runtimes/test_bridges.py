@@ -1,4 +1,4 @@
-"""The bridges that Podman and CNI runtimes name in their network configurations."""
+"""Tests the discovery of bridges in the network configurations of Podman and CNI runtimes."""
 
 from __future__ import annotations
 

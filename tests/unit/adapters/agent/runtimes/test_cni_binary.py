@@ -26,19 +26,19 @@ NO_ANSWER = {"cniVersion": "0.4.0", "code": 11, "msg": "weave: the agent did not
 
 
 def call(command: str, directory: Path, config: str = CONFIG) -> tuple[int, Any]:
-    """Call it as CNI does; return its exit status and what it prints."""
+    """Invoke the binary as a CNI runtime does; return its exit status and parsed output."""
     return run(config, CNI_COMMAND=command, WEAVE_RUNTIME_DIR=str(directory))
 
 
 def run(config: str, *words: str, **environment: str) -> tuple[int, Any]:
-    """Run it; return its exit status and what it prints."""
+    """Run the binary; return its exit status and parsed output."""
     program = str(BINARY_DIRECTORY / f"weave-net-{platform.machine()}")
     done = subprocess.run((program, *words), input=config, env=environment, capture_output=True, text=True, check=False)
     return done.returncode, json.loads(done.stdout) if done.stdout.strip() else None
 
 
 @pytest.mark.parametrize("machine", MACHINES)
-def test_it_needs_no_loader_and_no_library(machine: str) -> None:
+def test_binary_is_a_statically_linked_elf_for_its_architecture(machine: str) -> None:
     data = (BINARY_DIRECTORY / f"weave-net-{machine}").read_bytes()
     assert data[:6] == b"\x7fELF\x02\x01"
     assert struct.unpack_from("<H", data, 18)[0] == MACHINES[machine]
@@ -50,7 +50,7 @@ def test_it_needs_no_loader_and_no_library(machine: str) -> None:
 
 
 @pytest.mark.parametrize("machine", MACHINES)
-def test_it_is_what_the_compiler_makes_of_its_source(machine: str, tmp_path: Path) -> None:
+def test_committed_binary_is_reproducible_from_its_source(machine: str, tmp_path: Path) -> None:
     if shutil.which(f"{machine}-linux-gnu-gcc") is None:
         pytest.skip(f"there is no compiler for {machine}")
     version = subprocess.run((f"{machine}-linux-gnu-gcc", "-dumpversion"), capture_output=True, text=True, check=True)
@@ -60,7 +60,7 @@ def test_it_is_what_the_compiler_makes_of_its_source(machine: str, tmp_path: Pat
     assert (tmp_path / f"weave-net-{machine}").read_bytes() == (BINARY_DIRECTORY / f"weave-net-{machine}").read_bytes()
 
 
-def test_it_answers_version_without_an_agent(tmp_path: Path) -> None:
+def test_cni_version_succeeds_without_an_agent(tmp_path: Path) -> None:
     assert call("VERSION", tmp_path) == (0, {"cniVersion": "0.4.0", "supportedVersions": list(SUPPORTED)})
     assert call("VERSION", tmp_path, "")[0] == 0
 
@@ -78,7 +78,9 @@ def test_it_answers_version_without_an_agent(tmp_path: Path) -> None:
         (b"200 OK\r\nContent-Length: 8\r\n\r\n", 1, NO_ANSWER),
     ],
 )
-def test_it_passes_a_call_on_and_prints_the_answer(answer: bytes, status: int, printed: object, tmp_path: Path) -> None:
+def test_cni_request_is_forwarded_to_the_agent_and_the_response_is_printed(
+    answer: bytes, status: int, printed: object, tmp_path: Path
+) -> None:
     found, heard = answered(tmp_path, CONFIG, answer, lambda: call("ADD", tmp_path))
     assert found == (status, printed)
     head, _, body = heard.partition(b"\r\n\r\n")
@@ -87,7 +89,7 @@ def test_it_passes_a_call_on_and_prints_the_answer(answer: bytes, status: int, p
     assert body == f"CNI_COMMAND=ADD\n\n{CONFIG}".encode()
 
 
-def test_it_passes_a_call_of_podman_on(tmp_path: Path) -> None:
+def test_netavark_request_is_forwarded_to_the_agent(tmp_path: Path) -> None:
     config = json.dumps({"network": {"options": {"weaveRuntimeDir": str(tmp_path)}}})
     good = b"200 OK\r\n\r\n{}"
     found, heard = answered(tmp_path, config, good, lambda: run(config, "setup", "/run/netns/n1", CNI_COMMAND="ADD"))
@@ -98,7 +100,7 @@ def test_it_passes_a_call_of_podman_on(tmp_path: Path) -> None:
     assert answered(tmp_path, config, bad, lambda: run(config, "create"))[0] == (1, {"error": "no"})
 
 
-def test_podman_gets_its_own_errors_as_it_reads_them(tmp_path: Path) -> None:
+def test_info_and_errors_are_printed_in_the_netavark_format(tmp_path: Path) -> None:
     assert run("", "info") == (0, {"version": "1.0.0", "api_version": "1.0.0"})
     status, printed = run("", "--help")
     assert (status, "This plugin is run by Podman" in printed["error"]) == (1, True)
@@ -109,7 +111,7 @@ def test_podman_gets_its_own_errors_as_it_reads_them(tmp_path: Path) -> None:
 
 
 def answered(directory: Path, config: str, answer: bytes, ask: Callable[[], Any]) -> tuple[Any, bytes]:
-    """Stand for an agent that gives one answer; return what `ask` does, and the request."""
+    """Fake an agent that sends one response; return the result of `ask` and the request that the agent received."""
     heard = []
 
     def serve() -> None:
@@ -132,11 +134,11 @@ def answered(directory: Path, config: str, answer: bytes, ask: Callable[[], Any]
     return found, heard[0]
 
 
-def test_it_waits_for_an_agent_that_is_being_upgraded(tmp_path: Path) -> None:
+def test_binary_waits_for_an_agent_that_is_restarting(tmp_path: Path) -> None:
     answers = []
     caller = threading.Thread(target=lambda: answers.append(call("ADD", tmp_path)))
     caller.start()
-    # The socket of the old agent is still there, and nobody listens.
+    # The old agent's socket file still exists, but nothing listens on it.
     with socket.socket(socket.AF_UNIX) as old:
         old.bind(str(tmp_path / "control.sock"))
     (tmp_path / "control.sock").unlink()
@@ -151,7 +153,7 @@ def test_it_waits_for_an_agent_that_is_being_upgraded(tmp_path: Path) -> None:
     assert answers == [(0, {"late": True})]
 
 
-def test_status_needs_no_agent_once_the_host_has_had_its_network(tmp_path: Path) -> None:
+def test_cni_status_needs_no_agent_once_the_host_is_marked_ready(tmp_path: Path) -> None:
     config, not_yet = '{"cniVersion": "1.1.0"}', b'422 Unprocessable Entity\r\n\r\n{"code": 50}'
     assert answered(tmp_path, config, not_yet, lambda: call("STATUS", tmp_path, config))[0] == (1, {"code": 50})
     install.mark_ready(tmp_path)

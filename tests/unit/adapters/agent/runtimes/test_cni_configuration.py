@@ -15,12 +15,12 @@ DEFAULT = (subnet_of("10.32.0.0/12"), subnet_of("fd00::/64"))
 
 
 def asked(config: dict[str, Any] | None = None, arguments: str = "") -> RequestedInterface:
-    """Return what a configuration asks for, with the arguments of CNI_ARGS."""
+    """Return the interface that a network configuration and `CNI_ARGS` request."""
     text = json.dumps({"cniVersion": "1.0.0", "name": "pods", **(config or {})})
     return wanted(parse(f"CNI_COMMAND=ADD\nCNI_ARGS={arguments}\n\n{text}".encode()), "weave", DEFAULT)
 
 
-def test_weave_nets_own_configuration_leaves_everything_open() -> None:
+def test_default_weave_net_config_requests_no_specific_settings() -> None:
     assert asked({"type": "weave-net", "hairpinMode": True}) == RequestedInterface((), "", None, "", 0, (), {})
 
 
@@ -35,19 +35,19 @@ def test_weave_nets_own_configuration_leaves_everything_open() -> None:
         ({}, "IgnoreUnknown=1;IP=10.32.0.8", ("10.32.0.8/12",)),
     ],
 )
-def test_addresses_may_be_named_in_several_places(
+def test_addresses_are_read_from_ipam_args_runtime_config_and_cni_args(
     config: dict[str, Any], arguments: str, addresses: tuple[str, ...]
 ) -> None:
     assert asked(config, arguments).addresses == addresses
 
 
-def test_routes_may_name_a_gateway_or_leave_it_to_us() -> None:
+def test_route_gateway_is_optional() -> None:
     routes = [{"dst": "10.0.0.0/8"}, {"dst": "0.0.0.0/0", "gw": "10.32.0.254"}]
     assert asked({"ipam": {"routes": routes}}).routes == (("10.0.0.0/8", ""), ("0.0.0.0/0", "10.32.0.254"))
     assert asked({"ipam": {"routes": []}}).routes == ()
 
 
-def test_capabilities_mac_and_dns_come_first() -> None:
+def test_runtime_config_takes_precedence_for_mac_and_dns() -> None:
     runtime = {"mac": "02:AA:00:00:00:01", "dns": {"servers": ["1.1.1.1"], "searches": ["x"]}}
     found = asked({"runtimeConfig": runtime, "dns": {"nameservers": ["9.9.9.9"]}, "mtu": 1300}, "MAC=02:00:00:00:00:02")
     assert (found.mac, found.mtu) == ("02:aa:00:00:00:01", 1300)
@@ -71,7 +71,9 @@ def test_capabilities_mac_and_dns_come_first() -> None:
         ({"ipam": {"routes": [{"gw": "10.32.0.1"}]}}, BAD_CONFIGURATION, "dst"),
     ],
 )
-def test_what_cannot_be_had_is_refused(config: dict[str, Any], code: int, why: str) -> None:
+def test_unsupported_or_invalid_config_is_rejected_with_a_cni_error_code(
+    config: dict[str, Any], code: int, why: str
+) -> None:
     with pytest.raises(CniError, match=why) as caught:
         asked(config)
     assert caught.value.code == code
@@ -87,10 +89,10 @@ def test_what_cannot_be_had_is_refused(config: dict[str, Any], code: int, why: s
         ({"egressRate": 1_000, "egressBurst": 1}, (0, 0, 1_000, 524_288)),
     ],
 )
-def test_bandwidth_has_a_burst_that_lets_packets_pass(bandwidth: dict[str, int], limits: tuple[int, ...]) -> None:
+def test_bandwidth_burst_is_clamped_to_a_usable_size(bandwidth: dict[str, int], limits: tuple[int, ...]) -> None:
     assert asked({"runtimeConfig": {"bandwidth": bandwidth}}).limits == limits
 
 
-def test_bandwidth_is_a_number() -> None:
+def test_non_numeric_bandwidth_is_rejected() -> None:
     with pytest.raises(CniError, match="ingressRate and ingressBurst must be numbers"):
         asked({"runtimeConfig": {"bandwidth": {"ingressRate": "8M"}}})

@@ -21,7 +21,7 @@ from adapters.agent.runtimes.cni.install import (
 from adapters.agent.runtimes.cni.versions import SUPPORTED
 
 
-def test_the_plugin_replaces_an_older_one_that_runs(tmp_path: Path) -> None:
+def test_plugin_is_replaced_by_a_new_inode_so_that_it_may_be_running(tmp_path: Path) -> None:
     place = tmp_path / "new" / "bin"
     old = install_plugin(place)
     before = old.stat().st_ino
@@ -34,7 +34,9 @@ def test_the_plugin_replaces_an_older_one_that_runs(tmp_path: Path) -> None:
     assert json.loads(done.stdout)["supportedVersions"] == list(SUPPORTED)
 
 
-def test_other_machines_are_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsupported_architecture_error_lists_the_supported_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(platform, "machine", lambda: "riscv64")
     with pytest.raises(InstallError, match="riscv64, only for x86_64 and aarch64"):
         install_plugin(tmp_path)
@@ -56,13 +58,13 @@ def test_a_network_configuration_is_written_once_and_removed(tmp_path: Path) -> 
     assert not any(tmp_path.iterdir())
 
 
-def test_what_cannot_be_removed_is_named(tmp_path: Path) -> None:
+def test_error_names_the_old_config_that_cannot_be_removed(tmp_path: Path) -> None:
     (tmp_path / "10-weave.conf").mkdir()
     with pytest.raises(InstallError, match=r"cannot remove .*/10-weave\.conf: "):
         write_network(tmp_path, tmp_path)
 
 
-def test_ports_are_published_where_the_standard_plugin_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_portmap_is_chained_only_if_it_is_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(install, "OTHER_PLUGINS", ())
     without = json.loads(write_network(tmp_path / "a", tmp_path).read_text())
     (tmp_path / "portmap").touch()
@@ -81,7 +83,7 @@ def test_ports_are_published_where_the_standard_plugin_is(tmp_path: Path, monkey
         ("echo nothing", "0.4.0"),
     ],
 )
-def test_runtimes_use_no_version_that_the_standard_plugin_lacks(tmp_path: Path, portmap: str, newest: str) -> None:
+def test_cni_versions_are_limited_to_those_that_portmap_supports(tmp_path: Path, portmap: str, newest: str) -> None:
     program = tmp_path / "portmap"
     program.write_text(f"#!/bin/sh\n[ $CNI_COMMAND = VERSION ] || exit 2\n{portmap}\n")
     program.chmod(0o755)
@@ -90,7 +92,7 @@ def test_runtimes_use_no_version_that_the_standard_plugin_lacks(tmp_path: Path, 
     assert found["cniVersions"][-1] == newest
 
 
-def test_trouble_names_file_and_reason(tmp_path: Path) -> None:
+def test_install_and_remove_errors_name_the_file(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(InstallError, match=r"cannot write .*/file/weave-net: (Not a directory|File exists)"):
         install_plugin(tmp_path / "file")

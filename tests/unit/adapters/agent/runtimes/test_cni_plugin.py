@@ -24,7 +24,7 @@ ARGUMENTS = "IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME=web-0;K8S_PO
 
 
 class Agent:
-    """Stands for state and replica: what is asked for is there at once, unless it refuses."""
+    """A fake state and replica that complete every request immediately, unless they are set to refuse it."""
 
     def __init__(self, *, knows_pods: bool = False) -> None:
         self.config = config(datapath=True)
@@ -83,7 +83,7 @@ class Agent:
     def call(
         self, command: str = "ADD", netns: str = "/run/netns/c1", arguments: str = ARGUMENTS, **config: object
     ) -> dict[str, Any]:
-        """Return what the plugin prints for a container `c1`; empty for nothing."""
+        """Return the plugin's output for the container `c1`, or an empty dict if it prints nothing."""
         variables = (
             f"CNI_COMMAND={command}\nCNI_CONTAINERID=c1\nCNI_IFNAME=eth0\nCNI_NETNS={netns}\nCNI_ARGS={arguments}"
         )
@@ -91,7 +91,7 @@ class Agent:
         return asyncio.run(self.plugin.answer(f"{variables}\n\n{text}".encode()))[1] or {}
 
     def kinds(self) -> list[str]:
-        """Return what was asked and told, in order."""
+        """Return the types of the requests and events, in order."""
         return [
             f"{type(event).__name__} {event.container}" if isinstance(event, AttachRequested) else type(event).__name__
             for event in self.events
@@ -105,7 +105,7 @@ def test_a_pod_is_attached_with_its_labels() -> None:
     assert [event.workload for event in agent.events if isinstance(event, AttachRequested)] == [None, POD]
 
 
-def test_the_host_has_its_address_once_and_before_any_pod() -> None:
+def test_host_is_exposed_once_and_before_the_first_pod() -> None:
     agent = Agent()
     for _ in range(2):
         asyncio.run(agent.connector.expose())
@@ -113,27 +113,27 @@ def test_the_host_has_its_address_once_and_before_any_pod() -> None:
     assert agent.kinds() == ["AttachRequested weave:expose", "AttachRequested c1"]
 
 
-def test_a_pod_that_nobody_knows_is_not_attached() -> None:
+def test_add_for_an_unknown_pod_fails_with_try_again() -> None:
     agent = Agent(knows_pods=True)
     said = agent.call(arguments=ARGUMENTS.replace("web-0", "other"))
     assert (said["code"], said["msg"]) == (11, "weave: other is not known here")
     assert "AttachRequested c1" not in agent.kinds()
 
 
-def test_without_kubernetes_names_of_pods_mean_nothing() -> None:
+def test_pod_arguments_are_ignored_outside_kubernetes() -> None:
     agent = Agent()
     agent.call()
     assert agent.kinds() == ["AttachRequested weave:expose", "AttachRequested c1"]
 
 
-def test_an_address_that_does_not_come_is_to_be_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_add_timeout_fails_with_try_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connector, "ADD_TIMEOUT_S", 0.0)
     agent = Agent()
     agent.is_stuck = True
     assert agent.call()["code"] == 11
 
 
-def test_what_fails_leaves_nothing_behind_but_other_interfaces() -> None:
+def test_failed_add_releases_the_container_unless_it_has_other_interfaces() -> None:
     agent = Agent()
     agent.refusals[AttachRequested] = "no"
     assert (agent.call()["code"], agent.events[-1]) == (100, ContainerGone("c1"))
@@ -144,13 +144,13 @@ def test_what_fails_leaves_nothing_behind_but_other_interfaces() -> None:
 
 
 @pytest.mark.parametrize("before", ["text", {"dns": "text"}])
-def test_a_chain_with_a_wrong_result_attaches_nothing(before: object) -> None:
+def test_invalid_prev_result_is_rejected_before_attaching(before: object) -> None:
     agent = Agent()
     assert agent.call(prevResult=before)["code"] == 7
     assert agent.events == []
 
 
-def test_garbage_collection_goes_on_after_a_failure() -> None:
+def test_gc_continues_after_a_failed_detach() -> None:
     agent = Agent()
     record = AttachmentRecord("", (), "/run/netns/c1", False, "attach", 0)
     agent.interfaces = {("stuck", "eth0"): record, ("c2", "eth0"): record}
@@ -158,7 +158,7 @@ def test_garbage_collection_goes_on_after_a_failure() -> None:
     assert list(agent.interfaces) == [("stuck", "eth0")]
 
 
-def test_on_a_node_only_pods_are_garbage() -> None:
+def test_gc_on_a_kubernetes_node_detaches_only_pods() -> None:
     agent = Agent(knows_pods=True)
     record = AttachmentRecord("", (), "/run/netns/c1", False, "attach", 0)
     agent.interfaces = {("c1", "eth0"): record, ("of-podman", "eth0"): record}
@@ -166,11 +166,11 @@ def test_on_a_node_only_pods_are_garbage() -> None:
     assert list(agent.interfaces) == [("of-podman", "eth0")]
 
 
-def test_a_container_of_podman_on_a_node_is_no_pod() -> None:
+def test_podman_container_on_a_node_is_attached_without_a_pod_lookup() -> None:
     assert "ips" in Agent(knows_pods=True).call(arguments="IgnoreUnknown=1;K8S_POD_NAME=mine")
 
 
-def test_an_interface_of_an_earlier_life_makes_room() -> None:
+def test_add_with_a_new_netns_detaches_the_stale_interface_first() -> None:
     agent = Agent()
     agent.call()
     agent.events.clear()
@@ -178,7 +178,7 @@ def test_an_interface_of_an_earlier_life_makes_room() -> None:
     assert agent.kinds() == ["DetachRequested", "AttachRequested c1"]
 
 
-def test_the_container_is_gone_with_its_last_interface() -> None:
+def test_del_of_the_last_interface_reports_the_container_as_gone() -> None:
     agent = Agent()
     agent.call()
     agent.interfaces["c1", "eth1"] = agent.interfaces["c1", "eth0"]
@@ -189,14 +189,14 @@ def test_the_container_is_gone_with_its_last_interface() -> None:
     assert agent.events[-1] == ContainerGone("c1")
 
 
-def test_a_second_network_leaves_the_default_route_to_the_first() -> None:
+def test_second_network_adds_no_default_route_if_one_exists() -> None:
     agent = Agent()
     agent.routed = ("0.0.0.0/0",)
     assert agent.call()["routes"] == []
 
 
 @pytest.mark.parametrize(("arguments", "rests"), [("IP=10.32.0.2", False), ("", True), ("IP=", True)])
-def test_only_a_chosen_address_is_free_at_once_for_a_successor(arguments: str, rests: bool) -> None:
+def test_del_skips_the_delayed_release_only_for_a_static_address(arguments: str, rests: bool) -> None:
     agent = Agent()
     agent.call(arguments=arguments)
     agent.call("DEL", arguments=arguments)

@@ -19,20 +19,20 @@ REST = {"routes": [{"dst": "0.0.0.0/0", "gw": "10.32.0.1"}], "dns": {"nameserver
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_the_first_versions_have_one_address_of_each_family(version: str) -> None:
+def test_result_before_0_3_has_ip4_and_ip6_fields(version: str) -> None:
     ip4 = {"ip": "10.32.0.2/12", "gateway": "10.32.0.1", "routes": REST["routes"]}
     ip6 = {"ip": "fd00::2/64", "routes": []}
     assert result_text(RESULT, version) == {"cniVersion": version, "ip4": ip4, "ip6": ip6, "dns": REST["dns"]}
 
 
 @pytest.mark.parametrize("version", ["0.3.0", "0.3.1", "0.4.0"])
-def test_later_ones_list_addresses_with_their_family(version: str) -> None:
+def test_result_in_0_3_and_0_4_lists_ips_with_their_version(version: str) -> None:
     ips = [IPV4 | {"version": "4"}, IPV6 | {"version": "6"}]
     whole = {"cniVersion": version, "interfaces": [{"name": "veth1"}, INNER], "ips": ips, **REST}
     assert result_text(RESULT, version) == whole
 
 
-def test_version_1_names_no_family() -> None:
+def test_result_in_1_0_omits_the_ip_version() -> None:
     whole = {"cniVersion": "1.0.0", "interfaces": [{"name": "veth1"}, INNER], "ips": [IPV4, IPV6], **REST}
     assert result_text(RESULT, "1.0.0") == whole
 
@@ -41,7 +41,7 @@ def test_version_1_1_adds_the_mtu() -> None:
     assert result_text(RESULT, "1.1.0")["interfaces"][1] == INNER | {"mtu": 1376}
 
 
-def test_a_result_is_added_to_that_of_the_plugin_before() -> None:
+def test_result_is_merged_into_prev_result() -> None:
     ips = [{"address": "10.1.0.1/24", "interface": 0}]
     before = {"interfaces": [{"name": "lo"}], "ips": ips, "dns": {"domain": "x"}}
     after = result_text(Result(RESULT.interfaces, RESULT.addresses[:1], ()), "1.0.0", before)
@@ -50,10 +50,10 @@ def test_a_result_is_added_to_that_of_the_plugin_before() -> None:
     assert after["dns"] == {"domain": "x"}
 
 
-def test_commands_are_there_since_their_version() -> None:
+def test_commands_are_available_from_the_spec_version_that_added_them() -> None:
     since = {name: next(v for v in SUPPORTED if is_known(name, v)) for name in ("ADD", "DEL", "CHECK", "STATUS", "GC")}
     assert since == {"ADD": "0.1.0", "DEL": "0.1.0", "CHECK": "0.4.0", "STATUS": "1.1.0", "GC": "1.1.0"}
 
 
-def test_an_error_says_who_speaks() -> None:
+def test_error_message_is_prefixed_with_weave() -> None:
     assert error_text(7, "no", "1.0.0") == {"cniVersion": "1.0.0", "code": 7, "msg": "weave: no"}

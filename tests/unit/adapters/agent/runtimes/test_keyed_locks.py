@@ -7,7 +7,7 @@ import asyncio
 from adapters.agent.runtimes.keyed_locks import KeyedLocks
 
 
-def test_one_after_the_other_and_different_things_at_once() -> None:
+def test_same_key_is_serialized_and_different_keys_run_concurrently() -> None:
     async def test() -> list[str]:
         turns, said, is_over = KeyedLocks(), list[str](), asyncio.Event()
 
@@ -20,7 +20,7 @@ def test_one_after_the_other_and_different_things_at_once() -> None:
         tasks = [asyncio.ensure_future(work(thing, number)) for number in (1, 2, 3) for thing in "ab"]
         await asyncio.sleep(0)
         assert said == ["a1 begins", "b1 begins"]
-        # Who gives up while waiting holds up nobody.
+        # A cancelled waiter must not block the waiters behind it.
         tasks[2].cancel()
         is_over.set()
         await asyncio.wait(tasks)

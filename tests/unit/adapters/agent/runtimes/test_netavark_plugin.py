@@ -40,7 +40,7 @@ WWW = "www.weave.local."
 
 
 class Agent:
-    """Stands for connector and state: each container gets an address, unless it is refused."""
+    """A fake connector and state that assign every container an address, unless `refusal` is set."""
 
     def __init__(self) -> None:
         self.config = replace(config(datapath=True), universe=universe_of("10.32.0.0/12"))
@@ -91,14 +91,14 @@ class Agent:
         return (f"{GATEWAY}/12", "10.40.0.9/16")
 
     def answer(self, command: str, given: object, netns: str = "") -> tuple[bool, Any]:
-        """Return what the plugin answers."""
+        """Return the plugin's response."""
         text = given if isinstance(given, str) else json.dumps(given)
         return asyncio.run(self.plugin.answer(f"COMMAND={command}\nNETNS={netns}\n\n{text}".encode()))
 
     def container(
         self, command: str = "setup", network: object = None, ports: object = None, **options: object
     ) -> tuple[bool, Any]:
-        """Return what the plugin answers for a container `web`."""
+        """Return the plugin's response for the container `web`."""
         given = {
             "container_id": ID,
             "container_name": "web",
@@ -109,12 +109,12 @@ class Agent:
         return self.answer(command, given, NETNS)
 
     def created(self, **network: object) -> Any:
-        """Return the network that the plugin makes, or its error."""
+        """Return the network that the plugin creates, or its error."""
         is_good, printed = self.answer("create", {**NETWORK, **network})
         return printed if is_good else printed["error"]
 
 
-def test_podman_learns_interface_gateway_and_name_server() -> None:
+def test_setup_returns_the_interface_gateway_and_dns_server() -> None:
     agent = Agent()
     is_good, printed = agent.container()
     assert is_good
@@ -138,14 +138,14 @@ def test_podman_learns_interface_gateway_and_name_server() -> None:
     ("name", "names"),
     [("web.1", ("web.1.weave.local.", WWW)), ("web.weave.local", ("web.weave.local.", WWW)), ("", (WWW,))],
 )
-def test_names_are_in_the_weave_domain(name: str, names: tuple[str, ...]) -> None:
+def test_container_name_and_aliases_are_registered_in_the_weave_domain(name: str, names: tuple[str, ...]) -> None:
     agent = Agent()
     given = {"container_id": ID, "container_name": name, "network": NETWORK, "network_options": OPTIONS}
     agent.answer("setup", given, NETNS)
     assert agent.asked[0].names == names
 
 
-def test_a_container_chooses_address_mac_and_mtu() -> None:
+def test_static_ip_mac_and_mtu_are_applied() -> None:
     agent = Agent()
     options = {"static_ips": ["10.32.7.7"], "static_mac": "02:00:00:00:00:AA", "options": {"mtu": "1300"}}
     assert agent.container(network={"options": {"mtu": "1200"}}, **options)[0]
@@ -169,25 +169,25 @@ def test_a_container_gets_an_address_of_each_subnet() -> None:
 
 
 @pytest.mark.parametrize("network", [{"internal": True}, {"options": {"no_default_route": "true"}}])
-def test_networks_without_a_way_out_keep_their_own_routes(network: dict[str, object]) -> None:
+def test_network_without_a_default_route_gets_only_its_configured_routes(network: dict[str, object]) -> None:
     agent = Agent()
     routes = [{"destination": "10.9.0.0/16", "gateway": "10.32.0.9", "metric": None}]
     agent.container(network={**network, "routes": routes})
     assert agent.asked[0].routes == (("10.9.0.0/16", "10.32.0.9"),)
 
 
-def test_an_internal_network_has_no_name_server() -> None:
+def test_internal_network_has_no_dns_server() -> None:
     printed = Agent().container(network={"internal": True})[1]
     assert (printed["dns_server_ips"], printed["dns_search_domains"]) == ([], [])
 
 
-def test_without_dns_a_container_has_no_names() -> None:
+def test_disabled_dns_yields_no_dns_server_and_no_records() -> None:
     agent = Agent()
     assert agent.container(network={"options": {"dns": "false"}})[1]["dns_server_ips"] == []
     assert agent.asked[0].names == ()
 
 
-def test_what_fails_is_said_as_netavark_reads_it() -> None:
+def test_failed_setup_is_undone_and_reported_in_the_netavark_format() -> None:
     agent = Agent()
     agent.refusal = f"address 10.32.7.7 is already owned by {ID}"
     said = f"weave: address 10.32.7.7 is already owned by {ID[:12]}"
@@ -195,7 +195,7 @@ def test_what_fails_is_said_as_netavark_reads_it() -> None:
     assert agent.did[-1] == "undo eth0"
 
 
-def test_teardown_prints_nothing_and_frees_a_chosen_address_at_once() -> None:
+def test_teardown_prints_nothing_and_releases_a_static_address_immediately() -> None:
     agent = Agent()
     assert agent.container("teardown") == (True, None)
     agent.container("teardown", static_ips=["10.32.7.7"])
@@ -207,7 +207,7 @@ WEB = {"container_port": 80, "host_ip": "", "host_port": 8080, "protocol": "tcp"
 LEADS = Listener("tcp", "", 8080, (("10.32.0.2", 80),))
 
 
-def test_published_ports_lead_to_the_container_until_it_has_gone() -> None:
+def test_published_ports_are_forwarded_to_the_container_until_teardown() -> None:
     agent = Agent()
     other = Listener("tcp", "", 9000, (("10.32.0.2", 90),))
     agent.kernel = (other,)
@@ -261,7 +261,9 @@ def test_a_container_whose_ports_cannot_be_published_does_not_start() -> None:
         ),
     ],
 )
-def test_ports_are_read_as_podman_writes_them(mapping: dict[str, object], found: list[tuple[Any, ...]]) -> None:
+def test_podman_port_mappings_are_parsed_into_listeners(
+    mapping: dict[str, object], found: list[tuple[Any, ...]]
+) -> None:
     given = {"port_mappings": [{**WEB, **mapping}]}
     listeners = listeners_of(given, ("10.32.0.2", "10.40.0.2", "fd00::2"))
     assert [(*listener.place, *listener.targets) for listener in listeners] == found
@@ -278,12 +280,12 @@ def test_ports_are_read_as_podman_writes_them(mapping: dict[str, object], found:
         {"protocol": "x"},
     ],
 )
-def test_ports_that_cannot_be_are_refused(mapping: dict[str, object]) -> None:
+def test_invalid_port_mapping_is_rejected(mapping: dict[str, object]) -> None:
     with pytest.raises(CniError, match=r"-p: "):
         listeners_of({"port_mappings": [{**WEB, **mapping}]}, ("10.32.0.2",))
 
 
-def test_podman_gives_no_addresses_of_its_own() -> None:
+def test_create_disables_the_ipam_of_podman() -> None:
     made = Agent().created()
     assert made["ipam_options"] == {"driver": "none"}
     assert {name: made[name] for name in ("name", "id", "driver")} == {
@@ -292,7 +294,7 @@ def test_podman_gives_no_addresses_of_its_own() -> None:
     assert made["options"] == {"weaveRuntimeDir": "/run/other"}
 
 
-def test_a_network_names_the_gateway_of_this_host() -> None:
+def test_create_sets_the_exposed_host_address_as_gateway_unless_internal() -> None:
     agent = Agent()
     assert agent.created(subnets=[{"subnet": "10.40.0.0/16"}])["subnets"] == [
         {"subnet": "10.40.0.0/16", "gateway": "10.40.0.9"}
@@ -301,7 +303,7 @@ def test_a_network_names_the_gateway_of_this_host() -> None:
     assert agent.created(subnets=[{"subnet": "10.41.0.0/16"}], internal=True)["subnets"] == [{"subnet": "10.41.0.0/16"}]
 
 
-def test_a_network_remembers_that_it_has_no_names() -> None:
+def test_create_records_disabled_dns_except_for_compose_networks() -> None:
     agent = Agent()
     assert agent.created(dns_enabled=False)["options"]["dns"] == "false"
     labels = {"com.docker.compose.network": "default"}
@@ -327,7 +329,7 @@ def test_a_network_remembers_that_it_has_no_names() -> None:
         ({"routes": [{"destination": "there", "gateway": "10.32.0.9"}]}, "--route: "),
     ],
 )
-def test_what_weavenet_cannot_do_is_refused_with_the_network(network: dict[str, object], said: str) -> None:
+def test_create_rejects_unsupported_or_invalid_network_options(network: dict[str, object], said: str) -> None:
     assert said in Agent().created(**network)
 
 
@@ -340,6 +342,6 @@ def test_what_weavenet_cannot_do_is_refused_with_the_network(network: dict[str, 
     ],
 )
 @pytest.mark.parametrize("command", ["setup", "teardown", "create", "jump", ""])
-def test_any_text_gets_an_answer(command: str, given: str) -> None:
+def test_malformed_input_never_crashes_the_plugin(command: str, given: str) -> None:
     is_good, printed = Agent().answer(command, given)
     assert is_good or printed["error"].startswith("weave: ")

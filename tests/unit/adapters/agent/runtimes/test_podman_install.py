@@ -11,7 +11,7 @@ from adapters.agent.runtimes.cni.install import InstallError
 from adapters.agent.runtimes.netavark.install import install, remove
 
 
-def test_plugin_and_network_come_and_go(tmp_path: Path) -> None:
+def test_plugin_and_network_are_installed_and_removed(tmp_path: Path) -> None:
     plugins, networks = tmp_path / "plugins", tmp_path / "networks"
     plugin, network = install(plugins, networks, "")
     assert plugin.stat().st_mode & 0o111
@@ -23,7 +23,7 @@ def test_plugin_and_network_come_and_go(tmp_path: Path) -> None:
     assert not any((*plugins.iterdir(), *networks.iterdir()))
 
 
-def test_a_network_that_people_have_changed_stays(tmp_path: Path) -> None:
+def test_reinstall_keeps_a_network_that_the_user_has_edited(tmp_path: Path) -> None:
     _, network = install(tmp_path / "plugins", tmp_path, "/run/other")
     assert json.loads(network.read_text())["options"] == {"weaveRuntimeDir": "/run/other"}
     changed = json.dumps(json.loads(network.read_text()) | {"internal": True})
@@ -39,7 +39,7 @@ def test_a_network_that_people_have_changed_stays(tmp_path: Path) -> None:
         ("{", "is not a valid Podman network"),
     ],
 )
-def test_a_network_of_somebody_else_is_not_touched(text: str, said: str, tmp_path: Path) -> None:
+def test_install_does_not_overwrite_a_foreign_or_invalid_network(text: str, said: str, tmp_path: Path) -> None:
     (tmp_path / "weave.json").write_text(text)
     with pytest.raises(InstallError, match=said):
         install(tmp_path / "plugins", tmp_path, "")
@@ -50,7 +50,7 @@ def test_a_network_of_somebody_else_is_not_touched(text: str, said: str, tmp_pat
         assert (tmp_path / "weave.json").read_text() == text
 
 
-def test_trouble_names_file_and_reason(tmp_path: Path) -> None:
+def test_install_error_names_the_file_and_the_cause(tmp_path: Path) -> None:
     (tmp_path / "weave.json").mkdir()
     with pytest.raises(InstallError, match=r"cannot read .*weave\.json: Is a directory"):
         install(tmp_path / "plugins", tmp_path, "")

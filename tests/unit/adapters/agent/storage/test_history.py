@@ -67,7 +67,7 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path / "history.db")
 
 
-def test_the_past_is_as_it_was_at_every_moment(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_history_reproduces_the_store_at_any_past_time(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history_module, "SEGMENTS", 64)
     entropy = random.Random(5)
     seen = []
@@ -77,7 +77,7 @@ def test_the_past_is_as_it_was_at_every_moment(host: Host, monkeypatch: pytest.M
         if number % 97 == 0 and host.store.drop(origin):
             host.commit(number, dropped=(origin,))
         elif number % 31 == 0:
-            # So much was said that deletions are forgotten: the stream comes whole, as to one who was away.
+            # So many deletions that tombstones are discarded: the stream is sent in full, as to a lagging peer.
             gone = [Change(f"k{key}", "kind.1", None) for key in range(90)]
             host.store.write(origin, [*gone, Change("k1", "kind.1", b"again")])
             host.commit(number, host.store.delta_for(origin, 0))
@@ -93,7 +93,7 @@ def test_the_past_is_as_it_was_at_every_moment(host: Host, monkeypatch: pytest.M
         assert host.at(number) == store, number
 
 
-def test_a_restart_with_nothing_new_costs_nothing(host: Host) -> None:
+def test_restart_without_changes_starts_no_new_segment(host: Host) -> None:
     host.say(10, "a")
     for at_ms in range(20, 30):
         host.restart(at_ms)
@@ -101,7 +101,7 @@ def test_a_restart_with_nothing_new_costs_nothing(host: Host) -> None:
         assert database.execute("SELECT count(*) FROM segments").fetchone()[0] == 1
 
 
-def test_what_is_forgotten_and_heard_again_at_once_is_held(host: Host) -> None:
+def test_stream_dropped_and_received_again_in_one_batch_is_kept(host: Host) -> None:
     host.say(10, "a")
     whole = host.store.delta_for(OTHER, 0)
     commits = (Persist(Ticket(1), (), (OTHER,), sync=True), Persist(Ticket(2), (whole,), (), sync=True))
@@ -113,7 +113,7 @@ def test_what_is_forgotten_and_heard_again_at_once_is_held(host: Host) -> None:
         assert database.execute("SELECT count(*) FROM segments").fetchone()[0] == 1
 
 
-def test_before_the_beginning_nothing_is_known(host: Host) -> None:
+def test_query_before_the_first_entry_or_without_a_file_fails(host: Host) -> None:
     host.restart(5)
     host.say(10, "a")
     with pytest.raises(HistoryError, match="begins at 1970-01-01 00:00:00"):
@@ -122,7 +122,7 @@ def test_before_the_beginning_nothing_is_known(host: Host) -> None:
         past(host.path.with_name("none.db"), 1)
 
 
-def test_a_clock_that_is_set_back_is_said(host: Host) -> None:
+def test_backward_clock_step_is_flagged_in_the_result(host: Host) -> None:
     host.say(1_000, "a")
     host.say(2_000, "b")
     host.say(1_500, "c")
@@ -133,7 +133,7 @@ def test_a_clock_that_is_set_back_is_said(host: Host) -> None:
     assert (found.entry_ms, found.is_stepped) == (1_000, False)
 
 
-def test_a_journal_from_a_backup_begins_a_segment_and_says_so(host: Host) -> None:
+def test_journal_restored_from_a_backup_is_reported_as_a_gap(host: Host) -> None:
     host.say(10, "a")
     old = host.store.copy()
     host.say(20, "b")
@@ -145,7 +145,7 @@ def test_a_journal_from_a_backup_begins_a_segment_and_says_so(host: Host) -> Non
     assert host.at(30) == old
 
 
-def test_what_is_beyond_the_size_is_forgotten_and_the_rest_can_be_read(tmp_path: Path) -> None:
+def test_oldest_entries_are_pruned_at_the_size_limit(tmp_path: Path) -> None:
     host = Host(tmp_path / "history.db", size_max=64 * 1024)
     for number in range(1, 2_000):
         host.say(number, f"k{number % 10}", bytes(200))
@@ -160,7 +160,7 @@ def test_what_is_beyond_the_size_is_forgotten_and_the_rest_can_be_read(tmp_path:
     assert host.path.stat().st_size < 400 * 1024
 
 
-def test_what_is_too_old_is_forgotten(host: Host) -> None:
+def test_entries_older_than_seven_days_are_pruned(host: Host) -> None:
     day_ms = 86_400_000
     for day in range(20):
         host.say(day * day_ms, f"k{day}")
@@ -169,7 +169,7 @@ def test_what_is_too_old_is_forgotten(host: Host) -> None:
     assert oldest == (19 - 7) * day_ms
 
 
-def test_a_store_beyond_the_limit_is_said(tmp_path: Path) -> None:
+def test_store_larger_than_the_history_size_is_reported_as_a_problem(tmp_path: Path) -> None:
     host = Host(tmp_path / "history.db", size_max=4 * 1024)
     host.say(1, "a", bytes(3_000))
     host.restart(2)
@@ -194,7 +194,7 @@ def cut_off(path: Path) -> None:
 
 
 @pytest.mark.parametrize("spoil", [damage, make_foreign, cut_off])
-def test_a_damaged_file_is_begun_anew(host: Host, spoil: Callable[[Path], None]) -> None:
+def test_corrupt_or_foreign_history_file_is_recreated(host: Host, spoil: Callable[[Path], None]) -> None:
     host.say(10, "a")
     host.history.close()
     spoil(host.path)
@@ -207,7 +207,7 @@ def test_a_damaged_file_is_begun_anew(host: Host, spoil: Callable[[Path], None])
         past(host.path, 19)
 
 
-def test_an_entry_that_was_changed_is_found_out(host: Host) -> None:
+def test_modified_entry_is_detected_as_damage(host: Host) -> None:
     host.say(10, "a", b"harmless")
     host.history.close()
     host.path.write_bytes(host.path.read_bytes().replace(b"harmless", b"harmful!"))
@@ -215,7 +215,7 @@ def test_an_entry_that_was_changed_is_found_out(host: Host) -> None:
         past(host.path, 10)
 
 
-def test_a_disk_that_refuses_costs_a_gap_and_no_more(host: Host) -> None:
+def test_full_disk_leaves_a_gap_and_recording_resumes(host: Host) -> None:
     host.say(10, "a")
     before = host.store.copy()
     other = sqlite3.connect(host.path, isolation_level=None)
@@ -234,7 +234,7 @@ def test_a_disk_that_refuses_costs_a_gap_and_no_more(host: Host) -> None:
     assert host.at(30) == host.store
 
 
-def test_everything_that_was_ever_said_under_a_key_is_found_once(host: Host) -> None:
+def test_key_search_returns_every_past_version_exactly_once(host: Host) -> None:
     host.say(10, "ip/c1/a200001", b"1")
     host.restart(15)
     host.say(20, "ip/c1/a200001", None)
@@ -249,7 +249,7 @@ def test_everything_that_was_ever_said_under_a_key_is_found_once(host: Host) -> 
     assert len(learnt(host.path, ["/a200001"], until=found[1].number)) == 2
 
 
-def test_a_journal_writes_a_history_beside_it(tmp_path: Path) -> None:
+def test_journal_commits_are_also_written_to_the_history(tmp_path: Path) -> None:
     now_ms = 1_000
     journal, recovered = Journal.open(
         tmp_path / "journal.db",
@@ -265,7 +265,7 @@ def test_a_journal_writes_a_history_beside_it(tmp_path: Path) -> None:
     assert past(tmp_path / "history.db", now_ms).streams == (store.delta_for(recovered.origin, 0),)
 
 
-def test_a_history_that_cannot_be_written_is_told(tmp_path: Path) -> None:
+def test_unwritable_history_is_reported_without_failing_the_journal(tmp_path: Path) -> None:
     (tmp_path / "history.db").mkdir()
     journal, _ = Journal.open(tmp_path / "journal.db", ME, post=lambda report: report(), history_size_max=MIB)
     assert journal.history_error.startswith("cannot write the history: ")
@@ -273,7 +273,7 @@ def test_a_history_that_cannot_be_written_is_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_of_a_damaged_history_nothing_is_told_but_that(host: Host, seed: int) -> None:
+def test_random_bit_flips_raise_only_history_errors(host: Host, seed: int) -> None:
     entropy = random.Random(seed)
     for number in range(1, 40):
         host.say(number * 10, f"key-{number % 9}", b"body" * number)
@@ -297,7 +297,7 @@ def test_of_a_damaged_history_nothing_is_told_but_that(host: Host, seed: int) ->
 
 
 def test_a_history_of_strict_tables_is_read_and_continued(tmp_path: Path) -> None:
-    # Version 0.1.0 has made them so.
+    # Version 0.1.0 created STRICT tables.
     path = tmp_path / "history.db"
     if sqlite3.sqlite_version_info < STRICT_SINCE:
         pytest.skip("this SQLite cannot make them")

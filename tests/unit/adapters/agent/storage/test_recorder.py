@@ -42,7 +42,7 @@ class FakeReplica:
 
 
 class Stage:
-    """A recorder and what it said."""
+    """A recorder and the messages that it has logged."""
 
     def __init__(self, path: Path, size_max: int = PLENTY, create: Callable[[Path], int] | None = None) -> None:
         self.said: list[tuple[str, str]] = []
@@ -68,14 +68,14 @@ class Stage:
 
 
 def assert_all_let_go() -> None:
-    """Wait for the ends of threads that write; one that has ended has closed its file."""
+    """Wait for all writer threads to exit; a thread that has exited has closed its file."""
     for thread in threading.enumerate():
         if thread.name == "recorder":
             thread.join(UNIT_TIMEOUT_S)
             assert not thread.is_alive()
 
 
-def test_a_life_is_on_file(tmp_path: Path) -> None:
+def test_recording_contains_config_recovered_state_events_and_end_reason(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "file")
     stage.begin()
     assert stage.tell(Started()) == [DumpKernel()], "decisions pass unchanged"
@@ -96,7 +96,7 @@ def test_a_life_is_on_file(tmp_path: Path) -> None:
     assert stage.said == [(LogLevel.INFO, f"recording to {stage.path}, at most {PLENTY} bytes")]
 
 
-def test_nothing_is_touched_before_the_beginning(tmp_path: Path) -> None:
+def test_nothing_is_written_before_the_recording_begins(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "file")
     stage.tell(Started())
     stage.recorder.end("never began")
@@ -105,7 +105,7 @@ def test_nothing_is_touched_before_the_beginning(tmp_path: Path) -> None:
     assert stage.said == []
 
 
-def test_a_bug_of_the_replica_is_recorded(tmp_path: Path) -> None:
+def test_replica_exception_is_recorded_with_its_event(tmp_path: Path) -> None:
     def fail() -> None:
         raise AssertionError("a bug")
 
@@ -123,7 +123,7 @@ def test_a_bug_of_the_replica_is_recorded(tmp_path: Path) -> None:
     assert recording.ended == "the replica failed: AssertionError('a bug')"
 
 
-def test_an_event_is_on_its_way_to_the_file_before_it_is_decided(tmp_path: Path) -> None:
+def test_event_is_queued_for_writing_before_it_is_handled(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "file")
     stage.begin()
     events: list[Event] = []
@@ -137,7 +137,7 @@ def test_an_event_is_on_its_way_to_the_file_before_it_is_decided(tmp_path: Path)
     assert events == [Started()]
 
 
-def test_the_file_stays_within_its_limit_and_says_that_it_ended(tmp_path: Path) -> None:
+def test_recording_stops_at_the_size_limit_and_records_the_reason(tmp_path: Path) -> None:
     size_max = END_SIZE + 1_500
     stage = Stage(tmp_path / "file", size_max)
     stage.begin()
@@ -159,7 +159,7 @@ def test_the_file_stays_within_its_limit_and_says_that_it_ended(tmp_path: Path) 
     )
 
 
-def test_the_last_recording_is_put_aside(tmp_path: Path) -> None:
+def test_previous_recording_is_rotated(tmp_path: Path) -> None:
     for number in range(3):
         stage = Stage(tmp_path / "file")
         stage.begin()
@@ -170,7 +170,7 @@ def test_the_last_recording_is_put_aside(tmp_path: Path) -> None:
     assert {name: recording.ended for name, recording in found.items()} == {"file": "life 2", "file.1": "life 1"}
 
 
-def test_only_recordings_are_put_aside(tmp_path: Path) -> None:
+def test_path_that_is_not_a_recording_is_never_rotated_or_overwritten(tmp_path: Path) -> None:
     kept = tmp_path / "precious"
     kept.write_bytes(b"something else")
     os.mkfifo(tmp_path / "fifo")
@@ -193,7 +193,7 @@ def test_only_recordings_are_put_aside(tmp_path: Path) -> None:
     assert not stage.warnings
 
 
-def test_a_journal_too_large_for_the_file_is_said(tmp_path: Path) -> None:
+def test_journal_larger_than_the_size_limit_prevents_recording_with_a_warning(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "file", END_SIZE + 100)
     stage.begin()
     stage.tell(Started())
@@ -204,7 +204,7 @@ def test_a_journal_too_large_for_the_file_is_said(tmp_path: Path) -> None:
     assert not stage.path.exists()
 
 
-def test_a_full_disk_ends_the_recording_before_it_begins(tmp_path: Path) -> None:
+def test_full_disk_at_the_start_disables_recording_with_a_warning(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "file", create=lambda _: os.open("/dev/full", os.O_WRONLY))
     stage.begin()
     assert stage.tell(Started()) == [DumpKernel()]
@@ -212,7 +212,7 @@ def test_a_full_disk_ends_the_recording_before_it_begins(tmp_path: Path) -> None
     assert stage.warnings == [f"cannot record to {stage.path}: No space left on device"]
 
 
-def test_a_disk_that_breaks_later_is_said_once(tmp_path: Path) -> None:
+def test_write_error_stops_the_recording_with_one_warning(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     stage = Stage(tmp_path / "file", create=lambda _: writing)
     stage.begin()
@@ -229,7 +229,7 @@ def test_a_disk_that_breaks_later_is_said_once(tmp_path: Path) -> None:
         os.fstat(writing)
 
 
-def test_a_disk_that_breaks_at_the_very_end_is_said_too(tmp_path: Path) -> None:
+def test_write_error_on_the_final_record_is_logged(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     stage = Stage(tmp_path / "file", create=lambda _: writing)
     stage.begin()
@@ -253,7 +253,7 @@ def test_a_disk_that_hangs_does_not_block_the_agent(tmp_path: Path, monkeypatch:
     (warning,) = stage.warnings
     assert "the disk is too slow or not responding" in warning
     with os.fdopen(reading, "rb") as stuck:
-        # The pipe is read now, so that the thread comes to its end.
+        # Drain the pipe so that the writer thread can exit.
         data = stuck.read()
     assert data.startswith(PREFIX)
     recording = Recording(data)

@@ -21,7 +21,7 @@ OF_0_1_0 = (
     "body BLOB, PRIMARY KEY (stream, key)) STRICT, WITHOUT ROWID",
     "CREATE INDEX deletions ON facts (stream, seq) WHERE body IS NULL",
 )
-"""What that version demands of a file, to the letter."""
+"""The exact schema that version 0.1.0 requires."""
 knows_strict = pytest.mark.skipif(
     sqlite3.sqlite_version_info < STRICT_SINCE, reason="this SQLite does not know strict tables"
 )
@@ -34,19 +34,19 @@ def statements(path: Path) -> list[str]:
     return sorted(found)
 
 
-def test_a_statement_is_as_before_without_what_was_added() -> None:
+def test_schema_equals_that_of_0_1_0_without_strict() -> None:
     assert tuple(map(without_strict, OF_0_1_0)) == _SCHEMA
     assert tuple(map(without_strict, _SCHEMA)) == _SCHEMA
 
 
 @knows_strict
-def test_version_0_1_0_takes_a_new_journal_for_its_own(tmp_path: Path) -> None:
+def test_new_journal_has_the_exact_schema_that_0_1_0_requires(tmp_path: Path) -> None:
     assert tuple(map(with_strict, _SCHEMA)) == OF_0_1_0
     Desk(tmp_path / "journal.db").close()
     assert statements(tmp_path / "journal.db") == sorted(OF_0_1_0)
 
 
-def test_a_journal_goes_on_when_sqlite_has_become_newer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_journal_survives_an_sqlite_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "journal.db"
     with monkeypatch.context() as older:
         older.setattr(tables, "STRICT_SINCE", (99, 0))
@@ -61,7 +61,7 @@ def test_a_journal_goes_on_when_sqlite_has_become_newer(tmp_path: Path, monkeypa
 
 
 @knows_strict
-def test_a_journal_goes_on_when_sqlite_has_become_older(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_journal_survives_an_sqlite_downgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "journal.db"
     desk = Desk(path)
     assert desk.commit(desk.say("a")) is None
@@ -75,7 +75,7 @@ def test_a_journal_goes_on_when_sqlite_has_become_older(tmp_path: Path, monkeypa
     assert statements(path) == sorted(_SCHEMA)
 
 
-def test_nothing_is_changed_in_the_file_of_another_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_of_another_application_is_not_modified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tables, "STRICT_SINCE", (99, 0))
     path = tmp_path / "a.db"
     with sqlite3.connect(path) as database:
@@ -90,7 +90,7 @@ def test_nothing_is_changed_in_the_file_of_another_program(tmp_path: Path, monke
     "change",
     ["key = x'00'", "kind = 5", "body = 'text'", "seq = 'nine'", "seq = 1.5"],
 )
-def test_values_of_other_types_are_found_without_strict_tables(
+def test_wrong_column_types_are_detected_without_strict_tables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
     monkeypatch.setattr(tables, "STRICT_SINCE", (99, 0))

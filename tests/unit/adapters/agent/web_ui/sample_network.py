@@ -39,27 +39,27 @@ APPS = (
 )  # fmt: skip
 """Namespace, service and port."""
 MESH_MAX = 30
-"""Hosts that are all connected to each other; more hosts have a few connections each."""
+"""The largest number of hosts that form a full mesh; in larger networks, each host has only a few connections."""
 SAFE = str.maketrans("0123456789abcdef", "24567489bcdfghjk")
-"""From hexadecimal digits to those of Kubernetes."""
+"""Maps hexadecimal digits to the alphabet of Kubernetes' generated name suffixes."""
 HISTORY_MS = 26 * 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """A made-up network: the source of the page."""
+    """A synthetic network that serves as the web UI's data source."""
 
     hosts: int
     containers: int
     name: str = ""
-    """The name of the last container, if it is to have one that is not made up."""
+    """An optional name for the last container, which replaces the generated one."""
 
     def revision(self) -> object:
         """Return a constant: nothing changes."""
         return 0
 
     def picture(self) -> Mapping[str, Section]:
-        """Draw it."""
+        """Return the topology map."""
         return sample(self.hosts, self.containers, self.name)
 
     async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
@@ -71,7 +71,7 @@ class Sample:
 
 
 def sample(hosts: int, containers: int, name: str = "") -> Picture:
-    """Return the picture of a network."""
+    """Return the topology map of a synthetic network."""
     dice = random.Random(7)
     each = max(40, math.ceil(hosts / len(PLACES)))
     names = [
@@ -227,7 +227,7 @@ def _ranges(hosts: int) -> Iterator[tuple[str, Item]]:
 
 
 class SampleHistory(TopologyHistory):
-    """A history in which the network grew by one host after the other."""
+    """A history in which the network grew by one host at a time."""
 
     def __init__(self, network: Sample) -> None:
         super().__init__(Config(PeerName(_peer(0)), "ann"), None)
@@ -247,13 +247,13 @@ class SampleHistory(TopologyHistory):
         return json.dumps(about)
 
     def columns(self, now_ms: int) -> str:
-        """Return when how much changed."""
+        """Return the histogram of changes over time."""
         counts = [int(abs(math.sin(index / 9)) * 30) if index % 7 else 0 for index in range(240)]
         return json.dumps({"begin_ms": now_ms - HISTORY_MS, "end_ms": now_ms, "columns": counts, "gaps": []})
 
 
 async def answer(look: Callable[[], str]) -> web.Response:
-    """Answer with what a function returns."""
+    """Respond with the result of a function, or with status 400 if it raises a QueryError."""
     try:
         return web.Response(text=look())
     except QueryError as error:
@@ -261,7 +261,7 @@ async def answer(look: Callable[[], str]) -> web.Response:
 
 
 async def serve(port: int, network: Sample, is_served: Callable[[int], Awaitable[None]]) -> None:
-    """Serve a network at a port of loopback, 0 for any; call `is_served` with the port, and end when it returns."""
+    """Serve a network on a loopback port (0 for any); call `is_served` with the port, and stop when it returns."""
     page = WebUiRoutes(EventStream(network), SampleHistory(network), answer)
     app = web.Application()
     for method, path, handler, _ in page.routes():

@@ -13,7 +13,7 @@ from adapters.agent.web_ui.routes import INDEX, files
 FILES = files()
 OURS = [path for path in FILES if path.endswith(".mjs")]
 SVG = "http://www.w3.org/2000/svg"
-"""The name of a format, which nobody opens."""
+"""An XML namespace identifier, which is never fetched."""
 
 
 class Reader(HTMLParser):
@@ -44,13 +44,13 @@ def page() -> Reader:
     return reader
 
 
-def test_nothing_is_inline(page: Reader) -> None:
+def test_index_has_no_inline_scripts_styles_or_event_handlers(page: Reader) -> None:
     assert page.inline == ""
     for tag, attributes in page.found:
         assert not [name for name in attributes if name == "style" or name.startswith("on")], tag
 
 
-def test_all_that_is_loaded_is_here(page: Reader) -> None:
+def test_all_referenced_assets_are_served_locally(page: Reader) -> None:
     loaded = [about.get("src") or about.get("href") for tag, about in page.found if tag in ("script", "link", "img")]
     assert len(loaded) >= 3
     for path in loaded:
@@ -59,7 +59,7 @@ def test_all_that_is_loaded_is_here(page: Reader) -> None:
     assert "url(" not in FILES["style.css"].body.decode()
 
 
-def test_every_import_leads_to_a_file_that_exports_what_is_wanted() -> None:
+def test_every_javascript_import_resolves_to_an_export() -> None:
     for path in [name for name in FILES if name.endswith(".mjs")]:
         text = FILES[path].body.decode()
         for names, target in re.findall(r'^import \{([^}]*)\} from [\'"]([^\'"]+)[\'"]', text, re.MULTILINE):
@@ -71,7 +71,7 @@ def test_every_import_leads_to_a_file_that_exports_what_is_wanted() -> None:
                 assert re.search(exported, body), f"{path} imports {name} from {target}"
 
 
-def test_text_of_peers_never_becomes_markup() -> None:
+def test_scripts_use_no_html_injection_sinks_or_external_urls() -> None:
     for path in OURS:
         text = FILES[path].body.decode().replace(SVG, "")
         assert not re.search(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|\beval\b|new Function", text), (
@@ -81,7 +81,7 @@ def test_text_of_peers_never_becomes_markup() -> None:
         assert "https://" not in text, path
 
 
-def test_every_element_that_is_looked_for_is_there(page: Reader) -> None:
+def test_element_ids_used_by_scripts_exist_and_are_unique(page: Reader) -> None:
     assert len(page.ids) == len(set(page.ids))
     for path in OURS:
         for name in re.findall(r'byId\("([a-z-]+)"\)', FILES[path].body.decode()):

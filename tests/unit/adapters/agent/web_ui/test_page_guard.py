@@ -13,7 +13,7 @@ from adapters.agent.http.cross_site import HEADERS, is_loopback, is_ours, local_
     "host",
     ["localhost", "localhost:6784", "127.0.0.1:6784", "127.0.0.1", "[::1]:6784", "[::1]", "LOCALHOST:1", "127.9.9.9"],
 )
-def test_this_machine_is_found_under_its_own_names(host: str) -> None:
+def test_loopback_host_headers_are_accepted(host: str) -> None:
     assert is_ours(host, "127.0.0.1")
 
 
@@ -25,12 +25,12 @@ def test_this_machine_is_found_under_its_own_names(host: str) -> None:
         *("[::2]", "[localhost]", " ", "127.0.0.1 "),
     ],
 )
-def test_other_names_are_refused(host: str) -> None:
+def test_foreign_or_malformed_host_headers_are_refused(host: str) -> None:
     assert not is_ours(host, "127.0.0.1")
     assert "use the IP address" in why_refused({"Host": host}, "127.0.0.1")
 
 
-def test_an_address_or_name_that_was_asked_for_is_ours_and_all_addresses_mean_no_name() -> None:
+def test_ip_literals_and_the_listen_name_are_accepted_as_host_header() -> None:
     assert is_ours("192.0.2.7:6784", "192.0.2.7")
     assert is_ours("weave.lan:6784", "weave.lan")
     assert is_ours("[2001:db8::7]:6784", "[2001:db8::7]")
@@ -40,7 +40,7 @@ def test_an_address_or_name_that_was_asked_for_is_ours_and_all_addresses_mean_no
     assert is_ours("192.0.2.8:6784", "192.0.2.7"), "the public address of a host behind a NAT"
 
 
-def test_a_host_knows_its_names_from_its_files(tmp_path: Path) -> None:
+def test_local_hostnames_are_read_from_hosts_and_resolv_conf(tmp_path: Path) -> None:
     assert "ann" in local_hostnames("ann.example.org", tmp_path)
     (tmp_path / "hosts").write_bytes(b"127.0.1.1 ann.example.org ann # evil.example \xff\r\n\n192.0.2.2 bob\n")
     (tmp_path / "resolv.conf").write_text("search lan. example.net\n")
@@ -62,7 +62,7 @@ def test_a_host_knows_its_names_from_its_files(tmp_path: Path) -> None:
         {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate", "Sec-Fetch-Dest": "iframe"},
     ],
 )
-def test_requests_of_foreign_pages_are_refused(headers: dict[str, str]) -> None:
+def test_cross_origin_requests_are_refused(headers: dict[str, str]) -> None:
     assert "not allowed" in why_refused({"Host": "127.0.0.1:6784", **headers}, "127.0.0.1")
 
 
@@ -75,11 +75,11 @@ def test_requests_of_foreign_pages_are_refused(headers: dict[str, str]) -> None:
         {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate", "Sec-Fetch-Dest": "document"},
     ],
 )
-def test_our_own_page_programs_and_links_are_answered(headers: dict[str, str]) -> None:
+def test_same_origin_non_browser_and_top_level_navigation_requests_are_allowed(headers: dict[str, str]) -> None:
     assert why_refused({"Host": "127.0.0.1:6784", **headers}, "127.0.0.1") == ""
 
 
-def test_the_policy_forbids_all_that_is_not_ours() -> None:
+def test_content_security_policy_allows_only_own_resources() -> None:
     rules = dict(rule.split(" ", 1) for rule in HEADERS["Content-Security-Policy"].split("; "))
     assert rules.pop("default-src") == "'none'"
     assert "unsafe" not in HEADERS["Content-Security-Policy"]
@@ -90,5 +90,5 @@ def test_the_policy_forbids_all_that_is_not_ours() -> None:
     ("listens_on", "is_so"),
     [("127.0.0.1", True), ("[::1]", True), ("localhost", True), ("0.0.0.0", False), ("h7", False)],
 )
-def test_whether_only_this_machine_can_ask_is_known(listens_on: str, is_so: bool) -> None:
+def test_loopback_listen_addresses_are_recognised(listens_on: str, is_so: bool) -> None:
     assert is_loopback(listens_on) == is_so

@@ -12,7 +12,7 @@ from core.views.topology_map.snapshot import Section
 
 
 class Scene:
-    """A picture that a test changes; drawing it takes as long as it says."""
+    """A topology map that the test modifies; each rendering costs `cost_s` of CPU time."""
 
     def __init__(self) -> None:
         self.peers: dict[str, dict[str, object]] = {}
@@ -63,7 +63,7 @@ async def taken(client: Client) -> tuple[str, dict[str, object]]:
     return name.removeprefix("event: "), json.loads(data.removeprefix("data: "))
 
 
-def test_a_client_is_told_everything_once_and_then_what_differs() -> None:
+def test_client_receives_a_snapshot_and_then_diffs() -> None:
     async def test(scene: Scene, hub: EventStream) -> None:
         scene.add("a")
         client = joined(hub)
@@ -83,7 +83,7 @@ def test_a_client_is_told_everything_once_and_then_what_differs() -> None:
     run(test)
 
 
-def test_a_slow_client_gets_the_whole_picture_again_and_others_lose_nothing() -> None:
+def test_slow_client_is_resynced_with_a_snapshot_and_others_miss_no_diffs() -> None:
     async def test(scene: Scene, hub: EventStream) -> None:
         slow, quick = joined(hub), joined(hub)
         await taken(slow)
@@ -115,7 +115,7 @@ def test_a_client_beyond_the_limit_is_refused_until_one_leaves() -> None:
     run(test)
 
 
-def test_while_nothing_changes_nothing_is_drawn_but_now_and_then() -> None:
+def test_unchanged_map_is_rendered_only_at_the_redraw_interval() -> None:
     async def test(scene: Scene, hub: EventStream) -> None:
         joined(hub)
         for _ in range(3):
@@ -129,7 +129,7 @@ def test_while_nothing_changes_nothing_is_drawn_but_now_and_then() -> None:
     run(test)
 
 
-def test_after_a_change_one_looks_once_more() -> None:
+def test_map_is_rendered_one_extra_time_after_a_change() -> None:
     async def test(scene: Scene, hub: EventStream) -> None:
         joined(hub)
         scene.add("a")
@@ -143,7 +143,7 @@ def test_after_a_change_one_looks_once_more() -> None:
     run(test)
 
 
-def test_drawing_never_uses_more_than_its_share_of_a_processor() -> None:
+def test_rendering_stays_within_its_cpu_budget() -> None:
     async def test(scene: Scene, hub: EventStream) -> None:
         scene.cost_s = 0.05
         begin_s = scene.now_s

@@ -39,7 +39,7 @@ SAVED = """
 
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:
-    """Where a network of 20 hosts and 200 containers is served; one container has markup for a name."""
+    """Yield the URL of a network with 20 hosts and 200 containers, one of which has HTML markup as its name."""
     program = str(Path(__file__).with_name("sample_network.py"))
     command = (sys.executable, program, "0", "20", "200", EVIL)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"PYTHONPATH": str(ROOT)}) as process:
@@ -61,7 +61,7 @@ def page(browser: Browser) -> Browser:
 
 
 def show(browser: Browser, address: str) -> Browser:
-    """Open an address as if it were typed into a new window."""
+    """Open a URL as if it were typed into a new window."""
     browser.open("about:blank")
     browser.open(address)
     browser.wait_for("document.querySelectorAll('#counts li').length > 1")
@@ -69,15 +69,15 @@ def show(browser: Browser, address: str) -> Browser:
 
 
 def go(page: Browser, place: str) -> Browser:
-    """Follow a link from the page to itself."""
+    """Navigate to a URL fragment within the page."""
     page.evaluate(f"location.hash = {place!r}; document.getElementById('fit').click()")
-    # What follows from it happens before the second frame.
+    # The navigation takes effect before the second animation frame.
     page.evaluate("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
     return page
 
 
 def texts_of(page: Browser) -> list[str]:
-    """Return all texts of the picture, from the file that it is saved as."""
+    """Return all text labels of the topology map, taken from its SVG export."""
     root = ElementTree.fromstring(page.evaluate(SAVED))
     assert {element.tag.removeprefix(SVG) for element in root.iter()} <= {"svg", "title", "rect", "path", "text"}
     return [element.text or "" for element in root.iter(f"{SVG}text")]
@@ -93,7 +93,7 @@ def column(page: Browser, number: int) -> list[str]:
     return list(page.evaluate(rows))
 
 
-def test_the_picture_names_hosts_containers_services_and_policies_but_no_hashes(page: Browser, url: str) -> None:
+def test_map_labels_hosts_containers_services_and_policies_by_name_not_id(page: Browser, url: str) -> None:
     texts = texts_of(page)
     for expected in ("ams-01", "web-1", "coredns", "shop", "web :8080", "shop/only-db"):
         assert expected in texts
@@ -106,7 +106,7 @@ def test_the_picture_names_hosts_containers_services_and_policies_but_no_hashes(
     assert not [text for text in texts if any(one in text for one in hashes)]
 
 
-def test_closer_containers_tell_more(page: Browser) -> None:
+def test_zooming_in_shows_container_addresses_and_ports(page: Browser) -> None:
     assert "10.32.0.1" not in texts_of(page)
     page.evaluate("document.getElementById('canvas').focus()")
     page.press("Enter")
@@ -117,7 +117,7 @@ def test_closer_containers_tell_more(page: Browser) -> None:
     assert "10.32.0.1" in texts_of(page)
 
 
-def test_arrows_follow_the_containers_as_they_stand_on_a_card(page: Browser) -> None:
+def test_arrow_keys_move_between_containers_in_layout_order(page: Browser) -> None:
     go(page, "#host=ams-02")
     page.evaluate("document.getElementById('canvas').focus()")
     found = []
@@ -127,7 +127,7 @@ def test_arrows_follow_the_containers_as_they_stand_on_a_card(page: Browser) -> 
     assert found == ["billing-worker-7", "coredns-54kg2j92c-8kg84", "shop-cache-16", "shop-cache-14"]
 
 
-def test_names_stay_text_in_the_page_its_address_and_the_saved_picture(page: Browser) -> None:
+def test_markup_in_names_is_escaped_in_the_page_url_and_svg_export(page: Browser) -> None:
     go(page, f"#container={EVIL.replace('&', '%26')}")
     assert EVIL in details(page)
     assert page.evaluate("location.hash").startswith("#container=%3Cimg")
@@ -136,7 +136,7 @@ def test_names_stay_text_in_the_page_its_address_and_the_saved_picture(page: Bro
     assert page.evaluate("document.querySelectorAll('img[src=x]').length") == 0
 
 
-def test_the_address_leads_back_to_what_is_selected_and_when(page: Browser) -> None:
+def test_url_restores_the_selection_and_the_time(page: Browser) -> None:
     page.evaluate("document.getElementById('canvas').focus()")
     page.press("Enter")
     page.press("ArrowRight")
@@ -153,7 +153,7 @@ def test_the_address_leads_back_to_what_is_selected_and_when(page: Browser) -> N
     again.wait_for("!document.body.dataset.mode && document.getElementById('details').innerText.includes('SERVICE')")
 
 
-def test_an_address_names_what_exists_only_at_its_time(browser: Browser, url: str) -> None:
+def test_url_can_select_a_past_host_and_invalid_parameters_are_ignored(browser: Browser, url: str) -> None:
     day_ago = datetime.now(UTC) - timedelta(hours=25)
     page = show(browser, f"{url}#host=ann&at={day_ago:%Y-%m-%dT%H:%M:%SZ}")
     page.wait_for("document.getElementById('details').innerText.includes('ann')")
@@ -164,7 +164,7 @@ def test_an_address_names_what_exists_only_at_its_time(browser: Browser, url: st
     assert page.console == []
 
 
-def test_a_list_is_sorted_and_filtered_and_has_an_address(page: Browser) -> None:
+def test_list_sorting_and_filtering_are_linked_to_the_url(page: Browser) -> None:
     go(page, "#list=peers")
     sort = "document.querySelectorAll('#table thead button')[3].click()"
     page.evaluate(sort)
@@ -181,7 +181,7 @@ def test_a_list_is_sorted_and_filtered_and_has_an_address(page: Browser) -> None
     assert hosts[0] == "sin-20"
 
 
-def test_no_list_is_cut_off(page: Browser) -> None:
+def test_no_list_overflows_horizontally(page: Browser) -> None:
     hidden = "['table', 'list-tabs'].map((id) => document.getElementById(id)).map((e) => e.scrollWidth - e.clientWidth)"
     for width in (390, 1366, 1440):
         page.device(width, 900)
@@ -189,14 +189,14 @@ def test_no_list_is_cut_off(page: Browser) -> None:
             assert go(page, f"#list={name}").evaluate(hidden) == [0, 0], (width, name)
 
 
-def test_many_hosts_are_counted_and_a_number_leads_to_its_list(page: Browser) -> None:
+def test_unreachable_host_count_links_to_the_filtered_list(page: Browser) -> None:
     assert "unreachable: 1\n" in details(page)
     page.evaluate("document.querySelector('#details a').click()")
     page.wait_for("document.querySelector('caption')?.innerText === 'Hosts: 1'")
     assert column(page, 2) == ["unreachable"]
 
 
-def test_a_narrow_window_folds_the_legend_and_needs_no_scrolling_sideways(page: Browser) -> None:
+def test_narrow_window_collapses_the_legend_and_does_not_scroll_horizontally(page: Browser) -> None:
     assert page.evaluate("document.getElementById('legend').open")
     page.device(390, 800)
     page.wait_for("!document.getElementById('legend').open")

@@ -41,14 +41,14 @@ def history(tmp_path: Path) -> TopologyHistory:
     return TopologyHistory(CONFIG, path)
 
 
-def test_the_picture_of_a_time_shows_what_was_known_then(history: TopologyHistory) -> None:
+def test_past_map_shows_the_state_at_that_time(history: TopologyHistory) -> None:
     before, after = (json.loads(history.then(str(BEGIN_MS + second * 1000))) for second in (19, 20))
     assert (list(before["picture"]["peers"]), list(before["picture"]["containers"])) == ([ME], [])
     assert list(after["picture"]["containers"]) == [f"{ME}\tweb\tethwe"]
     assert (after["at_ms"], after["learnt_ms"]) == (BEGIN_MS + 20_000, BEGIN_MS + 20_000)
 
 
-def test_what_happened_since_an_earlier_time_is_told(history: TopologyHistory) -> None:
+def test_past_map_lists_the_changes_since_an_earlier_time(history: TopologyHistory) -> None:
     def told(since_ms: int) -> list[str]:
         return [line["text"] for line in json.loads(history.then(str(BEGIN_MS + 30_000), str(since_ms)))["news"]]
 
@@ -57,25 +57,25 @@ def test_what_happened_since_an_earlier_time_is_told(history: TopologyHistory) -
     assert told(BEGIN_MS - 1) == [], "before the history begins nothing is known"
 
 
-def test_columns_count_what_was_learnt_and_not_what_was_there(history: TopologyHistory) -> None:
+def test_histogram_counts_changes_but_not_the_initial_snapshot(history: TopologyHistory) -> None:
     found = json.loads(history.columns(BEGIN_MS + 40_000))
     assert (found["begin_ms"], found["end_ms"], len(found["columns"])) == (BEGIN_MS, BEGIN_MS + 40_000, COLUMNS)
     assert [index for index, count in enumerate(found["columns"]) if count] == [COLUMNS // 4 - 1, COLUMNS // 2 - 1]
 
 
-def test_a_clock_that_was_set_back_loses_no_column(history: TopologyHistory) -> None:
+def test_histogram_loses_no_changes_after_a_backward_clock_step(history: TopologyHistory) -> None:
     found = json.loads(history.columns(BEGIN_MS + 1))
     assert found["end_ms"] == BEGIN_MS + 20_000
     assert sum(found["columns"]) == 2
 
 
 @pytest.mark.parametrize("at", ["", "x", "-1", "1e9", "²", "9" * 16, "١٢٣", str(sys.maxsize)])
-def test_what_is_no_time_is_said(history: TopologyHistory, at: str) -> None:
+def test_invalid_time_is_rejected(history: TopologyHistory, at: str) -> None:
     with pytest.raises(QueryError, match="invalid time"):
         history.then(at)
 
 
-def test_a_time_before_the_history_and_no_history_are_said(history: TopologyHistory) -> None:
+def test_time_before_the_history_or_disabled_history_is_an_error(history: TopologyHistory) -> None:
     with pytest.raises(QueryError, match="begins at"):
         history.then(str(BEGIN_MS - 1))
     with pytest.raises(QueryError, match="--history-size 0"):

@@ -23,7 +23,7 @@ Test = Callable[[ClientSession, "Scene", WebUiRoutes], Awaitable[None]]
 
 
 class Scene:
-    """A picture of some peers."""
+    """A topology map with an adjustable number of entries."""
 
     def __init__(self) -> None:
         self.count = 1
@@ -71,7 +71,7 @@ def run(test: Test) -> None:
     asyncio.run(body())
 
 
-def test_files_are_served_with_the_policy_and_kept_by_their_tags() -> None:
+def test_static_files_are_served_with_security_headers_and_etags() -> None:
     async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get("/") as found:
             assert (found.status, found.content_type) == (200, "text/html")
@@ -86,7 +86,7 @@ def test_files_are_served_with_the_policy_and_kept_by_their_tags() -> None:
 
 
 @pytest.mark.parametrize("path", ["nothing", "../routes.py", "%2e%2e/routes.py", "main.mjs/", "%00", "/etc/passwd"])
-def test_nothing_else_is_served(path: str) -> None:
+def test_unknown_paths_and_path_traversal_return_404(path: str) -> None:
     async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get(f"/page/{path}") as found:
             assert found.status == 404
@@ -95,7 +95,7 @@ def test_nothing_else_is_served(path: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["/", "/page/main.mjs", "/picture", "/picture/live", "/picture/then", "/picture/past"])
-def test_under_another_name_nothing_is_told(path: str) -> None:
+def test_foreign_host_or_origin_header_returns_403(path: str) -> None:
     async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get(path, headers={"Host": "evil.example"}) as found:
             assert (found.status, "evil.example" in await found.text()) == (403, True)
@@ -105,7 +105,7 @@ def test_under_another_name_nothing_is_told(path: str) -> None:
     run(test)
 
 
-def test_the_stream_tells_everything_then_changes() -> None:
+def test_event_stream_sends_a_snapshot_and_then_diffs() -> None:
     async def test(session: ClientSession, scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get("/picture/live") as stream:
             assert stream.content_type == "text/event-stream"
@@ -124,7 +124,7 @@ def test_the_stream_tells_everything_then_changes() -> None:
     run(test)
 
 
-def test_a_quiet_stream_shows_that_it_lives(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_event_stream_sends_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paths, "HEARTBEAT_S", 0.05)
 
     async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
@@ -135,11 +135,11 @@ def test_a_quiet_stream_shows_that_it_lives(monkeypatch: pytest.MonkeyPatch) -> 
     run(test)
 
 
-def test_a_client_that_reads_nothing_is_let_go(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paths, "STUCK_S", 0.2)
 
     async def test(session: ClientSession, scene: Scene, page: WebUiRoutes) -> None:
-        scene.count = 20_000  # 18 MB, more than all buffers on the way hold
+        scene.count = 20_000  # 18 MB, more than all buffers between the server and the client hold
         async with session.get("/picture/live"):
             deadline = asyncio.get_running_loop().time() + 10
             while page.looking:
@@ -149,7 +149,7 @@ def test_a_client_that_reads_nothing_is_let_go(monkeypatch: pytest.MonkeyPatch) 
     run(test)
 
 
-def test_streams_end_with_the_server() -> None:
+def test_event_streams_are_closed_on_shutdown() -> None:
     async def test(session: ClientSession, _scene: Scene, page: WebUiRoutes) -> None:
         async with session.get("/picture/live") as stream:
             await stream.content.readline()
@@ -161,7 +161,7 @@ def test_streams_end_with_the_server() -> None:
     run(test)
 
 
-def test_the_past_without_a_history_is_an_answer() -> None:
+def test_history_request_returns_400_if_the_history_is_disabled() -> None:
     async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get("/picture/past") as found:
             assert (found.status, "--history-size 0" in await found.text()) == (400, True)
