@@ -33,7 +33,9 @@ def serve_once(path: Path, body: str) -> threading.Thread:
     return thread
 
 
-def test_containers_that_need_the_plugin_are_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_stop_warns_about_containers_that_depend_on_the_plugin(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     path = tmp_path / "d.sock"
     thread = serve_once(path, f'{{"Name": "weave", "Containers": {{"{ID}": {{}}}}}}')
     lifecycle._warn_of_attached(["--name=::1", "--plugin", f"--docker-api=unix://{path}"])
@@ -44,5 +46,5 @@ def test_containers_that_need_the_plugin_are_named(tmp_path: Path, capsys: pytes
     assert capsys.readouterr().err == "", "without a plugin Docker does not wait for one"
 
 
-def test_a_daemon_without_an_answer_has_no_containers_there(tmp_path: Path) -> None:
+def test_unreachable_docker_daemon_yields_no_attached_containers(tmp_path: Path) -> None:
     assert containers_on(f"unix://{tmp_path}/none", "weave") == ()

@@ -19,10 +19,10 @@ tun0\t00000000\t00000000\t0001\t0\t0\t0\t00000080\t0\t0\t0
 weave\t0000200A\t00000000\t0001\t0\t0\t0\t0000F0FF\t0\t0\t0
 eth1\t0000030A\t00000000\t0000\t0\t0\t0\t0000FFFF\t0\t0\t0
 """
-"""Of a little-endian machine: the default, 192.168.0.0/16, a VPN's 0.0.0.0/1, our own, and 10.3.0.0/16 (down)."""
+"""Little-endian routes: the default, 192.168.0.0/16, a VPN's 0.0.0.0/1, the overlay, and 10.3.0.0/16 (down)."""
 
 
-def test_options_stand_before_the_container() -> None:
+def test_options_before_the_container_name_are_parsed() -> None:
     typed = _parse_args(["--without-dns", "--add-host", "a:10.0.0.1", "--add-host=b:fd00::1", "--rewrite-hosts", "web"])
     assert (typed.containers, typed.hosts) == (["web"], ["a:10.0.0.1", "b:fd00::1"])
     assert (typed.names, typed.rewrite, typed.multicast) == (False, True, True)
@@ -32,7 +32,7 @@ def test_options_stand_before_the_container() -> None:
 @pytest.mark.parametrize(
     "typed", ["", "a b", "--foo a", "--add-host", "--add-host a:b c", "--add-host :1.2.3.4 c", "--add-host=a c", "-x"]
 )
-def test_the_rest_makes_no_sense(typed: str) -> None:
+def test_invalid_arguments_are_a_usage_error(typed: str) -> None:
     with pytest.raises(UsageError):
         _parse_args(typed.split())
     with pytest.raises(UsageError):
@@ -57,12 +57,12 @@ def test_the_rest_makes_no_sense(typed: str) -> None:
         (hide, "10.2.1.5", "weave hide: 10.2.1.5 has no prefix length"),
     ],
 )
-def test_what_is_wrong_with_an_address_is_said(verb: Callable[[list[str]], str], typed: str, why: str) -> None:
+def test_invalid_or_misplaced_address_is_explained(verb: Callable[[list[str]], str], typed: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         verb(typed.split())
 
 
-def test_addresses_are_told_in_the_order_in_which_they_were_asked_for() -> None:
+def test_addresses_are_printed_in_the_requested_order() -> None:
     typed = ("net:default", "net:10.2.0.0/16", "ip:10.2.1.1/24", "10.3.0.1/16", "net:fd00::/64")
     told = ["10.3.0.1/16", "10.32.0.7/12", "10.2.1.1/24", "10.2.0.9/16", "fd00::5/64"]
     assert in_order(typed, told) == ["10.32.0.7/12", "10.2.0.9/16", "10.2.1.1/24", "10.3.0.1/16", "fd00::5/64"]
@@ -81,7 +81,7 @@ def test_addresses_are_told_in_the_order_in_which_they_were_asked_for() -> None:
     ],
 )
 @pytest.mark.skipif(sys.byteorder != "little", reason="the kernel prints these in the byte order of the machine")
-def test_an_address_may_run_into_a_route_of_the_host(tmp_path: Path, cidr: str, route: str) -> None:
+def test_overlap_with_a_host_route_is_detected(tmp_path: Path, cidr: str, route: str) -> None:
     file = tmp_path / "route"
     file.write_text(ROUTES)
     assert overlap(cidr, file) == route

@@ -25,12 +25,12 @@ DOWN = {"Attachments": [{"Container": "web", "Interface": "ethwe", "Up": False, 
         ({}, OTHERWISE),
     ],
 )
-def test_the_reason_is_the_nearest_one(ours: dict[str, Any], said: str) -> None:
+def test_most_relevant_wait_reason_is_chosen(ours: dict[str, Any], said: str) -> None:
     assert reason(ours, "web").startswith(said)
     assert reason(ours, "api") != reason(WAIT, "web")
 
 
-def test_each_reason_is_said_once_and_nothing_after_the_answer(
+def test_repeated_wait_reason_is_printed_only_once(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(progress, "REPORT_AFTER_S", 0.001)

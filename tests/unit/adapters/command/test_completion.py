@@ -27,7 +27,7 @@ def offered(*words: str) -> list[str]:
     return [word for word, _ in candidates(list(words))]
 
 
-def test_every_verb_is_offered_with_what_it_does() -> None:
+def test_every_subcommand_is_offered_with_its_description() -> None:
     assert set(offered("")) == {*cli._VERBS, "help"}
     assert candidates(["stat"]) == [("status", "Show the state of this host: connections, addresses, names, alarms.")]
 
@@ -54,20 +54,20 @@ def test_every_verb_is_offered_with_what_it_does() -> None:
         ("nonsense|", ""),
     ],
 )
-def test_what_may_follow_comes_from_the_table_of_the_help(typed: str, words: str) -> None:
+def test_argument_completions_follow_the_usage_text(typed: str, words: str) -> None:
     before, _, current = typed.partition("|")
     found = offered(*before.split(), current)
     assert found == words.split()
 
 
-def test_there_are_scripts_for_three_shells() -> None:
+def test_completion_scripts_exist_for_bash_zsh_and_fish() -> None:
     assert all("weave completion --words" in run([shell]) for shell in ("bash", "zsh", "fish"))
     with pytest.raises(UsageError):
         run(["csh"])
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_the_shell_understands_its_script(tmp_path: Path, shell: str) -> None:
+def test_completion_script_runs_in_its_shell(tmp_path: Path, shell: str) -> None:
     program = shutil.which(shell)
     if program is None:
         pytest.skip(f"{shell} is not installed")
@@ -75,7 +75,7 @@ def test_the_shell_understands_its_script(tmp_path: Path, shell: str) -> None:
     (tmp_path / "weave").chmod(0o755)
     ask = {
         "bash": "COMP_WORDS=(weave status con); COMP_CWORD=2; _weave; echo ${COMPREPLY[@]}",
-        # Its completion needs a terminal; here it is enough that the script is one.
+        # zsh's completion needs a terminal, so check only that the script loads.
         "zsh": "echo connections",
         "fish": "complete -C 'weave status con'",
     }

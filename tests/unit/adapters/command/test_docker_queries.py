@@ -25,7 +25,7 @@ from adapters.shared.docker.client import DockerError, Missing
         ({"DOCKER_CLIENT_ARGS": "-H"}, "unix:///var/run/docker.sock"),
     ],
 )
-def test_it_is_where_docker_s_own_client_finds_it(env: dict[str, str], where: str) -> None:
+def test_docker_address_is_resolved_like_the_docker_cli(env: dict[str, str], where: str) -> None:
     assert address(env) == where
 
 
@@ -40,7 +40,7 @@ def test_it_is_where_docker_s_own_client_finds_it(env: dict[str, str], where: st
         ("tcp://127.0.0.1:1", "refused"),
     ],
 )
-def test_who_cannot_be_asked_is_named_with_the_reason(
+def test_invalid_or_unreachable_docker_host_is_reported_with_the_cause(
     monkeypatch: pytest.MonkeyPatch, where: str, message: str
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", where)
@@ -48,7 +48,7 @@ def test_who_cannot_be_asked_is_named_with_the_reason(
         inspect("web")
 
 
-def test_certificates_that_are_missing_are_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_missing_tls_certificate_error_includes_the_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name, value in (("HOST", "tcp://127.0.0.1:1"), ("TLS_VERIFY", "1"), ("CERT_PATH", str(tmp_path))):
         monkeypatch.setenv(f"DOCKER_{name}", value)
     with pytest.raises(DockerError, match=f"{tmp_path}/ca.pem: .*DOCKER_CERT_PATH"):
@@ -67,7 +67,7 @@ def test_certificates_that_are_missing_are_named(monkeypatch: pytest.MonkeyPatch
         (b"", DockerError, "cannot connect to Docker"),
     ],
 )
-def test_whatever_answers_is_an_error_at_worst(
+def test_error_or_malformed_response_raises_a_docker_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: bytes, error: type[Exception], message: str
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/d")
@@ -88,7 +88,7 @@ def test_whatever_answers_is_an_error_at_worst(
         thread.join()
 
 
-def test_the_kind_of_the_bridge_is_told_by_its_neighbours() -> None:
+def test_bridge_type_is_detected_from_the_interface_list() -> None:
     head = "Inter-|   Receive\n face |bytes\n    lo: 0 0\n"
     assert type_of(f"{head} weave: 0\nvxlan-6784: 0\n") == "bridged_fastdp"
     assert type_of(f"{head} weave: 0\n") == "bridge"
@@ -96,7 +96,7 @@ def test_the_kind_of_the_bridge_is_told_by_its_neighbours() -> None:
         type_of(f"{head} weavex: 0\n")
 
 
-def test_whose_network_a_container_has_is_found_over_others(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_network_namespace_owner_is_found_through_container_network_modes(monkeypatch: pytest.MonkeyPatch) -> None:
     modes = {
         "web": "bridge",
         "side": "container:web",
@@ -128,7 +128,7 @@ def test_whose_network_a_container_has_is_found_over_others(monkeypatch: pytest.
     }
 
 
-def test_a_launch_fails_where_docker_s_client_would(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_docker_tls_settings_fail_the_client_check(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     for words in ("", "--tls=false", "-H unix:///d.sock"):
         docker_queries.check_client({"DOCKER_CLIENT_ARGS": words})

@@ -27,7 +27,7 @@ Tell = Callable[..., str]
 
 @pytest.fixture
 def tell(monkeypatch: pytest.MonkeyPatch) -> Tell:
-    """Return a verb's remark if the agent has these responses by route; other requests fail."""
+    """Return a function that gets a command's hint, given the agent's responses by route; other requests fail."""
 
     def told(verb: str, typed: str, responses: dict[str, object]) -> str:
         def ask(_path: Path, _method: str, what: str, **_: object) -> str:
@@ -47,13 +47,13 @@ def served(**service: object) -> dict[str, object]:
     return {**AGENT, "/services?format=json": [{"Name": "db", "Hosts": [], "Endpoints": [], **service}]}
 
 
-def test_a_peer_that_nobody_knows_cannot_be_forgotten(tell: Tell) -> None:
+def test_forget_hints_at_unknown_peers(tell: Tell) -> None:
     assert tell("forget", "host2 10.0.0.3:7000 10.0.0.2 shop", AGENT) == ""
     assert tell("forget", "host2 host9", AGENT).startswith("host9: no such peer; ")
     assert tell("forget", "a b", AGENT).startswith("a, b: no such peers; ")
 
 
-def test_what_was_not_exposed_is_not_hidden(tell: Tell) -> None:
+def test_hide_hints_that_the_address_was_not_exposed(tell: Tell) -> None:
     hidden = {**AGENT, "/ps": f"weave:expose {ME}\n"}
     assert tell("hide", "", hidden) == "this host had no address in the network, so there was nothing to hide"
     assert tell("hide", "10.32.0.1/12", AGENT) == ""
@@ -69,16 +69,18 @@ def test_what_was_not_exposed_is_not_hidden(tell: Tell) -> None:
         ({"Hosts": [OTHER], "Endpoints": [{"Peer": ME}]}, True),
     ],
 )
-def test_a_service_that_keeps_the_address_is_named(tell: Tell, service: dict[str, object], is_told: bool) -> None:
+def test_hide_hints_at_services_that_still_use_the_address(
+    tell: Tell, service: dict[str, object], is_told: bool
+) -> None:
     assert ("for its services (db)" in tell("hide", "", served(**service))) == is_told
 
 
 @pytest.mark.parametrize("verb", ["forget", "hide"])
-def test_nothing_is_said_that_is_not_known(tell: Tell, verb: str) -> None:
+def test_no_hint_is_printed_if_the_agent_is_unreachable(tell: Tell, verb: str) -> None:
     assert tell(verb, "web", {}) == ""
 
 
-def test_who_is_asked_for_and_has_no_line_is_named() -> None:
+def test_ps_hints_at_requested_containers_that_are_not_attached() -> None:
     lines = "web 02:00:00:00:00:03 10.32.0.3/12\n0123456789ab 02:00:00:00:00:04\n"
     assert hints.hint_for("ps", [])(lines) == ""
     assert hints.hint_for("ps", ["web", "0123456789abcdef"])(lines) == ""
@@ -86,6 +88,6 @@ def test_who_is_asked_for_and_has_no_line_is_named() -> None:
     assert hints.hint_for("ps", ["web", "wbe", "x"])(lines) == "not attached on this host: wbe, x"
 
 
-def test_a_name_without_an_address_is_told_so() -> None:
+def test_dns_lookup_hints_that_a_name_has_no_address() -> None:
     assert hints.hint_for("dns-lookup", ["web"])("10.32.0.3\n") == ""
     assert hints.hint_for("dns-lookup", ["wbe"])("") == "wbe has no address; see 'weave status dns'"

@@ -26,7 +26,7 @@ def path(tmp_path: Path) -> Path:
 
 @pytest.mark.parametrize("encoding", ENCODINGS)
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_a_text_reads_alike_wherever_it_was_written(path: Path, encoding: str, end: str) -> None:
+def test_files_are_read_in_utf_8_or_utf_16_with_any_line_ending(path: Path, encoding: str, end: str) -> None:
     path.write_bytes(LAB.replace("\n", end).encode(encoding))
     assert read_text(path, 100) == LAB
     path.write_bytes(REPORT.replace("\n", end).encode(encoding))
@@ -35,7 +35,7 @@ def test_a_text_reads_alike_wherever_it_was_written(path: Path, encoding: str, e
     assert [container.name for container in read_ps(path)] == ["weave:expose", "0123456789ab"]
 
 
-def test_what_is_no_text_or_has_no_end_is_refused(path: Path) -> None:
+def test_invalid_utf_8_oversized_files_and_directories_are_refused(path: Path) -> None:
     path.write_bytes("name = 'büro'".encode("latin-1"))
     with pytest.raises(FileError, match=r"not valid UTF-8 \(see byte 9\)"):
         read_text(path, 100)
@@ -46,7 +46,7 @@ def test_what_is_no_text_or_has_no_end_is_refused(path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", [DEEP, '{"Port": 1e999}', "[NaN]", "[-Infinity]", "9" * 10_000, "{", ""])
-def test_json_is_read_or_refused(path: Path, text: str) -> None:
+def test_malformed_or_pathological_json_is_refused(path: Path, text: str) -> None:
     with pytest.raises(FileError, match="not JSON: "):
         read_json(text)
     path.write_text(text)
@@ -55,18 +55,18 @@ def test_json_is_read_or_refused(path: Path, text: str) -> None:
 
 
 @pytest.mark.parametrize("text", [f"x = {DEEP}", f"x = {'9' * 10_000}", "x = 1e999", "x = inf", "[lab]\nname = nan"])
-def test_a_lab_file_is_read_or_refused(path: Path, text: str) -> None:
+def test_pathological_lab_file_is_refused(path: Path, text: str) -> None:
     path.write_text(text)
     with pytest.raises(LabError):
         load(path)
 
 
-def test_blank_lines_in_what_ps_has_printed_mean_nothing(path: Path) -> None:
+def test_blank_lines_in_ps_output_are_ignored(path: Path) -> None:
     path.write_text(f"\n{PS}  \n\n")
     assert len(read_ps(path)) == 2
 
 
-def test_a_report_says_in_words_what_it_lacks(path: Path) -> None:
+def test_error_names_the_field_that_a_report_lacks(path: Path) -> None:
     path.write_text(REPORT.replace("NickName", "Nick"))
     with pytest.raises(Failure, match="prints: it has no 'NickName'"):
         read_report(path)

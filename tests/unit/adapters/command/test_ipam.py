@@ -72,14 +72,14 @@ def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[_Server]
     server.server_close()
 
 
-def test_what_has_just_been_given_or_is_freed_anyway_is_kept() -> None:
+def test_gc_keeps_recent_leases_and_those_in_delayed_release() -> None:
     gone = Verdict(True, "looked for")
     assert judge(entry("x"), NOW_S, lambda _: gone) == gone
     assert not judge(entry("x", since_ms=int(NOW_S * 1000) - 59_000), NOW_S, lambda _: gone).is_gone
     assert not judge(entry("x", left=("10.32.0.1/12",)), NOW_S, lambda _: gone).is_gone
 
 
-def test_a_process_is_looked_for() -> None:
+def test_pid_holder_is_gone_only_if_the_process_has_exited() -> None:
     child = subprocess.Popen(["true"])
     child.wait()
     assert find_holder(f"pid-{child.pid}").is_gone
@@ -87,7 +87,7 @@ def test_a_process_is_looked_for() -> None:
     assert not find_holder(f"pid-{os.getpid()}").is_gone
 
 
-def test_docker_is_asked_and_only_a_clear_no_counts(docker: _Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_container_holder_is_gone_only_if_docker_confirms_it(docker: _Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ipam, "control_groups", lambda: ["0::/system.slice"])
     assert [find_holder(ident).is_gone for ident in (GONE, STOPPED, MADE, BROKEN)] == [True, True, False, False]
     monkeypatch.setattr(ipam, "control_groups", lambda: [f"0::/kubepods/cri-containerd-{GONE}.scope"])
@@ -96,7 +96,7 @@ def test_docker_is_asked_and_only_a_clear_no_counts(docker: _Server, monkeypatch
     assert not find_holder(STOPPED).is_gone
 
 
-def test_a_container_is_called_by_its_name_beside_its_id(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gc_output_includes_the_container_name_with_its_id(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr(ipam, "docker_state", lambda _: ("exited", ""))
     monkeypatch.setattr(container_names, "container_names", lambda: {STOPPED: "web"})
@@ -111,7 +111,9 @@ def test_a_container_is_called_by_its_name_beside_its_id(tmp_path: Path, monkeyp
     assert other == f"{GONE} 10.32.0.1/12 would be freed: its Docker container is exited"
 
 
-def test_what_nobody_knows_is_kept_until_it_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gc_frees_an_unidentified_holder_only_if_it_is_named_explicitly(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     idle = json.dumps([entry("my-script"), entry("pid-0")])
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
     agent = _Server(

@@ -20,7 +20,7 @@ COUNT = 1000
 
 @pytest.fixture(autouse=True)
 def agent(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Answer with copies of a replica's one host and one connection; the last of each is in trouble."""
+    """Respond with copies of a replica's only host and connection; the last copy of each has a problem."""
     book = Playbook()
     book.start()
     book.session(1, HIGH)
@@ -66,5 +66,5 @@ def test_only_a_terminal_gets_a_summary(
 
 
 @pytest.mark.parametrize(("word", "count"), [("host7", 1), ("WEB7", 1), ("fd00::7", 1), ("eb77", 11), ("db", 0)])
-def test_a_whole_name_finds_one_host_and_a_part_finds_all(word: str, count: int) -> None:
+def test_ls_filter_prefers_an_exact_match_to_substring_matches(word: str, count: int) -> None:
     assert len(json.loads(ls.ls([word, "--json"]))) == count

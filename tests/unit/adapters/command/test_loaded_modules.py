@@ -14,7 +14,7 @@ from tests.support.timeouts import SLOW_TIMEOUT_S
 
 ROOT = Path(__file__).parents[4]
 LARGE = {"asyncio", "dataclasses", "inspect", "json", "pathlib", "ssl", "subprocess", "urllib"}
-"""Modules of the standard library that take some milliseconds, and that others import."""
+"""Standard library modules that take milliseconds to import, and that other modules tend to pull in."""
 PROGRAM = """
 import os, sys
 before = set(sys.modules)
@@ -37,7 +37,7 @@ sys.exit(status)
         (("expose",), "10.32.0.1/12", ("attach", "progress")),
     ],
 )
-def test_a_command_that_asks_the_agent_loads_almost_nothing(
+def test_query_commands_import_only_the_allowed_modules(
     tmp_path: Path, words: tuple[str, ...], answer: str, own: tuple[str, ...]
 ) -> None:
     (tmp_path / "there").touch()
@@ -55,7 +55,7 @@ def test_a_command_that_asks_the_agent_loads_almost_nothing(
         listener.settimeout(SLOW_TIMEOUT_S)
         thread = threading.Thread(target=serve)
         thread.start()
-        # Without what the environment of a developer loads.
+        # -S skips the modules that a developer's site-packages would load.
         command = (sys.executable, "-S", "-c", PROGRAM.format(root=str(ROOT), words=typed))
         env = {"WEAVE_RUNTIME_DIR": str(tmp_path)}
         done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=SLOW_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""The decisions of `weave import`, on output that was recorded from Weave Net 2.8.1."""
+"""Tests the decisions of `weave import`, using output that was recorded from Weave Net 2.8.1."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def translated(*more: str) -> list[str]:
     return list(RouterOptions([*ARGUMENTS, *more]).translated(host_path, ["172.17.0.1:53"]))
 
 
-def test_the_launch_continues_as_the_same_peer_with_its_ranges() -> None:
+def test_migrated_host_keeps_its_peer_name_and_ranges() -> None:
     settings = parse([*identity_options(parse_report(recorded())), *translated(), "--docker-api="], {})
     config = settings.config
     assert (config.peer, config.nickname, config.fastdp) == ("4a:d9:88:27:5a:6a", "host2", False)
@@ -53,7 +53,7 @@ def test_the_launch_continues_as_the_same_peer_with_its_ranges() -> None:
         (["--no-discovery=false", "--password=secret", "--token", "t"], []),
     ],
 )
-def test_options_keep_their_effect(given: list[str], expected: list[str]) -> None:
+def test_router_options_are_translated_to_equivalent_launch_options(given: list[str], expected: list[str]) -> None:
     assert [word for word in translated(*given) if word not in translated()] == expected
 
 
@@ -91,7 +91,7 @@ def test_a_router_that_has_just_stopped_is_not_connected() -> None:
 
 
 def test_a_router_whose_udp_is_blocked_is_connected() -> None:
-    """It can still allocate addresses, so `--finish` must not take it for dead."""
+    """It can still allocate addresses, so `--finish` must not treat it as dead."""
     document = recorded()
     for peer in document["Router"]["Peers"]:
         peer["Connections"] = [{**one, "Established": False} for one in peer["Connections"]]
@@ -125,7 +125,7 @@ def test_only_the_rules_of_weave_net_are_removed() -> None:
     assert chains == ["WEAVE", *["WEAVE-CANARY"] * 3, "WEAVE-EXPOSE"]
 
 
-def test_a_host_remains_until_it_has_claimed_a_range() -> None:
+def test_host_counts_as_unmigrated_until_its_range_is_claimed() -> None:
     moved = OldPeer("m", "moved", False, ((0, 10), (30, 31)))
     dead, observer = OldPeer("d", "dead", False, ((10, 20),)), OldPeer("o", "observer", True)
     running = OldPeer("r", "running", True, ((20, 30),))
@@ -146,7 +146,7 @@ def test_finishing_needs_each_unreachable_owner_to_be_named() -> None:
         finish.check([replace(left[0], is_connected=True)], ["a"])
 
 
-def test_records_that_vanish_are_retained_and_deleted_ones_are_not() -> None:
+def test_vanished_dns_records_are_retained_for_a_while_and_deleted_ones_are_not() -> None:
     moving, ended = ("moving.weave.local.", "10.32.0.1"), ("ended.weave.local.", "10.32.0.2")
     records = RetainedRecords()
     assert records.update([moving, ended], (), 0) == (moving, ended)
@@ -163,12 +163,12 @@ def test_records_that_vanish_are_retained_and_deleted_ones_are_not() -> None:
         ({"DOCKER_HOST": "unix:///d"}, {"DOCKER_HOST": "unix:///d"}),
     ],
 )
-def test_docker_is_asked_directly(env: dict[str, str], expected: dict[str, str]) -> None:
+def test_import_bypasses_the_docker_proxy(env: dict[str, str], expected: dict[str, str]) -> None:
     command.bypass_proxy(env)
     assert env == expected
 
 
 @pytest.mark.parametrize("words", ["one", "--first --finish", "--finish host3", "--clean --dead a", "--revert --dead"])
-def test_words_that_name_no_step_are_a_misuse(words: str) -> None:
+def test_invalid_step_arguments_are_a_usage_error(words: str) -> None:
     with pytest.raises(UsageError):
         command.run(words.split())

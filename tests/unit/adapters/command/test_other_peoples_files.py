@@ -21,7 +21,7 @@ NO_DEVICE = "longer-than-any-interface-name"
 
 @pytest.fixture
 def marker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Stand where somebody has put modules with our names; return the file that shows that one was imported."""
+    """Change to a directory with modules that shadow ours; return the file that they create when imported."""
     found = tmp_path / "imported"
     for name in ("adapters", "core", "crdt", "datapath"):
         (tmp_path / f"{name}.py").write_text(f"open({str(found)!r}, 'w').close()\n")
@@ -30,13 +30,15 @@ def marker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return found
 
 
-def test_an_agent_is_our_own(tmp_path: Path, marker: Path) -> None:
+def test_agent_does_not_import_from_the_working_directory(tmp_path: Path, marker: Path) -> None:
     with pytest.raises(LaunchError, match="no-such-option"):
         launch(tmp_path / "run", ["--no-such-option"])
     assert not marker.exists()
 
 
-def test_a_name_server_is_our_own(tmp_path: Path, marker: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dns_server_does_not_import_from_the_working_directory(
+    tmp_path: Path, marker: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("PYTHONPATH")
     command = module_command("adapters.dns_server", ServerOptions(host="127.0.0.1", port=0).to_text())
     process = PersistentProcess(NAMES, command, tmp_path, alone_s=1.0)
@@ -47,7 +49,7 @@ def test_a_name_server_is_our_own(tmp_path: Path, marker: Path, monkeypatch: pyt
     assert not marker.exists()
 
 
-def test_a_sleeve_is_our_own(tmp_path: Path, marker: Path) -> None:
+def test_sleeve_process_does_not_import_from_the_working_directory(tmp_path: Path, marker: Path) -> None:
     sleeve = Sleeve(ChildProcess(module_command("datapath.sleeve")), tmp_path)
     sleeve.start(NO_DEVICE, 0, "127.0.0.1")
     pid = sleeve.pid

@@ -42,7 +42,7 @@ def test_all_documents_of_a_file_are_applied_together(asked: Asked, tmp_path: Pa
 @pytest.mark.parametrize(
     "text", ["a: &x [1]\nb: *x\n", "a: [", "!!python/name:os.system", "", "2026-01-01: x", "kind: List\nitems: 5"]
 )
-def test_files_that_hold_no_policies_are_refused(asked: Asked, tmp_path: Path, text: str) -> None:
+def test_file_without_valid_policy_documents_is_refused(asked: Asked, tmp_path: Path, text: str) -> None:
     file = tmp_path / "odd.yaml"
     file.write_text(text)
     with pytest.raises(Failure, match=r"odd\.yaml"):
@@ -60,7 +60,7 @@ def test_policies_are_listed_and_removed(asked: Asked) -> None:
             policy.policy(words)
 
 
-def test_why_explains_who_reaches_whom(asked: Asked) -> None:
+def test_why_with_a_port_queries_the_policy_verdict(asked: Asked) -> None:
     assert why(["web", "db:5432"]) == "done\n"
     assert why(["shop/web", "[fd00::7]:53/udp"]) == "done\n"
     assert [path for _, path, _ in asked] == [
@@ -81,7 +81,7 @@ def test_why_explains_who_reaches_whom(asked: Asked) -> None:
         ("spec:\n\tingress: []\n", "line 2"),
     ],
 )
-def test_a_mistake_is_refused_with_its_line(asked: Asked, tmp_path: Path, text: str, says: str) -> None:
+def test_policy_file_error_includes_the_line_number(asked: Asked, tmp_path: Path, text: str, says: str) -> None:
     (tmp_path / "file").write_text(text)
     with pytest.raises(Failure, match=says):
         policy.policy(["apply", str(tmp_path / "file")])
@@ -116,7 +116,7 @@ def test_a_number_that_yaml_versions_read_differently_is_refused(
 @pytest.mark.parametrize(
     "word", ["no", "On", "true", "010", "0", "1.10", "12:30", "2026-01-01", "1e3", "0x1f", "=", ".inf"]
 )
-def test_names_and_labels_are_read_as_they_are_written(asked: Asked, tmp_path: Path, word: str) -> None:
+def test_names_and_labels_are_read_as_strings_without_yaml_coercion(asked: Asked, tmp_path: Path, word: str) -> None:
     (tmp_path / "file").write_text(f"namespace: {word}\nmatchLabels:\n  port: {word}\nvalues:\n- {word}\n")
     policy.policy(["apply", str(tmp_path / "file")])
     assert json.loads(asked[0][2][0][1]) == {"namespace": word, "matchLabels": {"port": word}, "values": [word]}

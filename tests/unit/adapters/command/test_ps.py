@@ -10,7 +10,7 @@ OTHER = "ba:00:00:00:00:01 10.2.1.2/24"
 TEXT = f"# a note\nweave:expose 7a:c4:8b:a1:e6:ad\n{ID} {REST}\nns1 {OTHER}\n"
 
 
-def test_without_names_all_are_shown_by_the_first_of_their_identity() -> None:
+def test_ps_without_arguments_lists_all_containers_by_short_id() -> None:
     assert list(ps_lines(TEXT, ())) == [
         "# a note",
         "weave:expose 7a:c4:8b:a1:e6:ad",
@@ -19,7 +19,7 @@ def test_without_names_all_are_shown_by_the_first_of_their_identity() -> None:
     ]
 
 
-def test_named_ones_are_called_as_they_were_named() -> None:
+def test_ps_labels_containers_with_the_name_that_was_passed() -> None:
     names = {"a-rather-long-name": ID}
     found = ps_lines(
         TEXT, ("a-rather-long-name", ID[:14], "/run/netns/ns1", "nobody"), lambda word: names.get(word, "")
@@ -32,18 +32,18 @@ def test_named_ones_are_called_as_they_were_named() -> None:
     ]
 
 
-def test_who_can_be_found_without_docker_is_not_looked_for_there() -> None:
+def test_ps_queries_docker_only_for_names_that_it_cannot_resolve() -> None:
     asked: list[str] = []
     list(ps_lines(TEXT, ("weave:expose", ID, "ns1", "web"), lambda word: asked.append(word) or ""))
     assert asked == ["web"]
 
 
-def test_what_docker_took_into_a_container_is_the_container_s() -> None:
+def test_ps_maps_docker_endpoints_to_their_containers() -> None:
     text = f"{TEXT}endpoint-e1 {OTHER}\nendpoint-e2 {OTHER}\n"
     assert with_containers(text, lambda: {"e1": ID}) == f"{TEXT}{ID} {OTHER}\nendpoint-e2 {OTHER}\n"
 
 
-def test_docker_is_not_asked_where_it_took_nothing() -> None:
+def test_ps_does_not_query_docker_if_there_are_no_endpoints() -> None:
     asked: list[str] = []
     assert with_containers(TEXT, lambda: asked.append("") or {}) == TEXT
     assert not asked

@@ -25,7 +25,7 @@ IDENTITY = "3f" * 32
 
 @pytest.fixture
 def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], tuple[str, list[Command]]]:
-    """Return what says words to a host with two services, and returns the answer and what was asked for."""
+    """Return a function that runs the command on a host with two services, and returns its output and requests."""
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
     monkeypatch.delenv("WEAVE_HTTP_ADDR", raising=False)
 
@@ -87,11 +87,11 @@ Say = Callable[[str], tuple[str, list[Command]]]
         ("bind time shop_web_1:81", ServiceBind("time", ("shop_web_1:81",))),
     ],
 )
-def test_words_become_commands(say: Say, words: str, command: Command) -> None:
+def test_arguments_are_translated_into_service_commands(say: Say, words: str, command: Command) -> None:
     assert say(words) == ("", [command])
 
 
-def test_of_several_that_are_to_go_each_is_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rm_continues_with_the_other_services_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
     def ask(method: str, path: str) -> str:
@@ -106,7 +106,7 @@ def test_of_several_that_are_to_go_each_is_tried(monkeypatch: pytest.MonkeyPatch
     assert asked == ["DELETE /services/web", "DELETE /services/gone", "DELETE /services/db"]
 
 
-def test_services_are_shown_with_hosts_endpoints_and_what_is_wrong(say: Say) -> None:
+def test_ls_shows_services_with_hosts_targets_and_problems(say: Say) -> None:
     shown, asked = say("ls")
     assert asked == []
     web = "no healthy endpoint for 3f3f3f3f3f3f:8080: attach a container with that name or address on any host"
@@ -130,7 +130,7 @@ def test_services_are_shown_with_hosts_endpoints_and_what_is_wrong(say: Say) -> 
         ("bind nobody x", "no such service: 'nobody'"),
     ],
 )
-def test_what_is_not_there_is_said(say: Say, words: str, why: str) -> None:
+def test_unknown_service_or_wrong_service_kind_is_an_error(say: Say, words: str, why: str) -> None:
     with pytest.raises(Failure, match=why):
         say(words)
 
@@ -139,16 +139,16 @@ def test_what_is_not_there_is_said(say: Say, words: str, why: str) -> None:
     "words",
     ["", "x", "export web", "export web 80 --port 1", "import db", "bind web", "rm", "ls a b", "export a 1 --on"],
 )
-def test_words_that_make_no_sense_show_how_it_is_called(words: str) -> None:
+def test_invalid_arguments_are_a_usage_error(words: str) -> None:
     with pytest.raises(UsageError):
         service(words.split())
 
 
-def test_names_that_services_give_containers_are_not_taken_for_their_own() -> None:
+def test_both_definitions_of_the_export_holder_ident_match() -> None:
     assert EXPORT_HOLDER == EXPORTED == "weave:export"
 
 
-def test_an_empty_word_is_no_service() -> None:
+def test_empty_argument_is_a_usage_error() -> None:
     for words in (["export", "", "80"], ["rm", ""], ["bind", "web", ""]):
         with pytest.raises(UsageError, match="an argument is empty"):
             service(words)

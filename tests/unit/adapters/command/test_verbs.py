@@ -19,7 +19,7 @@ from adapters.shared.password import from_pipe
 
 ROOT = Path(__file__).parents[4]
 SLOW = ("aiohttp", "argparse", "asyncio", "sqlite3", "msgpack")
-"""Modules that a verb has no time for: each costs more than all that it does itself."""
+"""Modules that quick commands must not import: each import takes longer than the command itself."""
 QUICK = (
     *(
         "help",
@@ -46,12 +46,12 @@ def nobody_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("WEAVE_HTTP_ADDR", "DOCKER_CLIENT_ARGS", "ORIG_DOCKER_HOST"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    # It would end these tests without a word.
+    # A real execve would silently replace the test process.
     monkeypatch.setattr(os, "execve", exec_program)
 
 
 class Became(Exception):
-    """The words after the interpreter's with which a command goes on as another program."""
+    """Raised instead of an exec; carries the arguments that follow the interpreter's path."""
 
 
 def exec_program(_path: str, words: tuple[str, ...], _env: object) -> None:
@@ -71,7 +71,7 @@ def exec_program(_path: str, words: tuple[str, ...], _env: object) -> None:
         ("agent --port 7000 host1", ""),
     ],
 )
-def test_a_verb_that_needs_the_agent_s_code_goes_on_as_the_agent_s_program(
+def test_commands_that_need_agent_code_exec_the_agent_program(
     capfd: pytest.CaptureFixture[str], typed: str, err: str
 ) -> None:
     with pytest.raises(Became) as became:
@@ -125,19 +125,21 @@ def test_an_agent_gets_its_password_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -
         ("status a b", 1, "", usage_of("status")),
     ],
 )
-def test_what_is_said_and_where(capfd: pytest.CaptureFixture[str], typed: str, status: int, out: str, err: str) -> None:
+def test_exit_status_stdout_and_stderr_match_for_each_command(
+    capfd: pytest.CaptureFixture[str], typed: str, status: int, out: str, err: str
+) -> None:
     assert main(typed.split()) == status
     assert capfd.readouterr() == (out, err)
 
 
 @pytest.mark.parametrize("verb", cli.REMOVED)
-def test_removed_verbs_say_so_in_weave_net_s_words(capfd: pytest.CaptureFixture[str], verb: str) -> None:
+def test_removed_commands_print_the_message_of_weave_net(capfd: pytest.CaptureFixture[str], verb: str) -> None:
     assert main([verb, "-d", "image"]) == 1
     first = f"The 'weave {verb}' command has been removed as of Weave Net version 2.0"
     assert capfd.readouterr() == ("", f"{first}\nPlease see release notes for further information\n")
 
 
-def test_each_verb_has_a_usage_of_its_own_and_every_line_is_some_verb_s() -> None:
+def test_every_command_has_its_own_usage_and_every_usage_line_has_a_command() -> None:
     told = {verb: usage_of(verb) for verb in cli._VERBS}
     listed = {verb for verb in told if re.search(rf"^(weave|     ) {verb}( |$)", USAGE, re.MULTILINE)}
     assert set(told) - listed == {"bridge-type"}, "only scripts call these"
@@ -148,7 +150,7 @@ def test_each_verb_has_a_usage_of_its_own_and_every_line_is_some_verb_s() -> Non
     assert "rmpeer" not in told["connect"]
 
 
-def test_help_of_each_verb_says_what_it_does_before_its_usage_and_ends_with_an_example(
+def test_command_help_starts_with_a_description_and_ends_with_an_example(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     assert set(VERBS) == set(cli._VERBS)
@@ -161,7 +163,7 @@ def test_help_of_each_verb_says_what_it_does_before_its_usage_and_ends_with_an_e
         assert out.rstrip().endswith(example)
 
 
-def test_bytes_that_are_no_text_are_an_error_in_words(capfd: pytest.CaptureFixture[str]) -> None:
+def test_non_utf_8_argument_is_reported_with_escaped_bytes(capfd: pytest.CaptureFixture[str]) -> None:
     for typed in (["\udcff"], ["status", "a\udcff"], ["attach", "\udcff"], ["launch", "--nickname", "\udcff"]):
         assert main(typed) == 1
         out, err = capfd.readouterr()
@@ -170,7 +172,7 @@ def test_bytes_that_are_no_text_are_an_error_in_words(capfd: pytest.CaptureFixtu
 
 
 @pytest.mark.parametrize("verb", [*cli.ROOT_COMMANDS, "launch"])
-def test_who_is_not_root_is_told_so(
+def test_privileged_commands_require_root(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], verb: str
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
@@ -179,12 +181,12 @@ def test_who_is_not_root_is_told_so(
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="a socket that only root may open needs root to make")
-def test_a_socket_that_may_not_be_opened_is_not_taken_for_no_agent(tmp_path: Path) -> None:
+def test_permission_denied_on_the_control_socket_is_reported_as_needing_root(tmp_path: Path) -> None:
     (tmp_path / "control.sock").touch()
     tmp_path.chmod(0o700)
     program = (
         "import os, sys; import adapters.command.status as v\n"
-        # Who may not read this folder could not load them later.
+        # Import this now, because the unprivileged user may be unable to read the source directory.
         "import adapters.command.history; os.setuid(65534)\n"
         "for verb in ('ps', 'why'):\n"
         "    try: v.VERBS[verb](['x'])\n"
@@ -196,7 +198,7 @@ def test_a_socket_that_may_not_be_opened_is_not_taken_for_no_agent(tmp_path: Pat
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="a socket that only root may open needs root to make")
-def test_a_doctor_who_may_not_ask_the_agent_does_not_call_its_ports_taken(tmp_path: Path) -> None:
+def test_unprivileged_doctor_suggests_root_instead_of_reporting_ports_in_use(tmp_path: Path) -> None:
     (tmp_path / "control.sock").touch()
     tmp_path.chmod(0o700)
     program = (
@@ -210,7 +212,7 @@ def test_a_doctor_who_may_not_ask_the_agent_does_not_call_its_ports_taken(tmp_pa
     assert ast.literal_eval(done.stdout) == ["run this as root"]
 
 
-def test_verbs_start_without_the_libraries_of_the_agent() -> None:
+def test_quick_commands_do_not_import_slow_libraries() -> None:
     program = (
         "import io, sys, contextlib\n"
         "from adapters.command import cli\n"
@@ -224,7 +226,7 @@ def test_verbs_start_without_the_libraries_of_the_agent() -> None:
     assert ast.literal_eval(done.stdout) == []
 
 
-def test_a_reader_that_has_seen_enough_and_a_full_disk_are_no_tracebacks() -> None:
+def test_broken_pipe_and_full_disk_on_stdout_print_no_traceback() -> None:
     env = {**os.environ, "PYTHONPATH": str(ROOT)}
     command = f"{sys.executable} -m adapters.command.cli"
     shell = f"{command} dns-args > /dev/full; echo $?; {command} launch --help | true; echo ${{PIPESTATUS[0]}}"
@@ -232,14 +234,14 @@ def test_a_reader_that_has_seen_enough_and_a_full_disk_are_no_tracebacks() -> No
     assert (done.stdout, done.stderr) == ("1\n0\n", "weave: standard output: no space left\n")
 
 
-def test_an_empty_word_is_no_container(capfd: pytest.CaptureFixture[str]) -> None:
-    """A script's variable that was never set."""
+def test_empty_container_name_is_rejected(capfd: pytest.CaptureFixture[str]) -> None:
+    """This happens when a script passes an unset variable."""
     for verb in ("attach", "detach", "dns-add", "dns-remove"):
         assert main([verb, ""]) == 1
         assert capfd.readouterr().err.startswith("the container name is empty")
 
 
-def test_containers_are_told_from_processes_by_what_a_pid_can_be(tmp_path: Path) -> None:
+def test_number_too_large_for_a_pid_is_treated_as_a_container_id(tmp_path: Path) -> None:
     process, container = (common.container_of(word, must_exist=False) for word in ("7", "123456789012"))
     assert (process.name, process.netns) == ("pid-7", "/proc/7/ns/net")
     assert (container.name, container.netns) == ("123456789012", "")
@@ -247,7 +249,7 @@ def test_containers_are_told_from_processes_by_what_a_pid_can_be(tmp_path: Path)
         common.container_of("123456789012")
 
 
-def test_the_version_is_an_option_too(capfd: pytest.CaptureFixture[str]) -> None:
+def test_version_option_prints_the_same_as_the_version_command(capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["--version"]) == 0
     out = capfd.readouterr().out
     assert out.startswith("weave script ")
@@ -255,7 +257,7 @@ def test_the_version_is_an_option_too(capfd: pytest.CaptureFixture[str]) -> None
     assert capfd.readouterr().out == out
 
 
-def test_a_terminal_gets_no_signs_that_do_something(
+def test_control_characters_are_replaced_only_on_a_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     text = "büro\t\x1b[31mred\x07\nnext\n"
@@ -267,7 +269,7 @@ def test_a_terminal_gets_no_signs_that_do_something(
     assert capsys.readouterr().out == "büro\t?[31mred?\nnext\n"
 
 
-def test_messages_call_containers_by_their_names(
+def test_error_messages_replace_container_ids_with_names(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     web, other, endpoint = "a1" * 32, "b2" * 32, "c3" * 32
@@ -281,7 +283,7 @@ def test_messages_call_containers_by_their_names(
     assert capsys.readouterr().err == f"web and db? have what {other[:12]} wants\n"
 
 
-def test_pods_are_shown_by_name_and_found_by_name_and_identity(
+def test_ps_shows_pods_by_name_and_finds_them_by_name_or_id(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pod, other = "ab" * 32, "cd" * 32

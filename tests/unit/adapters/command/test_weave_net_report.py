@@ -24,7 +24,7 @@ def changed(tmp_path: Path, part: str, **values: Any) -> Path:
     return path
 
 
-def test_the_launch_that_follows_has_what_was_before(tmp_path: Path) -> None:
+def test_launch_options_reproduce_the_settings_in_the_report(tmp_path: Path) -> None:
     peers = [{"Name": f"8a:3e:3e:3e:3e:0{n}"} for n in range(3)]
     path = changed(tmp_path, "Router", Targets=["host2", "10.1.1.3:6790"], Peers=peers, TrustedSubnets=["10.1.0.0/16"])
     settings = parse([*options_of(read_report(path), 1376), "--docker-api="], {})
@@ -37,12 +37,12 @@ def test_the_launch_that_follows_has_what_was_before(tmp_path: Path) -> None:
     assert (config.mtu, config.domain, config.discovery) == (1376, "weave.local.", True)
 
 
-def test_hosts_without_a_ring_agree_on_one_by_majority(tmp_path: Path) -> None:
+def test_report_without_a_ring_selects_consensus_mode(tmp_path: Path) -> None:
     words = options_of(read_report(changed(tmp_path, "IPAM", Entries=None)), None)
     assert parse([*words, "--docker-api="], {}).config.seed == SeedMode("consensus", (), 1)
 
 
-def test_what_was_switched_off_stays_off(tmp_path: Path) -> None:
+def test_features_disabled_in_the_report_stay_disabled(tmp_path: Path) -> None:
     found = json.loads(REPORT.read_text())
     for part in ("IPAM", "DNS", "Proxy", "Plugin"):
         del found[part]
@@ -54,14 +54,14 @@ def test_what_was_switched_off_stays_off(tmp_path: Path) -> None:
     assert (config.universe, config.dns, config.discovery) == (None, False, False)
 
 
-def test_names_of_this_host_that_live_are_read_and_ranges_in_either_form(tmp_path: Path) -> None:
+def test_live_local_dns_entries_and_a_first_to_last_ip_range_are_parsed(tmp_path: Path) -> None:
     report = read_report(changed(tmp_path, "IPAM", Range="10.32.0.0-10.47.255.255"))
     assert [entry.name for entry in report.own_entries] == ["db.weave.local.", "printer.weave.local."]
     assert report.universe == "10.32.0.0/12"
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"Router": 7}', '{"Router": {"Name": "a"}}', "\x00\xff", "null"])
-def test_what_is_no_report_is_refused(tmp_path: Path, text: str) -> None:
+def test_invalid_or_missing_report_is_refused(tmp_path: Path, text: str) -> None:
     path = tmp_path / "report"
     path.write_text(text)
     with pytest.raises(Failure, match="is not what 'weave report'"):
@@ -70,7 +70,7 @@ def test_what_is_no_report_is_refused(tmp_path: Path, text: str) -> None:
         read_report(tmp_path / "nothing")
 
 
-def test_lines_of_ps_are_read_as_terminals_end_them(tmp_path: Path) -> None:
+def test_ps_output_with_crlf_line_endings_is_parsed(tmp_path: Path) -> None:
     path = tmp_path / "ps"
     path.write_text("weave:expose 7a:c4:8b:a1:e6:ad\r\ncaa1d4ee2570 ba:8c:b9:dc:e1:c9 10.2.1.1/24 10.2.2.1/24\r\n")
     expected = (OldContainer("weave:expose", ()), OldContainer("caa1d4ee2570", ("10.2.1.1/24", "10.2.2.1/24")))
@@ -78,7 +78,7 @@ def test_lines_of_ps_are_read_as_terminals_end_them(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("line", ["hello", "a 7a:c4:8b:a1:e6:ad 10.2.1.300/24", "a 7a:c4:8b:a1:e6", "; rm 7a"])
-def test_what_is_no_ps_is_refused(tmp_path: Path, line: str) -> None:
+def test_invalid_ps_line_is_refused_with_its_line_number(tmp_path: Path, line: str) -> None:
     path = tmp_path / "ps"
     path.write_text(f"caa1d4ee2570 ba:8c:b9:dc:e1:c9 10.2.1.1/24\n{line}\n")
     with pytest.raises(Failure, match="line 2"):

@@ -12,8 +12,10 @@ from adapters.command.lab.file import LabError
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "../bystander", "a/b", "-x"])
-def test_only_a_labs_own_files_are_removed(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An empty name once stood for the directory of all labs, and `..` for what is around it."""
+def test_invalid_lab_name_is_rejected_and_removes_nothing(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An empty name once resolved to the directory of all labs, and `..` to its parent."""
     labs = tmp_path / "labs"
     for other in (labs / "other", labs / "a" / "b", labs / "-x", tmp_path / "bystander"):
         other.mkdir(parents=True)
@@ -27,7 +29,7 @@ def test_only_a_labs_own_files_are_removed(name: str, tmp_path: Path, monkeypatc
 
 @pytest.fixture
 def two_labs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Labs `one` and `two` are up, as far as names tell; nothing is in them."""
+    """Create empty namespace files, so that the labs `one` and `two` appear to be up."""
     for name in ("wnlab-one-A.a1", "wnlab-two-B.b1"):
         (tmp_path / name).touch()
     monkeypatch.setattr(lab_kernel, "NETNS_DIRECTORY", tmp_path)
@@ -36,7 +38,7 @@ def two_labs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("two_labs")
-def test_every_verb_heeds_which_lab_is_meant(
+def test_status_and_down_act_only_on_the_selected_lab(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     removed: list[str] = []
@@ -53,7 +55,7 @@ def test_every_verb_heeds_which_lab_is_meant(
 
 @pytest.mark.usefixtures("two_labs")
 @pytest.mark.parametrize("words", [["--", "ls", "-l", "--", "x"], ["ls", "-l", "--", "x"]])
-def test_a_command_needs_no_dashes_before_it(words: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_double_dash_before_the_exec_command_is_optional(words: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     run: list[tuple[str, ...]] = []
     monkeypatch.setattr(lab_command.os, "execvpe", lambda _program, words, _environment: run.append(words))
     lab_command.main(["--lab", "one", "exec", "A.a1", *words])
@@ -61,7 +63,7 @@ def test_a_command_needs_no_dashes_before_it(words: list[str], monkeypatch: pyte
 
 
 @pytest.mark.usefixtures("two_labs")
-def test_a_lab_comes_up_under_the_name_that_is_asked_for(
+def test_lab_option_overrides_the_name_in_the_lab_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     made: list[str] = []
@@ -69,7 +71,7 @@ def test_a_lab_comes_up_under_the_name_that_is_asked_for(
     monkeypatch.setattr(lab_command, "remove", made.append)
     file = tmp_path / "lab.toml"
     file.write_text('[lab]\nname = "one"\n[[host]]\nname = "A"\n')
-    # Within a lab, where this is set, another one keeps its own name.
+    # WEAVE_LAB is set inside a lab; a lab that is started from there still keeps its own name.
     monkeypatch.setenv("WEAVE_LAB", "two")
     assert lab_command.main(["--lab", "three", "up", str(file)]) == 0
     assert lab_command.main(["up", str(file)]) == 0

@@ -38,7 +38,7 @@ addresses = ["10.2.1.1/24", "net:default"]
 """
 
 
-def test_every_part_arrives() -> None:
+def test_hosts_links_and_containers_are_parsed() -> None:
     lab = parse(LINE)
     assert lab.name == "line"
     assert lab.hosts == (
@@ -50,7 +50,7 @@ def test_every_part_arrives() -> None:
     assert lab.containers == (Container("A", "a1", ("10.2.1.1/24", "net:default"), True),)
 
 
-def test_names_are_served_where_the_file_asks_for_them() -> None:
+def test_names_option_is_a_boolean_that_defaults_to_false() -> None:
     assert not parse(LINE).names
     assert parse(LINE.replace('name = "line"', 'name = "line"\nnames = true')).names
     with pytest.raises(LabError, match="names is 1; it must be true or false"):
@@ -109,12 +109,12 @@ HEAD = '[lab]\nname = "x"\n[[host]]\nname = "A"\n[[host]]\nname = "B"\n'
         (HEAD + 'launch = false\n[[container]]\nhost = "B"\nname = "c"\nattach = true', "launch = false"),
     ],
 )
-def test_a_bad_file_says_where_and_what(text: str, message: str) -> None:
+def test_invalid_lab_file_error_names_the_cause(text: str, message: str) -> None:
     with pytest.raises(LabError, match=message):
         parse(text)
 
 
-def test_a_missing_file_is_named(tmp_path) -> None:  # type: ignore[no-untyped-def]
+def test_missing_lab_file_error_includes_the_path(tmp_path) -> None:  # type: ignore[no-untyped-def]
     with pytest.raises(LabError, match=r"cannot read .*none\.toml"):
         load(tmp_path / "none.toml")
 
@@ -123,12 +123,12 @@ def test_a_missing_file_is_named(tmp_path) -> None:  # type: ignore[no-untyped-d
     "namespace",
     [Namespace("a", "B"), Namespace("a-b", "C"), Namespace("a-b", "C", "web-1"), Namespace("a", "B", "c_1")],
 )
-def test_a_name_can_be_taken_apart(namespace: Namespace) -> None:
+def test_namespace_name_round_trips_through_the_parser(namespace: Namespace) -> None:
     assert parse_name(namespace.name) == namespace
 
 
 @pytest.mark.parametrize("name", ["other", "wnlab-", "wnlab-x", "wnlab--x", "wnlab-x-", "wnlab-x-A."])
-def test_foreign_names_are_left_alone(name: str) -> None:
+def test_namespaces_that_belong_to_no_lab_are_ignored(name: str) -> None:
     assert parse_name(name) is None
 
 

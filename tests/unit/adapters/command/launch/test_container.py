@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[5]
 ENV = {"WEAVE_PASSWORD": "correct horse", "WEAVE_MTU": "1400", "HOME": "/root", "DOCKER_BRIDGE": "br0"}
 
 
-def test_there_is_none_unless_a_file_says_so(tmp_path: Path) -> None:
+def test_agent_container_is_found_only_through_its_marker_file(tmp_path: Path) -> None:
     assert container.find(tmp_path) is None
     assert not container.end(tmp_path)
     service_managers.remember(tmp_path, {})
@@ -33,13 +33,13 @@ def test_there_is_none_unless_a_file_says_so(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"docker": 1}', "null"])
-def test_a_file_that_says_nothing_sensible_is_an_error_with_a_remedy(tmp_path: Path, text: str) -> None:
+def test_invalid_marker_file_is_reported_with_advice(tmp_path: Path, text: str) -> None:
     (tmp_path / container.MARKER).write_text(text)
     with pytest.raises(LaunchError, match="remove it if no agent runs in Docker"):
         container.find(tmp_path)
 
 
-def test_docker_that_does_not_answer_is_said_and_nothing_is_forgotten(tmp_path: Path) -> None:
+def test_stop_fails_and_keeps_the_marker_if_docker_is_unreachable(tmp_path: Path) -> None:
     found = container.AgentContainer(str(tmp_path / "docker.sock"), "weave", str(tmp_path / "key"))
     (tmp_path / container.MARKER).write_text(json.dumps(found._asdict()))
     with pytest.raises(Failure, match="cannot connect to Docker"):
@@ -48,7 +48,7 @@ def test_docker_that_does_not_answer_is_said_and_nothing_is_forgotten(tmp_path: 
 
 
 class Daemon:
-    """Stands for Docker, whose container is between two runs: it refuses the first requests of each kind."""
+    """A fake Docker daemon whose container is restarting: it rejects the first requests of each kind."""
 
     def __init__(self, refusals: int, status: int = 500) -> None:
         self.refusals, self.status, self.asked = refusals, status, list[str]()
@@ -76,7 +76,7 @@ def launched(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_an_agent_that_is_being_started_again_is_ended_once_docker_allows_it(
+def test_stopping_a_restarting_container_retries_until_docker_accepts(
     launched: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     docker = Daemon(refusals=2)
@@ -86,9 +86,7 @@ def test_an_agent_that_is_being_started_again_is_ended_once_docker_allows_it(
     assert container.find(launched) is None
 
 
-def test_what_docker_refuses_for_good_is_said_and_not_asked_for_again(
-    launched: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_permanent_docker_error_is_reported_and_not_retried(launched: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     docker = Daemon(refusals=1, status=400)
     monkeypatch.setattr(container, "ask", docker.ask)
     with pytest.raises(Failure, match="stopped container"):
@@ -97,7 +95,7 @@ def test_what_docker_refuses_for_good_is_said_and_not_asked_for_again(
     assert container.find(launched) is not None
 
 
-def test_an_agent_that_somebody_else_removes_meanwhile_is_no_error(
+def test_concurrent_removal_of_the_agent_container_is_not_an_error(
     launched: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     docker = Daemon(refusals=0)
@@ -111,7 +109,7 @@ def test_an_agent_that_somebody_else_removes_meanwhile_is_no_error(
     assert container.find(launched) is None
 
 
-def test_a_container_is_given_what_it_needs_and_no_password(tmp_path: Path) -> None:
+def test_container_spec_has_variables_options_and_mounts_but_no_password(tmp_path: Path) -> None:
     env = {**ENV, "WEAVE_RUNTIME_DIR": str(tmp_path / "run"), "WEAVE_DATA_DIR": str(tmp_path / "data")}
     settings = parse(["--proxy=false", "--plugin=false"], env)
     found = container.AgentContainer("/run/docker.sock", "weave", str(tmp_path / "data" / "key"))
@@ -141,8 +139,8 @@ def test_a_key_file_that_does_not_hold_a_key_is_refused(tmp_path: Path, data: by
 @pytest.mark.skipif(
     shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed: the unit is unread"
 )
-def test_systemd_understands_the_unit(tmp_path: Path) -> None:
-    # The command is looked for, and need not be installed here.
+def test_systemd_analyze_accepts_the_unit_file(tmp_path: Path) -> None:
+    # systemd-analyze checks that the executable exists, and `weave` may not be installed here.
     text = (ROOT / "packaging" / "weave.service").read_text().replace("ExecStart=weave ", "ExecStart=/bin/true ")
     (tmp_path / "weave.service").write_text(text)
     done = subprocess.run(
@@ -155,7 +153,7 @@ def test_systemd_understands_the_unit(tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_who_waits_for_a_container_is_told_so_once(
+def test_waiting_for_the_container_prints_one_progress_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     ready, asked = tmp_path / "ready", list[str]()
@@ -179,6 +177,6 @@ def test_the_unit_has_the_capabilities_of_the_container() -> None:
     assert named.replace("CAP_", "").split() == [*container.CAPABILITIES, "BPF"]
 
 
-def test_a_container_may_lock_memory_where_the_kernel_counts_maps_as_that() -> None:
+def test_memlock_is_unlimited_on_kernels_that_charge_bpf_maps_to_it() -> None:
     assert container.limits("5.10.0-28-amd64") == [{"Name": "memlock", "Soft": -1, "Hard": -1}]
     assert container.limits("5.15.0-91-generic") == []

@@ -1,4 +1,4 @@
-"""The progress messages of a launch whose agent is slow to start."""
+"""Tests the progress messages of a launch whose agent is slow to start."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from adapters.command.cli import main
 from adapters.shared import peer_address as target
 
 
-def test_each_peer_that_cannot_be_found_is_named_with_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unresolvable_peers_are_reported_with_the_dns_error(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[tuple[str, int]] = []
 
     def resolve(host: str, port: int, **_: object) -> list[object]:
@@ -29,7 +29,7 @@ def test_each_peer_that_cannot_be_found_is_named_with_the_reason(monkeypatch: py
     assert problems == {"host9": "Name or service not known"}
 
 
-def test_a_silent_resolver_keeps_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peer_lookup_times_out_if_the_resolver_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     over = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: over.wait(60))
     monkeypatch.setattr(target, "LOOKUP_TIMEOUT_S", 0.0)
@@ -40,7 +40,7 @@ def test_a_silent_resolver_keeps_nobody(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="only root may launch")
-def test_a_launch_that_may_be_a_mistake_is_told_and_done(
+def test_launch_succeeds_with_warnings_for_a_cr_in_the_password_and_an_unknown_peer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def start(_runtime: Path, _words: list[str], _key: bytes) -> int:

@@ -37,7 +37,7 @@ def launch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Launcher:
     return run
 
 
-def test_resume_alone_restores_everything(launch: Launcher) -> None:
+def test_resume_without_options_restores_the_whole_configuration(launch: Launcher) -> None:
     first = launch("host1", "--nickname", "me", "--container", "host2", password="secret", WEAVE_MTU="1300")
     for _ in range(2):
         plan = launch("--resume")
@@ -46,7 +46,7 @@ def test_resume_alone_restores_everything(launch: Launcher) -> None:
         assert plan.launch.words[-2:] == ["host1", "host2"]
 
 
-def test_resume_with_options_takes_them_as_typed_but_keeps_key_and_peers(launch: Launcher) -> None:
+def test_resume_with_options_replaces_the_options_but_keeps_key_and_peers(launch: Launcher) -> None:
     first = launch("--nickname", "me", "host1", password="secret", WEAVE_MTU="1300")
     plan = launch("--resume", "--no-dns")
     assert (plan.key, plan.launch.words, plan.settings.mtu_is_default) == (first.key, ["--no-dns", "host1"], True)
@@ -70,12 +70,12 @@ def test_a_host_with_a_token_stays_encrypted_until_an_explicit_change(
     assert launch().key is None
 
 
-def test_a_host_with_a_password_starts_as_typed(launch: Launcher) -> None:
+def test_launch_without_resume_does_not_reuse_a_saved_password(launch: Launcher) -> None:
     launch(password="secret")
     assert launch().key is None
 
 
-def test_a_host_with_peers_generates_no_password(launch: Launcher) -> None:
+def test_secure_option_with_peers_refuses_to_generate_a_password(launch: Launcher) -> None:
     with pytest.raises(Failure, match="which the other hosts do not have"):
         launch(SECURE, "host1")
 
@@ -88,7 +88,7 @@ def test_a_damaged_configuration_is_not_resumed(launch: Launcher, tmp_path: Path
         launch("--resume")
 
 
-def test_a_host_that_an_earlier_version_has_stopped_is_not_opened(
+def test_resume_of_an_encrypted_host_without_a_saved_key_requires_the_password(
     launch: Launcher, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / JOURNAL_FILE).touch()

@@ -26,18 +26,18 @@ def test_a_token_becomes_a_password_and_a_peer(words: list[str]) -> None:
     assert env == {}, "the agent does not inherit it"
 
 
-def test_a_resumed_host_takes_the_password_alone() -> None:
+def test_resume_with_a_token_uses_its_password_but_not_its_peer() -> None:
     assert token.expanded(["--resume", "--join", TOKEN], {}, with_peer=True) == ["--password", "pä ss\n", "--resume"]
 
 
-def test_a_token_that_lacks_a_part_is_refused() -> None:
+def test_truncated_token_is_refused() -> None:
     for at in range(TOKEN.index("@") + 1):
         for broken in (TOKEN[:at], TOKEN[:at] + TOKEN[at + 1 :]):
             with pytest.raises(Failure, match="incomplete"):
                 token.expanded(["--join", broken], {}, with_peer=True)
 
 
-def test_the_line_has_the_options_that_all_hosts_need() -> None:
+def test_join_command_includes_only_network_wide_options() -> None:
     line = token.join_line(TOKEN, ["--name", "::1", "--port=7000", "--ipalloc-range", "10.9.0.0/16"])
     assert shlex.split(line) == ["weave", "launch", "--port=7000", "--ipalloc-range=10.9.0.0/16", "--join", TOKEN]
 
@@ -83,7 +83,7 @@ def test_a_token_as_the_password_gets_a_warning_that_names_the_option() -> None:
 
 
 @pytest.mark.parametrize("value", ["", " ", "\r"])
-def test_an_empty_variable_stops_a_launch_but_not_the_unit(value: str) -> None:
+def test_empty_weave_join_fails_a_launch_but_not_the_systemd_unit(value: str) -> None:
     with pytest.raises(Failure, match="WEAVE_JOIN is empty"):
         token.expanded([], {"WEAVE_JOIN": value}, with_peer=True)
     assert token.expanded([], {"WEAVE_JOIN": value}, with_peer=True, is_strict=False) == []
@@ -99,13 +99,15 @@ def test_an_empty_variable_stops_a_launch_but_not_the_unit(value: str) -> None:
         ("6783", "2001:db8::7", "[2001:db8::7]:6783"),
     ],
 )
-def test_a_token_can_have_another_address(tmp_path: Path, port: str, address: str, expected: str) -> None:
+def test_token_address_can_be_overridden_and_includes_the_port(
+    tmp_path: Path, port: str, address: str, expected: str
+) -> None:
     settings = parse(["--name=::1", f"--data-dir={tmp_path}", "--host=127.0.0.1", "--port", port], {})
     words = token.expanded([token.token_for(settings, "secret", address)], {}, with_peer=True)
     assert words == ["--password", "secret", expected]
 
 
 @pytest.mark.parametrize("option", ["--secure", f"--join={TOKEN}"])
-def test_an_agent_does_not_ignore_these_options(option: str) -> None:
+def test_agent_rejects_the_secure_and_join_options(option: str) -> None:
     with pytest.raises(SettingsError, match="on the first host"):
         parse(["--name=::1", option], {})

@@ -1,4 +1,4 @@
-"""How `weave upgrade` treats passwords, with an agent that is faked."""
+"""Tests how `weave upgrade` handles passwords, using a fake agent."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from adapters.shared.saved_config import SavedConfig
 
 
 class Host:
-    """A plain daemon with one connection, which comes back only if the new agent has the same password."""
+    """A plain daemon with one connection, which is re-established only if the new agent has the same password."""
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.directory = directory
@@ -71,14 +71,16 @@ def test_the_new_agent_gets_the_key_of_the_old_one(host: Host, actual: str, save
         ("", "", "unexpected", "it has no password"),
     ],
 )
-def test_nothing_is_replaced_without_that_key(host: Host, actual: str, saved: str, given: str, cause: str) -> None:
+def test_upgrade_is_refused_without_the_key_of_the_running_agent(
+    host: Host, actual: str, saved: str, given: str, cause: str
+) -> None:
     host.password, host.saved_password = actual, saved
     with pytest.raises(Failure, match=cause):
         host.upgrade(given)
     assert host.started_with == []
 
 
-def test_a_password_that_the_old_agent_cannot_check_is_named_as_the_likely_cause(host: Host) -> None:
+def test_failed_reconnect_suggests_a_wrong_password_if_it_could_not_be_verified(host: Host) -> None:
     host.saved_password, host.can_check = "", False
     with pytest.raises(Failure, match="likely cause is a wrong password"):
         host.upgrade("rihgt")
