@@ -112,7 +112,7 @@ def test_with_pods_nothing_is_discarded_and_the_alarm_outlasts_restarts(tmp_path
 
 
 @pytest.mark.usefixtures("_brief_waits")
-def test_startup_requires_the_api_server_only_if_its_url_has_changed(tmp_path: Path) -> None:
+def test_startup_requires_the_api_server_only_if_the_server_has_changed(tmp_path: Path) -> None:
     async def test(node: Node, old: SmallApiServer, new: SmallApiServer) -> None:
         assert await node.alarm_in(old, OLD) == ""
         for server in (old, new):
