@@ -32,7 +32,7 @@ UNIVERSE = "10.32.0.0/26"
 
 @dataclass
 class Batch:
-    """What one event decided and the disk has not yet confirmed."""
+    """The output of one event that has not been committed to disk yet."""
 
     changes: tuple[Change, ...]
     learnt: tuple[Delta, ...]
@@ -42,7 +42,7 @@ class Batch:
 
 @dataclass
 class Packet:
-    """Something on its way."""
+    """A message in flight."""
 
     source: PeerName
     destination: PeerName
@@ -51,7 +51,7 @@ class Packet:
 
 @dataclass
 class Host:
-    """One host: memory, disk and an operator who remembers the answers."""
+    """One host: its in-memory state, its disk, and the responses that its clients have received."""
 
     cluster: Cluster
     config: Config
@@ -78,7 +78,7 @@ class Host:
         return Origin(self.name, self.incarnation)
 
     def boot(self) -> None:
-        """Start from what the disk holds."""
+        """Start the agent from the state on disk."""
         self.batches, self.timers, self.probes, self.is_up = [], {}, {}, True
         store, facts = self.disk.copy(), FactIndex(self.origin)
         for origin in store.origins():
@@ -98,7 +98,7 @@ class Host:
             self.context.write(put(peer_key(), PeerRecord(self.config.nickname, "0", 6783, 0)))
 
     def do(self, step: Callable[[], object]) -> None:
-        """Let one event happen."""
+        """Process one event."""
         context = self.context
         context.at = Instant(self.cluster.now_ms, self.cluster.wall_ms)
         step()
@@ -121,13 +121,13 @@ class Host:
                 self.network_answers(probe.probe)
 
     def network_answers(self, number: int) -> None:
-        """Let strangers answer a probe, or nobody."""
+        """Complete an address probe with the replies of foreign devices, if there are any."""
         addresses = self.probes.pop(number)
         answers = tuple((address, self.strangers[address]) for address in addresses if address in self.strangers)
         self.do(lambda: self.allocator.probed(AddressesProbed(number, answers)))
 
     def commit(self, count: int | None = None) -> None:
-        """Let the disk confirm the oldest batches."""
+        """Commit the oldest batches to disk."""
         done, self.batches = self.batches[:count], self.batches[len(self.batches[:count]) :]
         for batch in done:
             for delta in batch.learnt:
@@ -141,15 +141,15 @@ class Host:
                 self.answers[effect.request] = effect.reply
 
     def crash(self) -> None:
-        """Lose what the disk has not confirmed, and start again."""
+        """Discard uncommitted state and restart."""
         self.boot()
 
     def wipe(self) -> None:
-        """Lose the disk too; the next life waits until it has caught up."""
+        """Restart with an empty disk; the new incarnation waits until it is in sync."""
         self.disk, self.incarnation, self.in_sync = Store(), self.incarnation + 1, False
         self.boot()
 
-    # What the allocator asks of the mesh and of the replica.
+    # The interfaces of the mesh and the replica that the allocator uses.
 
     @property
     def reached(self) -> frozenset[PeerName]:
@@ -183,14 +183,14 @@ class Host:
 
     @property
     def pending_releases(self) -> dict[str, int]:
-        """Return when the addresses of ended containers are freed."""
+        """Return the times at which the addresses of exited containers will be released."""
         return {name: at for name, at in self.timers.items() if name.startswith("ipam/gone/")}
 
     def fire(self, name: str) -> None:
         self.timers.pop(name)
         self.do(lambda: self.allocator.timer(name))
 
-    # What the operator does.
+    # Operator commands.
 
     def allocate(self, ident: str, subnet: str = "") -> int:
         request = self.cluster.new_request()
@@ -212,7 +212,7 @@ class Host:
         self.do(lambda: (self.requests.cancelled(event), self.allocator.cancelled(event)))
 
     def reply(self, request: int) -> str | None:
-        """Return what was answered: the text, `! why` for a refusal, None for nothing yet."""
+        """Return the response: its text, `! reason` for an error, or None while the request is pending."""
         reply = self.answers.get(request)
         if reply is None:
             return None
@@ -224,7 +224,7 @@ class Host:
         return {cidr.address: ident for ident, cidrs in status.held for cidr in cidrs}
 
     def owns(self) -> list[tuple[int, int]]:
-        """Return the ranges from which this host would give addresses now."""
+        """Return the ranges from which this host can currently allocate."""
         parts = self.allocator._ready()
         return [] if parts is None or not self.is_up else [(run.lo, run.hi) for run in parts.space.ranges()]
 
@@ -263,7 +263,7 @@ class Cluster:
         return len(known) == 2 and not self.cut.get((min(one, other), max(one, other)))
 
     def partition(self, *group: Host) -> None:
-        """Cut these hosts from all others."""
+        """Partition these hosts from all others."""
         inside = [host.name for host in group]
         for one in self.hosts:
             for other in self.hosts:
@@ -274,7 +274,7 @@ class Cluster:
         self.cut.clear()
 
     def share(self, source: Host, destination: Host, origin: Origin) -> None:
-        """Put one stream on its way, as far as it is ahead of what the destination has now."""
+        """Queue the part of one fact stream that the destination does not have yet."""
         if not self.can_reach(source.name, destination.name) or source.context.store.stream(origin) is None:
             return
         head = destination.context.store.head(origin)
@@ -282,7 +282,7 @@ class Cluster:
         self.packets.append(Packet(source.name, destination.name, delta))
 
     def deliver(self, index: int, *, keep: bool = False) -> None:
-        """Let one packet arrive; `keep` doubles it."""
+        """Deliver one packet; with `keep`, a duplicate stays in flight."""
         packet = self.packets[index]
         if not keep:
             del self.packets[index]
@@ -290,7 +290,7 @@ class Cluster:
             self.host(packet.destination).receive(packet)
 
     def exchange(self) -> bool:
-        """Commit everything and let everybody hear everything once; say whether anything was news."""
+        """Commit everything and run one full round of gossip; return whether anything was sent or changed."""
         for host in self.hosts:
             host.commit()
         before = [host.context.store.copy() for host in self.hosts]
@@ -310,7 +310,7 @@ class Cluster:
         return had_packets or before != [host.context.store for host in self.hosts]
 
     def settle(self, span_ms: int = 120_000) -> None:
-        """Exchange until nothing is new, with timers, for a stretch of time."""
+        """Run gossip to convergence and fire due timers, for `span_ms` of simulated time."""
         end = self.now_ms + span_ms
         while True:
             for _ in range(1000):
@@ -327,14 +327,14 @@ class Cluster:
             self.host(peer).fire(name)
 
     def check_safety(self) -> None:
-        """Nobody gives what another gives, and nobody holds what another holds."""
+        """Assert that no two hosts own the same block, and that no address is leased twice."""
         spans = sorted((lo, hi, host.name) for host in self.hosts for lo, hi in host.owns())
         for (_, hi, one), (lo, _, other) in itertools.pairwise(spans):
             assert hi <= lo, f"{one} and {other} both own {lo:x}"
         self.check_holders()
 
     def check_holders(self) -> None:
-        """No address has two holders."""
+        """Assert that no address is leased twice."""
         holders: dict[Address, str] = {}
         for host in self.hosts:
             for address, ident in host.holds().items():
@@ -343,5 +343,5 @@ class Cluster:
 
 
 def cidr_texts(cidrs: tuple[Cidr, ...] | str) -> str:
-    """Write what a callback was told."""
+    """Format the result that was passed to an allocation callback."""
     return cidrs if isinstance(cidrs, str) else " ".join(str(cidr) for cidr in cidrs)

@@ -66,7 +66,7 @@ RANGE = "10.32.0.0/24"
 BASE = address_of("10.32.0.0")
 WEB = address_of("10.32.0.200")
 KEPT = put("x", AttachmentRecord("", ("10.32.0.200/24",), "", True, "attach", 1)).body or b""
-"""Body of an interface's fact."""
+"""The encoded body of an attachment fact."""
 POLICY = (
     '{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "db"}, "spec": '
     '{"podSelector": {}, "ingress": [{"from": [{"podSelector": {"matchLabels": {"app": "web"}}}], '
@@ -126,7 +126,7 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.interface_key("c7", "ethwe"), InterfaceRecord("pods", ("0.0.0.0/0 10.32.0.1",), 1300, ())),
     )
 }
-"""What an honest peer may write of each kind, and under which key."""
+"""A valid key and body for each fact type."""
 TEXTS = (
     "",
     "x",
@@ -155,12 +155,12 @@ WRONG: dict[str, tuple[object, ...]] = {
     "tuple[int, ...]": ((), (-1,), (1 << 63, 1, 1)),
 }
 READ_AS = {"Cidrs": "tuple[str, ...]", "Reason": "str"}
-"""What stands for fields of other types."""
+"""For each other field type, the entry of `WRONG` that supplies its values."""
 ODD_KEYS = ("x", "att/", "att/x", "ring/", "link/", "dns/", "ip/", "svc/", "peer/self", "id/self", "a/b/c/d/e")
 
 
 def variants(kind: type[Body]) -> Iterator[Change]:
-    """Yield what is wrong in one thing, or in its key."""
+    """Yield the valid fact, then variants with an unexpected key or one invalid field."""
     key, sound = SOUND[kind]
     values = {field.name: getattr(sound, field.name) for field in fields(kind)}
     yield change_of(key, kind, values)
@@ -172,7 +172,7 @@ def variants(kind: type[Body]) -> Iterator[Change]:
 
 
 def change_of(key: str, kind: type[Body], values: dict[str, object]) -> Change:
-    # Wider integers than MessagePack has travel as bytes.
+    # Integers that are too wide for MessagePack are encoded as bytes.
     wide = {name: v.to_bytes(17, "big") for name, v in values.items() if isinstance(v, int) and v >= 1 << 63}
     texts = {name: value.stored for name, value in values.items() if isinstance(value, Reason)}
     return Change(key, NAMES[kind], msgpack.packb({**values, **wide, **texts}))
@@ -183,7 +183,7 @@ ANY = st.sampled_from([change for kind in KINDS.values() for change in variants(
 
 
 @KINDS_OF_FACTS
-def test_whatever_is_wrong_with_what_a_peer_says_a_host_goes_on(kind: type[Body]) -> None:
+def test_malformed_fact_from_a_peer_does_not_crash_the_agent(kind: type[Body]) -> None:
     host = BusyHost()
     for change in variants(kind):
         host.hears(Origin(LOW, 1), [change])
@@ -192,7 +192,7 @@ def test_whatever_is_wrong_with_what_a_peer_says_a_host_goes_on(kind: type[Body]
 
 
 @KINDS_OF_FACTS
-def test_whatever_is_wrong_with_what_a_host_is_told_to_have_said_earlier_it_goes_on(kind: type[Body]) -> None:
+def test_malformed_fact_of_an_own_previous_incarnation_does_not_crash_the_agent(kind: type[Body]) -> None:
     host = BusyHost()
     for life, change in enumerate(variants(kind), 1):
         host.hears(Origin(ME, life), [change])
@@ -202,7 +202,7 @@ def test_whatever_is_wrong_with_what_a_host_is_told_to_have_said_earlier_it_goes
 
 @settings(max_examples=40)
 @given(st.lists(st.tuples(st.sampled_from((Origin(LOW, 1), Origin(HIGH, 1), Origin(ME, 1))), ANY), max_size=8))
-def test_whatever_peers_say_together_a_host_goes_on(said: list[tuple[Origin, Change]]) -> None:
+def test_combinations_of_malformed_facts_do_not_crash_the_agent(said: list[tuple[Origin, Change]]) -> None:
     host = BusyHost()
     for origin, change in said:
         host.hears(origin, [change])

@@ -18,7 +18,7 @@ KEYS = ("k0", "k1", "k2", "k3")
 
 @pytest.fixture(autouse=True, scope="module")
 def small_floor() -> object:
-    """Let floors move after two deletions, so that short histories reach them."""
+    """Keep only two tombstones, so that the floor advances even in short histories."""
     from crdt import stream
 
     kept = stream.DELETIONS_KEPT_MAX
@@ -29,7 +29,7 @@ def small_floor() -> object:
 
 @st.composite
 def histories(draw: st.DrawFn) -> dict[Origin, list[Store]]:
-    """Return, per origin, the store after each of its writes; deletions only of keys that exist."""
+    """Return, per origin, the store after each of its writes. Only existing keys are deleted."""
     versions: dict[Origin, list[Store]] = {}
     for origin in ORIGINS:
         store, versions[origin] = Store(), [Store()]
@@ -77,7 +77,7 @@ def test_join_is_commutative_associative_and_idempotent(data: st.DataObject) -> 
 
 @given(st.data())
 @settings(max_examples=200, deadline=None)
-def test_a_delta_equals_the_whole_and_knowledge_never_shrinks(data: st.DataObject) -> None:
+def test_delta_join_equals_full_join_and_sequence_numbers_never_decrease(data: st.DataObject) -> None:
     versions = data.draw(histories())
     a, b = data.draw(stores(versions)), data.draw(stores(versions))
     after = merged(a, b)
@@ -91,7 +91,7 @@ def test_a_delta_equals_the_whole_and_knowledge_never_shrinks(data: st.DataObjec
 
 @given(st.data())
 @settings(max_examples=200, deadline=None)
-def test_any_order_loss_and_duplication_of_deltas_is_repaired(data: st.DataObject) -> None:
+def test_store_converges_after_reordered_lost_and_duplicated_deltas(data: st.DataObject) -> None:
     versions = data.draw(histories())
     final, pool = Store(), []
     for origin, kept in versions.items():
@@ -109,7 +109,7 @@ def test_any_order_loss_and_duplication_of_deltas_is_repaired(data: st.DataObjec
 
 @given(st.data())
 @settings(max_examples=200, deadline=None)
-def test_digest_kept_step_by_step_equals_digest_from_scratch(data: st.DataObject) -> None:
+def test_incremental_digest_equals_recomputed_digest(data: st.DataObject) -> None:
     versions = data.draw(histories())
     a, b = data.draw(stores(versions)), data.draw(stores(versions))
     after = merged(a, b)
@@ -122,7 +122,7 @@ def test_digest_kept_step_by_step_equals_digest_from_scratch(data: st.DataObject
 
 @given(st.data())
 @settings(max_examples=200, deadline=None)
-def test_content_follows_from_origin_and_number(data: st.DataObject) -> None:
+def test_stream_content_is_determined_by_origin_and_sequence_number(data: st.DataObject) -> None:
     versions = data.draw(histories())
     for origin, kept in versions.items():
         folded = Store()
@@ -135,7 +135,7 @@ def test_content_follows_from_origin_and_number(data: st.DataObject) -> None:
 
 @given(st.lists(st.tuples(st.integers(0, 30), st.integers(1, 10), st.integers(0, 3)), max_size=15))
 @settings(max_examples=300, deadline=None)
-def test_interval_map_equals_a_model_of_points(assignments: list[tuple[int, int, int]]) -> None:
+def test_interval_map_matches_a_per_point_reference_model(assignments: list[tuple[int, int, int]]) -> None:
     ranges: IntervalMap[int] = IntervalMap()
     model: dict[int, int] = {}
     for lo, size, value in assignments:

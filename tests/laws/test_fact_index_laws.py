@@ -49,7 +49,7 @@ def tell(store: Store, facts: FactIndex, source: Store, origin: Origin) -> None:
 
 @given(writes, st.data())
 @settings(max_examples=200, deadline=None)
-def test_a_board_shows_what_the_streams_say_whatever_it_was_told_when(
+def test_incremental_index_equals_rebuilt_index_for_any_sync_schedule(
     history: list[tuple[str, list[Change]]], data: st.DataObject
 ) -> None:
     writer, pool = Store(), Pool()
@@ -74,7 +74,7 @@ def test_a_board_shows_what_the_streams_say_whatever_it_was_told_when(
 
 @given(st.lists(st.tuples(st.sampled_from(PEERS), st.integers(0, 3)), max_size=12))
 @settings(max_examples=200, deadline=None)
-def test_our_number_is_ours_unless_a_lower_name_has_it(claims: list[tuple[str, int]]) -> None:
+def test_own_short_id_agrees_with_the_peer_table_and_a_recomputation(claims: list[tuple[str, int]]) -> None:
     facts = FactIndex(ME)
     context = Context(Config(PeerName(ME.peer), "b", datapath=False), Store(), facts, random.Random(1))
     ids, source = ShortIds(context), Store()

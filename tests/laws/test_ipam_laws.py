@@ -22,20 +22,20 @@ from tests.laws.ipam_cluster import Cluster, Host
 SEEDS = range(40)
 STEPS = 400
 UNIVERSE = "10.32.0.0/27"
-"""Small, so that hosts run dry and ask each other."""
+"""A small range, so that hosts run out of addresses and request blocks from each other."""
 LAST = 31
 SIX = "fd00::/123"
-"""As many addresses."""
+"""An IPv6 range of the same size."""
 
 
 @pytest.fixture(autouse=True)
 def early_tidying(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Join notes in short histories too."""
+    """Lower the compaction threshold, so that grants are merged even in short histories."""
     monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 4)
 
 
 def churn(cluster: Cluster, rng: random.Random, steps: int = STEPS) -> None:
-    """Let the world do legal things, and check after each."""
+    """Apply random valid actions and faults, and check the safety invariants after each one."""
     idents = 0
     live: list[tuple[Host, str]] = []
     for _ in range(steps):
@@ -85,13 +85,13 @@ def run(seed: int, universe: str = UNIVERSE) -> Cluster:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_no_address_has_two_owners_or_two_holders(seed: int) -> None:
+def test_no_address_is_owned_by_two_hosts_or_leased_twice(seed: int) -> None:
     run(seed)
 
 
 @pytest.mark.parametrize("universe", [SIX, f"{UNIVERSE},{SIX}"])
 @pytest.mark.parametrize("seed", range(8))
-def test_so_it_is_with_ipv6_and_with_both(seed: int, universe: str) -> None:
+def test_ipv6_and_dual_stack_ranges_stay_conflict_free_and_fully_owned(seed: int, universe: str) -> None:
     cluster = run(seed, universe)
     cluster.heal()
     cluster.settle()
@@ -106,7 +106,7 @@ def test_so_it_is_with_ipv6_and_with_both(seed: int, universe: str) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_after_a_heal_all_views_agree_and_all_who_wait_are_served_while_there_is_space(seed: int) -> None:
+def test_hosts_converge_after_a_partition_and_serve_requests_while_space_remains(seed: int) -> None:
     cluster = run(seed)
     cluster.heal()
     cluster.settle()
@@ -123,7 +123,7 @@ def test_after_a_heal_all_views_agree_and_all_who_wait_are_served_while_there_is
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_all_space_can_be_used_from_one_host_in_the_end(seed: int) -> None:
+def test_one_host_can_allocate_the_whole_range_after_all_leases_are_released(seed: int) -> None:
     cluster = run(seed)
     cluster.heal()
     cluster.settle()
@@ -141,7 +141,7 @@ def test_all_space_can_be_used_from_one_host_in_the_end(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_a_takeover_of_a_dead_peer_is_safe_whatever_was_heard_of_its_last_words(seed: int) -> None:
+def test_takeover_is_safe_whichever_final_updates_of_the_dead_peer_arrived(seed: int) -> None:
     rng = random.Random(seed)
     cluster = Cluster(rng.randrange(3, 6), UNIVERSE)
     churn(cluster, rng, 150)
@@ -156,7 +156,7 @@ def test_a_takeover_of_a_dead_peer_is_safe_whatever_was_heard_of_its_last_words(
     cluster.settle()
     cluster.check_safety()
     if (taker.reply(request) or "!").startswith("!"):
-        # Somebody was away too long, or the taker was; now all are here.
+        # A voter or the removing host was unreachable for too long. Retry now that all are connected.
         taker.do(lambda: taker.allocator.remove_peers(request, RemovePeers((dead.name,))))
         cluster.settle()
     for host in cluster.hosts:
@@ -167,7 +167,7 @@ def test_a_takeover_of_a_dead_peer_is_safe_whatever_was_heard_of_its_last_words(
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_consensus_decides_one_value_whatever_is_lost(seed: int) -> None:
+def test_consensus_decides_one_value_despite_message_loss_and_crashes(seed: int) -> None:
     rng = random.Random(seed)
     count = rng.randrange(2, 6)
     cluster = Cluster(count, mode=SeedMode("consensus", count=count))
@@ -186,7 +186,7 @@ def test_consensus_decides_one_value_whatever_is_lost(seed: int) -> None:
 
 
 class ApiServer:
-    """Keeps how the nodes of a cluster divide their range. Requests and answers take their time, and some get lost."""
+    """A model API server that stores the initial division of the range. Messages are delayed, and some are lost."""
 
     def __init__(self, cluster: Cluster, rng: random.Random) -> None:
         self.kept: tuple[str, ...] = ()
@@ -195,7 +195,7 @@ class ApiServer:
         self._waiting: list[Callable[[], None]] = []
 
     def step(self) -> None:
-        """Let any node say how to divide the range, among whomever, or let something that is on its way arrive."""
+        """Have a random node propose a division among random nodes, or deliver or drop a message in flight."""
         host = self._rng.choice(self._cluster.hosts)
         if host.allocator.ring is None and self._rng.random() < 0.5:
             names = sorted(self._rng.sample([one.name for one in self._cluster.hosts], self._rng.randrange(1, 3)))
@@ -211,7 +211,7 @@ class ApiServer:
 
 
 def run_nodes(seed: int) -> None:
-    """Let nodes of a Kubernetes cluster need addresses whoever is cut off, and check that there is one ring."""
+    """Allocate on Kubernetes nodes under random partitions, and assert that there is only one ring."""
     rng = random.Random(seed)
     cluster = Cluster(rng.randrange(2, 6), mode=SeedMode("consensus"), are_nodes=True)
     server = ApiServer(cluster, rng)
@@ -229,12 +229,12 @@ def run_nodes(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(15))
-def test_nodes_of_a_cluster_never_divide_their_range_in_two_ways(seed: int) -> None:
+def test_kubernetes_nodes_never_create_two_rings(seed: int) -> None:
     run_nodes(seed)
 
 
-def test_the_laws_catch_an_api_server_that_keeps_what_was_said_last(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Mutant: a node writes its division without a look at what is there."""
+def test_mutant_api_server_that_overwrites_the_division_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Mutant: a node writes its division without checking for an existing one."""
 
     def careless(self: ApiServer, host: Host, names: tuple[str, ...]) -> None:
         self.kept = names
@@ -250,9 +250,10 @@ def test_the_laws_catch_an_api_server_that_keeps_what_was_said_last(monkeypatch:
 
 
 def finds_a_double_owner(monkeypatch: pytest.MonkeyPatch, first: int) -> bool:
-    """Look for two users of one address, among hosts that do not see what others use: that would hide the mistake.
+    """Return whether some seed leads to an address with two owners or two leases.
 
-    `first` is a seed that has found them before, so that this is soon over.
+    Remote leases are hidden from the hosts, because they would mask the bug. `first` is a seed that is known to
+    expose it, which keeps the search short.
     """
     monkeypatch.setattr(RemoteLeases, "between", lambda _self, _lo, _hi: [])
     for seed in (first, *SEEDS):
@@ -264,7 +265,7 @@ def finds_a_double_owner(monkeypatch: pytest.MonkeyPatch, first: int) -> bool:
 
 
 def three_in_a_row() -> None:
-    """The first host gives to the second and that to the third, of whom the first has not heard."""
+    """Grant a block from the first host to the second, and on to the third without the first seeing its facts."""
     cluster = Cluster(3, mode=SeedMode("seed", (PeerName("01:00:00:00:00:00"),)))
     one, two, three = cluster.hosts
     two.allocate("a")
@@ -282,8 +283,8 @@ def three_in_a_row() -> None:
     cluster.check_safety()
 
 
-def test_the_laws_catch_a_giver_that_forgets_what_it_gave(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Mutant: delete a note once the receiver has asserted the range. Streams that arrive one by one betray it."""
+def test_mutant_that_deletes_confirmed_grants_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Mutant: delete a grant once its receiver has claimed the block. Delivering streams one by one exposes it."""
     settle = Space.settle
     three_in_a_row()
 
@@ -301,13 +302,13 @@ def test_the_laws_catch_a_giver_that_forgets_what_it_gave(monkeypatch: pytest.Mo
         three_in_a_row()
 
 
-def test_the_laws_catch_ranges_that_end_where_the_next_one_known_begins(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Mutant: Weave Net's tokens. A claim reaches to the next claim that is known here, not to its own end."""
+def test_mutant_that_extends_claims_to_the_next_known_claim_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Mutant: like Weave Net's tokens, a claim extends to the next locally known claim instead of its own end."""
     from core.ipam import ring
 
     view = ring.Ring.view
     made: weakref.WeakKeyDictionary = weakref.WeakKeyDictionary()
-    """The last view of each ring, with what it was made from: it is asked for much more often than it changes."""
+    """Caches the last view of each ring with its inputs, since it is read much more often than it changes."""
 
     def tokens(self):
         parts, said = self._division, view(self).claims
@@ -342,8 +343,8 @@ def test_the_laws_catch_ranges_that_end_where_the_next_one_known_begins(monkeypa
     assert finds_a_double_owner(monkeypatch, first=13)
 
 
-def test_the_laws_catch_a_giver_that_gives_what_is_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Mutant: grant from the whole range, not from what is free in it."""
+def test_mutant_that_grants_leased_addresses_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Mutant: grant from all owned addresses instead of only the free ones."""
 
     def careless(self: Space, lo: int, hi: int):
         for run in self.ranges():

@@ -43,7 +43,7 @@ def zone_on(facts: FactIndex) -> tuple[Zone, Context]:
 
 
 @given(st.lists(st.one_of(said, said, reached, expired, asked), max_size=40))
-def test_a_server_that_was_told_all_along_knows_what_a_new_one_is_told(steps: list[tuple[object, ...]]) -> None:
+def test_incremental_dns_updates_equal_a_full_sync(steps: list[tuple[object, ...]]) -> None:
     facts = FactIndex(Origin(ME, 1))
     zone, context = zone_on(facts)
     served: dict[str, NameAnswers] = {}

@@ -14,7 +14,7 @@ pictures = st.dictionaries(
 
 
 def patched(before: Picture, changes: Differences) -> dict[str, dict[str, Item]]:
-    """Return the picture after what differs was put and removed, as the page's model does it."""
+    """Apply a diff to a topology map, as the web UI's model does."""
     after = {name: dict(section) for name, section in before.items()}
     for name, change in changes.items():
         section = after.setdefault(name, {})
@@ -25,12 +25,12 @@ def patched(before: Picture, changes: Differences) -> dict[str, dict[str, Item]]
 
 
 def full(picture: Picture) -> dict[str, dict[str, Item]]:
-    """Return it without sections that hold nothing: whether they are there cannot be seen."""
+    """Return the map without its empty sections, which look the same as missing ones."""
     return {name: dict(section) for name, section in picture.items() if section}
 
 
 @given(pictures, pictures)
-def test_what_differs_makes_one_picture_of_the_other_and_is_least(before: Picture, after: Picture) -> None:
+def test_topology_map_diff_is_minimal_and_reproduces_the_new_map(before: Picture, after: Picture) -> None:
     changes = differences(before, after)
     assert full(patched(before, changes)) == full(after)
     for name, change in changes.items():

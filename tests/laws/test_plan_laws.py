@@ -50,7 +50,7 @@ neighbours = st.sets(st.sampled_from(PEERS), max_size=3)
 
 @st.composite
 def desires(draw: st.DrawFn) -> tuple[KernelObject, ...]:
-    """Draw what a host may want: peers at some distance, and containers."""
+    """Generate a desired kernel state with direct and relayed peers, and containers."""
     near = sorted(draw(neighbours))
     ids = {peer: ShortId(index + 2) for index, peer in enumerate(PEERS)}
     hops = {peer: draw(st.sampled_from(near)) for peer in PEERS} if near else {}
@@ -78,7 +78,7 @@ def run(kernel: FakeKernel, ops: tuple[Op, ...]) -> None:
 
 
 def check_closed(kernel: FakeKernel) -> None:
-    """P3: what is up has its pair, the devices it needs, and an address."""
+    """Assert fail-closed state: a VXLAN port has a bridge; an interface that is up has a veth and an address."""
     objects = kernel.observe()
     has_bridge = any(isinstance(item, Bridge) for item in objects)
     for item in objects:
@@ -96,7 +96,7 @@ def check_closed(kernel: FakeKernel) -> None:
 
 
 @given(desires(), desires())
-def test_a_plan_leads_from_any_state_to_the_desire_and_every_prefix_fails_closed(
+def test_plan_reaches_the_desired_state_and_fails_closed_at_every_step(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...]
 ) -> None:
     kernel = kernel_with(before)
@@ -105,13 +105,13 @@ def test_a_plan_leads_from_any_state_to_the_desire_and_every_prefix_fails_closed
 
 
 @given(desires())
-def test_nothing_is_planned_when_all_is_as_desired(objects: tuple[KernelObject, ...]) -> None:
+def test_plan_is_empty_when_the_kernel_is_in_the_desired_state(objects: tuple[KernelObject, ...]) -> None:
     assert plan(objects, objects, may_remove=True) == ()
     assert plan(objects, objects, may_remove=False) == ()
 
 
 @given(desires(), desires())
-def test_without_leave_nothing_goes_that_was_not_asked_for_in_another_form(
+def test_plan_without_may_remove_keeps_unwanted_objects_unless_replaced(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...]
 ) -> None:
     kernel = kernel_with(before)
@@ -120,13 +120,13 @@ def test_without_leave_nothing_goes_that_was_not_asked_for_in_another_form(
     run(kernel, plan(after, kernel.observe(), may_remove=False))
     left = {item.key for item in kernel.observe()}
     for key in strangers:
-        # Parts of an attachment that is wanted in another form may have to go with it.
+        # Objects of an attachment that is being reconfigured may have to be removed with it.
         assert key in left or key[1] in wanted_containers
 
 
 @settings(max_examples=60)
 @given(desires(), desires(), st.integers(0, 1 << 32))
-def test_operations_that_fail_are_made_up_for_by_planning_again(
+def test_replanning_converges_after_failed_operations(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...], seed: int
 ) -> None:
     entropy = random.Random(seed)
@@ -145,7 +145,7 @@ def test_operations_that_fail_are_made_up_for_by_planning_again(
 
 
 @given(desires(), desires())
-def test_a_crash_after_any_operation_leaves_a_state_from_which_the_rest_is_planned(
+def test_replanning_converges_after_a_crash_at_any_operation(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...]
 ) -> None:
     for count in range(len(plan(after, before, may_remove=True)) + 1):
@@ -156,7 +156,7 @@ def test_a_crash_after_any_operation_leaves_a_state_from_which_the_rest_is_plann
 
 
 @given(desires(), desires(), st.data())
-def test_what_others_have_deleted_or_taken_apart_is_made_up_for(
+def test_plan_repairs_externally_deleted_or_unplugged_objects(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...], data: st.DataObject
 ) -> None:
     kernel = kernel_with(before)
@@ -172,7 +172,7 @@ def test_what_others_have_deleted_or_taken_apart_is_made_up_for(
 
 @pytest.mark.parametrize("may_remove", [True, False])
 @given(objects=desires())
-def test_what_is_foreign_is_never_touched(may_remove: bool, objects: tuple[KernelObject, ...]) -> None:
+def test_plan_never_modifies_or_uses_a_foreign_bridge(may_remove: bool, objects: tuple[KernelObject, ...]) -> None:
     foreign = Bridge("weave", "02:ff:ff:ff:ff:ff", 1500)
     kernel = FakeKernel(foreign=(foreign,))
     for op in plan(objects, kernel.observe(), may_remove=may_remove):

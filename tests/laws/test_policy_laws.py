@@ -137,19 +137,19 @@ def grown(some: list) -> Tables:
 
 
 def class_at(tables: Tables, address: int) -> int:
-    """Return the class of an address, as the programs find it."""
+    """Look up the class of an address as the eBPF programs do."""
     found = [item for item in tables.entries.values() if isinstance(item, AddressClass)]
     exact = next((item.class_id for item in found if address_of(item.address) == address), None)
     if exact is not None:
         return exact
     around = [(subnet_of(item.cidr), item.class_id) for item in tables.entries.values() if isinstance(item, BlockClass)]
-    # All of IPv4 has the prefix 0, as all of IPv6, of which it is a part.
+    # 0.0.0.0/0 is contained in ::/0 but has the same prefix length, so blocks are compared by size.
     matching = [(subnet.size, class_id) for subnet, class_id in around if address in subnet]
     return min(matching)[1] if matching else 0
 
 
 @given(changes)
-def test_tables_that_followed_changes_equal_those_made_anew(some):
+def test_incrementally_updated_tables_equal_rebuilt_tables(some):
     followed = grown(some)
     last = {(what, key): value for what, key, value in some if what != "refresh"}
     anew = grown([(what, key, value) for (what, key), value in last.items() if value])
@@ -158,7 +158,7 @@ def test_tables_that_followed_changes_equal_those_made_anew(some):
 
 
 @given(changes, changes)
-def test_a_change_leads_from_one_state_to_the_next(first, second):
+def test_applying_a_table_diff_yields_the_new_tables(first, second):
     tables = grown(first)
     kernel = {item.key: item for item in tables.take_change().written}
     for change in second:
@@ -171,7 +171,7 @@ def test_a_change_leads_from_one_state_to_the_next(first, second):
 
 
 @given(changes)
-def test_tables_decide_as_the_policies_read(some):
+def test_table_verdicts_match_direct_policy_evaluation(some):
     tables = grown(some)
     known = tables.classes.workloads
     taken = [address for one in known.values() for address in one.addresses]
@@ -189,7 +189,7 @@ def test_tables_decide_as_the_policies_read(some):
 
 
 @given(changes)
-def test_rules_for_the_outside_decide_as_the_tables(some):
+def test_egress_firewall_rules_match_table_verdicts_for_external_addresses(some):
     tables = grown(some)
     for me in CONTAINERS:
         set_id = tables.sets_of(me).out_of
@@ -203,7 +203,7 @@ def test_rules_for_the_outside_decide_as_the_tables(some):
 
 
 def is_for(rule, address: int, protocol: int, port: int) -> bool:
-    """Say whether a rule of nftables speaks of a packet."""
+    """Return whether an nftables rule matches a packet."""
     has_port = rule.protocol == ANY_PROTOCOL or (
         rule.protocol == protocol and rule.first_port <= port <= rule.last_port
     )
@@ -211,12 +211,12 @@ def is_for(rule, address: int, protocol: int, port: int) -> bool:
 
 
 def is_in(address: int, block: Block) -> bool:
-    """Say whether a block means an address. As numbers, those of IPv4 are within `::/0`."""
+    """Return whether an IP block matches an address. Numerically, IPv4 addresses lie within `::/0`."""
     return block.has(Subnet(address, 32 if is_v4(address) else 128))
 
 
 def reads(tables, own, end, to, *, is_into) -> bool:
-    """Decide as the policies read, without numbers."""
+    """Evaluate the policies directly, without class or set IDs."""
     address, other = end
     protocol, port, named = to
 
@@ -241,7 +241,7 @@ def reads(tables, own, end, to, *, is_into) -> bool:
 @given(
     changes, st.lists(st.tuples(st.sampled_from("12345"), st.none() | network_policies | cluster_policies), max_size=4)
 )
-def test_no_container_meets_half_of_a_change(some, policies):
+def test_old_policy_stays_enforced_at_every_step_of_an_update(some, policies):
     """While the kernel still has the old set of a container, the old policy holds after every write."""
     tables = grown(some)
     kernel = {item.key: item for item in tables.take_change().written}
@@ -296,7 +296,7 @@ documents = st.recursive(
 
 
 @given(st.sampled_from(("NetworkPolicy", "ClusterNetworkPolicy")), documents)
-def test_any_document_is_a_policy_or_is_refused(kind, spec):
+def test_any_document_parses_or_is_rejected_with_a_fail_closed_fallback(kind, spec):
     versions = {"NetworkPolicy": "networking.k8s.io/v1", "ClusterNetworkPolicy": "policy.networking.k8s.io/v1alpha2"}
     document = {"kind": kind, "apiVersion": versions[kind], "metadata": {"name": "p"}, "spec": spec}
     try:
@@ -309,8 +309,8 @@ def test_any_document_is_a_policy_or_is_refused(kind, spec):
 
 
 @given(changes, containers, policies_in_force)
-def test_an_unknown_container_may_do_no_more_than_whoever_it_may_be(some, container, policies):
-    """Its address is in the network, and nobody here has heard yet who has it."""
+def test_unknown_container_is_allowed_no_more_than_with_any_known_identity(some, container, policies):
+    """The address is in the overlay, but this host has not yet learned which container has it."""
     address = address_of("10.32.2.2")
     some = [*some, *(("policy", str(number), policy) for number, policy in enumerate(policies))]
     unknown = grown(some)

@@ -41,7 +41,7 @@ from crdt.fact import Delta, Origin
 from tests.laws.test_wire_laws import DELTAS, MESSAGES, VALUES
 
 INTEGERS = st.integers(-(1 << 63), (1 << 64) - 1) | st.integers(-(1 << 130), 1 << 130)
-# File names that are no UTF-8 come from the operating system with surrogates in them.
+# Python represents file names that are not valid UTF-8 with surrogates.
 TEXTS = st.text(st.characters(exclude_categories=[]), max_size=8)
 SIMPLE: dict[Any, st.SearchStrategy[Any]] = {
     bool: st.booleans(),
@@ -51,13 +51,13 @@ SIMPLE: dict[Any, st.SearchStrategy[Any]] = {
     types.NoneType: st.none(),
     Message: MESSAGES,
     Delta: DELTAS,
-    # Not any subnets: it refuses what is no range.
+    # `Universe` rejects arbitrary subnets, so only valid ranges are generated.
     Universe: st.sampled_from(["10.32.0.0/12", "fd00:10:32::/64", "10.0.0.0/8,fd00::/8"]).map(universe_of),
 }
 
 
 def values_of(kind: Any) -> st.SearchStrategy[Any]:
-    """Return a strategy for values of an annotation: what the codec must know, told apart a second time."""
+    """Return a strategy for the values of a type annotation, with a type dispatch independent of the codec's."""
     if kind in SIMPLE:
         return SIMPLE[kind]
     if isinstance(kind, NewType):
@@ -128,7 +128,7 @@ def all_fields(value: Any) -> object:
     return (type(value), [all_fields(item) for item in value]) if isinstance(value, tuple) else value
 
 
-def test_no_event_can_be_forgotten() -> None:
+def test_every_event_class_is_in_the_event_or_command_union() -> None:
     defined = [kind for kind in vars(events).values() if is_dataclass(kind) and kind.__module__ == events.__name__]
     defined.remove(events.ClusterNode)
     defined.remove(events.RemotePod)
@@ -138,7 +138,7 @@ def test_no_event_can_be_forgotten() -> None:
 @pytest.mark.parametrize("kind", EVENTS, ids=name_of)
 @given(st.data())
 @settings(max_examples=40, deadline=None)
-def test_an_event_comes_back_as_it_was(kind: Any, data: st.DataObject) -> None:
+def test_every_event_survives_a_recording_round_trip(kind: Any, data: st.DataObject) -> None:
     told = data.draw(st.builds(Told, event=values_of(kind)))
     entries, _, error = read(head_of() + encode(told))
     assert (entries, error) == ([Entry(2, told, None)], "")
@@ -148,7 +148,7 @@ def test_an_event_comes_back_as_it_was(kind: Any, data: st.DataObject) -> None:
 @pytest.mark.parametrize("kind", EFFECTS, ids=name_of)
 @given(st.data())
 @settings(max_examples=30, deadline=None)
-def test_effects_are_told_apart(kind: Any, data: st.DataObject) -> None:
+def test_effect_digests_are_equal_only_for_equal_effects(kind: Any, data: st.DataObject) -> None:
     one, other = data.draw(values_of(kind)), data.draw(values_of(kind))
     (effect, *more) = effect_digests([one]).decisions or (None,)
     assert not more
@@ -160,7 +160,7 @@ def test_effects_are_told_apart(kind: Any, data: st.DataObject) -> None:
 
 @given(values_of(Config), STREAMS, st.integers(0, (1 << 128) - 1), STEPS, st.none() | values_of(Ended | Failed))
 @settings(max_examples=100, deadline=None)
-def test_a_recording_comes_back_as_it_was(
+def test_complete_recording_survives_a_round_trip(
     config: Config, streams: tuple[Delta, ...], entropy: int, steps: list[tuple[Told, Decided]], end: Record | None
 ) -> None:
     begun = Begun(config, Origin("p", 7), len(streams), entropy, "3.11")
@@ -181,7 +181,7 @@ def test_a_recording_comes_back_as_it_was(
 
 @given(STREAMS, STEPS, st.data())
 @settings(max_examples=150, deadline=None)
-def test_a_recording_may_be_cut_anywhere(
+def test_truncated_recording_is_read_up_to_the_last_complete_record(
     streams: tuple[Delta, ...], steps: list[tuple[Told, Decided]], data: st.DataObject
 ) -> None:
     head, body = head_of(streams), body_of(steps)
@@ -203,7 +203,7 @@ def test_a_recording_may_be_cut_anywhere(
 
 @given(STEPS, st.data())
 @settings(max_examples=200, deadline=None)
-def test_a_flipped_bit_is_found(steps: list[tuple[Told, Decided]], data: st.DataObject) -> None:
+def test_flipped_bit_in_a_recording_is_detected(steps: list[tuple[Told, Decided]], data: st.DataObject) -> None:
     head, body = head_of(), bytearray(body_of(steps))
     bit = data.draw(st.integers(0, len(body) * 8 - 1))
     body[bit // 8] ^= 1 << bit % 8
@@ -217,7 +217,7 @@ def test_a_flipped_bit_is_found(steps: list[tuple[Told, Decided]], data: st.Data
 
 @given(st.binary(max_size=80) | (VALUES | st.dictionaries(TEXTS, VALUES)).map(pack))
 @settings(max_examples=300, deadline=None)
-def test_garbage_is_refused_in_the_declared_way(body: bytes) -> None:
+def test_garbage_input_raises_only_recording_error(body: bytes) -> None:
     for data in (body, MAGIC + body, MAGIC + framed(body), head_of() + framed(body)):
         _, recording, error = read(data)
         assert error or (recording is not None and recording.torn_size == 0)
@@ -226,7 +226,7 @@ def test_garbage_is_refused_in_the_declared_way(body: bytes) -> None:
 @pytest.mark.parametrize("kind", EVENTS, ids=name_of)
 @given(st.data())
 @settings(max_examples=60, deadline=None)
-def test_values_of_the_wrong_type_are_refused(kind: Any, data: st.DataObject) -> None:
+def test_mutated_event_field_is_rejected_or_decodes_to_a_valid_event(kind: Any, data: st.DataObject) -> None:
     codec = codec_of(kind)
     plain = codec.plain(data.draw(values_of(kind)))
     assert isinstance(plain, dict)

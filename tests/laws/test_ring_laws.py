@@ -14,7 +14,7 @@ from core.types import Address, PeerName
 from crdt.layers import Layer, Layers
 
 SIZE = 24
-"""Addresses: so few that claims overlap and touch all the time."""
+"""The number of addresses, small enough that claims often overlap or are adjacent."""
 NAMES = tuple(PeerName(name) for name in "abc")
 DIVISION = ((Address(0), Address(8), NAMES[0]), (Address(8), Address(SIZE), NAMES[1]))
 BOUNDS = st.lists(st.integers(0, SIZE), min_size=2, max_size=2, unique=True).map(sorted)
@@ -30,14 +30,14 @@ STEPS = st.lists(st.tuples(st.sampled_from(NAMES), st.lists(CLAIMS, max_size=4))
 
 
 @given(STEPS)
-def test_a_view_that_goes_on_is_one_made_anew(steps: list[tuple[PeerName, list[RingClaim]]]) -> None:
+def test_incrementally_updated_ring_view_equals_a_rebuilt_view(steps: list[tuple[PeerName, list[RingClaim]]]) -> None:
     view, said = RingView(DIVISION), {}
     for writer, claims in steps:
         before = (view.version, view.claims)
         view.replace(writer, claims)
         said[writer] = claims
         assert view.version > before[0] or view.claims == before[1]
-    # In another order, and every claim twice.
+    # Rebuild in a different order, with every claim duplicated.
     anew = RingView(DIVISION, [(writer, claim) for writer in sorted(said) for claim in said[writer] * 2])
     assert view.runs == anew.runs
     assert dict.fromkeys(view.claims) == dict.fromkeys(anew.claims)
@@ -57,7 +57,9 @@ def test_a_view_that_goes_on_is_one_made_anew(steps: list[tuple[PeerName, list[R
 
 
 @given(STEPS, BOUNDS)
-def test_what_somebody_owns_is_what_runs_say(steps: list[tuple[PeerName, list[RingClaim]]], bounds: list[int]) -> None:
+def test_ownership_queries_agree_with_the_runs_of_the_ring_view(
+    steps: list[tuple[PeerName, list[RingClaim]]], bounds: list[int]
+) -> None:
     view = RingView(DIVISION)
     for writer, claims in steps:
         view.replace(writer, claims)
@@ -72,7 +74,7 @@ def test_what_somebody_owns_is_what_runs_say(steps: list[tuple[PeerName, list[Ri
 
 
 @given(st.lists(CLAIMS, max_size=8), st.randoms())
-def test_layers_that_are_taken_away_again_leave_nothing(claims: list[RingClaim], entropy) -> None:
+def test_removing_all_layers_in_any_order_leaves_no_state(claims: list[RingClaim], entropy) -> None:
     layers: Layers[RingClaim] = Layers()
     laid = [(claim.lo, claim.hi, Layer(rank_of(claim), (claim.free,), claim)) for claim in claims]
     for part in laid:
@@ -85,14 +87,14 @@ def test_layers_that_are_taken_away_again_leave_nothing(claims: list[RingClaim],
 
 
 @given(BOUNDS, st.sets(st.integers(0, SIZE)))
-def test_gaps_are_what_is_not_used(bounds: list[int], used: set[int]) -> None:
+def test_gaps_are_the_maximal_runs_of_unused_addresses(bounds: list[int], used: set[int]) -> None:
     lo, hi = bounds
     gaps = list(_gaps(Address(lo), Address(hi), [Address(at) for at in sorted(used) if lo <= at < hi]))
     assert [at for start, stop in gaps for at in range(start, stop)] == [at for at in range(lo, hi) if at not in used]
     assert all(one[1] < two[0] for one, two in pairwise(gaps)), "as few as there can be"
 
 
-def test_claims_of_one_writer_that_lie_over_each_other_are_no_deeper_than_one() -> None:
+def test_overlapping_claims_of_one_writer_leave_one_claim_per_address() -> None:
     view = RingView(DIVISION)
     view.replace(NAMES[2], [RingClaim(at, SIZE, 0, at, NAMES[2], -1, "", 0) for at in range(SIZE)])
     assert [len(view.claims_at(Address(at))) for at in range(SIZE)] == [1] * SIZE

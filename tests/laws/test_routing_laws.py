@@ -30,7 +30,7 @@ def graphs(draw: st.DrawFn, connected: bool = True) -> Graph:
 
 
 def distances(graph: Graph, start: PeerName) -> dict[PeerName, int]:
-    """Return hop counts, found the plain way."""
+    """Return hop counts from a plain breadth-first search."""
     found, queue = {start: 0}, deque([start])
     while queue:
         here = queue.popleft()
@@ -43,7 +43,7 @@ def distances(graph: Graph, start: PeerName) -> dict[PeerName, int]:
 
 @given(graphs())
 @settings(max_examples=300, deadline=None)
-def test_a_broadcast_arrives_everywhere_exactly_once(graph: Graph) -> None:
+def test_broadcast_reaches_every_host_exactly_once(graph: Graph) -> None:
     roles = {name: trees(graph, name) for name in graph.names}
     for source in graph.names:
         reach = distances(graph, source)
@@ -63,7 +63,7 @@ def test_a_broadcast_arrives_everywhere_exactly_once(graph: Graph) -> None:
 
 @given(graphs(connected=False))
 @settings(max_examples=300, deadline=None)
-def test_unicast_takes_a_shortest_path_to_all_within_reach_and_no_other(graph: Graph) -> None:
+def test_unicast_routes_are_shortest_paths_to_exactly_the_reachable_hosts(graph: Graph) -> None:
     hops = {name: next_hops(graph, name) for name in graph.names}
     for source in graph.names:
         reach = distances(graph, source)
@@ -80,7 +80,7 @@ def test_unicast_takes_a_shortest_path_to_all_within_reach_and_no_other(graph: G
 
 @given(graphs(connected=False))
 @settings(max_examples=200, deadline=None)
-def test_roles_exist_exactly_for_sources_within_reach(graph: Graph) -> None:
+def test_broadcast_trees_exist_exactly_for_reachable_sources(graph: Graph) -> None:
     for me in graph.names:
         roles = trees(graph, me)
         assert set(roles) == graph.reachable(me)
@@ -90,7 +90,7 @@ def test_roles_exist_exactly_for_sources_within_reach(graph: Graph) -> None:
 
 @given(graphs(), st.randoms(use_true_random=False))
 @settings(max_examples=100, deadline=None)
-def test_routes_follow_from_the_graph_alone(graph: Graph, random: object) -> None:
+def test_routes_do_not_depend_on_the_order_of_peers_and_links(graph: Graph, random: object) -> None:
     links = [(b, a) for a in graph.names for b in graph.neighbours(a)]
     random.shuffle(links)  # type: ignore[attr-defined]
     again = Graph.of(reversed(graph.names), links)
@@ -104,7 +104,7 @@ FEW = st.sampled_from("abcd")
 
 @given(st.lists(st.lists(st.tuples(FEW, FEW, st.sampled_from([True, True, False, None])), max_size=8), max_size=12))
 @settings(max_examples=300, deadline=None)
-def test_a_link_counts_when_both_ends_report_it_however_the_readings_fall(batches) -> None:
+def test_graph_has_a_link_only_if_both_ends_report_it_for_any_update_batching(batches) -> None:
     facts, said, read = FactIndex(Origin("a", 1)), {}, None
     changed = facts.watch(LinkRecord)
     for batch in batches:

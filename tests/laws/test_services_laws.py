@@ -60,7 +60,7 @@ def registry_on(facts: FactIndex) -> ServiceRegistry:
 
 
 @given(steps)
-def test_what_is_followed_piece_by_piece_is_what_would_be_read_anew(
+def test_incrementally_updated_service_registry_equals_a_rebuilt_one(
     said: list[tuple[PeerName, ServiceRecord | EndpointRecord, bool]],
 ) -> None:
     facts = FactIndex(Origin(ME, 1))
@@ -82,7 +82,7 @@ def test_what_is_followed_piece_by_piece_is_what_would_be_read_anew(
 
 
 @given(st.lists(st.tuples(st.sampled_from(PEERS), services), max_size=6), st.randoms(use_true_random=False))
-def test_the_last_word_does_not_depend_on_the_order_in_which_words_arrive(
+def test_winning_service_definition_does_not_depend_on_arrival_order(
     said: list[tuple[PeerName, ServiceRecord]], entropy: random.Random
 ) -> None:
     last = {(peer, record.name): record for peer, record in said}
@@ -101,7 +101,7 @@ def test_the_last_word_does_not_depend_on_the_order_in_which_words_arrive(
 
 
 @given(st.text(max_size=300), st.integers(0, 70_000))
-def test_any_text_is_a_target_that_reads_back_or_is_refused(text: str, port: int) -> None:
+def test_any_service_target_text_round_trips_or_is_rejected(text: str, port: int) -> None:
     try:
         target = target_of(text, port)
     except ValueError:
@@ -109,7 +109,7 @@ def test_any_text_is_a_target_that_reads_back_or_is_refused(text: str, port: int
     assert target == target_of(str(target)) == Target(target.host, target.port)
 
 
-def test_where_a_service_led_is_forgotten_with_it() -> None:
+def test_endpoint_selection_does_not_leak_memory_for_deleted_services() -> None:
     facts, sizes = FactIndex(Origin(ME, 1)), []
     context = Context(Config(ME, "me"), Store(), facts, random.Random(1), Instant(1_000, 0))
     followed = ServiceRegistry(context)

@@ -18,7 +18,7 @@ NAMES = tuple(f"{index:02x}:00:00:00:00:00" for index in range(1, 10))
 
 @st.composite
 def universes(draw: st.DrawFn) -> Universe:
-    """Ranges of either family or both, from the smallest to the largest."""
+    """Generate single-stack and dual-stack IP ranges of every size."""
     parts = []
     four, six = draw(st.sampled_from([(True, False), (False, True), (True, True), (True, True)]))
     if four:
@@ -36,7 +36,7 @@ def _subnet(base: Address, prefix: int, place: int) -> Subnet:
 
 @st.composite
 def claims(draw: st.DrawFn, universe: Universe) -> list[tuple[PeerName, RingClaim]]:
-    """Sound claims and others: within a part, across parts, beyond all."""
+    """Generate valid and invalid claims: within one family's range, across both, and outside them."""
     edges = sorted({edge for part in universe.parts for edge in (part.lo, part.hi, part.lo + part.size // 3)})
     edges = [0, *edges, 1 << 128]
     found = []
@@ -50,7 +50,7 @@ def claims(draw: st.DrawFn, universe: Universe) -> list[tuple[PeerName, RingClai
 
 
 @given(universes(), st.sets(st.sampled_from(NAMES), min_size=1))
-def test_each_part_is_divided_as_if_it_were_alone(universe: Universe, chosen: set[str]) -> None:
+def test_each_address_family_is_divided_independently(universe: Universe, chosen: set[str]) -> None:
     names = tuple(sorted(chosen))
     division = _division(universe, names)
     alone = [share for part in universe.parts for share in _division(Universe((part,)), names)]
@@ -58,7 +58,9 @@ def test_each_part_is_divided_as_if_it_were_alone(universe: Universe, chosen: se
 
 
 @given(st.data(), universes(), st.sets(st.sampled_from(NAMES), min_size=1))
-def test_a_ring_covers_every_part_and_nothing_else(data: st.DataObject, universe: Universe, chosen: set[str]) -> None:
+def test_ring_covers_exactly_the_ip_range_of_each_family(
+    data: st.DataObject, universe: Universe, chosen: set[str]
+) -> None:
     said = [pair for pair in data.draw(claims(universe)) if is_sound(pair[1], universe)]
     view = RingView(_division(universe, tuple(sorted(chosen))), said)
     for part in universe.parts:
@@ -70,5 +72,5 @@ def test_a_ring_covers_every_part_and_nothing_else(data: st.DataObject, universe
 
 
 @given(universes())
-def test_a_range_reads_as_it_is_written(universe: Universe) -> None:
+def test_ip_range_survives_a_format_and_parse_round_trip(universe: Universe) -> None:
     assert universe_of(str(universe)) == universe

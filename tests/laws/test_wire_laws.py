@@ -92,19 +92,21 @@ def assert_refused_or_sound(frame: bytes) -> None:
 
 @given(MESSAGES)
 @settings(max_examples=400, deadline=None)
-def test_a_message_arrives_as_it_was_sent(message: Message) -> None:
+def test_message_survives_an_encode_and_decode_round_trip(message: Message) -> None:
     assert wire.decode(wire.encode(message)) == message
 
 
 @given(DELTAS)
 @settings(max_examples=200, deadline=None)
-def test_a_delta_comes_back_from_the_journal(delta: Delta) -> None:
+def test_delta_survives_an_encode_and_decode_round_trip(delta: Delta) -> None:
     assert wire.decode_delta(wire.encode_delta(delta)) == delta
 
 
 @given(MESSAGES, st.data())
 @settings(max_examples=600, deadline=None)
-def test_flipped_bits_are_refused_or_read_as_another_message(message: Message, data: st.DataObject) -> None:
+def test_frame_with_flipped_bits_is_rejected_or_decodes_to_a_valid_message(
+    message: Message, data: st.DataObject
+) -> None:
     frame = bytearray(wire.encode(message))
     for bit in data.draw(st.lists(st.integers(0, len(frame) * 8 - 1), min_size=1, max_size=4)):
         frame[bit // 8] ^= 1 << bit % 8
@@ -113,7 +115,7 @@ def test_flipped_bits_are_refused_or_read_as_another_message(message: Message, d
 
 @given(MESSAGES, st.data())
 @settings(max_examples=300, deadline=None)
-def test_a_truncated_frame_is_refused(message: Message, data: st.DataObject) -> None:
+def test_truncated_frame_is_rejected_with_peer_fault(message: Message, data: st.DataObject) -> None:
     frame = wire.encode(message)
     cut = frame[: data.draw(st.integers(0, len(frame) - 1))]
     try:
@@ -125,28 +127,28 @@ def test_a_truncated_frame_is_refused(message: Message, data: st.DataObject) -> 
 
 @given(st.binary(max_size=200) | st.lists(VALUES, max_size=9).map(msgpack.packb))
 @settings(max_examples=600, deadline=None)
-def test_garbage_is_refused_in_the_declared_way(frame: bytes) -> None:
+def test_garbage_frame_is_rejected_or_decodes_to_a_valid_message(frame: bytes) -> None:
     assert_refused_or_sound(frame)
 
 
 @given(st.integers(0, 10), st.lists(VALUES, max_size=9))
 @settings(max_examples=600, deadline=None)
-def test_values_of_the_wrong_type_are_refused(tag: int, values: list[object]) -> None:
+def test_arbitrary_field_values_are_rejected_or_decode_to_a_valid_message(tag: int, values: list[object]) -> None:
     assert_refused_or_sound(msgpack.packb([tag, *values]))
 
 
 @given(MESSAGES, st.lists(st.none() | st.integers(0, 9) | st.text(max_size=3), max_size=wire.EXTRAS_MAX))
 @settings(max_examples=200, deadline=None)
-def test_fields_of_newer_speakers_are_ignored(message: Message, extras: list[object]) -> None:
+def test_extra_fields_from_newer_versions_are_ignored(message: Message, extras: list[object]) -> None:
     values = msgpack.unpackb(wire.encode(message))
     if isinstance(message, Heartbeat) and not message.need:
-        # An empty text is left out only at the end.
+        # An empty string is omitted only if it is the last field.
         values.append("")
     assert wire.decode(msgpack.packb(values + extras)) == message
 
 
 @given(HELLOS)
 @settings(max_examples=50, deadline=None)
-def test_a_greeting_of_an_older_speaker_is_read(message: Hello) -> None:
+def test_hello_from_an_older_version_decodes_with_default_fields(message: Hello) -> None:
     older = msgpack.packb(msgpack.unpackb(wire.encode(message))[:9])
     assert wire.decode(older) == replace(message, transports="fastdp", trusts=False, esp=False, addresses="")

@@ -34,7 +34,7 @@ BODIES: tuple[Body | None, ...] = (
     TextRecord("c1", WEB, ("x",), -1, 0),
     PeerRecord("n", "0", 6783, 0),
 )
-"""Any may stand under any key: peers may write what they like."""
+"""Any body can appear under any key, because peers can write arbitrary facts."""
 STEP = st.tuples(
     st.sampled_from((ME, ONE, TWO)), st.integers(1, 2), st.sampled_from(KEYS), st.sampled_from(BODIES), st.booleans()
 )
@@ -45,7 +45,7 @@ def context_of(facts: FactIndex) -> Context:
 
 
 @given(st.lists(STEP, max_size=12), st.lists(st.sampled_from((ONE, TWO)), max_size=4))
-def test_piece_by_piece_is_the_same_as_anew(
+def test_incrementally_updated_zone_and_local_names_equal_rebuilt_ones(
     steps: list[tuple[PeerName, int, str, Body | None, bool]], reach: list[PeerName]
 ) -> None:
     facts = FactIndex(Origin(ME, 2))

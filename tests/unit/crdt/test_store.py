@@ -19,7 +19,7 @@ def delete(key: str) -> Change:
     return Change(key, "k.1", None)
 
 
-def test_new_facts_are_joined_and_old_ones_are_stale() -> None:
+def test_new_delta_is_joined_and_a_repeated_delta_is_stale() -> None:
     writer, reader = Store(), Store()
     delta = writer.write(A, [put("one"), put("two")])
     outcome = reader.join(delta)
@@ -29,7 +29,7 @@ def test_new_facts_are_joined_and_old_ones_are_stale() -> None:
     assert reader.join(delta) == Stale(A)
 
 
-def test_a_delta_that_begins_too_late_is_a_gap() -> None:
+def test_delta_that_skips_sequence_numbers_is_reported_as_a_gap() -> None:
     writer, reader = Store(), Store()
     reader.join(writer.write(A, [put("one")]))
     writer.write(A, [put("two")])
@@ -39,13 +39,13 @@ def test_a_delta_that_begins_too_late_is_a_gap() -> None:
     assert reader == writer
 
 
-def test_one_number_with_two_contents_is_equivocation() -> None:
+def test_two_contents_for_one_sequence_number_are_reported_as_equivocation() -> None:
     writer, liar, reader = Store(), Store(), Store()
     reader.join(writer.write(A, [put("one", b"x")]))
     assert reader.join(liar.write(A, [put("one", b"y")])) == Equivocation(A, 1)
 
 
-def test_a_changed_body_is_corrupt_and_changes_nothing() -> None:
+def test_delta_with_a_tampered_body_is_rejected_as_corrupt() -> None:
     writer, reader = Store(), Store()
     delta = writer.write(A, [put("one")])
     forged = replace(delta, facts=(replace(delta.facts[0], body=b"forged"),))
@@ -66,14 +66,14 @@ def test_a_store_behind_the_floor_receives_the_whole_stream() -> None:
     assert reader == writer
 
 
-def test_a_fact_of_one_origin_is_corrupt_under_the_name_of_another() -> None:
+def test_delta_relabelled_with_another_origin_is_rejected_as_corrupt() -> None:
     writer, reader = Store(), Store()
     delta = writer.write(A, [put("one")])
     assert isinstance(reader.join(delta), Joined)
     assert isinstance(reader.join(replace(delta, origin=Origin("b", 1))), Corrupt), "its hash depends on whose it is"
 
 
-def test_origins_and_lives_are_updated_when_streams_come_and_go() -> None:
+def test_origins_and_incarnations_track_added_and_dropped_streams() -> None:
     store = Store()
     for origin in (Origin("b", 2), Origin("a", 1), Origin("b", 1)):
         store.write(origin, [put("one")])
@@ -88,7 +88,7 @@ def test_origins_and_lives_are_updated_when_streams_come_and_go() -> None:
     assert other.incarnations("b") == (Origin("b", 1), Origin("b", 2)), "a copy is on its own"
 
 
-def test_a_delta_lists_facts_by_number_whatever_was_overwritten() -> None:
+def test_delta_lists_facts_in_sequence_order_after_overwrites() -> None:
     store = Store()
     store.write(A, [put("one"), put("two"), put("three")])
     store.write(A, [put("one", b"again"), delete("two")])
@@ -96,7 +96,7 @@ def test_a_delta_lists_facts_by_number_whatever_was_overwritten() -> None:
     assert [fact.seq for fact in store.delta_for(A, 3).facts] == [4, 5]
 
 
-def test_stores_with_a_pool_share_streams_and_others_compute_them() -> None:
+def test_only_stores_with_a_common_pool_share_stream_objects() -> None:
     writer, pool = Store(), Pool()
     one, two, alone = Store(pool), Store(pool), Store()
     for change in (put("one"), put("two"), delete("one")):
@@ -108,7 +108,7 @@ def test_stores_with_a_pool_share_streams_and_others_compute_them() -> None:
     assert one.stream(A) is not alone.stream(A)
 
 
-def test_a_pool_does_not_hide_that_one_number_has_two_contents() -> None:
+def test_equivocation_is_detected_in_stores_that_share_a_pool() -> None:
     writer, liar, pool = Store(), Store(), Pool()
     one, two = Store(pool), Store(pool)
     one.join(writer.write(A, [put("one", b"x")]))
