@@ -24,7 +24,7 @@ WEB = ("web", "ethwe")
 
 
 class Host:
-    """One host's view."""
+    """The address conflict state of one host."""
 
     def __init__(self, name: PeerName) -> None:
         self.name = name
@@ -44,7 +44,7 @@ class Host:
         self.conflicts.facts_changed()
 
     def hear(self, other: Host) -> None:
-        """Learn everything that another host has written."""
+        """Receive all facts that another host has written."""
         changes: dict[str, Change] = {change.key: change for change in other.context.changes}
         facts = tuple(Fact(1, change.key, change.kind, change.body) for change in changes.values())
         self.context.facts.absorb(Origin(other.name, 1), facts)
@@ -61,7 +61,7 @@ def meet(one: Host, other: Host) -> None:
 
 
 @pytest.mark.parametrize(("first", "second"), [(A, B), (B, A)])
-def test_a_host_that_assigns_an_address_while_the_other_is_away_keeps_it(first: PeerName, second: PeerName) -> None:
+def test_later_assignment_wins_while_the_first_host_is_unreachable(first: PeerName, second: PeerName) -> None:
     old, new = Host(first), Host(second)
     old.attach()
     new.hear(old)
@@ -74,7 +74,7 @@ def test_a_host_that_assigns_an_address_while_the_other_is_away_keeps_it(first: 
     assert old.has_it
 
 
-def test_a_reachable_host_keeps_its_address_and_a_silent_one_loses_it() -> None:
+def test_reachable_host_keeps_its_address_only_if_it_answers_probes() -> None:
     old, new = Host(B), Host(A)
     old.attach()
     new.hear(old)
@@ -93,7 +93,7 @@ def test_a_reachable_host_keeps_its_address_and_a_silent_one_loses_it() -> None:
     assert (old.has_it, new.has_it) == (True, False), "he was only slow"
 
 
-def test_a_restarted_agent_goes_on_probing_for_an_address_that_its_container_waits_for() -> None:
+def test_restarted_agent_resumes_probing_for_a_contested_address() -> None:
     old, new = Host(B), Host(A)
     old.attach()
     new.hear(old)
@@ -115,7 +115,7 @@ def test_a_restarted_agent_goes_on_probing_for_an_address_that_its_container_wai
     assert (old.has_it, heir.has_it) == (False, True)
 
 
-def test_a_restarted_agent_does_not_probe_for_an_address_that_its_container_has_lost() -> None:
+def test_restarted_agent_does_not_probe_for_an_address_it_has_lost() -> None:
     old, new = Host(B), Host(A)
     old.attach()
     new.hear(old)
@@ -137,7 +137,7 @@ def test_a_restarted_agent_does_not_probe_for_an_address_that_its_container_has_
     assert not [effect for effect in heir.context.effects if isinstance(effect, SetTimer)]
 
 
-def test_the_lowest_peer_name_wins_if_hosts_did_not_know_of_each_other() -> None:
+def test_lowest_peer_name_wins_concurrent_assignments_of_an_address() -> None:
     one, other = Host(A), Host(B)
     one.attach()
     other.attach()
@@ -145,7 +145,7 @@ def test_the_lowest_peer_name_wins_if_hosts_did_not_know_of_each_other() -> None
     assert (one.has_it, other.has_it) == (True, False)
 
 
-def test_on_one_host_the_latest_container_has_the_address() -> None:
+def test_last_attached_container_wins_a_conflict_on_one_host() -> None:
     host = Host(A)
     host.attach("web")
     host.attach("blog")
@@ -157,7 +157,7 @@ def test_on_one_host_the_latest_container_has_the_address() -> None:
     assert host.has_it
 
 
-def test_invalid_facts_of_peers_take_no_address_away() -> None:
+def test_invalid_facts_from_a_peer_do_not_win_an_address_conflict() -> None:
     host = Host(A)
     host.attach()
     record = AttachmentRecord("", ("nonsense", "10.2.1.7/99", CIDR), "/n", True, "attach", 0)

@@ -11,7 +11,7 @@ PLACE = ("c1", "ethwe")
 
 
 def refusal(text: str) -> str:
-    """Return why nobody can have an address; empty if somebody can."""
+    """Return the validation error for an address, or an empty string if it is valid."""
     try:
         check_limits(PLACE, (), *parse_addresses(config(), (text,)))
     except ValueError as error:
@@ -36,7 +36,7 @@ def refusal(text: str) -> str:
         "fd00::/128",
     ],
 )
-def test_an_address_that_a_host_can_have_is_accepted(text: str) -> None:
+def test_valid_host_address_is_accepted_for_an_interface(text: str) -> None:
     assert refusal(text) == ""
 
 
@@ -61,10 +61,10 @@ def test_an_address_that_a_host_can_have_is_accepted(text: str) -> None:
         ("net:10.2.1/24", "invalid CIDR address: 10.2.1/24"),
     ],
 )
-def test_an_address_that_no_host_can_have_is_refused_with_the_reason(text: str, why: str) -> None:
+def test_unusable_or_malformed_address_is_rejected_with_the_reason(text: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         check_limits(PLACE, (), *parse_addresses(config(), (text,)))
 
 
-def test_an_address_that_no_host_can_have_can_still_be_detached() -> None:
+def test_network_address_still_parses_so_that_it_can_be_detached() -> None:
     assert [str(cidr) for cidr in parse_addresses(config(), ("10.2.1.0/24",))[1]] == ["10.2.1.0/24"]

@@ -43,7 +43,7 @@ NETNS = "/run/netns/c1"
 
 
 class Bench:
-    """A replica with a kernel."""
+    """A replica with a fake kernel."""
 
     def __init__(self) -> None:
         self.book = Playbook(config(datapath=True))
@@ -92,7 +92,7 @@ def replies(bench: Bench) -> list[str]:
     return [reply.text if isinstance(reply := answer.reply, Ok) else f"no: {reply.why}" for answer in bench.answers]
 
 
-def test_a_request_is_answered_once_its_interface_is_up_with_an_address() -> None:
+def test_attach_brings_the_interface_up_and_returns_its_address() -> None:
     bench = Bench()
     bench.attach()
     assert replies(bench) == ["10.32.0.1/24"]
@@ -100,7 +100,7 @@ def test_a_request_is_answered_once_its_interface_is_up_with_an_address() -> Non
     assert bench.held() == ["10.32.0.1/24"]
 
 
-def test_a_request_is_not_answered_before_the_kernel_is_done() -> None:
+def test_attach_does_not_complete_before_the_kernel_operations() -> None:
     bench = Bench()
     asked = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)
     effects = bench.book.happens(asked)
@@ -109,8 +109,8 @@ def test_a_request_is_not_answered_before_the_kernel_is_done() -> None:
     assert replies(bench) == ["10.32.0.1/24"]
 
 
-def test_the_announcement_of_a_new_interface_is_not_taken_for_a_foreign_address() -> None:
-    """A neighbour advertisement looks like an answer to a probe, and arrives before the next dump of the kernel."""
+def test_own_address_announcement_is_not_reported_as_a_foreign_address() -> None:
+    """A neighbour advertisement looks like a probe reply, and arrives before the next kernel dump."""
     bench = Bench()
     bench.book.happens(AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True))
     assert bench.record is not None
@@ -121,7 +121,7 @@ def test_the_announcement_of_a_new_interface_is_not_taken_for_a_foreign_address(
         assert len(ipam.foreign_addresses) == expected
 
 
-def test_a_pair_is_made_while_its_address_is_saved_and_the_rest_follows_without_delay() -> None:
+def test_veth_pair_is_created_first_and_configured_without_a_timer_delay() -> None:
     bench = Bench()
     effects = bench.book.happens(AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True))
     (execute,) = of(effects, Execute)
@@ -131,7 +131,7 @@ def test_a_pair_is_made_while_its_address_is_saved_and_the_rest_follows_without_
     assert replies(bench) == ["10.32.0.1/24"]
 
 
-def test_a_pair_whose_request_fails_before_it_has_an_address_is_removed() -> None:
+def test_veth_pair_is_removed_if_attach_is_cancelled_before_it_has_an_address() -> None:
     bench = Bench()
     bench.book.is_disk_well = False
     bench.take(bench.book.happens(AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)))
@@ -141,7 +141,7 @@ def test_a_pair_whose_request_fails_before_it_has_an_address_is_removed() -> Non
     assert without_endpoints(bench.kernel) == bench.kernel.observe()
 
 
-def test_attaching_again_gives_the_same_addresses_and_adds_new_ones() -> None:
+def test_repeated_attach_returns_the_same_address_and_can_add_new_ones() -> None:
     bench = Bench()
     bench.attach()
     bench.attach(number=2)
@@ -151,7 +151,7 @@ def test_attaching_again_gives_the_same_addresses_and_adds_new_ones() -> None:
     assert bench.record.addresses == ("10.32.0.1/24", "192.168.7.7/24")
 
 
-def test_a_record_keeps_the_time_until_something_changes() -> None:
+def test_attachment_timestamp_changes_only_when_the_attachment_changes() -> None:
     bench = Bench()
     bench.book.wall_ms = 1_000
     bench.attach()
@@ -178,7 +178,7 @@ def test_detaching_the_last_address_removes_the_interface() -> None:
     assert not any(isinstance(item, ContainerVeth) for item in bench.kernel.observe())
 
 
-def test_an_address_is_freed_only_when_the_kernel_has_removed_it() -> None:
+def test_detached_address_is_released_only_after_the_kernel_removes_it() -> None:
     bench = Bench()
     bench.attach()
     bench.take(bench.book.happens(DetachRequested(RequestId(2), "c1", "ethwe", ())))
@@ -187,7 +187,7 @@ def test_an_address_is_freed_only_when_the_kernel_has_removed_it() -> None:
     assert bench.held() == []
 
 
-def test_a_request_that_the_kernel_refuses_is_undone_and_answered_with_advice() -> None:
+def test_attach_rejected_by_the_kernel_is_rolled_back_and_returns_advice() -> None:
     bench = Bench()
     refusal = Refused("endpoint: no such file or directory", "start the container first")
     bench.kernel.fail = lambda op: refusal if isinstance(op.object, ContainerVeth) else None
@@ -199,11 +199,11 @@ def test_a_request_that_the_kernel_refuses_is_undone_and_answered_with_advice() 
 
 
 @pytest.mark.parametrize("is_told_before", [True, False])
-def test_a_failure_of_an_earlier_namespace_does_not_refuse_the_next_request(is_told_before: bool) -> None:
+def test_kernel_error_for_an_old_namespace_does_not_fail_the_next_attach(is_told_before: bool) -> None:
     bench = Bench()
     bench.attach()
     refusal = Refused("endpoint: no such file or directory", "start the container first")
-    # Its namespace has gone, and the kernel tells of that before anybody tells of the container's end.
+    # The namespace is deleted, and the kernel dump shows that before the container's exit is reported.
     (lost,) = of(bench.book.happens(KernelDumped(without_endpoints(bench.kernel))), Execute)
     refused = OpsDone(tuple((op, refusal) for op in lost.ops))
     effects = bench.book.happens(refused) if is_told_before else []
@@ -217,7 +217,7 @@ def test_a_failure_of_an_earlier_namespace_does_not_refuse_the_next_request(is_t
     assert bench.record.netns == "/run/netns/anew"
 
 
-def test_two_requests_refused_at_once_are_both_undone() -> None:
+def test_two_attaches_rejected_by_the_kernel_are_both_rolled_back() -> None:
     bench = Bench()
     bench.kernel.fail = lambda op: (
         Refused("endpoint: no such file", "start it") if "endpoint" in op.object.key else None
@@ -230,7 +230,7 @@ def test_two_requests_refused_at_once_are_both_undone() -> None:
     assert bench.held() == []
 
 
-def test_an_interface_that_is_being_recreated_does_not_count_as_removed() -> None:
+def test_detach_keeps_the_lease_while_the_interface_is_being_recreated() -> None:
     bench = Bench()
     bench.attach()
     lost = bench.book.happens(KernelDumped(()))
@@ -240,7 +240,7 @@ def test_an_interface_that_is_being_recreated_does_not_count_as_removed() -> Non
     assert bench.held() == ["10.32.0.1/24"], "it is about to be on the interface"
 
 
-def test_the_kernel_is_dumped_after_a_failure() -> None:
+def test_kernel_state_is_dumped_again_after_a_failed_operation() -> None:
     bench = Bench()
     asked = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), True)
     (execute,) = of(bench.book.happens(asked), Execute)
@@ -255,7 +255,7 @@ def test_the_kernel_is_dumped_after_a_failure() -> None:
     assert replies(bench) == ["10.32.0.1/24"], "as it was"
 
 
-def test_a_full_disk_refuses_a_request_at_once_and_leaves_nothing_behind() -> None:
+def test_attach_on_a_full_disk_fails_immediately_and_is_rolled_back() -> None:
     bench = Bench()
     bench.book.is_disk_well = False
     asked = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)
@@ -275,7 +275,7 @@ def test_a_full_disk_refuses_a_request_at_once_and_leaves_nothing_behind() -> No
     assert replies(bench)[2] == "10.32.0.1/24"
 
 
-def test_a_cancelled_request_leaves_nothing_behind() -> None:
+def test_cancelled_attach_leaves_no_attachment_or_lease() -> None:
     bench = Bench()
     bench.attach("net:10.32.0.0/30", number=7, container="c0")
     for number in range(8, 10):
@@ -288,7 +288,7 @@ def test_a_cancelled_request_leaves_nothing_behind() -> None:
     assert bench.held() == []
 
 
-def test_the_address_of_an_ended_container_is_released_after_a_delay() -> None:
+def test_address_of_an_exited_container_is_released_after_a_delay() -> None:
     bench = Bench()
     bench.attach()
     bench.take(bench.book.happens(ContainerGone("c1")))
@@ -301,7 +301,7 @@ def test_the_address_of_an_ended_container_is_released_after_a_delay() -> None:
 
 
 def stray(bench: Bench, *cidrs: str) -> None:
-    """Start on a host whose journal is lost: its kernel has an interface of c1."""
+    """Simulate a lost journal: the kernel has an interface of c1 that the new agent has no record of."""
     bench.book = Playbook(config(datapath=True))
     mac = bench.book.replica.interfaces.mac_of(("c1", "ethwe"))
     items = (ContainerVeth("c1", "ethwe", host_ifname("c1", "ethwe"), NETNS, mac, config().mtu),)
@@ -309,7 +309,7 @@ def stray(bench: Bench, *cidrs: str) -> None:
         bench.kernel.execute(Op(Verb.CREATE, item))
 
 
-def test_an_orphan_of_the_first_dump_is_not_removed_while_it_is_claimed() -> None:
+def test_orphan_interface_is_not_removed_while_its_address_is_reclaimed() -> None:
     bench = Bench()
     stray(bench, "10.32.0.7/24")
     bench.take(bench.book.start())
@@ -320,7 +320,7 @@ def test_an_orphan_of_the_first_dump_is_not_removed_while_it_is_claimed() -> Non
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
-def test_a_request_before_the_first_dump_does_not_remove_an_existing_interface(is_cancelled: bool) -> None:
+def test_attach_before_the_first_kernel_dump_keeps_an_existing_interface(is_cancelled: bool) -> None:
     bench = Bench()
     stray(bench, "10.32.0.7/24")
     effects = bench.book.start()
@@ -337,7 +337,7 @@ def test_a_request_before_the_first_dump_does_not_remove_an_existing_interface(i
 
 
 @pytest.mark.parametrize("has_ended_before", [False, True])
-def test_the_addresses_of_a_removed_container_are_freed_when_the_kernel_has_removed_them(
+def test_removed_container_keeps_its_lease_until_its_interface_is_deleted(
     has_ended_before: bool,
 ) -> None:
     bench = Bench()
@@ -351,7 +351,7 @@ def test_the_addresses_of_a_removed_container_are_freed_when_the_kernel_has_remo
     assert bench.held() == []
 
 
-def test_addresses_of_a_removed_container_without_an_interface_are_freed_at_once() -> None:
+def test_removed_container_without_an_interface_loses_its_lease_immediately() -> None:
     bench = Bench()
     bench.take(bench.book.happens(CommandReceived(RequestId(1), Allocate("c1", ""))))
     assert bench.held() == ["10.32.0.1/24"]
@@ -372,7 +372,7 @@ def test_addresses_of_a_removed_container_without_an_interface_are_freed_at_once
         ("c1", NETNS, tuple(f"10.32.0.{n}/24" for n in range(1, 66)), "limit 64"),
     ],
 )
-def test_an_invalid_request_is_refused_and_changes_nothing(
+def test_invalid_attach_request_is_rejected_and_creates_no_attachment(
     container: str, netns: str, addresses: tuple[str, ...], words: str
 ) -> None:
     bench = Bench()
@@ -383,13 +383,13 @@ def test_an_invalid_request_is_refused_and_changes_nothing(
     assert bench.record is None
 
 
-def test_what_is_not_attached_cannot_be_detached() -> None:
+def test_detaching_an_unattached_container_fails() -> None:
     bench = Bench()
     bench.detach()
     assert replies(bench)[0].startswith("no: c1 has no interface ethwe")
 
 
-def test_a_container_that_restarts_at_once_waits_for_its_new_record() -> None:
+def test_reattach_after_a_quick_restart_waits_for_the_new_record_to_be_saved() -> None:
     bench = Bench()
     bench.attach()
     bench.book.is_disk_well = False
@@ -412,7 +412,7 @@ def test_a_container_that_restarts_at_once_waits_for_its_new_record() -> None:
     assert any(isinstance(item, ContainerLinkUp) for item in bench.kernel.observe())
 
 
-def test_a_detached_address_does_not_come_back_while_the_disk_is_slow() -> None:
+def test_detached_address_is_not_restored_while_the_commit_is_pending() -> None:
     bench = Bench()
     bench.attach("net:default", "192.168.7.7/24")
     bench.book.is_disk_well = False
@@ -427,12 +427,12 @@ def leave(bench: Bench, number: int = 7) -> None:
 
 
 def farewell(bench: Bench) -> None:
-    """Let the time pass in which neighbours would hear of the end."""
+    """Advance the clock past the time that a reset allows for notifying neighbours."""
     bench.book.passes(10_000)
     bench.take(bench.book.fires("ipam/leave"))
 
 
-def test_a_reset_removes_all_interfaces_before_it_frees_their_addresses() -> None:
+def test_reset_removes_interfaces_before_releasing_their_addresses() -> None:
     bench = Bench()
     bench.attach()
     leave(bench)
@@ -446,7 +446,7 @@ def test_a_reset_removes_all_interfaces_before_it_frees_their_addresses() -> Non
     assert replies(bench) == ["10.32.0.1/24", ""]
 
 
-def test_a_reset_waits_for_the_kernel_and_says_so() -> None:
+def test_reset_times_out_and_keeps_leases_if_interfaces_cannot_be_removed() -> None:
     bench = Bench()
     bench.attach()
     bench.kernel.fail = lambda _: RetryLater(100, "busy")
@@ -458,7 +458,7 @@ def test_a_reset_waits_for_the_kernel_and_says_so() -> None:
     assert bench.held() == ["10.32.0.1/24"], "nobody else may have it yet"
 
 
-def test_a_reset_refuses_requests_under_way_and_later_ones() -> None:
+def test_reset_rejects_pending_and_new_attach_requests() -> None:
     bench = Bench()
     bench.attach()
     asked = AttachRequested(RequestId(3), "c3", "ethwe", "/run/netns/c3", (), multicast_route=True)
@@ -478,7 +478,7 @@ def test_containers_can_be_attached_again_after_a_cancelled_reset() -> None:
     assert replies(bench)[1:] == ["10.32.0.1/24"]
 
 
-def test_repeated_requests_do_not_exceed_the_limit_of_addresses() -> None:
+def test_address_limit_per_interface_applies_across_attach_requests() -> None:
     bench = Bench()
     first, more = (tuple(f"192.168.{at + index}.1/24" for index in range(40)) for at in (0, 40))
     bench.attach(*first)

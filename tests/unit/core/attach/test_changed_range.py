@@ -1,4 +1,4 @@
-"""A host is launched with another address range: the bridge loses the address and the route of the old one."""
+"""Tests that the bridge loses the address and route of the old IP range when a host is relaunched with a new one."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def relaunched(before: Bench, new_range: str, *, has_rebooted: bool = False, **c
 
 
 @pytest.mark.parametrize("has_rebooted", [False, True])
-def test_the_address_from_the_old_range_goes_and_one_given_by_hand_stays(has_rebooted: bool) -> None:
+def test_range_change_removes_the_allocated_bridge_address_but_not_a_static_one(has_rebooted: bool) -> None:
     before = Bench()
     before.expose("net:default", "192.168.7.7/24")
     after = relaunched(before, "10.200.0.0/24", has_rebooted=has_rebooted)
@@ -29,7 +29,7 @@ def test_the_address_from_the_old_range_goes_and_one_given_by_hand_stays(has_reb
     assert after.expose() == "10.200.0.1/24"
 
 
-def test_the_old_address_stays_while_a_container_has_it_as_its_gateway() -> None:
+def test_old_bridge_address_is_kept_while_it_is_a_container_gateway() -> None:
     before = Bench()
     before.expose()
     before.asks(lambda request: AttachRequested(request, "old", "ethwe", NETNS, (), False))
@@ -48,7 +48,7 @@ def test_the_old_address_stays_while_a_container_has_it_as_its_gateway() -> None
         ("10.32.0.0/16", False, "10.32.0.1/24"),
     ],
 )
-def test_an_address_that_is_still_in_the_range_follows_its_size(new_range: str, is_node: bool, address: str) -> None:
+def test_bridge_prefix_length_after_the_ip_range_is_resized(new_range: str, is_node: bool, address: str) -> None:
     before = Bench()
     before.expose(masquerade=False)
     after = relaunched(before, new_range, is_node=is_node)

@@ -54,7 +54,7 @@ class Bench(Driven):
         return [str(cidr) for cidr in self.book.replica.allocator.held(EXPOSED[0])]
 
 
-def test_the_host_gets_an_address_and_rules_and_keeps_them_when_asked_again() -> None:
+def test_expose_adds_a_bridge_address_and_nat_rules_and_is_idempotent() -> None:
     bench = Bench()
     assert bench.expose() == "10.32.0.1/24"
     assert bench.expose() == "10.32.0.1/24"
@@ -63,7 +63,7 @@ def test_the_host_gets_an_address_and_rules_and_keeps_them_when_asked_again() ->
     assert bench.held() == ["10.32.0.1/24"]
 
 
-def test_a_request_is_not_answered_before_the_kernel_is_done() -> None:
+def test_expose_does_not_complete_before_the_kernel_operations() -> None:
     bench = Bench()
     effects = bench.book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, (), False))
     assert of(effects, Answer) == []
@@ -71,7 +71,7 @@ def test_a_request_is_not_answered_before_the_kernel_is_done() -> None:
     assert bench.answers == ["10.32.0.1/24"]
 
 
-def test_rules_come_before_the_first_address_and_go_after_the_last() -> None:
+def test_nat_rules_are_added_before_the_bridge_address_and_removed_after_it() -> None:
     bench = Bench()
     bench.expose()
     wanted = bench.book.replica.desired()
@@ -82,7 +82,7 @@ def test_rules_come_before_the_first_address_and_go_after_the_last() -> None:
     assert [type(item) for item in kinds] == [BridgeAddress, NatRules]
 
 
-def test_each_exposed_subnet_has_its_own_masquerading_and_the_latest_request_counts() -> None:
+def test_masquerading_is_set_per_subnet_by_the_latest_expose() -> None:
     bench = Bench()
     bench.expose("10.2.1.5/24", masquerade=False)
     bench.expose("net:default", "192.168.7.7/24")
@@ -97,7 +97,7 @@ def test_each_exposed_subnet_has_its_own_masquerading_and_the_latest_request_cou
     assert "10.2.1.0/24" in edge.masqueraded
 
 
-def test_hiding_removes_address_rules_name_and_options_and_may_be_repeated() -> None:
+def test_hide_removes_address_nat_rules_and_dns_name_and_is_idempotent() -> None:
     bench = Bench()
     bench.expose("10.2.1.5/24", masquerade=False)
     bench.expose(name="gate.weave.local")
@@ -111,14 +111,14 @@ def test_hiding_removes_address_rules_name_and_options_and_may_be_repeated() -> 
     assert (bench.addresses(), bench.edge(), bench.unmasked(), bench.held()) == ([], None, [], [])
 
 
-def test_another_name_is_added_by_exposing_again() -> None:
+def test_repeated_expose_adds_another_dns_name() -> None:
     bench = Bench()
     bench.expose(name="gate.weave.local")
     assert bench.expose(name="door.weave.local") == "10.32.0.1/24"
     assert sorted(name for name, _ in bench.names()) == ["door.weave.local.", "gate.weave.local."]
 
 
-def test_an_address_or_rule_that_somebody_removes_is_restored() -> None:
+def test_externally_deleted_bridge_address_or_nat_rules_are_restored() -> None:
     bench = Bench()
     bench.expose()
     for item in (BridgeAddress("weave", "10.32.0.1/24"), bench.edge()):
@@ -131,7 +131,7 @@ def test_an_address_or_rule_that_somebody_removes_is_restored() -> None:
         assert bench.edge() is not None
 
 
-def test_a_restarted_agent_finds_its_host_exposed_and_changes_nothing() -> None:
+def test_agent_restart_does_not_touch_the_bridge_address_or_nat_rules() -> None:
     bench = Bench()
     bench.expose(masquerade=False)
     stream = bench.book.replica.store.stream(bench.book.replica.facts.me)
@@ -150,7 +150,7 @@ def test_a_restarted_agent_finds_its_host_exposed_and_changes_nothing() -> None:
     assert again.edge() is None
 
 
-def test_an_agent_without_its_journal_keeps_its_host_exposed() -> None:
+def test_host_stays_exposed_after_losing_its_journal() -> None:
     bench = Bench()
     bench.expose("10.2.1.5/24", masquerade=False)
     bench.expose()
@@ -161,7 +161,7 @@ def test_an_agent_without_its_journal_keeps_its_host_exposed() -> None:
     assert again.hide("net:default", "10.2.1.5/24") == "10.2.1.5/24 10.32.0.1/24"
 
 
-def test_addresses_exposed_by_an_previous_incarnation_stay_when_more_are_exposed() -> None:
+def test_addresses_exposed_by_a_previous_incarnation_merge_with_new_ones() -> None:
     before = Bench()
     before.expose()
     stream = before.book.replica.store.stream(before.book.replica.facts.me)
@@ -178,7 +178,7 @@ def test_addresses_exposed_by_an_previous_incarnation_stay_when_more_are_exposed
     assert record.addresses == ("10.32.0.1/24", "192.168.7.7/24")
 
 
-def test_if_the_rules_cannot_be_created_the_address_is_not_added_and_the_request_is_undone() -> None:
+def test_expose_is_rolled_back_if_the_nat_rules_cannot_be_created() -> None:
     bench = Bench()
     refusal = Refused("edge weave: nft is not installed", "install the package nftables")
     bench.kernel.fail = lambda op: refusal if isinstance(op.object, NatRules) and op.verb is not Verb.REMOVE else None
@@ -187,7 +187,7 @@ def test_if_the_rules_cannot_be_created_the_address_is_not_added_and_the_request
     assert bench.book.replica.facts.get(ME, attachment_key(*EXPOSED), AttachmentRecord) is None
 
 
-def test_the_rules_contain_our_own_ranges_if_source_addresses_are_to_be_kept() -> None:
+def test_no_masq_local_adds_locally_owned_ranges_to_the_nat_rules() -> None:
     bench = Bench(no_masq_local=True)
     bench.expose()
     edge = bench.edge()
@@ -195,7 +195,7 @@ def test_the_rules_contain_our_own_ranges_if_source_addresses_are_to_be_kept() -
     assert edge.local == ("10.32.0.0-10.32.0.255",)
 
 
-def test_a_reset_hides_the_host() -> None:
+def test_reset_removes_the_bridge_address_and_nat_rules() -> None:
     bench = Bench()
     bench.expose()
     bench.take(bench.book.happens(CommandReceived(RequestId(99), Leave())))
@@ -204,7 +204,7 @@ def test_a_reset_hides_the_host() -> None:
 
 
 @pytest.mark.parametrize(("ifname", "netns"), [("ethwe", HOST_NETNS), ("weave", "/run/netns/x")])
-def test_no_container_can_be_attached_under_the_identity_of_the_host(ifname: str, netns: str) -> None:
+def test_container_cannot_be_attached_under_the_reserved_expose_ident(ifname: str, netns: str) -> None:
     bench = Bench()
     bench.take(bench.book.happens(AttachRequested(RequestId(1), EXPOSED[0], ifname, netns, (), True)))
     assert bench.answers == ["no: weave:expose refers to this host, not to a container; use 'weave expose'"]

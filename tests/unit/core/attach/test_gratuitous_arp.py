@@ -24,7 +24,7 @@ BOTH = ("10.2.1.9/24", "fd00:2::9/64")
 
 
 class Host(Driven):
-    """Remembers the announcements."""
+    """A host that records its address announcements."""
 
     def __init__(self, before: Host | None = None) -> None:
         self.announced: list[tuple[str, tuple[str, ...]]] = []
@@ -51,7 +51,7 @@ class Host(Driven):
         return found
 
 
-def test_an_address_that_comes_to_an_interface_which_is_up_is_announced() -> None:
+def test_address_added_to_a_running_interface_is_announced() -> None:
     host = Host()
     host.attach("new", "10.2.1.3/24")
     assert host.told() == [], "the driver announces what comes with a new interface"
@@ -63,7 +63,7 @@ def test_an_address_that_comes_to_an_interface_which_is_up_is_announced() -> Non
     assert host.told() == [("new", BOTH[:1])]
 
 
-def test_a_restarted_agent_announces_the_addresses_that_it_finds() -> None:
+def test_restarted_agent_announces_existing_addresses() -> None:
     host = Host()
     host.attach("web", *BOTH)
     heir = Host(host)
@@ -77,7 +77,7 @@ def test_a_restarted_agent_announces_the_addresses_that_it_finds() -> None:
 
 
 class Alone:
-    """The gratuitous ARP of a host that knows some peers, without the rest of its replica."""
+    """The gratuitous ARP component of a host with some known peers, without the rest of the replica."""
 
     def __init__(self, *peers: PeerName) -> None:
         self.context = Context(config(), Store(), FactIndex(Origin(ME, 1)), random.Random(0))
@@ -95,7 +95,7 @@ class Alone:
         self.gratuitous_arp.facts_changed()
 
     def comes(self, container: str, *addresses: str) -> None:
-        """Let the kernel put addresses on an interface that is up."""
+        """Simulate the kernel adding addresses to an interface that is up."""
         place = (container, "ethwe")
         self.held[place] = AttachmentRecord("", addresses, "/n", True, "attach", 0)
         self.context.write(put(attachment_key(*place), self.held[place]))
@@ -103,7 +103,7 @@ class Alone:
         self.gratuitous_arp.ops_done(OpsDone(tuple(done)))
 
     def fails_or_comes_back(self, one: PeerName, other: PeerName) -> None:
-        """Let a host change its fact about a link to another."""
+        """Toggle the state of the link that one host reports to another."""
         self.links += 1
         record = LinkRecord("", True, self.links % 2 == 0, "fastdp")
         fact = put(link_key(other), record)
@@ -114,18 +114,18 @@ class Alone:
         self.context.at = Instant(self.context.at.mono_ms + after_ms, 0)
 
     def fires(self, name: str) -> None:
-        """Let a timer fire, when no burst holds anything back any more."""
+        """Fire a timer after the burst rate limit has expired."""
         self.passes(BURST_MS)
         self.gratuitous_arp.timer(TIMER + name)
 
     def told(self) -> list[str]:
-        """Return the containers whose addresses were announced, and forget them."""
+        """Return the containers that were announced since the last call."""
         found = [effect.container for effect in self.context.effects if isinstance(effect, Announce)]
         self.context.effects.clear()
         return found
 
 
-def test_a_peer_that_comes_within_reach_gets_only_the_announcements_that_it_has_missed() -> None:
+def test_newly_reachable_peer_triggers_only_announcements_it_may_have_missed() -> None:
     alone = Alone(LOW, HIGH)
     alone.reaches(HIGH)
     alone.comes("web", "10.2.1.9/24")
@@ -150,7 +150,7 @@ def test_a_peer_that_comes_within_reach_gets_only_the_announcements_that_it_has_
     assert alone.told() == []
 
 
-def test_a_peer_that_is_lost_soon_after_an_announcement_gets_it_again_when_its_path_is_up() -> None:
+def test_announcement_is_repeated_when_a_peer_lost_soon_after_it_returns() -> None:
     alone = Alone(LOW, HIGH)
     alone.reaches(LOW, HIGH)
     alone.comes("web", "10.2.1.9/24")
@@ -184,7 +184,7 @@ def test_a_new_address_is_announced_again_when_a_link_changes() -> None:
     assert alone.told() == [], "the caches have expired"
 
 
-def test_a_host_that_was_cut_off_from_its_bridge_has_the_others_announce_again() -> None:
+def test_repaired_vxlan_port_republishes_link_facts_and_repeats_announcements() -> None:
     alone = Alone(LOW)
     port = VxlanPort("vxlan-6784", 6784, 1376, "weave")
     alone.gratuitous_arp.ops_done(OpsDone(((Op(Verb.CHANGE, port), Done()),)))
@@ -202,7 +202,7 @@ def test_a_host_that_was_cut_off_from_its_bridge_has_the_others_announce_again()
     assert alone.told() == ["web"], "other containers here were cut off, too"
 
 
-def test_links_that_change_all_the_time_cause_few_announcements() -> None:
+def test_announcements_are_rate_limited_while_a_link_flaps() -> None:
     alone = Alone(LOW, HIGH)
     alone.reaches(LOW, HIGH)
     for number in range(ATTACHMENTS_MAX):
@@ -223,7 +223,7 @@ def test_links_that_change_all_the_time_cause_few_announcements() -> None:
     assert 5_000 < sum(counts) * BURST_MS // BURST_MAX <= 10_000
 
 
-def test_an_address_that_the_kernel_does_not_have_is_not_announced() -> None:
+def test_address_missing_from_the_kernel_is_not_announced() -> None:
     alone = Alone(LOW)
     alone.comes("web", "10.2.1.9/24")
     alone.comes("api", "10.2.1.8/24")
@@ -249,7 +249,7 @@ def test_many_addresses_are_announced_in_bursts() -> None:
     assert alone.told() == []
 
 
-def test_an_address_that_came_despite_a_reported_failure_is_announced_once_it_is_seen() -> None:
+def test_address_added_despite_a_reported_error_is_still_announced() -> None:
     host = Host()
     host.attach("web", "10.2.1.3/24")
     execute = host.kernel.execute
@@ -277,7 +277,7 @@ def announcement_times(alone: Alone) -> list[tuple[int, str]]:
         alone.gratuitous_arp.timer(name)
 
 
-def test_each_new_address_is_announced_again_at_growing_intervals() -> None:
+def test_new_address_is_announced_again_with_exponential_backoff() -> None:
     alone = Alone()
     alone.comes("web", "10.2.1.9/24")
     alone.passes(500)
@@ -287,7 +287,7 @@ def test_each_new_address_is_announced_again_at_growing_intervals() -> None:
     assert [at_ms for at_ms, name in times if name == "api"] == [1_500, 3_500, 7_500, 15_500]
 
 
-def test_the_repetitions_start_over_after_a_link_change_because_other_hosts_may_converge_late() -> None:
+def test_announcement_backoff_restarts_after_a_link_change() -> None:
     alone = Alone(LOW, HIGH)
     alone.reaches(LOW, HIGH)
     alone.comes("web", "10.2.1.9/24")
@@ -297,7 +297,7 @@ def test_the_repetitions_start_over_after_a_link_change_because_other_hosts_may_
     assert [at_ms - 20_000 for at_ms, _ in announcement_times(alone)] == [150, 700, 1_700, 3_700, 7_700, 15_700]
 
 
-def test_a_new_address_is_announced_again_when_the_kernel_gets_a_broadcast_tree_late() -> None:
+def test_address_is_announced_again_when_a_broadcast_tree_is_installed_late() -> None:
     alone = Alone(LOW)
     alone.comes("web", "10.2.1.9/24")
     announcement_times(alone)
@@ -310,7 +310,7 @@ def test_a_new_address_is_announced_again_when_the_kernel_gets_a_broadcast_tree_
 THOUSAND = tuple(PeerName(f"06:00:00:00:{number >> 8:02x}:{number & 255:02x}") for number in range(1_000))
 
 
-def test_among_a_thousand_hosts_whose_links_change_all_the_time_an_address_is_repeated_four_times() -> None:
+def test_large_network_repeats_an_announcement_only_four_times_on_link_flaps() -> None:
     alone = Alone(*THOUSAND)
     alone.reaches(*THOUSAND)
     alone.comes("web", "10.32.0.9/24")
@@ -321,7 +321,7 @@ def test_among_a_thousand_hosts_whose_links_change_all_the_time_an_address_is_re
     assert alone.told() == ["web"] * 4
 
 
-def test_among_a_thousand_hosts_only_a_new_address_is_repeated_without_a_cause_and_only_once() -> None:
+def test_large_network_repeats_an_announcement_only_once_without_link_changes() -> None:
     alone = Alone(*THOUSAND)
     alone.reaches(*THOUSAND)
     alone.comes("web", "10.32.0.9/24")
@@ -330,7 +330,7 @@ def test_among_a_thousand_hosts_only_a_new_address_is_repeated_without_a_cause_a
     assert len(announcement_times(alone)) == 2
 
 
-def test_one_of_a_thousand_hosts_that_is_back_hears_only_of_addresses_that_it_may_have_wrong() -> None:
+def test_large_network_reannounces_only_static_and_recent_addresses_on_reconnect() -> None:
     alone = Alone(*THOUSAND)
     alone.reaches(*THOUSAND[1:])
     alone.comes("old", "10.32.0.9/24")
@@ -343,7 +343,7 @@ def test_one_of_a_thousand_hosts_that_is_back_hears_only_of_addresses_that_it_ma
     assert alone.told() == ["by-hand", "new"]
 
 
-def test_a_new_address_is_announced_again_when_a_path_comes_up_and_no_fact_changes() -> None:
+def test_address_is_announced_again_when_a_path_comes_up_without_a_fact_change() -> None:
     host = Host()
     host.attach("web", "10.2.1.3/24")
     host.take(host.book.happens(PathUp("session", "fastdp", 1376, "10.0.0.9:6784")))

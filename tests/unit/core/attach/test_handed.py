@@ -23,7 +23,7 @@ def pairs(bench: Bench) -> list[LibnetworkVeth]:
 
 
 @pytest.mark.parametrize("addresses", [("10.32.0.5/24",), ("192.168.1.5/24",), ()])
-def test_a_request_is_answered_once_the_pair_exists_and_no_address_is_claimed(addresses: tuple[str, ...]) -> None:
+def test_libnetwork_attach_creates_a_veth_pair_without_claiming_an_address(addresses: tuple[str, ...]) -> None:
     bench = Bench()
     ask(bench, *addresses)
     assert replies(bench) == [" ".join(addresses)]
@@ -33,7 +33,7 @@ def test_a_request_is_answered_once_the_pair_exists_and_no_address_is_claimed(ad
     assert not bench.book.replica.allocator.held("e1")
 
 
-def test_a_pair_that_ended_with_its_namespace_is_not_created_again() -> None:
+def test_veth_pair_deleted_with_its_namespace_is_not_recreated() -> None:
     bench = Bench()
     ask(bench, "10.32.0.5/24")
     bench.kernel.lose(pairs(bench)[0])
@@ -43,7 +43,7 @@ def test_a_pair_that_ended_with_its_namespace_is_not_created_again() -> None:
     assert not bench.book.replica.interfaces.describe()
 
 
-def test_a_pair_is_removed_when_its_endpoint_ends() -> None:
+def test_veth_pair_is_removed_with_its_docker_endpoint() -> None:
     bench = Bench()
     ask(bench, "10.32.0.5/24")
     bench.take(bench.book.happens(ContainerGone("e1")))
@@ -53,7 +53,7 @@ def test_a_pair_is_removed_when_its_endpoint_ends() -> None:
     assert replies(bench) == ["10.32.0.5/24"] * 2
 
 
-def test_a_pair_cannot_be_detached_by_hand_nor_attached_twice() -> None:
+def test_libnetwork_veth_cannot_be_detached_manually_or_attached_twice() -> None:
     bench = Bench()
     ask(bench, "10.32.0.5/24")
     ask(bench, "10.32.0.5/24", number=2)
@@ -64,7 +64,7 @@ def test_a_pair_cannot_be_detached_by_hand_nor_attached_twice() -> None:
     assert pairs(bench)
 
 
-def test_a_reset_removes_the_pair() -> None:
+def test_reset_removes_the_libnetwork_veth_pair() -> None:
     bench = Bench()
     ask(bench)
     bench.take(bench.book.happens(CommandReceived(RequestId(2), Leave())))
@@ -73,14 +73,14 @@ def test_a_reset_removes_the_pair() -> None:
 
 
 @pytest.mark.parametrize("mac", ["02:57:0a:20:00", "03:57:0a:20:00:05", "x" * 300])
-def test_a_bad_mac_address_is_refused(mac: str) -> None:
+def test_invalid_mac_address_is_rejected_and_creates_no_veth_pair(mac: str) -> None:
     bench = Bench()
     ask(bench, "10.32.0.5/24", mac=mac)
     assert "MAC address" in replies(bench)[0]
     assert not pairs(bench)
 
 
-def test_a_change_of_mtu_keeps_the_pair() -> None:
+def test_wrong_mtu_on_a_libnetwork_veth_is_corrected() -> None:
     bench = Bench()
     ask(bench, "10.32.0.5/24")
     (pair,) = pairs(bench)

@@ -23,7 +23,7 @@ ASKED = AttachRequested(RequestId(1), "c1", "eth0", NETNS, (), multicast_route=F
 
 
 def asks(bench: Bench, event: AttachRequested | DetachRequested) -> Ok | Refusal:
-    """Return the answer to a request."""
+    """Send a request and return its response."""
     bench.take(bench.book.happens(event))
     bench.settle()
     return bench.answers[-1].reply
@@ -33,7 +33,7 @@ def fact(bench: Bench) -> InterfaceRecord | None:
     return bench.book.replica.facts.get(ME, interface_key("c1", "eth0"), InterfaceRecord)
 
 
-def test_an_interface_gets_routes_and_mtu_before_the_answer() -> None:
+def test_attach_applies_the_requested_routes_and_mtu() -> None:
     bench = Bench()
     assert isinstance(asks(bench, ASKED), Ok)
     there = [item for item in bench.kernel.observe() if isinstance(item, ContainerVeth | ContainerRoute)]
@@ -42,14 +42,14 @@ def test_an_interface_gets_routes_and_mtu_before_the_answer() -> None:
     assert fact(bench) == SETTINGS
 
 
-def test_the_mtu_of_the_network_is_the_largest() -> None:
+def test_requested_mtu_is_capped_at_the_network_mtu() -> None:
     bench = Bench()
     asks(bench, replace(ASKED, settings=replace(SETTINGS, mtu=9000)))
     (mtu,) = (item.mtu for item in bench.kernel.observe() if isinstance(item, ContainerVeth))
     assert mtu == bench.book.replica._context.config.mtu
 
 
-def test_a_detached_interface_leaves_no_settings() -> None:
+def test_detach_deletes_the_interface_settings() -> None:
     bench = Bench()
     asks(bench, ASKED)
     assert isinstance(asks(bench, DetachRequested(RequestId(2), "c1", "eth0", ())), Ok)
@@ -65,19 +65,19 @@ def test_a_detached_interface_leaves_no_settings() -> None:
         ((ROUTE,) * (ROUTES_MAX + 1), "limit 64"),
     ],
 )
-def test_wrong_routes_are_refused(routes: tuple[str, ...], why: str) -> None:
+def test_invalid_routes_are_rejected_with_the_reason(routes: tuple[str, ...], why: str) -> None:
     reply = asks(Bench(), replace(ASKED, settings=replace(SETTINGS, routes=routes)))
     assert isinstance(reply, Refusal)
     assert why in reply.why
 
 
-def test_an_mtu_that_no_host_need_accept_is_refused() -> None:
+def test_mtu_below_the_minimum_of_576_is_rejected() -> None:
     reply = asks(Bench(), replace(ASKED, settings=replace(SETTINGS, mtu=300)))
     assert isinstance(reply, Refusal)
     assert "the minimum is 576" in reply.why
 
 
-def test_nobody_gets_the_address_of_a_container_that_has_just_ended() -> None:
+def test_address_of_an_exited_container_is_reused_only_after_the_release_delay() -> None:
     bench = Bench()
     first = asks(bench, ASKED)
     assert isinstance(asks(bench, DetachRequested(RequestId(2), "c1", "eth0", (), is_ended=True)), Ok)

@@ -21,13 +21,13 @@ FULL = "net:10.32.0.0/30"
 
 
 def labels(bench: Bench) -> tuple[str, ...] | None:
-    """Return what is published of c1; None for nothing."""
+    """Return the published labels of c1, or None if it has no workload record."""
     record = bench.book.replica.facts.get(ME, workload_key("c1"), WorkloadRecord)
     return None if record is None else record.labels
 
 
 def waiting() -> Bench:
-    """Return a host with c1 waiting for an address, since others have all of its subnet."""
+    """Return a host on which c1 is waiting for an address because its subnet is exhausted."""
     bench = Bench()
     for number in (8, 9):
         bench.attach(FULL, number=number, container=f"c{number}")
@@ -47,7 +47,7 @@ def test_labels_are_saved_before_the_attachment() -> None:
     assert keys.index(workload_key("c1")) < keys.index(attachment_key("c1", "ethwe"))
 
 
-def test_a_request_with_labels_that_are_refused_attaches_nothing() -> None:
+def test_attach_with_invalid_labels_is_rejected_and_creates_nothing() -> None:
     bench = Bench()
     happens(bench, replace(ASKED, workload=replace(POD, labels=("app",))))
     assert replies(bench) == [
@@ -57,14 +57,14 @@ def test_a_request_with_labels_that_are_refused_attaches_nothing() -> None:
     assert labels(bench) is None
 
 
-def test_labels_that_change_while_a_request_waits_for_an_address_count() -> None:
+def test_label_update_applies_while_an_attach_waits_for_an_address() -> None:
     bench = waiting()
     happens(bench, CommandReceived(RequestId(2), replace(POD, labels=("app=api",))))
     assert labels(bench) == ("app=api",)
 
 
 @pytest.mark.parametrize("has_other", [False, True])
-def test_labels_go_with_a_request_whose_caller_goes_away(has_other: bool) -> None:
+def test_labels_are_deleted_when_the_last_pending_attach_is_cancelled(has_other: bool) -> None:
     bench = waiting()
     if has_other:
         happens(bench, replace(ASKED, request=RequestId(2), ifname="eth1"))
@@ -72,7 +72,7 @@ def test_labels_go_with_a_request_whose_caller_goes_away(has_other: bool) -> Non
     assert labels(bench) == (("app=web",) if has_other else None)
 
 
-def test_labels_stay_until_the_kernel_has_removed_the_address() -> None:
+def test_rollback_keeps_labels_until_the_kernel_has_removed_the_address() -> None:
     bench = Bench()
     there: list[bool] = []
 

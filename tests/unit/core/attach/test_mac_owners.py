@@ -14,7 +14,7 @@ from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import HIGH, config, of
 
 
-def test_changes_in_a_large_network_are_gathered() -> None:
+def test_mac_table_updates_are_batched_in_a_large_network() -> None:
     host = Driven(config(datapath=True, guards_macs=True), (), FakeKernel())
     host.take(host.book.session(1, HIGH))
 

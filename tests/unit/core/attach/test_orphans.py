@@ -43,7 +43,7 @@ def interface(container: str, *cidrs: str, mac: str = MAC, is_multicast: bool = 
 
 
 class Story:
-    """Orphans, and an allocator that answers when the test says so."""
+    """The orphan component, with a stub allocator whose responses the test controls."""
 
     def __init__(self, *known: str, datapath: bool = True) -> None:
         self.context = Context(
@@ -95,7 +95,7 @@ class Story:
         self.orphans.container_gone(ContainerGone(container))
 
 
-def test_an_orphan_is_claimed_and_becomes_an_attachment() -> None:
+def test_orphan_is_adopted_as_an_attachment_after_its_addresses_are_claimed() -> None:
     story, objects = Story(), interface("a", "10.32.0.1/12", "fd00::1/64", is_multicast=True)
     story.dumped(objects)
     assert not story.context.has_claimed
@@ -111,7 +111,7 @@ def test_an_orphan_is_claimed_and_becomes_an_attachment() -> None:
     assert story.objects() == ()
 
 
-def test_an_orphan_keeps_its_routes_and_limits() -> None:
+def test_adopted_orphan_keeps_its_routes_and_bandwidth_limits() -> None:
     story, (pair, *rest) = Story(), interface("a", "10.32.0.1/12")
     assert isinstance(pair, ContainerVeth)
     limits = (8_000_000, 524_288, 0, 0)
@@ -139,7 +139,7 @@ def test_an_orphan_whose_address_belongs_to_another_host_is_removed_and_logged()
     assert story.context.marks["strays.refused"] == 1
 
 
-def test_interfaces_with_a_record_or_of_another_peer_name_are_no_orphans() -> None:
+def test_known_foreign_and_addressless_interfaces_are_not_orphans() -> None:
     story = Story("a")
     made = (*interface("a", "10.32.0.1/12"), *interface("b", "10.32.0.2/12", mac="02:77:00:00:00:01"), *interface("c"))
     story.dumped(made)
@@ -147,7 +147,7 @@ def test_interfaces_with_a_record_or_of_another_peer_name_are_no_orphans() -> No
     assert (story.wants, story.objects(), story.context.has_claimed) == ({}, (), True)
 
 
-def test_orphans_come_from_the_first_dump_only_and_vanish_with_later_ones() -> None:
+def test_orphans_come_only_from_the_first_dump_and_are_dropped_when_deleted() -> None:
     story = Story()
     story.dumped((*interface("a", "10.32.0.1/12"), *interface("b", "10.32.0.2/12")))
     story.orphans.facts_changed()
@@ -156,11 +156,11 @@ def test_orphans_come_from_the_first_dump_only_and_vanish_with_later_ones() -> N
     assert story.objects() == interface("a", "10.32.0.1/12")
 
 
-def test_without_a_kernel_there_is_nothing_to_wait_for() -> None:
+def test_host_without_a_datapath_does_not_wait_for_orphan_claims() -> None:
     assert Story(datapath=False).context.has_claimed
 
 
-def test_an_orphan_that_libnetwork_has_taken_is_adopted_without_a_claim() -> None:
+def test_orphaned_libnetwork_veth_is_adopted_without_an_address_claim() -> None:
     pair = LibnetworkVeth("e1", "ethwe", "vethwepl1", "vethwepg1", "02:57:0a:20:00:01", 1376, ("10.32.0.1/12",))
     bare = replace(pair, container="e2", host_ifname="vethwepl2", addresses=())
     story = Story("known")
@@ -175,7 +175,7 @@ def test_an_orphan_that_libnetwork_has_taken_is_adopted_without_a_claim() -> Non
     assert story.record("known") is None
 
 
-def test_the_interface_of_an_ended_container_is_no_orphan() -> None:
+def test_interface_of_an_exited_container_is_not_an_orphan() -> None:
     objects = (*interface("a", "10.32.0.1/12"), *interface("b", "10.32.0.2/12"), *interface("c", "10.32.0.3/12"))
     story = Story()
     story.ends("a")

@@ -25,7 +25,7 @@ RED, GREEN = "10.2.1.0/24", "10.2.2.0/24"
 
 
 class Kernel:
-    """Counts how often the kernel has to follow."""
+    """Counts requests to reconcile the kernel."""
 
     observed = None
     changes = 0
@@ -35,7 +35,7 @@ class Kernel:
 
 
 def follows(isolation: SubnetIsolation) -> bool:
-    """Let it read changed facts; say whether the kernel has to follow."""
+    """Process changed facts, and return whether the kernel needs an update."""
     isolation._context.kernel = kernel = Kernel()
     isolation.facts_changed()
     return kernel.changes > 0
@@ -57,7 +57,7 @@ def say(world: Context, origin: Origin, change: Change) -> None:
     world.facts.absorb(origin, (Fact(1, change.key, change.kind, change.body),))
 
 
-def test_a_subnet_is_in_use_as_long_as_any_container_of_any_host_is_in_it() -> None:
+def test_subnet_is_isolated_while_any_container_on_any_host_uses_it() -> None:
     world = context()
     say(world, OTHER, attached("web", "10.2.1.1/24", "10.2.1.2/24"))
     isolation = SubnetIsolation(world)
@@ -73,7 +73,7 @@ def test_a_subnet_is_in_use_as_long_as_any_container_of_any_host_is_in_it() -> N
     assert subnets(isolation) == (GREEN,)
 
 
-def test_the_subnets_of_a_host_go_with_it_if_no_other_uses_them() -> None:
+def test_subnet_used_only_by_a_forgotten_peer_is_no_longer_isolated() -> None:
     world = context()
     isolation = SubnetIsolation(world)
     say(world, OTHER, attached("web", "10.2.1.1/24"))
@@ -83,13 +83,13 @@ def test_the_subnets_of_a_host_go_with_it_if_no_other_uses_them() -> None:
     assert subnets(isolation) == ()
 
 
-def test_a_container_in_the_default_subnet_reaches_addresses_that_are_in_no_subnet() -> None:
+def test_only_membership_of_the_default_subnet_is_open_to_other_addresses() -> None:
     config = Config(peer=PeerName(ME.peer), nickname="a", universe=Universe((subnet_of("10.32.0.0/12"),)))
     assert membership(config, ("10.32.0.1/12", "10.2.1.1/24")) == Membership(("10.32.0.0/12", RED), is_open=True)
     assert membership(config, ("10.32.0.1/24", "10.32.0.9/24")) == Membership(("10.32.0.0/24",))
 
 
-def test_a_subnet_of_all_addresses_is_ignored() -> None:
+def test_zero_length_prefix_is_rejected_locally_and_ignored_from_peers() -> None:
     host = BusyHost()
     answer = host.asks(lambda request: AttachRequested(request, "c9", "ethwe", "/run/netns/c9", ("10.32.0.9/0",), True))
     assert "matches every address" in answer

@@ -31,7 +31,7 @@ def detach(number: int, *addresses: str) -> DetachRequested:
 
 
 def all_at_once(*events: Event) -> Bench:
-    """Report events while the kernel does nothing, then let it work."""
+    """Submit all events before the kernel executes any operation, then run it to completion."""
     bench, effects = Bench(), []
     for event in events:
         effects += bench.book.happens(event)
@@ -41,7 +41,7 @@ def all_at_once(*events: Event) -> Bench:
     return bench
 
 
-def test_requests_for_one_interface_are_carried_out_in_their_order() -> None:
+def test_requests_for_one_interface_are_executed_in_order() -> None:
     bench = all_at_once(attach(1), attach(2, "10.32.0.9/24"), detach(3, "10.32.0.9/24"), detach(4), attach(5))
     assert [answer.request for answer in bench.answers] == [1, 2, 3, 4, 5]
     assert replies(bench) == ["10.32.0.1/24", "10.32.0.9/24", "10.32.0.9/24", "10.32.0.1/24", "10.32.0.1/24"]
@@ -53,31 +53,31 @@ def test_a_request_does_not_wait_for_another_interface() -> None:
     assert "attachments.waited-for-turn" not in bench.book.replica.marks
 
 
-def test_a_host_is_exposed_while_it_gets_an_address_for_a_service() -> None:
+def test_expose_succeeds_while_a_service_is_allocating_the_host_address() -> None:
     service = ServiceSet("web", "export", "80", (), ("10.32.0.7:8000",))
     expose = AttachRequested(RequestId(2), *EXPOSED, HOST_NETNS, (), False)
     bench = all_at_once(CommandReceived(RequestId(1), service), expose)
     assert replies(bench) == ["", "10.32.0.1/24"]
 
 
-def test_a_request_whose_caller_goes_away_before_its_turn_is_forgotten() -> None:
+def test_cancelled_queued_request_is_not_executed() -> None:
     bench = all_at_once(attach(1), detach(2), RequestCancelled(RequestId(2)))
     assert replies(bench) == ["10.32.0.1/24"]
     assert bench.held() == ["10.32.0.1/24"]
 
 
-def test_requests_for_a_container_that_ends_are_answered() -> None:
+def test_queued_requests_fail_when_their_container_exits() -> None:
     bench = all_at_once(attach(1), attach(2), detach(3), ContainerGone("c1"))
     assert sorted(answer.request for answer in bench.answers) == [1, 2, 3]
     assert replies(bench).count("no: c1 has exited") == 2
 
 
-def test_a_reset_refuses_those_who_wait() -> None:
+def test_reset_rejects_running_and_queued_requests() -> None:
     bench = all_at_once(attach(1), attach(2), CommandReceived(RequestId(3), Leave()))
     assert replies(bench)[:2] == ["no: this host is being reset"] * 2
 
 
-def test_no_more_than_a_limit_wait() -> None:
+def test_request_beyond_the_queue_limit_of_an_interface_is_rejected() -> None:
     book = Playbook(config(datapath=True))
     book.start()
     book.happens(attach(1))

@@ -1,4 +1,4 @@
-"""The DNS server learns whether the records that it gets are complete."""
+"""Tests that the DNS server is informed whether the records that it receives are complete."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ LOST = TIMER + OTHER
 
 
 class Server:
-    """A zone, and what its name server has been told."""
+    """A zone, and the records that it has sent to the DNS server."""
 
     def __init__(self) -> None:
         facts = FactIndex(Origin(ME, 1))
@@ -74,7 +74,7 @@ def server() -> Server:
     return Server()
 
 
-def test_local_addresses_come_first_and_others_only_if_reachable(server: Server) -> None:
+def test_local_records_rank_first_and_remote_ones_need_a_reachable_host(server: Server) -> None:
     server.says(OTHER, WEB, A)
     server.says(ME, WEB, B)
     assert server.answers() == [(B, 0)]
@@ -82,7 +82,7 @@ def test_local_addresses_come_first_and_others_only_if_reachable(server: Server)
     assert server.answers() == [(B, 0), (A, 1)]
 
 
-def test_names_are_withheld_some_time_after_a_cut_and_come_back_at_once(server: Server) -> None:
+def test_records_are_withheld_after_the_hold_down_and_restored_on_reconnect(server: Server) -> None:
     server.says(OTHER, WEB, A)
     server.reaches(OTHER)
     server.reaches()
@@ -95,7 +95,7 @@ def test_names_are_withheld_some_time_after_a_cut_and_come_back_at_once(server: 
     assert server.answers() == [(A, 1)]
 
 
-def test_a_short_cut_changes_no_answers(server: Server) -> None:
+def test_outage_shorter_than_the_hold_down_does_not_change_dns_answers(server: Server) -> None:
     server.says(OTHER, WEB, A)
     server.reaches(OTHER)
     server.reaches()
@@ -106,7 +106,7 @@ def test_a_short_cut_changes_no_answers(server: Server) -> None:
     assert server.answers() == [(A, 1)]
 
 
-def test_an_agent_that_is_starting_answers_for_all_connected_hosts(server: Server) -> None:
+def test_records_of_connected_hosts_are_served_during_the_startup_grace_period(server: Server) -> None:
     server.says(OTHER, WEB, A)
     server.is_connected_to(OTHER)
     for passed_ms in (HOLD_DOWN_MS, 2 * HOLD_DOWN_MS):
@@ -118,7 +118,7 @@ def test_an_agent_that_is_starting_answers_for_all_connected_hosts(server: Serve
     assert server.answers() == []
 
 
-def test_names_of_a_reconnected_host_are_answered_until_frames_should_reach_it(server: Server) -> None:
+def test_records_of_a_reconnected_host_are_served_provisionally_without_a_route(server: Server) -> None:
     server.says(OTHER, WEB, A)
     server.reaches(OTHER)
     server.reaches()
@@ -131,7 +131,7 @@ def test_names_of_a_reconnected_host_are_answered_until_frames_should_reach_it(s
     assert server.answers() == [(A, 1)]
 
 
-def test_names_are_withheld_if_only_the_connection_remains(server: Server) -> None:
+def test_records_are_withheld_if_only_the_control_connection_remains(server: Server) -> None:
     server.says(OTHER, WEB, A)
     server.reaches(OTHER)
     server.is_connected_to(OTHER)
@@ -141,7 +141,7 @@ def test_names_are_withheld_if_only_the_connection_remains(server: Server) -> No
     assert server.answers() == []
 
 
-def test_changes_made_during_a_cut_are_seen_after_it(server: Server) -> None:
+def test_record_changes_during_a_partition_are_served_after_it_heals(server: Server) -> None:
     server.says(OTHER, WEB, A)
     server.reaches(OTHER)
     server.reaches()
@@ -152,7 +152,7 @@ def test_changes_made_during_a_cut_are_seen_after_it(server: Server) -> None:
     assert server.answers() == [(B, 1)]
 
 
-def test_names_of_an_previous_incarnation_never_return(server: Server) -> None:
+def test_records_of_a_previous_incarnation_are_never_served_again(server: Server) -> None:
     server.reaches(OTHER)
     server.says(OTHER, WEB, A)
     server.says(OTHER, "api.weave.local.", B, life=2)
@@ -162,7 +162,7 @@ def test_names_of_an_previous_incarnation_never_return(server: Server) -> None:
 
 
 @pytest.mark.parametrize("name", ["web.example.com.", "web", "a b.weave.local.", "weave.local.", "."])
-def test_facts_about_invalid_and_foreign_names_are_ignored(server: Server, name: str) -> None:
+def test_peer_records_with_invalid_or_out_of_domain_names_are_ignored(server: Server, name: str) -> None:
     server.reaches(OTHER)
     server.says(OTHER, name, A)
     assert server.served == {}

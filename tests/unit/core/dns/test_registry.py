@@ -31,12 +31,12 @@ WEB = "web.weave.local."
 
 
 def told(effects: list[Effect]) -> dict[str, NameAnswers]:
-    """Return what the name server was told."""
+    """Return the records that were sent to the DNS server, by name."""
     return {name.key: name for serve in of(effects, ServeNames) for name in serve.names}
 
 
 class Names(Playbook):
-    """A host with names, and its replies to commands."""
+    """A host with a running DNS server, which executes DNS commands."""
 
     def __init__(self, **changes: object) -> None:
         super().__init__(config(**changes))
@@ -51,7 +51,7 @@ class Names(Playbook):
         return answer.reply, told(effects)
 
 
-def test_a_name_is_sent_to_the_name_server_and_found() -> None:
+def test_added_name_is_sent_to_the_dns_server_and_resolves() -> None:
     names = Names()
     reply, news = names.ask(NameAdd("c1", "Web", ("10.32.0.1", "fd00::1")))
     assert reply == Ok("")
@@ -61,7 +61,7 @@ def test_a_name_is_sent_to_the_name_server_and_found() -> None:
     assert names.ask(NameLookup("nobody")) == (Ok(""), {})
 
 
-def test_no_name_is_answered_before_it_is_on_disk() -> None:
+def test_dns_add_does_not_complete_before_the_disk_commit() -> None:
     names = Names()
     names.is_disk_well = False
     effects = names.happens(CommandReceived(RequestId(9), NameAdd("c1", "web", ("10.32.0.1",))))
@@ -77,7 +77,7 @@ def test_adding_a_name_twice_changes_nothing() -> None:
     assert names.replica.store.head(names.replica.facts.me) == seq
 
 
-def test_ports_and_texts_have_answers_of_their_own() -> None:
+def test_srv_and_txt_records_are_sent_to_the_dns_server() -> None:
     names = Names()
     _, news = names.ask(NameAdd("c1", "web", (), 30, ("_http._tcp=80,1,2", "_http._tcp=81"), ("v=1",)))
     key = f"_http._tcp.{WEB}"
@@ -109,7 +109,7 @@ def test_ports_and_texts_have_answers_of_their_own() -> None:
         (NameAdd("c1", "web", (), -1, (), ("x",) * 33), "32 TXT records"),
     ],
 )
-def test_invalid_and_foreign_names_are_refused(command: NameAdd, why: str) -> None:
+def test_invalid_or_out_of_domain_records_are_rejected(command: NameAdd, why: str) -> None:
     names = Names()
     reply, news = names.ask(command)
     assert isinstance(reply, Refusal)
@@ -117,7 +117,7 @@ def test_invalid_and_foreign_names_are_refused(command: NameAdd, why: str) -> No
     assert not news
 
 
-def test_the_number_of_names_of_a_host_is_limited() -> None:
+def test_number_of_dns_records_per_host_is_limited() -> None:
     names = Names()
     addresses = tuple(f"10.33.{number >> 8}.{number & 255}" for number in range(NAMES_MAX))
     for start in range(0, NAMES_MAX, 512):
@@ -141,14 +141,14 @@ def test_names_are_removed_by_container_name_and_address() -> None:
     assert names.replica.describe(Instant(names.now_ms, 0)).names == ()
 
 
-def test_who_removes_names_that_were_not_there_is_told_so() -> None:
+def test_dns_remove_reports_when_no_record_matched() -> None:
     names = Names()
     names.ask(NameAdd("c1", "web", ("10.32.0.1",)))
     for command in (NameRemove("c1", "wbe", ()), NameRemove("c2", "web", ()), NameRemove("c1", "web", ("10.32.0.2",))):
         assert names.ask(command)[0] == Ok(NOTHING_REMOVED)
 
 
-def test_an_attached_container_has_its_names_until_it_ends() -> None:
+def test_container_names_are_registered_on_attach_and_removed_on_exit() -> None:
     names = Names()
     wanted = ("c1.weave.local", "elsewhere.example.com", "shared.weave.local")
     effects = names.happens(AttachRequested(RequestId(1), "c1", "ethwe", "/n", (), True, wanted))
@@ -159,7 +159,7 @@ def test_an_attached_container_has_its_names_until_it_ends() -> None:
     assert names.ask(NameLookup("c1"))[0] == Ok("10.32.0.1"), "back with the same address, once"
 
 
-def test_a_renamed_container_has_its_new_names_only_and_those_given_by_hand() -> None:
+def test_rename_replaces_automatic_names_and_keeps_manually_added_ones() -> None:
     names = Names()
     names.happens(AttachRequested(RequestId(1), "c1", "ethwe", "/n", (), True, ("old.weave.local", "both")))
     names.ask(NameAdd("c1", "hand", ("10.32.0.1",)))
@@ -179,7 +179,7 @@ def test_a_renamed_container_has_its_new_names_only_and_those_given_by_hand() ->
     assert names.ask(NameLookup("web"))[0] == Ok(""), "without an interface there is nothing to find"
 
 
-def test_a_detached_address_has_no_name() -> None:
+def test_detaching_an_address_removes_its_dns_record() -> None:
     names = Names()
     names.happens(AttachRequested(RequestId(1), "c1", "ethwe", "/n", ("10.5.0.1/24", "10.6.0.1/24"), True, ("web",)))
     effects = names.happens(DetachRequested(RequestId(2), "c1", "ethwe", ("10.5.0.1/24",)))
@@ -187,7 +187,7 @@ def test_a_detached_address_has_no_name() -> None:
     assert left.address == address_of("10.6.0.1")
 
 
-def test_a_new_name_server_gets_everything_and_an_absent_one_nothing() -> None:
+def test_dns_server_gets_a_full_sync_on_start_unless_dns_is_disabled() -> None:
     names = Names()
     names.ask(NameAdd("c1", "web", ("10.32.0.1",)))
     (serve,) = of(names.happens(DnsServerStarted()), ServeNames)
@@ -197,7 +197,7 @@ def test_a_new_name_server_gets_everything_and_an_absent_one_nothing() -> None:
     assert not of(silent.happens(DnsServerStarted()), ServeNames)
 
 
-def test_a_key_of_any_length_fits() -> None:
+def test_long_container_and_dns_names_fit_into_distinct_fact_keys() -> None:
     names = Names()
     long = ".".join(["a" * 60] * 3)
     assert names.ask(NameAdd("c" * 128, f"{long}.weave.local", ("10.32.0.1",)))[0] == Ok("")
@@ -206,7 +206,7 @@ def test_a_key_of_any_length_fits() -> None:
     assert key != name_key("c" * 127, f"{long}.weave.local.", A)
 
 
-def test_ports_and_texts_are_removed_with_the_last_interface() -> None:
+def test_srv_and_txt_records_are_removed_with_the_last_interface() -> None:
     names = Names()
     for number, ifname in enumerate(("ethwe", "eth1"), start=1):
         asked = AttachRequested(RequestId(number), "c1", ifname, "/n", (f"10.5.0.{number}/24",), True, ("web",))
@@ -231,7 +231,7 @@ def test_names_are_in_the_same_commit_as_their_attachment() -> None:
     assert kinds == ["att", "dns"]
 
 
-def test_an_attachment_that_fails_leaves_the_names_as_they_were() -> None:
+def test_cancelled_attach_rolls_back_only_its_own_dns_records() -> None:
     names = Names(datapath=True)
     names.ask(NameAdd("c1", "api", ("10.5.0.1",), 30))
     asked = AttachRequested(RequestId(90), "c1", "ethwe", "/n", ("10.5.0.1/24",), True, ("web", "api"))
@@ -241,7 +241,7 @@ def test_an_attachment_that_fails_leaves_the_names_as_they_were() -> None:
     assert names.ask(NameLookup("api"))[0] == Ok("10.5.0.1")
 
 
-def test_a_reset_that_is_refused_leaves_the_names() -> None:
+def test_rejected_reset_keeps_the_dns_records() -> None:
     before = Names()
     before.happens(CommandReceived(RequestId(70), Allocate("c1", "")))
     before.ask(NameAdd("c1", "web", ("10.32.0.1",)))

@@ -20,7 +20,7 @@ NAMES = (("c1", "web.weave.local."), ("c2", "web.weave.local."), ("c1", "api.wea
 
 
 class Reborn(Playbook):
-    """A second incarnation that does not know the first one's facts yet, and has a neighbour that does."""
+    """A second incarnation that has not yet recovered the facts of the first from its neighbour."""
 
     def __init__(self) -> None:
         super().__init__(config(targets=("10.0.0.9",)), incarnation=2)
@@ -52,13 +52,13 @@ class Reborn(Playbook):
         return [(entry.container, entry.name) for entry in self.replica.describe(Instant(self.now_ms, 0)).names]
 
 
-def test_without_a_removal_all_names_of_the_previous_incarnation_come_back() -> None:
+def test_names_of_the_previous_incarnation_are_recovered() -> None:
     book = Reborn()
     book.learns()
     assert sorted(book.names()) == sorted(NAMES)
 
 
-def test_a_removed_name_does_not_come_back_and_the_request_is_answered_once_that_is_certain() -> None:
+def test_dns_remove_during_recovery_completes_after_sync_and_stays_in_effect() -> None:
     book = Reborn()
     assert book.asks(1, NameRemove("c1", "WEB", ())) == []
     assert of(book.learns(), Answer) == [Answer(RequestId(1), Ok(""))]
@@ -67,14 +67,14 @@ def test_a_removed_name_does_not_come_back_and_the_request_is_answered_once_that
     assert book.asks(2, NameRemove("c2", "", ())) == [Answer(RequestId(2), Ok(""))], "now it is certain at once"
 
 
-def test_names_of_an_ended_container_do_not_come_back() -> None:
+def test_names_of_an_exited_container_are_not_recovered() -> None:
     book = Reborn()
     book.happens(ContainerGone("c1"))
     book.learns()
     assert book.names() == [("c2", "web.weave.local.")]
 
 
-def test_a_name_that_is_added_after_its_removal_stays() -> None:
+def test_name_added_again_after_its_removal_survives_recovery() -> None:
     book = Reborn()
     book.asks(1, NameRemove("", "", ()))
     book.asks(2, NameAdd("c1", "web", ("10.32.0.1",)))
@@ -82,7 +82,7 @@ def test_a_name_that_is_added_after_its_removal_stays() -> None:
     assert book.names() == [("c1", "web.weave.local.")]
 
 
-def test_a_caller_that_has_gone_away_gets_no_answer() -> None:
+def test_cancelled_dns_remove_gets_no_response_but_still_applies() -> None:
     book = Reborn()
     book.asks(1, NameRemove("c1", "web", ()))
     book.happens(RequestCancelled(RequestId(1)))
@@ -98,7 +98,7 @@ def test_only_the_newest_removals_are_remembered() -> None:
     assert [withdrawn.has(record) for record in records] == [False, True, True]
 
 
-def test_a_forgotten_removal_leaves_nothing_behind() -> None:
+def test_evicted_removals_are_deleted_from_the_container_index() -> None:
     withdrawn = Withdrawn()
     for number in range(3 * SELECTIONS_MAX):
         withdrawn.add(Selection(f"c{number}"))

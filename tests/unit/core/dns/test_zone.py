@@ -26,7 +26,7 @@ def context_of(facts: FactIndex) -> Context:
     return Context(Config(ME, "me"), Store(), facts, random.Random(1), Instant(1_000, 0))
 
 
-def test_a_name_that_a_new_incarnation_does_not_have_is_gone_at_once() -> None:
+def test_new_incarnation_of_a_peer_immediately_invalidates_its_old_records() -> None:
     facts = FactIndex(Origin(ME, 1))
     zone = Zone(context_of(facts))
     record = put("dns/1", NameRecord("c1", WEB, A, -1, reason_of("attach"), 0))
@@ -39,7 +39,7 @@ def test_a_name_that_a_new_incarnation_does_not_have_is_gone_at_once() -> None:
     assert zone.answers(WEB.lower()) is None
 
 
-def test_a_name_of_a_reachable_container_does_not_lead_to_a_service_of_that_name() -> None:
+def test_container_name_takes_precedence_over_an_imported_service() -> None:
     facts = FactIndex(Origin(ME, 1))
     zone = Zone(context_of(facts))
     names = [NameRecord(IMPORTED, WEB, B, -1, "service", 0), NameRecord("c1", WEB, A, -1, "attach", 0)]
@@ -60,7 +60,7 @@ def test_a_name_of_a_reachable_container_does_not_lead_to_a_service_of_that_name
     assert answered() == [B]
 
 
-def test_a_change_costs_only_the_names_that_it_touches() -> None:
+def test_key_watcher_reports_only_the_dns_records_that_changed() -> None:
     facts = FactIndex(Origin(ME, 1))
     for number in range(300):
         change = put(f"dns/{number}", NameRecord("c", f"n{number}.weave.local.", A, -1, reason_of("attach"), 0))

@@ -19,7 +19,7 @@ from tests.laws.ipam_cluster import Cluster, Host
 
 
 def attach(host: Host, ident: str, *, is_recorded: bool) -> None:
-    """Give a container an address as attaching does, and say that it has an interface, unless the agent dies before."""
+    """Allocate an address as an attach does; without `is_recorded`, the agent dies before saving the attachment."""
 
     def gone_on(result: tuple[Cidr, ...] | str) -> None:
         if is_recorded:
@@ -31,7 +31,7 @@ def attach(host: Host, ident: str, *, is_recorded: bool) -> None:
 
 
 def lose_disk_and_adopt(host: Host) -> None:
-    """Start a new incarnation, which adopts the facts of the last one that the neighbour holds."""
+    """Start a new incarnation, which adopts the previous one's facts from the neighbour."""
 
     def adopt() -> None:
         assert host.allocator.adopt()
@@ -47,7 +47,7 @@ def lose_disk_and_adopt(host: Host) -> None:
 
 
 def end(host: Host, *idents: str) -> None:
-    """Let containers end; the facts about their interfaces are deleted."""
+    """Report that these containers have exited."""
     for ident in idents:
         host.do(lambda ident=ident: host.allocator.container_gone(ContainerGone(ident)))  # type: ignore[misc]
     host.cluster.exchange()

@@ -16,23 +16,23 @@ def clip(universe: Universe, subnet: str) -> list[str] | None:
     return None if found is None else [address_text(found[0]), address_text(Address(found[1] - 1))]
 
 
-def test_the_order_of_the_two_blocks_does_not_matter() -> None:
+def test_order_of_the_ipv4_and_ipv6_cidrs_does_not_matter() -> None:
     assert universe_of("fd00:10:32::/64, 10.32.0.0/12") == DUAL
     assert str(DUAL) == "10.32.0.0/12,fd00:10:32::/64"
 
 
-def test_a_range_of_ipv4_alone_keeps_its_ring_id() -> None:
+def test_ring_id_of_an_ipv4_only_range_is_stable() -> None:
     assert ring_id_of(universe_of("10.32.0.0/12"), ("a", "b")) == "3f23c6401531"
 
 
-def test_an_address_lies_in_one_part_or_in_none() -> None:
+def test_address_lookup_finds_the_cidr_of_its_family_or_none() -> None:
     assert address_of("10.32.0.1") in DUAL
     assert DUAL.part_at(address_of("fd00:10:32::9")) == subnet_of("fd00:10:32::/64")
     assert DUAL.part_at(address_of("fd00:10:33::9")) is None
     assert DUAL.size == (1 << 20) + (1 << 64)
 
 
-def test_a_range_never_spans_parts() -> None:
+def test_block_cannot_span_both_address_families() -> None:
     four, six = DUAL.parts
     assert DUAL.within(four.lo, four.hi)
     assert DUAL.within(six.hi - 1, six.hi)
@@ -40,7 +40,7 @@ def test_a_range_never_spans_parts() -> None:
     assert not DUAL.within(six.lo, six.lo)
 
 
-def test_the_assignable_addresses_of_a_subnet() -> None:
+def test_assignable_addresses_are_clipped_to_the_range_and_exclude_reserved_ones() -> None:
     assert clip(DUAL, "10.32.5.0/24") == ["10.32.5.1", "10.32.5.254"]
     assert clip(DUAL, "fd00:10:32::/64") == ["fd00:10:32::1", "fd00:10:32:0:ffff:ffff:ffff:ff7f"], "but for anycast"
     assert clip(DUAL, "fd00:10:32::a00/120") == ["fd00:10:32::a01", "fd00:10:32::afe"]
@@ -51,7 +51,7 @@ def test_the_assignable_addresses_of_a_subnet() -> None:
     assert clip(universe_of("10.0.0.0/30"), "fd00::/8") is None
 
 
-def test_a_family_without_a_subnet_of_its_own_uses_all_of_its_part() -> None:
+def test_family_without_a_default_subnet_uses_its_whole_range() -> None:
     chosen = subnets_of("fd00:10:32::a00/120")
     assert [str(subnet) for subnet in DUAL.defaults(chosen)] == ["10.32.0.0/12", "fd00:10:32::a00/120"]
 
@@ -66,7 +66,7 @@ def test_addresses_are_counted_by_family() -> None:
     ("count", "text"),
     [(0, "0"), (1 << 20, "1048576"), (1 << 40, "1099511627776"), (1 << 63, "2^63"), ((1 << 63) * 3 // 2, "1.5*2^63")],
 )
-def test_counts_are_formatted_for_people(count: int, text: str) -> None:
+def test_very_large_address_counts_are_formatted_as_powers_of_two(count: int, text: str) -> None:
     assert amount(count) == text
 
 
@@ -76,18 +76,18 @@ def test_the_smallest_subnets_have_assignable_addresses() -> None:
         assert hi - lo == 2
 
 
-def test_nothing_overflows_at_the_ends() -> None:
+def test_ipv6_slash_8_range_does_not_overflow() -> None:
     whole = Subnet(address_of("fd00::"), 8)
     assert Universe((whole,)).within(whole.lo, whole.hi)
     assert amount(whole.size) == "2^120"
 
 
-def test_any_number_that_a_peer_calls_an_address_can_be_formatted() -> None:
+def test_out_of_range_address_is_formatted_as_hexadecimal() -> None:
     assert address_text(Address(1 << 130)).startswith("0x4")
     assert address_text(Address(-1)) == "-0x1"
 
 
 @pytest.mark.parametrize("text", ["fe80::1%eth0", "::ffff:10.0.0.1"])
-def test_contradictory_addresses_are_refused(text: str) -> None:
+def test_scoped_and_ipv4_mapped_addresses_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not supported"):
         address_of(text)

@@ -17,7 +17,7 @@ GIVEN, ANY = ("10.2.1.9/24",), ()
 
 
 def host() -> Driven:
-    """Return a host whose peers have not agreed yet."""
+    """Return a host that has not yet reached consensus on the ring."""
     made = Driven(config(datapath=True, seed=SeedMode("consensus", (), 3), targets=("10.0.0.9",)))
     made.book.passes(1)
     return made
@@ -29,14 +29,14 @@ def attach(made: Driven, addresses: tuple[str, ...] = ANY) -> None:
 
 
 def patience_ends(made: Driven) -> list[str]:
-    """Let time pass; return what is refused."""
+    """Advance the clock, fire the timers for pending requests, and return the error messages."""
     made.book.passes(3_000)
     found = [*made.book.fires("ipam/patience"), *made.book.fires("attachments/patience")]
     made.take(found)
     return [answer.reply.why for answer in of(found, Answer) if isinstance(answer.reply, Refusal)]
 
 
-def test_the_log_says_once_what_a_request_waits_for() -> None:
+def test_reason_for_a_pending_allocation_is_logged_once() -> None:
     made = host()
     attach(made)
     made.book.passes(3_000)
@@ -47,7 +47,7 @@ def test_the_log_says_once_what_a_request_waits_for() -> None:
 
 
 @pytest.mark.parametrize("addresses", [ANY, GIVEN])
-def test_a_host_that_meets_another_one_with_its_name_refuses_pending_requests(addresses: tuple[str, ...]) -> None:
+def test_duplicate_peer_name_fails_pending_attach_requests(addresses: tuple[str, ...]) -> None:
     made = host()
     attach(made, addresses)
     assert patience_ends(made) == []
@@ -59,7 +59,7 @@ def test_a_host_that_meets_another_one_with_its_name_refuses_pending_requests(ad
     assert made.book.replica.interfaces.describe() == (), "nothing is left of it"
 
 
-def test_a_name_conflict_that_was_resolved_is_forgotten() -> None:
+def test_duplicate_peer_name_alarm_clears_once_the_conflict_is_resolved() -> None:
     made = host()
     made.book.link(1, target="10.0.0.9")
     made.take(made.book.hears(1, hello(ME, uid=1)))
@@ -71,7 +71,7 @@ def test_a_name_conflict_that_was_resolved_is_forgotten() -> None:
     assert patience_ends(made) == []
 
 
-def test_a_host_that_is_kept_out_refuses_to_prime_attach_and_detach() -> None:
+def test_host_rejected_by_its_peers_fails_prime_and_attach_requests() -> None:
     made = host()
     made.book.session(1, LOW)
     made.take(made.book.happens(CommandReceived(RequestId(8), Prime())))
@@ -80,7 +80,7 @@ def test_a_host_that_is_kept_out_refuses_to_prime_attach_and_detach() -> None:
     assert patience_ends(made) == ["another host is you"] * 2
 
 
-def test_a_host_with_a_ring_keeps_allocating_though_another_one_has_its_name() -> None:
+def test_host_with_a_ring_keeps_allocating_despite_a_duplicate_peer_name() -> None:
     made = Driven(config(datapath=True))
     made.asks(lambda request: AttachRequested(request, "web", "ethwe", "/run/netns/web", ANY, True))
     made.book.link(1, target="10.0.0.9")

@@ -43,7 +43,7 @@ def lookup(host: Host, ident: str, subnet: str = "") -> str | None:
     return answer(host, request)
 
 
-def test_an_ident_gets_the_lowest_free_address_and_the_same_one_again() -> None:
+def test_allocation_returns_the_lowest_free_address_and_is_idempotent() -> None:
     host = one_host()
     assert [answer(host, host.allocate(ident)) for ident in ("a", "b", "a")] == [
         "10.32.0.1/26",
@@ -69,7 +69,7 @@ def test_one_ident_has_an_address_per_subnet() -> None:
     assert lookup(host, "b") == ""
 
 
-def test_nothing_is_answered_before_it_is_durable() -> None:
+def test_allocation_does_not_complete_before_the_disk_commit() -> None:
     host = one_host()
     request = host.allocate("a")
     assert host.reply(request) is None
@@ -96,12 +96,12 @@ def test_leases_survive_a_restart() -> None:
         ("nonsense", "! invalid CIDR address: nonsense"),
     ],
 )
-def test_a_subnet_without_assignable_addresses_is_refused(subnet: str, error: str) -> None:
+def test_invalid_or_out_of_range_subnet_is_rejected(subnet: str, error: str) -> None:
     host = one_host()
     assert host.reply(host.allocate("a", subnet)) == error
 
 
-def test_without_a_universe_allocation_is_off_and_claims_need_no_record() -> None:
+def test_without_an_ip_range_allocation_fails_and_claims_succeed() -> None:
     host = one_host()
     host.config = Config(host.name, "h1")
     host.boot()
@@ -129,7 +129,7 @@ def test_freeing_an_address_that_the_ident_does_not_have_is_refused() -> None:
     assert lookup(host, "a") == ""
 
 
-def test_an_ended_container_keeps_its_address_for_a_while() -> None:
+def test_exited_container_keeps_its_address_for_the_release_delay() -> None:
     host = one_host()
     host.allocate("a")
     host.do(lambda: host.allocator.container_gone(ContainerGone("a")))
@@ -139,7 +139,7 @@ def test_an_ended_container_keeps_its_address_for_a_while() -> None:
     assert answer(host, host.allocate("c")) == "10.32.0.1/26"
 
 
-def test_a_container_that_comes_back_keeps_its_address() -> None:
+def test_restarted_container_keeps_its_address_and_cancels_the_release() -> None:
     host = one_host()
     host.allocate("a")
     host.do(lambda: host.allocator.container_gone(ContainerGone("a")))
@@ -147,7 +147,7 @@ def test_a_container_that_comes_back_keeps_its_address() -> None:
     assert host.pending_releases == {}
 
 
-def test_the_end_of_a_container_cancels_its_pending_request() -> None:
+def test_container_exit_fails_its_pending_allocation() -> None:
     host = one_host("10.32.0.0/30")
     host.allocate("a")
     host.allocate("b")
@@ -167,7 +167,7 @@ def test_pending_requests_are_served_in_order_when_addresses_are_released() -> N
     assert (answer(host, third), answer(host, fourth)) == ("10.32.0.1/30", None)
 
 
-def test_a_cancelled_request_leaves_nothing() -> None:
+def test_cancelled_allocation_leaves_no_lease_or_pending_request() -> None:
     host = one_host("10.32.0.0/30")
     for ident in ("a", "b"):
         host.allocate(ident)
@@ -192,7 +192,7 @@ def test_a_request_for_two_subnets_gets_both_addresses_or_none() -> None:
     assert told == ["10.32.0.17/28 10.32.0.10/30"]
 
 
-def test_a_callback_may_make_the_next_request() -> None:
+def test_allocation_callback_can_start_another_allocation() -> None:
     host = one_host()
     told: list[str] = []
 
@@ -205,7 +205,7 @@ def test_a_callback_may_make_the_next_request() -> None:
     assert told == ["10.32.0.1/26", "10.32.0.2/28"]
 
 
-def test_pending_requests_have_a_limit() -> None:
+def test_allocation_beyond_the_pending_request_limit_is_rejected() -> None:
     host = one_host("10.32.0.0/30")
     host.in_sync = False
     for index in range(PENDING_MAX):
@@ -215,14 +215,14 @@ def test_pending_requests_have_a_limit() -> None:
     )
 
 
-def test_an_ident_must_fit_into_a_key() -> None:
+def test_empty_overlong_or_nul_containing_ident_is_rejected() -> None:
     host = one_host()
     for ident in ("", "x" * 201, "a\0b"):
         assert host.reply(host.allocate(ident)) == "! the container name must be 1 to 200 bytes long"
     assert answer(host, host.allocate("x" * 200)) == "10.32.0.1/26"
 
 
-def test_nothing_is_assigned_before_the_host_has_caught_up() -> None:
+def test_nothing_is_allocated_or_granted_before_the_host_is_in_sync() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     one.in_sync = False
@@ -236,7 +236,7 @@ def test_nothing_is_assigned_before_the_host_has_caught_up() -> None:
     assert answer(one, request) == "10.32.0.1/26"
 
 
-# Space between peers.
+# Grants between peers.
 
 
 def fill(host: Host, count: int, subnet: str = "") -> None:
@@ -252,13 +252,13 @@ def test_a_host_without_free_addresses_is_granted_the_upper_half() -> None:
     request = one.allocate("more")
     assert pending(one) == ["this host has no free address in 10.32.0.0/26; requested more from h2"]
     cluster.settle()
-    # The second host had 32 to 63; it gives the upper half of the usable ones, and the unusable end with it.
+    # The second host owned .32 to .63. It grants the upper half of the usable addresses, and the broadcast address.
     assert one.reply(request) == "10.32.0.47/26"
     assert two.owns() == [(address_of("10.32.0.32"), address_of("10.32.0.47"))]
     cluster.check_safety()
 
 
-def test_the_receiver_claims_a_grant_and_the_grantor_records_it_for_ever() -> None:
+def test_grant_is_recorded_by_the_grantor_and_claimed_by_the_receiver() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     fill(one, 32)
@@ -271,7 +271,7 @@ def test_the_receiver_claims_a_grant_and_the_grantor_records_it_for_ever() -> No
     assert any(claim.epoch > 1 and claim.lo <= by_giver[0].lo < claim.hi for claim in by_receiver)
 
 
-def test_two_requests_bring_one_grant() -> None:
+def test_duplicate_space_request_results_in_one_grant() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     ask = SpaceAsk(address_of("10.32.0.1"), address_of("10.32.0.63"), False)
@@ -281,7 +281,7 @@ def test_two_requests_bring_one_grant() -> None:
     assert cluster.packets == []
 
 
-def test_after_a_refusal_the_next_owner_is_asked() -> None:
+def test_refused_space_request_is_sent_to_the_next_owner() -> None:
     cluster = Cluster(3)
     one, two, three = cluster.hosts
     fill(one, 31)
@@ -296,7 +296,7 @@ def test_after_a_refusal_the_next_owner_is_asked() -> None:
     assert [packet.destination for packet in cluster.packets] == [three.name]
 
 
-def test_after_silence_the_next_owner_is_asked() -> None:
+def test_timed_out_space_request_is_sent_to_the_next_owner() -> None:
     cluster = Cluster(3)
     one, _, three = cluster.hosts
     fill(one, 31)
@@ -307,7 +307,7 @@ def test_after_silence_the_next_owner_is_asked() -> None:
     assert [packet.destination for packet in cluster.packets] == [three.name]
 
 
-def test_when_nobody_answers_the_status_says_who_and_what_to_do_and_it_tries_again() -> None:
+def test_unreachable_owners_are_reported_with_advice_and_retried() -> None:
     cluster = Cluster(3)
     one, *_ = cluster.hosts
     cluster.settle()
@@ -329,7 +329,7 @@ def test_when_nobody_answers_the_status_says_who_and_what_to_do_and_it_tries_aga
     assert one.reply(request) is not None
 
 
-def test_small_fragments_are_collected_one_after_the_other_without_long_waits() -> None:
+def test_fragmented_free_addresses_are_granted_without_long_delays() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     fill(two, 31)
@@ -352,7 +352,7 @@ def test_grants_are_not_merged_before_the_receiver_has_claimed_them(monkeypatch:
     assert sorted(notes) == [two.name, three.name]
 
 
-def test_full_owners_are_not_asked_again_and_again() -> None:
+def test_allocation_waits_while_all_owners_are_full_and_resumes_after_a_release() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     fill(one, 31)
@@ -378,7 +378,7 @@ def test_a_claim_in_another_peers_range_moves_that_address_only() -> None:
     assert sum(hi - lo for lo, hi in two.owns()) == 31
 
 
-def test_a_claim_of_an_address_in_use_on_another_host_is_refused_with_its_user() -> None:
+def test_claim_of_an_address_in_use_on_another_host_fails_and_names_the_holder() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     two.claim("b", "10.32.0.40/26")
@@ -390,7 +390,7 @@ def test_a_claim_of_an_address_in_use_on_another_host_is_refused_with_its_user()
     )
 
 
-def test_a_claim_fails_in_the_end_if_the_owner_does_not_answer() -> None:
+def test_claim_times_out_if_the_owner_is_unreachable() -> None:
     cluster = Cluster(2)
     one, _ = cluster.hosts
     cluster.settle()
@@ -404,7 +404,7 @@ def test_a_claim_fails_in_the_end_if_the_owner_does_not_answer() -> None:
     )
 
 
-def test_old_grants_are_merged_and_still_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_confirmed_grants_are_merged_and_stay_in_effect(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 1)
     cluster = Cluster(3, mode=SeedMode("seed", (Cluster(1).hosts[0].name,)))
     one, two, three = cluster.hosts
@@ -421,7 +421,7 @@ def test_old_grants_are_merged_and_still_count(monkeypatch: pytest.MonkeyPatch) 
     ]
 
 
-def test_our_own_grant_outweighs_a_claim_of_equal_rank_that_names_us() -> None:
+def test_own_grant_overrides_an_equal_rank_claim_that_names_this_host() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     two.do(lambda: two.allocator.received(one.name, SpaceAsk(*UPPER, False)))
@@ -436,7 +436,7 @@ def test_our_own_grant_outweighs_a_claim_of_equal_rank_that_names_us() -> None:
     assert two.owns() == [(address_of("10.32.0.32"), address_of("10.32.0.47"))]
 
 
-def test_hints_change_rarely() -> None:
+def test_allocations_with_ample_free_space_write_no_free_space_hints() -> None:
     host = one_host("10.32.0.0/22")
     cluster = host.cluster
     cluster.settle()

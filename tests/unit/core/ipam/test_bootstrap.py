@@ -32,20 +32,20 @@ def state(host: Host) -> str:
     return status.state
 
 
-def test_the_universe_is_halved_as_weave_net_does() -> None:
+def test_ip_range_is_divided_by_repeated_halving_as_in_weave_net() -> None:
     names = (PeerName("a"), PeerName("b"), PeerName("c"))
     assert divide(Address(0), Address(100), names) == ((0, 50, "a"), (50, 75, "b"), (75, 100, "c"))
     assert divide(Address(0), Address(2), names) == ((0, 1, "a"), (1, 2, "b"))
     assert divide(Address(0), Address(9), names[:1]) == ((0, 9, "a"),)
 
 
-def test_the_ring_id_depends_on_names_and_universe() -> None:
+def test_ring_id_depends_on_the_peer_names_and_the_ip_range() -> None:
     one, other = universe_of("10.32.0.0/12"), universe_of("10.32.0.0/13")
     ids = [ring_id_of(one, ("a", "b")), ring_id_of(other, ("a", "b")), ring_id_of(one, ("a",))]
     assert len(dict.fromkeys(ids)) == 3
 
 
-def test_a_listed_seed_makes_a_ring_at_once() -> None:
+def test_explicit_seed_list_creates_the_ring_immediately() -> None:
     cluster = Cluster(2)
     request = cluster.hosts[1].allocate("c")
     cluster.hosts[1].commit()
@@ -53,7 +53,7 @@ def test_a_listed_seed_makes_a_ring_at_once() -> None:
     assert state(cluster.hosts[0]) == "ready"
 
 
-def test_nothing_is_decided_before_somebody_needs_it() -> None:
+def test_consensus_does_not_start_before_the_first_allocation() -> None:
     cluster = Cluster(3, mode=SeedMode("consensus", count=3))
     cluster.settle()
     assert [state(host) for host in cluster] == ["idle"] * 3
@@ -72,7 +72,7 @@ def test_a_majority_decides_and_the_other_hosts_learn_it() -> None:
     assert state(cluster.hosts[2]) == "ready"
 
 
-def test_a_minority_waits() -> None:
+def test_minority_partition_waits_for_consensus() -> None:
     cluster = Cluster(3, mode=SeedMode("consensus", count=3))
     cluster.partition(cluster.hosts[0])
     request = cluster.hosts[0].allocate("c")
@@ -95,14 +95,14 @@ def test_rival_proposers_agree_after_a_partition() -> None:
 
 
 def tell(source: Host, destination: Host) -> None:
-    """Let one host receive the stream of another, and nothing else."""
+    """Deliver only the source's own fact stream to the destination."""
     source.commit()
     source.cluster.share(source, destination, source.origin)
     source.cluster.deliver(len(source.cluster.packets) - 1)
     destination.commit()
 
 
-def test_a_value_that_a_quorum_accepted_stays_though_its_proposer_is_gone() -> None:
+def test_value_accepted_by_a_quorum_survives_the_loss_of_its_proposer() -> None:
     cluster = Cluster(3, mode=SeedMode("consensus", count=3))
     cluster.settle()
     first, voter, late = cluster.hosts
@@ -129,7 +129,7 @@ def test_a_value_that_a_quorum_accepted_stays_though_its_proposer_is_gone() -> N
     cluster.check_safety()
 
 
-def test_an_observer_starts_an_agreement_and_has_no_vote() -> None:
+def test_observer_triggers_consensus_but_does_not_vote() -> None:
     cluster = Cluster(2, mode=SeedMode("consensus", count=2))
     observer = cluster.hosts[1]
     observer.config = type(observer.config)(
@@ -143,7 +143,7 @@ def test_an_observer_starts_an_agreement_and_has_no_vote() -> None:
     assert state(cluster.hosts[0]) == "awaiting consensus (quorum: 2, known: 1)"
 
 
-def test_the_quorum_is_fixed_when_a_ring_is_first_needed_and_counts_targets_until_then() -> None:
+def test_default_quorum_counts_targets_added_before_the_first_allocation() -> None:
     cluster = Cluster(1, mode=SeedMode("consensus"))
     host = cluster.hosts[0]
     host.do(host.allocator.facts_changed)
@@ -153,7 +153,7 @@ def test_the_quorum_is_fixed_when_a_ring_is_first_needed_and_counts_targets_unti
     assert state(host) == "awaiting consensus (quorum: 2, known: 1)"
 
 
-def test_a_host_that_needs_no_ring_does_not_take_a_vote_for_a_decision() -> None:
+def test_idle_host_does_not_mistake_a_single_vote_for_a_decision() -> None:
     """Our own quorum may be one while that of the others is three."""
     cluster = Cluster(2, mode=SeedMode("consensus", count=3))
     lonely = cluster.hosts[1]
@@ -180,7 +180,7 @@ def test_a_host_that_has_lost_its_journal_does_not_vote() -> None:
     assert state(first) == "awaiting consensus (quorum: 2, known: 1)"
 
 
-def test_a_claim_under_a_malformed_key_does_no_harm() -> None:
+def test_ring_claim_under_a_malformed_key_does_not_crash_the_allocator() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     two.do(lambda: two.context.write(put("nonsense", RingClaim(0, 1, 0, 0, "", 0, "", 0))))
@@ -188,7 +188,7 @@ def test_a_claim_under_a_malformed_key_does_no_harm() -> None:
     assert one.allocator.describe() is not None
 
 
-def test_a_request_for_a_ring_is_withdrawn_when_there_is_one() -> None:
+def test_seed_proposals_are_deleted_once_the_ring_exists() -> None:
     cluster = Cluster(2, mode=SeedMode("consensus", count=2))
     for host in cluster:
         host.do(lambda host=host: host.requests.allocate(cluster.new_request(), Allocate("c", "")))
@@ -197,7 +197,7 @@ def test_a_request_for_a_ring_is_withdrawn_when_there_is_one() -> None:
         assert host.context.facts.get(host.name, proposal_key(host.config.universe), SeedProposal) is None
 
 
-def test_an_elector_that_becomes_an_observer_still_requests_a_ring() -> None:
+def test_voter_relaunched_as_an_observer_still_gets_a_ring() -> None:
     cluster = Cluster(3, mode=SeedMode("consensus", count=3))
     cluster.partition(cluster.hosts[0])
     first = cluster.hosts[0]
@@ -212,7 +212,7 @@ def test_an_elector_that_becomes_an_observer_still_requests_a_ring() -> None:
     assert first.reply(request) is not None
 
 
-def test_names_that_come_too_late_are_ignored_with_a_warning() -> None:
+def test_seed_list_is_ignored_with_a_warning_if_the_range_is_already_divided() -> None:
     universe = config().universe
     assert universe is not None
     before = put(decided_key(universe), SeedAccepted(0, ME, (ME,)))
@@ -228,7 +228,7 @@ def test_names_that_come_too_late_are_ignored_with_a_warning() -> None:
 
 
 def many() -> Cluster:
-    """Return twelve hosts that count as many, and all know the decision when they start."""
+    """Return a large network of twelve hosts, all of which know the initial division at startup."""
     cluster = Cluster(12)
     for host in cluster:
         host.config = replace(host.config, full_mesh_max=8)
@@ -240,14 +240,14 @@ def copies(cluster: Cluster) -> list[int]:
     return [number for number, host in enumerate(cluster, 1) if host.context.facts.of(host.name, SeedAccepted)]
 
 
-def test_of_many_hosts_that_start_at_once_five_write_the_decision_down() -> None:
+def test_only_five_hosts_of_a_large_network_store_the_seed_decision() -> None:
     cluster = many()
     assert copies(cluster) == [1, 2, 3, 4, 5]
     cluster.settle()
     assert copies(cluster) == [1, 2, 3, 4, 5]
 
 
-def test_others_write_it_down_while_these_are_away_and_delete_it_afterwards() -> None:
+def test_other_hosts_store_the_seed_decision_while_the_five_are_unreachable() -> None:
     cluster = many()
     cluster.partition(*cluster.hosts[:5])
     cluster.settle()

@@ -7,7 +7,7 @@ from tests.laws.ipam_cluster import Cluster, Host
 
 
 def did(host: Host, request: int) -> str | None:
-    """Return the answer to a request when the hosts have settled."""
+    """Return the response to a request after the hosts have converged."""
     host.cluster.settle(5_000)
     return host.reply(request)
 
@@ -53,12 +53,12 @@ def test_a_request_gets_addresses_of_both_families_or_none() -> None:
     assert did(host, waits) == "10.32.0.1/26 fd00::1/126"
 
 
-def test_a_range_of_two_families_is_divided_and_granted_by_family() -> None:
+def test_dual_stack_range_is_divided_and_granted_per_family() -> None:
     cluster = Cluster(2, "10.32.0.0/26,fd00::/64")
     two = cluster.hosts[1]
     cluster.settle()
     assert did(two, two.allocate("a", "fd00::/64")) == "fd00::8000:0:0:0/64", "the lowest of the upper half"
-    # What is wanted of the other's half is handed over, whichever family.
+    # A claim in the other host's half triggers a grant, for IPv6 as for IPv4.
     assert did(two, two.claim("b", "fd00::9/64")) == ""
     assert lookup(two, "b") == "fd00::9/64"
     status = two.allocator.describe()

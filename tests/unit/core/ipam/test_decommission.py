@@ -28,7 +28,7 @@ def three() -> tuple[Cluster, Host, Host, Host]:
     return (cluster, *cluster.hosts)
 
 
-def test_a_host_that_is_reset_hands_everything_to_the_lowest_name_and_waits_for_its_claim() -> None:
+def test_reset_transfers_all_blocks_to_the_lowest_peer_and_awaits_confirmation() -> None:
     cluster, one, two, last = three()
     last.allocate("c")
     request = leave(last)
@@ -49,7 +49,7 @@ def silence(last: Host) -> None:
     last.fire("ipam/leave")
 
 
-def test_when_a_successor_is_silent_the_next_one_is_tried() -> None:
+def test_reset_tries_the_next_successor_after_a_timeout() -> None:
     cluster, one, two, last = three()
     last.allocate("c")
     request = leave(last)
@@ -66,7 +66,7 @@ def test_when_a_successor_is_silent_the_next_one_is_tried() -> None:
     assert shares(one) == [("h1", 33), ("h2", 31)], "and hears of it from the successor"
 
 
-def test_a_reset_does_not_wait_for_successors_for_ever() -> None:
+def test_reset_fails_with_advice_if_no_successor_confirms() -> None:
     _, _, _, last = three()
     request = leave(last)
     silence(last)
@@ -112,7 +112,7 @@ def test_addresses_of_containers_are_not_granted_while_the_reset_can_be_cancelle
     cluster.check_holders()
 
 
-def test_the_next_incarnation_finds_no_facts_about_containers() -> None:
+def test_reset_leaves_no_leases_or_attachments_for_the_next_incarnation() -> None:
     cluster, one, _, last = three()
     last.allocate("c")
     last.do(lambda: last.context.write(put("att/c/ethwe", AttachmentRecord("", (), "/n", False, "attach", 0))))
@@ -125,7 +125,7 @@ def test_the_next_incarnation_finds_no_facts_about_containers() -> None:
     assert shares(one) == [("h1", 48), ("h2", 16)]
 
 
-def test_a_host_without_a_ring_deletes_its_leases_too() -> None:
+def test_reset_of_a_host_without_a_ring_deletes_its_attachments() -> None:
     cluster = Cluster(1, mode=SeedMode("consensus", count=3))
     (host,) = cluster.hosts
     host.do(
@@ -137,13 +137,13 @@ def test_a_host_without_a_ring_deletes_its_leases_too() -> None:
     assert list(host.context.facts.of(host.name, AttachmentRecord)) == []
 
 
-def test_one_reset_at_a_time() -> None:
+def test_second_concurrent_reset_is_rejected() -> None:
     _, _, _, last = three()
     leave(last)
     assert last.reply(leave(last)) == "! a reset of this host is already in progress"
 
 
-def test_the_only_host_needs_no_successor() -> None:
+def test_reset_fails_and_keeps_the_blocks_if_no_peer_is_reachable() -> None:
     cluster, _, _, last = three()
     cluster.partition(last)
     reply = last.reply(leave(last))

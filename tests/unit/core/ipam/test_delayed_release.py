@@ -32,7 +32,7 @@ def lookup(host: Host, ident: str) -> str | None:
 
 
 def attach(host: Host, ident: str, *, is_recorded: bool) -> None:
-    """Give an ident an address as attaching does, and say that it has an interface, unless the agent dies before."""
+    """Allocate an address as an attach does; without `is_recorded`, the agent dies before saving the attachment."""
 
     def gone_on(result: tuple[Cidr, ...] | str) -> None:
         assert not isinstance(result, str)
@@ -47,13 +47,13 @@ def attach(host: Host, ident: str, *, is_recorded: bool) -> None:
 
 
 def end(host: Host, ident: str) -> None:
-    """Let a container end; the facts about its interfaces are deleted at once."""
+    """Simulate a container exit, which deletes its attachment immediately."""
     host.do(lambda: host.context.write(gone(attachment_key(ident, "ethwe"), AttachmentRecord)))
     host.do(lambda: host.allocator.container_gone(ContainerGone(ident)))
     host.commit()
 
 
-def test_an_address_for_an_interface_that_was_never_made_is_released() -> None:
+def test_address_of_an_attach_interrupted_by_a_crash_is_released() -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
     attach(host, "b", is_recorded=False)
@@ -65,7 +65,7 @@ def test_an_address_for_an_interface_that_was_never_made_is_released() -> None:
     assert (lookup(host, "a"), lookup(host, "b"), lookup(host, "c")) == ("10.32.0.1/26", "", "10.32.0.3/26")
 
 
-def test_the_release_of_addresses_is_delayed_anew_after_a_restart_of_the_agent() -> None:
+def test_release_delay_starts_again_after_an_agent_restart() -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
     host.claim("a", "10.32.0.9/26")
@@ -76,7 +76,7 @@ def test_the_release_of_addresses_is_delayed_anew_after_a_restart_of_the_agent()
     assert lookup(host, "a") == ""
 
 
-def test_a_container_that_comes_back_after_a_restart_of_the_agent_keeps_its_address() -> None:
+def test_container_reattached_after_an_agent_restart_keeps_its_address() -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
     end(host, "a")
@@ -88,7 +88,7 @@ def test_a_container_that_comes_back_after_a_restart_of_the_agent_keeps_its_addr
     assert host.pending_releases == {}
 
 
-def test_an_address_that_was_requested_again_is_not_released_with_the_interface() -> None:
+def test_explicit_allocation_keeps_the_address_of_an_interrupted_attach() -> None:
     host = one_host()
     attach(host, "a", is_recorded=False)
     assert answer(host, host.allocate("a")) == "10.32.0.1/26"
@@ -96,7 +96,7 @@ def test_an_address_that_was_requested_again_is_not_released_with_the_interface(
     assert host.pending_releases == {}
 
 
-def test_addresses_are_kept_while_their_container_is_being_attached_again() -> None:
+def test_release_is_postponed_while_a_new_request_for_the_container_is_pending() -> None:
     host = one_host()
     attach(host, "a", is_recorded=False)
     host.crash()
@@ -109,7 +109,7 @@ def test_addresses_are_kept_while_their_container_is_being_attached_again() -> N
     assert (host.pending_releases, answer(host, request)) == ({}, "10.32.0.1/26")
 
 
-def test_addresses_on_no_interface_are_shown_and_released_on_demand() -> None:
+def test_idle_leases_are_listed_and_can_be_released_on_demand() -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
     host.claim("a", "10.32.0.9/26")
@@ -130,7 +130,7 @@ def test_addresses_on_no_interface_are_shown_and_released_on_demand() -> None:
 
 
 @pytest.mark.parametrize("ranges", ["", "10.99.0.0/26"])
-def test_addresses_left_behind_are_released_with_another_range_or_none(ranges: str) -> None:
+def test_delayed_release_works_after_the_ip_range_is_changed_or_removed(ranges: str) -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
     end(host, "a")
@@ -149,7 +149,7 @@ def docker_seen(host: Host, *named: str, is_answering: bool = True) -> None:
 
 
 @pytest.mark.parametrize("asker", [0, 1], ids=["same host", "other host"])
-def test_an_address_that_only_an_ended_container_holds_goes_to_whoever_names_it(asker: int) -> None:
+def test_address_reserved_for_an_exited_container_can_be_claimed(asker: int) -> None:
     cluster = Cluster(2, "10.32.0.0/26")
     host, other = cluster.hosts[0], cluster.hosts[asker]
     attach(host, "old", is_recorded=True)
@@ -163,7 +163,7 @@ def test_an_address_that_only_an_ended_container_holds_goes_to_whoever_names_it(
     assert (lookup(host, "old"), lookup(other, "new")) == ("", "10.32.0.1/26")
 
 
-def test_a_container_that_is_back_keeps_its_address_before_its_interface_is_recorded() -> None:
+def test_restarted_container_keeps_its_address_before_its_attachment_is_saved() -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
     end(host, "a")
@@ -171,7 +171,7 @@ def test_a_container_that_is_back_keeps_its_address_before_its_interface_is_reco
     assert "already owned by a" in str(answer(host, host.claim("b", "10.32.0.1/26")))
 
 
-def test_the_delay_of_docker_s_containers_counts_from_when_docker_answers() -> None:
+def test_release_of_docker_containers_is_postponed_while_docker_is_unreachable() -> None:
     host, container = one_host(), "ab" * 32
     for ident in (container, "namespace"):
         attach(host, ident, is_recorded=True)
@@ -186,7 +186,7 @@ def test_the_delay_of_docker_s_containers_counts_from_when_docker_answers() -> N
 
 
 @pytest.mark.parametrize("asker", [0, 1], ids=["same host", "other host"])
-def test_an_address_that_a_stopped_container_asks_for_is_given_to_others_last(asker: int) -> None:
+def test_static_address_of_a_stopped_container_is_allocated_last(asker: int) -> None:
     cluster = Cluster(2, "10.32.0.0/29")
     docker_seen(cluster.hosts[0], "10.32.0.2")
     host, given = cluster.hosts[asker], []

@@ -1,4 +1,4 @@
-"""An address in use by a foreign device is skipped, and a claim of it is refused."""
+"""Tests that allocation skips an address that a foreign device uses, and that a claim of it is rejected."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def foreign_addresses(host: Host) -> tuple[str, ...]:
     return status.foreign_addresses
 
 
-def test_an_address_in_use_by_a_device_is_skipped_and_shown() -> None:
+def test_foreign_address_is_skipped_and_reported_until_it_expires() -> None:
     host = one_host()
     host.strangers[FIRST] = STRANGER
     assert answer(host, host.allocate("a")) == "10.32.0.2/26"
@@ -82,7 +82,7 @@ def test_an_address_under_probe_is_not_assigned_to_others() -> None:
     assert answer(host, second) == "10.32.0.2/26"
 
 
-def test_a_cancelled_request_leaves_nothing_reserved() -> None:
+def test_allocation_cancelled_during_a_probe_leaves_no_reservation() -> None:
     host = one_host()
     host.is_network_slow = True
     request = host.allocate("a")
@@ -100,7 +100,7 @@ def test_an_existing_lease_is_not_probed_again() -> None:
     assert answer(host, host.allocate("a")) == "10.32.0.1/26"
 
 
-def test_a_late_answer_is_shown_with_the_container_that_has_the_address() -> None:
+def test_late_probe_reply_is_reported_as_a_conflict_with_the_container() -> None:
     host = one_host()
     host.allocate("a")
     host.do(lambda: host.allocator.probed(AddressesProbed(1, ((FIRST, STRANGER),))))
@@ -110,7 +110,7 @@ def test_a_late_answer_is_shown_with_the_container_that_has_the_address() -> Non
     )
 
 
-def test_a_device_that_answers_for_all_addresses_is_named_and_nothing_is_assigned() -> None:
+def test_allocation_fails_naming_a_device_that_answers_every_probe() -> None:
     host = one_host("10.32.0.0/22")
     host.strangers.update((Address(FIRST + number), STRANGER) for number in range(1000))
     reply = host.reply(host.allocate("a"))

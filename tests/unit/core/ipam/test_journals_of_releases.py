@@ -22,7 +22,7 @@ def test_leases_are_stored_as_in_0_1_0() -> None:
 
 
 @pytest.mark.parametrize("number", range(len(LIVES)))
-def test_a_journal_of_0_1_0_tells_which_addresses_to_release(number: int) -> None:
+def test_only_stale_leases_in_a_0_1_0_journal_are_released(number: int) -> None:
     host, _ = live()
     host.incarnation, host.disk = 9, Store()
     changes = [Change(key, NAMES[AddressRecord], bytes.fromhex(body)) for key, body in LIVES[number]]

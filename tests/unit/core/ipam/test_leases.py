@@ -28,7 +28,7 @@ def seen(held: Leases) -> tuple[object, ...]:
     return held.items(), held.between(3, 9), at, tuple(held.of(ident) for ident in IDENTS)
 
 
-def test_leases_updated_step_by_step_equal_those_read_from_the_facts() -> None:
+def test_incrementally_updated_leases_equal_those_rebuilt_from_facts() -> None:
     where, entropy = context(), random.Random(7)
     held = Leases(where)
     for _ in range(300):
@@ -43,7 +43,7 @@ def test_leases_updated_step_by_step_equal_those_read_from_the_facts() -> None:
         assert seen(held) == seen(Leases(where))
 
 
-def test_with_two_facts_about_one_address_the_facts_are_read_again() -> None:
+def test_dropping_one_of_two_leases_for_an_address_reveals_the_other() -> None:
     where = context()
     where.write(put(address_key("c2", Address(5)), AddressRecord(5, 120, reason_of("allocate"), 0)))
     where.write(put(address_key("c1", Address(5)), AddressRecord(5, 120, reason_of("allocate"), 0)))
@@ -54,7 +54,7 @@ def test_with_two_facts_about_one_address_the_facts_are_read_again() -> None:
     assert seen(held) == seen(Leases(where))
 
 
-def test_the_leases_of_other_hosts_are_not_ours() -> None:
+def test_leases_of_other_hosts_are_not_listed_as_local() -> None:
     where = context()
     held = Leases(where)
     held.take("c1", Cidr(Address(5), 120), reason_of("claim"))
@@ -63,7 +63,7 @@ def test_the_leases_of_other_hosts_are_not_ours() -> None:
     assert held.items() == ((Address(5), "c1"),)
 
 
-def test_a_lease_keeps_its_first_time_and_reason() -> None:
+def test_repeated_lease_keeps_its_original_timestamp_and_reason() -> None:
     where = context()
     where.at = Instant(0, 1_000)
     held = Leases(where)

@@ -10,7 +10,7 @@ from crdt.fact import Fact, Origin
 from tests.laws.ipam_cluster import Cluster
 
 
-def test_our_own_grant_counts_though_others_say_the_range_is_ours() -> None:
+def test_granted_block_is_not_used_even_if_a_peer_assigns_it_to_this_host() -> None:
     cluster = Cluster(2)
     cluster.settle()
     one, two = cluster.hosts
@@ -27,7 +27,7 @@ def test_our_own_grant_counts_though_others_say_the_range_is_ours() -> None:
     assert one.context.marks["ipam.note-denies"] == 1
 
 
-def test_a_claim_keeps_the_time_at_which_it_was_first_made() -> None:
+def test_merged_adjacent_grants_keep_the_oldest_timestamp() -> None:
     cluster = Cluster(2)
     cluster.settle()
     one, two = cluster.hosts

@@ -20,7 +20,7 @@ def test_nicknames_are_used_while_they_are_unique() -> None:
     assert labels.of("7e:00:00:00:00:01") == "7e:00:00:00:00:01", "never heard of"
 
 
-def test_a_sentence_names_a_few_and_a_command_all() -> None:
+def test_long_peer_lists_are_truncated_in_messages_and_suggested_commands() -> None:
     labels = PeerLabels(Cluster(1).hosts[0].context)
     names = tuple(f"7e:00:00:00:00:{index:02x}" for index in range(TYPED_MAX + 1))
     assert labels.listed(names[:2]) == f"{names[0]}, {names[1]}"

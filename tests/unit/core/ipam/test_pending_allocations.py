@@ -22,7 +22,7 @@ def hear(host: Host, other: Host, change: Change) -> None:
     host.context.learn(other.context.store.delta_for(other.context.facts.me, 0))
 
 
-def test_an_address_granted_by_a_peer_under_removal_has_no_owner_and_the_delay_says_why() -> None:
+def test_pending_claim_explains_that_a_fenced_peers_grant_has_no_owner() -> None:
     cluster = Cluster(3)
     one, two, last = cluster.hosts
     cluster.settle()

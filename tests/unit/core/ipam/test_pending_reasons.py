@@ -8,11 +8,11 @@ from core.ipam.pending_reasons import RANGE_FULL_HINT, Obstacle, obstacle_of
 
 
 @pytest.mark.parametrize("obstacle", Obstacle)
-def test_a_report_tells_the_obstacle_in_whatever_words(obstacle: Obstacle) -> None:
+def test_obstacle_code_is_used_regardless_of_the_message_text(obstacle: Obstacle) -> None:
     assert obstacle_of(obstacle.value, "any words") is obstacle
 
 
-def test_the_report_of_0_1_0_has_only_words() -> None:
+def test_obstacle_is_inferred_from_the_message_text_of_0_1_0() -> None:
     assert (
         obstacle_of(None, f"no free address in 10.2.0.0/30: 1 other owner, none has any: {RANGE_FULL_HINT}")
         is Obstacle.FULL
@@ -20,9 +20,9 @@ def test_the_report_of_0_1_0_has_only_words() -> None:
     assert obstacle_of(None, "h7 was asked for some") is Obstacle.NONE
 
 
-def test_an_obstacle_that_only_later_versions_know_is_no_reason_to_give_up() -> None:
+def test_unknown_obstacle_code_is_treated_as_no_obstacle() -> None:
     assert obstacle_of("eclipsed", RANGE_FULL_HINT) is Obstacle.NONE
 
 
-def test_the_hint_is_the_one_that_a_proxy_of_0_1_0_looks_for() -> None:
+def test_range_full_hint_matches_the_text_that_the_0_1_0_proxy_expects() -> None:
     assert RANGE_FULL_HINT == "free some or use another subnet"

@@ -48,7 +48,7 @@ SAID: dict[str, Body] = {
 }
 
 
-def test_every_kind_of_fact_to_adopt_is_found_in_an_previous_incarnation() -> None:
+def test_every_adoptable_fact_type_is_recovered_from_a_previous_incarnation() -> None:
     assert {type(body) for body in SAID.values()} >= set(ADOPTED.__args__)
     host = Cluster(1).hosts[0]
     origin, store = host.origin, Store()

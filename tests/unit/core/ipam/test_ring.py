@@ -21,7 +21,7 @@ def view(*claims: tuple[PeerName, RingClaim]) -> RingView:
     return RingView(DIVISION, claims)
 
 
-def test_without_claims_the_initial_division_counts() -> None:
+def test_ownership_without_claims_follows_the_initial_division() -> None:
     ring = view()
     assert ring.shares() == {A: 50, B: 50}
     assert ring.owner_at(Address(49)) == A
@@ -58,7 +58,7 @@ def test_a_merged_grant_has_no_owner_and_makes_no_conflict() -> None:
     assert ring.owners(Address(0), Address(100)) == (B,)
 
 
-def test_a_range_without_a_hint_counts_as_free() -> None:
+def test_block_without_a_free_space_hint_counts_as_free() -> None:
     ring = view((A, claim(0, 20, (0, 1, A), free=2)), (A, claim(20, 30, (0, 1, A), free=-1)))
     assert ring.free_hint(A, Address(0), Address(100)) == 4 + 0 + 20
     assert ring.free_hint(A, Address(20), Address(30)) == 0
@@ -66,12 +66,12 @@ def test_a_range_without_a_hint_counts_as_free() -> None:
     assert ring.free_hint(C, Address(0), Address(100)) == 0
 
 
-def test_a_hint_for_a_range_that_has_another_owner_does_not_count() -> None:
+def test_free_space_hint_of_a_former_owner_is_ignored() -> None:
     ring = view((A, claim(0, 50, (0, 1, A), free=5)), (B, claim(0, 50, (1, 2, B), free=5)))
     assert ring.free_hint(A, Address(0), Address(100)) == 0
 
 
-def test_claims_outside_the_universe_and_malformed_ones_are_ignored() -> None:
+def test_out_of_range_and_malformed_claims_fail_validation() -> None:
     universe = universe_of("10.32.0.0/24,fd00::/118")
     part, other = universe.parts
     good = RingClaim(part.lo, part.hi, 0, 1, "a", 0, "", 0)

@@ -1,4 +1,4 @@
-"""Hosts that were launched with different ranges, or with different divisions of one range."""
+"""Tests hosts that were launched with different IP ranges, or with different initial divisions of one range."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ EVERYTHING = hosts_of(subnet_of("10.32.0.0/26"))
 
 
 def launch(host: Host, *, universe: str | None = "10.32.0.0/26", names: tuple[PeerName, ...] = ()) -> None:
-    """Launch a host again with its disk."""
+    """Relaunch a host, keeping its disk."""
     seed = SeedMode("seed", names) if names else host.config.seed
     host.config = replace(host.config, universe=universe and universe_of(universe), seed=seed)
     host.boot()
@@ -63,7 +63,7 @@ def leave(host: Host) -> int:
     return request
 
 
-def test_hosts_that_agree_publish_it_once_and_raise_no_alarm() -> None:
+def test_hosts_in_one_ring_publish_the_same_membership_and_raise_no_alarm() -> None:
     cluster = Cluster(2)
     cluster.settle()
     one, two = cluster.hosts
@@ -72,7 +72,7 @@ def test_hosts_that_agree_publish_it_once_and_raise_no_alarm() -> None:
     assert alarms(one) == ()
 
 
-def test_the_alarm_names_all_sides_what_differs_and_what_to_do() -> None:
+def test_split_ring_alarm_lists_each_side_the_differing_option_and_the_fix() -> None:
     _, (one, two, three) = apart(3)
     (alarm,) = alarms(one)
     assert alarm == (
@@ -84,7 +84,7 @@ def test_the_alarm_names_all_sides_what_differs_and_what_to_do() -> None:
     assert alarms(two) == alarms(three) == (alarm,)
 
 
-def test_another_range_raises_an_alarm_before_either_is_divided() -> None:
+def test_mismatched_ip_ranges_raise_an_alarm_before_a_ring_exists() -> None:
     cluster = Cluster(2, mode=SeedMode("consensus", count=2))
     one, two = cluster.hosts
     two.disk = Store()
@@ -123,7 +123,7 @@ def test_hosts_of_another_ring_are_granted_nothing() -> None:
     assert one.context.facts.version(RingClaim) == before
 
 
-def test_a_request_that_names_another_ring_is_refused_before_the_facts_have_come() -> None:
+def test_space_request_with_another_ring_id_gets_no_grant() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     before = one.context.facts.version(RingClaim)
@@ -145,7 +145,7 @@ def test_an_address_in_use_in_another_ring_is_not_assigned() -> None:
     cluster.check_holders()
 
 
-def test_an_address_used_twice_is_shown_with_the_reason() -> None:
+def test_duplicate_address_across_rings_is_reported_with_its_cause() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     two.disk = Store()
@@ -164,7 +164,7 @@ def test_an_address_used_twice_is_shown_with_the_reason() -> None:
         )
 
 
-def test_a_successor_is_of_our_own_ring() -> None:
+def test_reset_does_not_transfer_blocks_to_a_host_of_another_ring() -> None:
     cluster, (_, two, three) = apart(3)
     request = leave(two)
     cluster.settle()
@@ -172,7 +172,7 @@ def test_a_successor_is_of_our_own_ring() -> None:
     assert three.owns() == [(address_of("10.32.0.0"), address_of("10.32.0.64"))], "as before"
 
 
-def test_the_last_host_of_a_ring_needs_no_successor_but_time_for_its_last_facts() -> None:
+def test_last_host_of_a_ring_resets_without_a_successor_after_a_gossip_delay() -> None:
     cluster, (one, two) = apart()
     request = leave(two)
     cluster.exchange()
@@ -183,7 +183,7 @@ def test_the_last_host_of_a_ring_needs_no_successor_but_time_for_its_last_facts(
     assert one.context.facts.get(two.name, decided_key(two.config.universe), SeedAccepted) is None
 
 
-def test_a_host_whose_reset_is_cancelled_stays_in_its_ring() -> None:
+def test_host_stays_in_its_ring_when_its_reset_times_out() -> None:
     cluster = Cluster(3)
     cluster.settle()
     last = cluster.hosts[-1]
@@ -202,7 +202,7 @@ def test_a_host_whose_reset_is_cancelled_stays_in_its_ring() -> None:
     assert last.context.facts.get(last.name, decided_key(last.config.universe), SeedAccepted) is not None
 
 
-def test_a_host_that_moves_to_another_range_and_back_loses_nothing() -> None:
+def test_host_keeps_its_blocks_after_switching_to_another_range_and_back() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     fill(one, 31)
@@ -221,7 +221,7 @@ def test_a_host_that_moves_to_another_range_and_back_loses_nothing() -> None:
 
 
 def forget(host: Host) -> None:
-    """Lose the disk, and let the new incarnation adopt the old one."""
+    """Wipe the disk, and have the new incarnation adopt the facts of the old one."""
     host.wipe()
     host.cluster.exchange()
     host.in_sync = True
@@ -236,7 +236,7 @@ def forget(host: Host) -> None:
     host.cluster.settle()
 
 
-def test_claims_of_another_ring_survive_the_loss_of_the_disk_there() -> None:
+def test_claims_survive_disk_loss_while_the_host_uses_another_range() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     fill(two, 31)
@@ -287,7 +287,7 @@ def test_a_host_without_a_ring_joins_the_largest_one() -> None:
     assert ring(last) == ring(two) == ring(three) != ring(one)
 
 
-def test_a_host_returns_to_its_ring_after_the_loss_of_its_disk_but_joins_the_largest_after_a_reset() -> None:
+def test_host_rejoins_its_ring_after_disk_loss_but_the_largest_after_a_reset() -> None:
     cluster, (one, two, *_) = two_rings()
     cluster.settle()
     former = ring(one)
@@ -301,7 +301,7 @@ def test_a_host_returns_to_its_ring_after_the_loss_of_its_disk_but_joins_the_lar
     assert alarms(one) == alarms(two) == ()
 
 
-def test_names_given_at_launch_take_precedence_over_an_earlier_decision() -> None:
+def test_seed_list_takes_precedence_over_a_previous_incarnations_decision() -> None:
     cluster, (one, two) = apart()
     names = (one.name, two.name)
     two.config = replace(two.config, seed=SeedMode("seed", names))
@@ -310,7 +310,7 @@ def test_names_given_at_launch_take_precedence_over_an_earlier_decision() -> Non
     cluster.check_holders()
 
 
-def test_a_host_that_stopped_allocating_is_on_no_side_and_is_not_asked() -> None:
+def test_host_with_ipam_disabled_raises_no_split_alarm_and_is_not_asked_for_space() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     cluster.settle()
@@ -325,7 +325,7 @@ def test_a_host_that_stopped_allocating_is_on_no_side_and_is_not_asked() -> None
     )
 
 
-def test_removed_peers_are_on_no_side() -> None:
+def test_removing_the_peer_of_another_ring_clears_the_split_alarm() -> None:
     cluster, (one, _, three) = apart(3)
     three.is_up = False
     request = cluster.new_request()
@@ -335,7 +335,7 @@ def test_removed_peers_are_on_no_side() -> None:
     assert alarms(one) == ()
 
 
-def test_a_decision_about_another_range_does_not_count_for_ours() -> None:
+def test_seed_decision_for_another_ip_range_is_ignored() -> None:
     """A network with another range is connected before ours has a ring."""
     cluster = Cluster(2, mode=SeedMode("consensus", count=1))
     stranger, host = cluster.hosts
@@ -346,7 +346,7 @@ def test_a_decision_about_another_range_does_not_count_for_ours() -> None:
     assert host.reply(request) == "10.32.0.1/26"
 
 
-def test_a_host_that_gets_its_old_range_back_finds_its_votes() -> None:
+def test_host_rejoins_its_consensus_ring_when_its_old_range_is_restored() -> None:
     cluster = Cluster(2, mode=SeedMode("consensus", count=2))
     one = cluster.hosts[0]
     first = one.allocate("c")
@@ -363,7 +363,7 @@ def test_a_host_that_gets_its_old_range_back_finds_its_votes() -> None:
 
 
 def test_an_address_that_a_host_brought_from_another_ring_is_not_assigned_again() -> None:
-    """It returns to our ring with a container that keeps an address of a smaller range within ours."""
+    """The host rejoins our ring with a container whose address came from a smaller range inside ours."""
     cluster = Cluster(2)
     one, two = cluster.hosts
     names = (one.name, two.name)
@@ -380,7 +380,7 @@ def test_an_address_that_a_host_brought_from_another_ring_is_not_assigned_again(
     assert one.reply(request) == "10.32.0.2/26"
 
 
-def test_a_container_that_returns_before_the_new_ring_is_known_keeps_no_address_of_another_owner() -> None:
+def test_container_restarted_during_a_ring_change_gets_a_locally_owned_address() -> None:
     cluster = Cluster(2)
     one, two = cluster.hosts
     request = one.allocate("web")

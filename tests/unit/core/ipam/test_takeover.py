@@ -53,7 +53,7 @@ def test_several_peers_are_removed_at_once_by_name_or_nickname() -> None:
     assert cluster.now_ms > 0
 
 
-def test_peers_that_cannot_be_removed_are_refused_and_nothing_changes() -> None:
+def test_rmpeer_rejects_this_host_and_connected_or_unknown_peers() -> None:
     _, one, two, dead = three()
     dead.is_up = False
     for name, why in (
@@ -68,7 +68,7 @@ def test_peers_that_cannot_be_removed_are_refused_and_nothing_changes() -> None:
     assert two.is_up
 
 
-def test_a_removed_peer_that_comes_back_stops_assigning_and_its_leases_are_not_assigned_again() -> None:
+def test_returning_removed_peer_loses_its_blocks_but_its_leases_are_not_reused() -> None:
     cluster, one, _, dead = three()
     dead.allocate("old")
     cluster.settle()
@@ -111,7 +111,7 @@ def test_addresses_of_removed_peers_can_be_assigned_again() -> None:
     assert one.reply(request) == ""
 
 
-def test_no_peer_is_removed_before_all_hosts_have_answered() -> None:
+def test_rmpeer_fails_unless_all_other_hosts_respond() -> None:
     cluster, one, two, dead = three()
     dead.is_up = False
     cluster.partition(two)
@@ -144,7 +144,7 @@ def test_the_last_grant_of_a_dead_peer_stays_with_its_receiver() -> None:
     cluster.check_safety()
 
 
-def test_a_grant_that_arrives_after_the_fence_has_no_owner_until_the_takeover_is_over() -> None:
+def test_grant_arriving_after_the_fence_cannot_be_used_by_its_receiver() -> None:
     cluster, one, two, dead = three()
     for index in range(16):
         two.allocate(f"c{index}")
@@ -185,7 +185,7 @@ def test_two_hosts_that_remove_one_peer_do_not_both_succeed() -> None:
     cluster.check_safety()
 
 
-def test_two_hosts_that_remove_each_other_and_a_third_one_finish() -> None:
+def test_hosts_that_remove_each_other_leave_no_takeover_or_fence_records() -> None:
     cluster = Cluster(4)
     cluster.settle()
     one, two, three_, dead = cluster.hosts
@@ -202,7 +202,7 @@ def test_two_hosts_that_remove_each_other_and_a_third_one_finish() -> None:
     assert list(three_.context.facts.all(FenceRecord)) == []
 
 
-def test_a_target_that_comes_back_in_time_keeps_everything() -> None:
+def test_takeover_is_aborted_if_the_peer_reconnects() -> None:
     cluster, one, two, dead = three()
     dead.is_up = False
     cluster.partition(two)
@@ -214,7 +214,7 @@ def test_a_target_that_comes_back_in_time_keeps_everything() -> None:
     assert shares(one) == [("h1", 32), ("h2", 16), ("h3", 16)]
 
 
-def test_a_target_that_has_registered_as_a_new_node_keeps_everything() -> None:
+def test_takeover_is_aborted_if_the_peer_registers_as_a_new_node() -> None:
     cluster, one, two, dead = three()
 
     def registers(uid: str) -> None:
@@ -234,8 +234,8 @@ def test_a_target_that_has_registered_as_a_new_node_keeps_everything() -> None:
     assert one.context.marks["takeover.node-came-back"] == 1
 
 
-def test_a_target_that_only_seems_to_be_back_is_removed() -> None:
-    """A neighbour that was cut off sends old facts about its links first, and new ones a moment later."""
+def test_takeover_continues_if_stale_gossip_briefly_shows_the_peer_as_reachable() -> None:
+    """A previously partitioned neighbour first sends stale link facts, and current ones a moment later."""
     cluster, one, two, dead = three()
     dead.is_up = False
     cluster.partition(two)
@@ -250,7 +250,7 @@ def test_a_target_that_only_seems_to_be_back_is_removed() -> None:
     assert one.reply(request) == "16 IPs taken over from h3"
 
 
-def test_no_target_is_removed_while_it_seems_to_be_back() -> None:
+def test_forced_takeover_does_not_complete_while_the_peer_appears_reachable() -> None:
     cluster, one, two, dead = three()
     dead.is_up = False
     request = ask_to_remove(one, "h3", force=True)
@@ -268,7 +268,7 @@ def test_no_target_is_removed_while_it_seems_to_be_back() -> None:
     assert reply.startswith("IPs of h3 will be taken over when h2 has answered")
 
 
-def test_a_removal_ends_when_its_client_goes_away() -> None:
+def test_takeover_is_withdrawn_on_client_cancellation_or_agent_restart() -> None:
     cluster, one, two, dead = three()
     dead.is_up = False
     cluster.partition(two)
@@ -283,7 +283,7 @@ def test_a_removal_ends_when_its_client_goes_away() -> None:
     assert list(one.context.facts.all(TakeoverRecord)) == [], "nobody waits for it any more"
 
 
-def test_a_removal_waits_for_the_one_before_it() -> None:
+def test_concurrent_rmpeer_requests_on_one_host_are_queued() -> None:
     cluster, one, _, dead = three()
     dead.is_up = False
     first, second, third = (ask_to_remove(one, "h3") for _ in range(3))
@@ -297,7 +297,7 @@ def test_a_removal_waits_for_the_one_before_it() -> None:
     ]
 
 
-def test_no_removal_waits_for_a_forced_one_that_goes_on_for_minutes() -> None:
+def test_rmpeer_is_rejected_while_a_forced_takeover_is_waiting() -> None:
     cluster, one, two, dead = three()
     dead.is_up = two.is_up = False
     first, second = (ask_to_remove(one, name, force=True) for name in ("h3", "h2"))
@@ -306,7 +306,7 @@ def test_no_removal_waits_for_a_forced_one_that_goes_on_for_minutes() -> None:
     assert "another removal is in progress on this host" in str(one.reply(second))
 
 
-def test_a_forced_removal_waits_ten_minutes_and_says_so() -> None:
+def test_forced_takeover_reports_its_ten_minute_wait_and_survives_a_restart() -> None:
     cluster, one, two, dead = three()
     dead.is_up = two.is_up = False
     reply = remove(one, "h3", force=True, span_ms=60_000)
@@ -324,7 +324,7 @@ def test_a_forced_removal_waits_ten_minutes_and_says_so() -> None:
     assert record.missing == (two.name,)
 
 
-def test_the_status_of_all_hosts_tells_of_a_removed_peer_that_is_alive() -> None:
+def test_all_hosts_report_a_returned_removed_peer_and_its_address_conflicts() -> None:
     cluster, one, _, dead = three()
     dead.allocate("old")
     cluster.settle()
@@ -351,7 +351,7 @@ def test_the_status_of_all_hosts_tells_of_a_removed_peer_that_is_alive() -> None
         assert alarm.endswith("its containers still use 2 addresses that other hosts now own, until they exit")
 
 
-def test_a_container_that_is_restarted_gets_an_address_that_is_its_own() -> None:
+def test_restarting_a_container_on_a_removed_peer_resolves_its_address_conflict() -> None:
     cluster, one, two, dead = three()
     dead.allocate("old")
     cluster.settle()
@@ -380,7 +380,7 @@ def conflicts_of(host: Host) -> tuple[str, ...]:
     return status.conflicts
 
 
-def test_a_removal_is_shown_as_long_as_it_has_consequences() -> None:
+def test_takeover_alarm_clears_once_the_returned_peer_is_no_longer_affected() -> None:
     cluster, one, _, dead = three()
     dead.allocate("old")
     cluster.settle()

@@ -11,13 +11,13 @@ from tests.unit.core.ipam.test_takeover import ask_to_remove, remove
 
 
 def waiting() -> Cluster:
-    """Return seven hosts that count as many. h2 removes h7, and waits for h6."""
+    """Return a large network of seven hosts, in which h2 is removing h7 and waiting for h6 to respond."""
     cluster = Cluster(7)
     for host in cluster:
         host.config = replace(host.config, full_mesh_max=4)
         host.boot()
     cluster.settle()
-    # Otherwise it would draw the same numbers after a restart.
+    # Otherwise, the host would generate the same random numbers after a restart.
     cluster.hosts[1].context.entropy.seed(1)
     switch(cluster, down=(6, 7))
     assert rmpeer(cluster, 2, "h7").startswith(
@@ -27,7 +27,7 @@ def waiting() -> Cluster:
 
 
 def switch(cluster: Cluster, *, down: tuple[int, ...]) -> list[int]:
-    """Let just these hosts be down for a while; return those that are removed then."""
+    """Run for a while with only these hosts down, and return the hosts that have been removed."""
     for number, host in enumerate(cluster, 1):
         host.is_up = number not in down
     for host in cluster:
@@ -46,14 +46,14 @@ def targets(cluster: Cluster) -> list[int]:
     return [int(peer[:2]) for _, _, record in records for peer in record.targets]
 
 
-def test_a_host_that_is_waited_for_can_be_named_as_dead_later() -> None:
+def test_removing_the_unresponsive_host_unblocks_a_waiting_takeover() -> None:
     cluster = waiting()
     assert rmpeer(cluster, 2, "h6") == "8 IPs taken over from h6"
     assert switch(cluster, down=(6, 7)) == [6, 7]
     assert not cluster.hosts[0].context.facts.has(FenceRecord)
 
 
-def test_a_later_death_does_not_hold_up_an_earlier_removal() -> None:
+def test_later_host_failure_does_not_block_an_earlier_takeover() -> None:
     cluster = waiting()
     switch(cluster, down=(4, 5, 6, 7))
     rmpeer(cluster, 2, "h5")
@@ -61,7 +61,7 @@ def test_a_later_death_does_not_hold_up_an_earlier_removal() -> None:
     assert switch(cluster, down=(3, 5, 7)) == [5, 7]
 
 
-def test_a_target_that_has_not_answered_holds_up_the_others_until_it_can_be_removed_itself() -> None:
+def test_unresponsive_target_blocks_other_takeovers_until_it_is_removable() -> None:
     cluster = waiting()
     switch(cluster, down=(5, 6, 7))
     rmpeer(cluster, 2, "h6")
@@ -80,7 +80,7 @@ def test_the_fence_of_an_older_version_counts_for_its_own_ballot_only() -> None:
     assert switch(cluster, down=(5, 7)) == [5, 7]
 
 
-def test_a_target_that_comes_back_leaves_and_old_answers_do_not_count_when_it_dies_again() -> None:
+def test_returning_target_is_dropped_and_needs_new_fences_if_it_fails_again() -> None:
     cluster = waiting()
     switch(cluster, down=(5, 6, 7))
     rmpeer(cluster, 2, "h5")
@@ -91,7 +91,7 @@ def test_a_target_that_comes_back_leaves_and_old_answers_do_not_count_when_it_di
     assert switch(cluster, down=(4, 5, 7)) == [5]
 
 
-def test_a_remover_that_restarts_goes_on_and_asks_all_again() -> None:
+def test_takeover_resumes_after_a_restart_and_collects_all_fences_again() -> None:
     cluster = waiting()
     switch(cluster, down=(5, 6, 7))
     cluster.hosts[1].crash()
@@ -99,7 +99,7 @@ def test_a_remover_that_restarts_goes_on_and_asks_all_again() -> None:
     assert switch(cluster, down=(7,)) == [7]
 
 
-def test_other_hosts_refer_to_the_remover_unless_they_remove_it() -> None:
+def test_rmpeer_on_another_host_refers_to_the_remover_unless_it_removes_it() -> None:
     cluster = waiting()
     assert "run 'weave rmpeer h6' on h2" in rmpeer(cluster, 1, "h6")
     switch(cluster, down=(2, 6, 7))
@@ -116,7 +116,7 @@ def test_force_applies_only_to_peers_that_it_names() -> None:
     assert switch(cluster, down=(5, 6, 7)) == [7]
 
 
-def test_a_client_that_goes_away_calls_off_what_it_has_named() -> None:
+def test_cancelled_rmpeer_withdraws_only_its_own_targets() -> None:
     cluster = waiting()
     switch(cluster, down=(5, 6, 7))
     cluster.hosts[1].cancel(ask_to_remove(cluster.hosts[1], "h5"))
@@ -124,7 +124,7 @@ def test_a_client_that_goes_away_calls_off_what_it_has_named() -> None:
     assert targets(cluster) == [7]
 
 
-def test_a_host_that_reaches_no_majority_leaves_nothing_waiting() -> None:
+def test_rmpeer_without_a_reachable_majority_fails_and_leaves_no_takeover() -> None:
     cluster = waiting()
     switch(cluster, down=(7,))
     switch(cluster, down=(3, 4, 5, 6, 7))

@@ -20,7 +20,7 @@ MANY = 20
 
 
 class Looked(Driven):
-    """A host that remembers which parts of its kernel were dumped, and which attachments were compared."""
+    """A host that records which parts of the kernel state were dumped, and which attachments were compared."""
 
     def __init__(self) -> None:
         self.looks: list[Part] = []
@@ -53,7 +53,7 @@ class Looked(Driven):
         return found
 
     def told(self, part: Part | None) -> None:
-        """Report a change in the kernel, and carry out what follows."""
+        """Report a kernel change, and run the resulting reconciliation."""
         self.take(self.book.happens(KernelChanged(part)))
         self.book.passes(1_000)
         self.take(self.book.fires(DUMP_TIMER))
@@ -70,7 +70,7 @@ def host() -> Looked:
     return made
 
 
-def test_one_more_container_causes_no_look_at_the_others(host: Looked) -> None:
+def test_attach_and_detach_do_not_dump_or_compare_other_containers(host: Looked) -> None:
     host.attach("new")
     host.asks(lambda request: DetachRequested(request, "new", "ethwe", ()))
     assert host.looks == []
@@ -79,7 +79,7 @@ def test_one_more_container_causes_no_look_at_the_others(host: Looked) -> None:
     }
 
 
-def test_an_interface_that_somebody_deletes_is_created_again(host: Looked) -> None:
+def test_externally_deleted_interface_is_recreated_after_a_partial_dump(host: Looked) -> None:
     pair = host.pair_of("c7")
     host.kernel.lose(pair)
     host.told(Part((pair.host_ifname,)))
@@ -88,13 +88,13 @@ def test_an_interface_that_somebody_deletes_is_created_again(host: Looked) -> No
     assert set(host.compared) <= {(("c7", "ethwe"),), ()}
 
 
-def test_a_report_of_an_interface_that_we_removed_causes_no_dump(host: Looked) -> None:
+def test_kernel_notification_for_a_detached_interface_causes_no_dump(host: Looked) -> None:
     host.asks(lambda request: DetachRequested(request, "c3", "ethwe", ()))
     host.told(Part((host_ifname("c3", "ethwe"),)))
     assert host.looks == []
 
 
-def test_lost_objects_of_the_host_are_restored_without_a_look_at_containers(host: Looked) -> None:
+def test_bridge_mtu_is_restored_without_dumping_container_interfaces(host: Looked) -> None:
     bridge = next(item for item in host.kernel.observe() if isinstance(item, Bridge))
     changed = replace(bridge, mtu=bridge.mtu - 1)
     host.kernel.leave_behind((changed,))
@@ -103,7 +103,7 @@ def test_lost_objects_of_the_host_are_restored_without_a_look_at_containers(host
     assert bridge in host.kernel.observe()
 
 
-def test_a_sweep_finds_changes_that_were_not_reported(host: Looked) -> None:
+def test_periodic_sweep_repairs_unreported_kernel_changes(host: Looked) -> None:
     lost = [host.pair_of("c2"), host.pair_of("c9")]
     for pair in lost:
         host.kernel.lose(pair)
@@ -123,7 +123,7 @@ def test_after_a_failure_only_the_interface_concerned_is_dumped(host: Looked) ->
 
 
 @pytest.mark.parametrize("is_over", [True, False])
-def test_only_real_faults_are_logged(is_over: bool) -> None:
+def test_kernel_error_is_not_logged_if_the_container_has_exited(is_over: bool) -> None:
     host = Looked()
     host.attach("c1")
     pair = host.pair_of("c1")
@@ -134,7 +134,7 @@ def test_only_real_faults_are_logged(is_over: bool) -> None:
     assert any("kernel refused" in str(effect) for effect in effects) is not is_over
 
 
-def test_parts_add_up() -> None:
+def test_dump_scopes_combine_as_a_union() -> None:
     one, other = Part(("a", "b")), Part(("b", "c"), has_host=True)
     assert one | other == Part(("a", "b", "c"), has_host=True)
     assert one | NOTHING == one

@@ -28,6 +28,6 @@ def test_the_policy_is_written_again_if_the_veth_pair_may_have_been_deleted_unno
     assert POLICY in kernel.observe()
 
 
-def test_a_change_to_an_interface_that_is_up_leaves_its_policy_alone() -> None:
+def test_mtu_change_on_a_running_interface_does_not_rewrite_its_policy() -> None:
     observed = (replace(item, mtu=1200) if item == VETH else item for item in DESIRED)
     assert [op.object for op in plan(DESIRED, observed, may_remove=True)] == [VETH]

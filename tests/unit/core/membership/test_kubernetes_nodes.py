@@ -26,7 +26,7 @@ WITHOUT_RIGHT = replace(LIST, version=20, nodes=(LEFT, MINE))
 
 
 class Node(Playbook):
-    """A node with a neighbour, LOW, and a node that is out of reach, HIGH."""
+    """A node with one neighbour, LOW, and one unreachable peer, HIGH."""
 
     def __init__(self, **changes: object) -> None:
         super().__init__(config(is_node=True, **changes))
@@ -37,7 +37,7 @@ class Node(Playbook):
         self.hears(1, Digest(self.replica.store.digest.root))
 
     def says(self, peer: PeerName, node: str, *more: object, **changes: object) -> None:
-        """Let a peer say which node it is."""
+        """Receive a peer's node record."""
         values: dict[str, object] = {"cluster": "cluster", "name": node, "uid": f"u-{node}", "version": 5, **changes}
         record = NodeRecord(**values)  # type: ignore[arg-type]  # checked by the tests that pass them
         stream = self.replica.store.stream(Origin(peer, 1)) or Stream.empty(Origin(peer, 1))
@@ -58,7 +58,7 @@ def dialled(effects: list[Effect]) -> list[str]:
     return [dial.target for dial in of(effects, Dial)]
 
 
-def test_a_node_connects_to_all_others_and_says_which_one_it_is() -> None:
+def test_node_dials_all_listed_nodes_and_publishes_its_node_record() -> None:
     host = Playbook(config(is_node=True))
     host.start()
     assert dialled(host.happens(LIST)) == ["10.0.0.1:6783", "10.0.0.9:6783"], "IPv4, if there is any"
@@ -68,7 +68,7 @@ def test_a_node_connects_to_all_others_and_says_which_one_it_is() -> None:
     assert dialled(host.happens(replace(LIST, nodes=(MINE, only_six)))) == ["[fd00::9]:6783"]
 
 
-def test_targets_of_people_stay_when_a_node_of_that_address_goes() -> None:
+def test_manually_added_target_is_kept_when_its_node_is_deleted() -> None:
     host = Node()
     host.happens(LIST)
     host.happens(CommandReceived(RequestId(1), Connect(("10.0.0.9:6783",), replace=False)))
@@ -77,14 +77,14 @@ def test_targets_of_people_stay_when_a_node_of_that_address_goes() -> None:
     assert "10.0.0.9:6783" in host.replica.mesh.describe().targets
 
 
-def test_yesterdays_list_changes_nothing() -> None:
+def test_node_list_with_an_older_version_is_ignored() -> None:
     host = Node()
     host.happens(LIST)
     assert host.happens(replace(LIST, version=9, nodes=(MINE,))) == []
     assert host.replica.marks["cluster.old-list"] == 1
 
 
-def test_an_older_list_counts_when_the_server_has_lost_the_newer_ones() -> None:
+def test_older_node_list_is_accepted_after_an_api_server_rollback() -> None:
     host = Node()
     host.happens(LIST)
     host.passes(OLD_MS)
@@ -92,7 +92,7 @@ def test_an_older_list_counts_when_the_server_has_lost_the_newer_ones() -> None:
     assert dialled(host.happens(restored)) == ["10.0.0.77:6783"]
 
 
-def test_a_deleted_node_that_stays_away_is_removed_after_another_look_at_the_list() -> None:
+def test_unreachable_deleted_node_is_removed_only_after_a_fresh_node_list() -> None:
     host = Node()
     host.happens(WITHOUT_RIGHT)
     host.waits(GONE_MS)
@@ -105,7 +105,7 @@ def test_a_deleted_node_that_stays_away_is_removed_after_another_look_at_the_lis
     assert host.removes() == (HIGH,)
 
 
-def test_a_removal_that_came_to_nothing_is_tried_again_later() -> None:
+def test_failed_removal_of_a_deleted_node_is_retried_later() -> None:
     host = Node()
     host.happens(WITHOUT_RIGHT)
     host.waits(GONE_MS + TURN_MS)
@@ -130,7 +130,7 @@ def test_a_removal_that_came_to_nothing_is_tried_again_later() -> None:
         (replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))), "it may have been added again"),
     ],
 )
-def test_a_node_is_not_removed_because(seen: NodesListed, because: str) -> None:
+def test_node_is_not_removed_unless_the_list_proves_its_deletion(seen: NodesListed, because: str) -> None:
     host = Node()
     for _ in range(3):
         host.happens(seen)
@@ -139,7 +139,7 @@ def test_a_node_is_not_removed_because(seen: NodesListed, because: str) -> None:
     assert host.removes() == (), because
 
 
-def test_a_machine_is_removed_when_another_has_got_the_name_of_its_node() -> None:
+def test_host_replaced_under_the_same_node_name_is_treated_as_deleted() -> None:
     host = Node()
     host.says(PeerName("02:00:00:00:00:08"), "right", uid="new", version=15)
     host.happens(replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))))
@@ -155,14 +155,14 @@ def test_a_deleted_node_that_can_be_reached_keeps_its_addresses() -> None:
     assert host.removes() == ()
 
 
-def test_a_host_that_the_server_does_not_list_says_so() -> None:
+def test_host_missing_from_the_node_list_raises_an_alarm() -> None:
     host = Node()
     host.happens(replace(LIST, node="typo"))
     (alarm,) = host.replica.cluster_nodes.alarms()
     assert alarm.startswith("the API server lists no node named typo: set HOSTNAME")
 
 
-def test_no_address_is_given_before_the_api_server_has_said_who_shares_them() -> None:
+def test_ring_is_not_created_until_the_api_server_returns_the_division() -> None:
     host = Node(seed=SeedMode("consensus"))
     nodes, there = host.replica.cluster_nodes, (LOW, ME)
     host.happens(LIST)
@@ -178,7 +178,7 @@ def test_no_address_is_given_before_the_api_server_has_said_who_shares_them() ->
     assert host.replica.allocator.ring is not None
 
 
-def test_a_node_that_may_be_cut_off_waits_longer_for_the_others() -> None:
+def test_isolated_node_waits_longer_before_proposing_a_division() -> None:
     host = Playbook(config(is_node=True, seed=SeedMode("consensus")))
     host.start()
     host.happens(LIST)
@@ -192,7 +192,7 @@ def test_a_node_that_may_be_cut_off_waits_longer_for_the_others() -> None:
     assert host.replica.cluster_nodes.division() == (ME,)
 
 
-def test_an_alarm_is_logged_once() -> None:
+def test_missing_node_alarm_is_logged_only_once() -> None:
     host = Node()
     host.happens(replace(LIST, node="typo"))
     (alarm,) = host.replica.cluster_nodes.alarms()
@@ -200,7 +200,7 @@ def test_an_alarm_is_logged_once() -> None:
     assert of(host.fires(TIMER), Note) == []
 
 
-def test_nodes_with_one_address_are_named_until_they_have_their_own() -> None:
+def test_duplicate_node_address_raises_an_alarm_until_it_is_fixed() -> None:
     host = Node()
     host.happens(replace(LIST, nodes=(LEFT, MINE, replace(RIGHT, addresses=MINE.addresses))))
     (alarm,) = host.replica.cluster_nodes.alarms()

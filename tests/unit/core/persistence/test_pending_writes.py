@@ -29,7 +29,7 @@ LONG = "x" * 250
 
 
 class Waiting:
-    """A host that cannot number or save anything until the test says so."""
+    """A host that cannot assign sequence numbers or commit until the test calls `heal`."""
 
     def __init__(self, why: str) -> None:
         self._is_new = why == "it has just started"
@@ -42,14 +42,14 @@ class Waiting:
             self.book.happens(PersistFailed(persist.ticket, "no space left on device"))
 
     def ask(self, command: Command) -> str:
-        """Return why a command was refused; empty if it was done or waits."""
+        """Return the error for a rejected command, or an empty string if it succeeded or is pending."""
         self._requests += 1
         answers = of(self.book.happens(CommandReceived(RequestId(self._requests), command)), Answer)
         why = next((answer.reply.why for answer in answers if isinstance(answer.reply, Refusal)), "")
         return "" if why.startswith("not saved yet") else why
 
     def heal(self) -> int:
-        """Return how many bytes it has written once it can."""
+        """Unblock writes, and return the size of the host's fact stream in bytes."""
         self.book.is_disk_well = True
         self.book.passes(15_000)
         self.book.fires("mesh/alone" if self._is_new else "disk")
@@ -72,14 +72,14 @@ def service(number: int) -> ServiceSet:
 
 
 def targets(number: int) -> Connect:
-    # Many targets are compressed, so they are drawn from many letters.
+    # Long target lists are compressed, so random names from a large alphabet are needed to fill the stream.
     draw, letters = random.Random(number).choices, [chr(code) for code in range(0x4E00, 0x9FFF)]
     return Connect(tuple("".join(draw(letters, k=200)) for _ in range(20)), replace=False)
 
 
 @waits
 @pytest.mark.parametrize("make", [extern, service, targets])
-def test_a_request_that_does_not_fit_into_the_stream_is_refused_before_it_can_be_saved(why: str, make: type) -> None:
+def test_pending_writes_count_towards_the_fact_stream_size_limit(why: str, make: type) -> None:
     host = Waiting(why)
     refusals = [host.ask(make(number)) for number in range(250)]
     accepted = refusals.index(next(filter(None, refusals)))
@@ -92,7 +92,7 @@ def test_a_request_that_does_not_fit_into_the_stream_is_refused_before_it_can_be
 
 
 @waits
-def test_changes_of_one_name_do_not_pile_up(why: str) -> None:
+def test_pending_writes_to_one_key_are_coalesced(why: str) -> None:
     host = Waiting(why)
     for _ in range(200):
         assert not host.ask(extern(1))
@@ -106,7 +106,7 @@ def test_changes_of_one_name_do_not_pile_up(why: str) -> None:
     assert head.seq < 20, "nobody hears of what came and went meanwhile"
 
 
-def test_a_request_is_answered_even_if_its_name_has_changed_again() -> None:
+def test_request_completes_even_if_its_pending_write_is_superseded() -> None:
     book = Playbook(config(targets=("10.0.0.9",)))
     book.start()
     for number in range(1, 6):
@@ -116,7 +116,7 @@ def test_a_request_is_answered_even_if_its_name_has_changed_again() -> None:
     assert answers == [Answer(RequestId(number), Ok("")) for number in range(1, 6)]
 
 
-def test_one_request_that_is_larger_than_a_stream_is_refused() -> None:
+def test_single_request_larger_than_the_fact_stream_limit_is_rejected() -> None:
     book = Playbook()
     book.start()
     name = f"{'.'.join(['n' * 60] * 3)}.weave.local."
@@ -129,7 +129,7 @@ def test_one_request_that_is_larger_than_a_stream_is_refused() -> None:
     assert not [*book.replica.facts.of(me, NameRecord), *book.replica.facts.of(me, TargetRecord)]
 
 
-def test_a_host_is_exposed_at_no_more_addresses_than_fit_into_one_fact() -> None:
+def test_expose_with_more_addresses_than_fit_into_one_fact_is_rejected() -> None:
     book = Playbook()
     book.start()
     cidrs = tuple(f"10.0.{index >> 8}.{index & 255}/16" for index in range(1, 2_000))

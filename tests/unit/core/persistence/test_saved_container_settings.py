@@ -33,7 +33,7 @@ WEB, OTHER = "ab" * 32, "cd" * 32
 
 
 class Host(Playbook):
-    """A host whose containers Docker starts again."""
+    """A host whose containers are restarted by Docker."""
 
     def __init__(self) -> None:
         super().__init__(config())
@@ -73,7 +73,7 @@ class Host(Playbook):
         self.ask(RestoreNames(container, ()))
 
     def kept_addresses(self) -> tuple[str, ...]:
-        """Return the effects although the disk may be full."""
+        """Return the saved addresses without sending a request, so that this also works when the disk is full."""
         record = self.replica.attachments.kept.interface((WEB, "ethwe"))
         return () if record is None else record.addresses
 
@@ -85,7 +85,7 @@ class Host(Playbook):
         return answer.reply.text if isinstance(answer.reply, Ok) else f"refused: {answer.reply.why}"
 
 
-def test_addresses_given_by_hand_are_kept_and_those_that_a_container_gets_by_itself_are_not() -> None:
+def test_manually_attached_addresses_are_saved_but_automatic_ones_are_not() -> None:
     host = Host()
     host.attach(is_by_hand=False)
     assert host.kept() == ""
@@ -97,7 +97,7 @@ def test_addresses_given_by_hand_are_kept_and_those_that_a_container_gets_by_its
     assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 fd00::1/64"
 
 
-def test_a_mac_address_is_kept_if_somebody_asked_for_it() -> None:
+def test_explicitly_requested_mac_address_is_saved() -> None:
     host = Host()
     host.attach("10.9.9.1/24", mac="02:00:00:00:00:77")
     host.attach("10.9.8.1/24")
@@ -106,7 +106,7 @@ def test_a_mac_address_is_kept_if_somebody_asked_for_it() -> None:
 
 
 @pytest.mark.parametrize("is_running", [True, False])
-def test_an_address_that_was_detached_by_hand_does_not_come_back(is_running: bool) -> None:
+def test_manually_removed_addresses_and_names_are_not_restored(is_running: bool) -> None:
     host = Host()
     host.attach("10.9.9.1/24", "10.9.8.1/24")
     host.ask(NameAdd(WEB, "www", ("10.9.9.1",)))
@@ -126,7 +126,7 @@ def test_an_address_that_was_detached_by_hand_does_not_come_back(is_running: boo
     assert host.facts() == 0, "nothing is left to come back"
 
 
-def test_names_given_by_hand_come_back_with_the_container_and_not_before() -> None:
+def test_manually_added_dns_records_are_restored_only_when_the_container_restarts() -> None:
     host = Host()
     host.attach("10.9.9.1/24", names=("web.weave.local.",))
     host.ask(NameAdd(WEB, "www", ("10.9.9.1", "192.0.2.1"), 7, ("_http._tcp=80",), ("a text",)))
@@ -139,7 +139,7 @@ def test_names_given_by_hand_come_back_with_the_container_and_not_before() -> No
     assert host.facts() == 1, "only the address may be needed again"
 
 
-def test_names_follow_when_a_container_gets_another_address_of_the_same_subnet() -> None:
+def test_restored_dns_names_follow_a_new_address_in_the_same_subnet() -> None:
     host = Host()
     host.attach("10.32.0.7/24")
     host.ask(NameAdd(WEB, "www", ("10.32.0.7",)))
@@ -168,7 +168,7 @@ def test_an_address_that_was_not_available_is_tried_again_at_the_next_start() ->
     assert host.ask(NameLookup("www")) == "10.9.9.1"
 
 
-def test_a_failed_request_does_not_change_what_is_kept() -> None:
+def test_aborted_attach_does_not_change_the_saved_addresses() -> None:
     host = Host()
     host.attach("10.9.9.1/24")
     host.ends()
@@ -180,7 +180,7 @@ def test_a_failed_request_does_not_change_what_is_kept() -> None:
         assert host.kept_addresses() == ("10.9.9.1/24",)
 
 
-def test_a_removed_container_and_a_reset_leave_nothing() -> None:
+def test_container_removal_and_reset_delete_the_saved_settings() -> None:
     host = Host()
     for container in (WEB, OTHER):
         host.attach(f"10.9.9.{container.count('c') + 1}/24", container=container)
@@ -208,7 +208,7 @@ def test_a_container_with_thousands_of_names_does_not_fill_the_journal() -> None
     assert host.replica.store.fact_count() < before
 
 
-def test_nothing_is_kept_of_namespaces_that_are_no_docker_containers() -> None:
+def test_settings_are_saved_only_for_docker_containers() -> None:
     host = Host()
     host.attach("10.9.9.1/24", container="c1")
     host.ask(NameAdd("c1", "www", ("10.9.9.1",)))
@@ -216,7 +216,7 @@ def test_nothing_is_kept_of_namespaces_that_are_no_docker_containers() -> None:
     assert host.facts() == 0
 
 
-def test_only_facts_of_the_containers_that_ended_last_are_kept() -> None:
+def test_saved_settings_of_the_oldest_exited_containers_are_evicted() -> None:
     host = Host()
     host.attach("10.9.9.1/24")
     for number in range(ENDED_MAX):
@@ -230,7 +230,7 @@ def test_only_facts_of_the_containers_that_ended_last_are_kept() -> None:
     assert host.facts() == ENDED_MAX
 
 
-def test_an_address_that_another_container_has_meanwhile_is_not_asked_for_again() -> None:
+def test_saved_address_outside_the_range_is_skipped_while_another_container_has_it() -> None:
     host = Host()
     host.attach("10.9.9.1/24", "10.9.8.1/24", "10.32.0.7/24")
     host.ends()
@@ -241,14 +241,14 @@ def test_an_address_that_another_container_has_meanwhile_is_not_asked_for_again(
     assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 10.32.0.7/24"
 
 
-def test_nothing_is_missing_in_a_namespace_that_has_all_addresses() -> None:
+def test_saved_addresses_are_returned_only_for_a_new_network_namespace() -> None:
     host = Host()
     host.attach("10.9.9.1/24")
     assert host.ask(LookupSavedSettings(WEB, "/run/1")) == ""
     assert host.ask(LookupSavedSettings(WEB, "/run/2")) == "- true 10.9.9.1/24", "nobody saw that it was started again"
 
 
-def test_a_name_of_an_address_from_a_network_of_docker_s_comes_back_only_with_that() -> None:
+def test_name_of_a_docker_network_address_is_restored_only_with_that_address() -> None:
     host = Host()
     host.ask(NameAdd(WEB, "www", ("10.32.0.9",)))
     for addresses, found in (((), ""), (("10.32.0.8",), ""), (("172.17.0.2", "10.32.0.9"), "10.32.0.9")):
