@@ -30,13 +30,13 @@ from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import LOW, config
 
 LIFE = 1_000
-"""There is room for as many made up before it."""
+"""The host's incarnation, high enough that tests can invent many earlier ones."""
 DOMAIN = "weave.local."
 WORDS = ("web", "api", "c1", "c7", "10.32.0.200", "fd00::7", LOW, "n", "x")
 
 
 class BusyHost(Driven):
-    """A host with a container and two services: it has the endpoint of one, and others may have some of the other."""
+    """A host with a container and two services: one has a local endpoint, and the other can have remote ones."""
 
     def __init__(self, wanted: Config | None = None) -> None:
         super().__init__(wanted or config(datapath=True, no_masq_local=True), incarnation=LIFE)
@@ -61,19 +61,19 @@ class BusyHost(Driven):
         return self.asks(lambda request: CommandReceived(request, command))
 
     def runs(self, container: str, *names: str) -> str:
-        """Attach a container; return the answer."""
+        """Attach a container and return the response."""
         path = f"/run/netns/{container[-8:]}"
         return self.asks(lambda request: AttachRequested(request, container, "ethwe", path, (), True, names))
 
     def hears(self, origin: Origin, changes: Sequence[Change]) -> None:
-        """Let another host write a fact; `{ring}` in keys stands for the present ring."""
+        """Receive facts from a peer; `{ring}` in a key is replaced with the current ring ID."""
         stream = self.book.replica.store.stream(origin) or Stream.empty(origin)
         after = stream.append([Change(one.key.replace("{ring}", self.ring_id), one.kind, one.body) for one in changes])
         self.take(self.book.hears(1, Deltas((after.delta(stream.head.seq),))))
         self.settle()
 
     def tells(self) -> None:
-        """Ask it for every view that it has."""
+        """Render the status, the topology map and `weave why` explanations."""
         replica = self.book.replica
         status = replica.describe(Instant(self.book.now_ms, 0))
         json.dumps(draw(status, replica.facts))
@@ -83,7 +83,7 @@ class BusyHost(Driven):
             explain(word, past, ())
 
     def works(self) -> None:
-        """Send it requests as people do."""
+        """Send typical user requests."""
         self.says(ServiceBind("api", ("c1:80",)))
         self.says(ServiceRemove("api"))
         self.says(ServiceSet("api", "export", "81", (), ("api:80",), ""))

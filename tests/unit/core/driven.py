@@ -15,7 +15,7 @@ from tests.unit.core.playbook import Playbook, of
 
 
 class Driven:
-    """One host. Tests derive from it to carry out more kinds of effects."""
+    """One host. Tests subclass it to execute additional effect types."""
 
     def __init__(
         self,
@@ -29,7 +29,7 @@ class Driven:
         self.answers: list[str] = []
         self._requests = 0
         self._due: deque[Effect] = deque()
-        """In the order in which the kernel's thread carries them out."""
+        """Pending effects, in the order in which the kernel thread would execute them."""
         self.take(self.book.start())
         self.settle()
 
@@ -56,7 +56,7 @@ class Driven:
         self.take(self.book.fires("reconcile"))
 
     def asks(self, make: Callable[[RequestId], Event]) -> str:
-        """Send a request, and return the latest answer once the kernel is done."""
+        """Send a request, and return the latest response once the kernel operations have completed."""
         self._requests += 1
         self.take(self.book.happens(make(RequestId(self._requests))))
         self.settle()

@@ -21,7 +21,7 @@ FAR_ID = 77
 
 
 class Frames(Playbook):
-    """A host with a kernel and one neighbour."""
+    """A host with the datapath enabled and one neighbour."""
 
     def __init__(self, wanted: Config | None = None, streams: tuple[Delta, ...] = (), incarnation: int = 1) -> None:
         super().__init__(wanted or config(datapath=True), streams, incarnation)
@@ -30,12 +30,12 @@ class Frames(Playbook):
     def opens(
         self, number: int, session: str = SESSION, *, is_sealed: bool = False, host: str = "10.0.0.9", **changes: object
     ) -> None:
-        """Let the neighbour connect and send its `Hello`."""
+        """Accept a connection from the neighbour and receive its `Hello`."""
         self.happens(LinkUp(LinkId(number), False, HostPort(host, 40_000), None, session, is_sealed))
         self.hears(number, hello(HIGH, uid=number, **changes))  # type: ignore[arg-type]  # as in the playbook
 
     def learns(self, number: int) -> None:
-        """Let the neighbour write its peer record, its short id and its link to us."""
+        """Receive the neighbour's peer record, its short ID and its link to this host."""
         changes = (
             put(peer_key(), PeerRecord("n9", "", 6783, 0)),
             put("id/self", ShortIdRecord(FAR_ID)),

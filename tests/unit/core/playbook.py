@@ -51,7 +51,7 @@ def hello(peer: PeerName, *, uid: int = 7, dial: int = 0, **changes: object) -> 
 
 
 class Playbook:
-    """Applies events, keeps the time, confirms commits."""
+    """Applies events to a replica, keeps a simulated clock, and confirms disk commits."""
 
     def __init__(self, wanted: Config | None = None, streams: tuple[Delta, ...] = (), incarnation: int = 1) -> None:
         wanted = wanted or config()
@@ -64,7 +64,7 @@ class Playbook:
         return self.happens(Started())
 
     def happens(self, event: Event) -> list[Effect]:
-        """Apply an event, confirm what it persists, and let nobody on the network answer."""
+        """Apply an event, confirm its disk commits, and complete its address probes with no replies."""
         found: list[Effect] = []
         following = deque([event])
         while following:
@@ -93,13 +93,13 @@ class Playbook:
         return self.happens(Received(LinkId(number), message))
 
     def session(self, number: int, peer: PeerName, *, host: str = "10.0.0.9", **changes: object) -> list[Effect]:
-        """Open a connection and let the far end send its `Hello`."""
+        """Open a connection and receive the peer's `Hello`."""
         self.link(number, host=host)
         return self.hears(number, hello(peer, **changes))  # type: ignore[arg-type]  # as above
 
 
 def reads(zone: Zone, reached: Collection[PeerName], connected: frozenset[PeerName] = frozenset()) -> None:
-    """Let a zone read changed facts, when frames reach some peers and messages reach others."""
+    """Update a zone from changed facts, given the peers with a data path and those with a control path."""
     zone._context.network = FixedNetwork(next_hops=dict.fromkeys(reached, ME), reached=connected)
     zone.facts_changed()
 

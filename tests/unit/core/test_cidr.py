@@ -12,7 +12,7 @@ from core.types import cidr_of
 NUMBERS = ("", "0", "00", "7", "07", "32", "33", "255", "256", "1000", "-1", "1\n", "\u0663", "255.0.0.0")
 
 
-def test_ipv4_is_read_and_refused_as_by_the_standard_library() -> None:
+def test_ipv4_cidr_parsing_matches_the_standard_library() -> None:
     for first, last, prefix in product(NUMBERS, repeat=3):
         text = f"{first}.1.2.{last}/{prefix}"
         try:

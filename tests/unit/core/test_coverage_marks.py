@@ -13,7 +13,7 @@ CORE = Path(__file__).parents[3] / "core"
 
 
 def marked() -> Iterator[str]:
-    """Yield the name of every call of `….mark("name")`; a name that is not a literal counts as none."""
+    """Yield the name in every `.mark("name")` call, or the call's location if the name is not a literal."""
     for path in sorted(CORE.rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr == "mark":
@@ -21,5 +21,5 @@ def marked() -> Iterator[str]:
                 yield str(argument.value) if isinstance(argument, ast.Constant) else f"{path.name}:{node.lineno}"
 
 
-def test_every_mark_stands_exactly_once_in_the_source_and_the_source_has_no_other() -> None:
+def test_every_coverage_mark_is_listed_and_occurs_exactly_once_in_the_source() -> None:
     assert Counter(marked()) == Counter(MARKS)

@@ -22,7 +22,7 @@ from core.types import HostPort, host_port_of
         ("[::ffff:10.0.0.1]:99", HostPort("10.0.0.1", 99)),
     ],
 )
-def test_valid_addresses_with_ports_are_read(text: str, found: HostPort) -> None:
+def test_valid_host_port_is_parsed_and_survives_a_round_trip(text: str, found: HostPort) -> None:
     assert host_port_of(text, 7) == found
     assert host_port_of(str(found)) == found
 
@@ -31,6 +31,6 @@ def test_valid_addresses_with_ports_are_read(text: str, found: HostPort) -> None
     "text",
     ["", ":99", "h1:", "h1:x", "h1:0", "h1:65536", "h1:1:2", "[h1]", "[10.0.0.1]:99", "[fd00::1", "[fd00::1]9", "[]:1"],
 )
-def test_invalid_addresses_with_ports_are_refused(text: str) -> None:
+def test_malformed_host_port_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid peer name"):
         host_port_of(text)

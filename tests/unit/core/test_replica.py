@@ -48,7 +48,7 @@ def test_a_request_is_answered_only_when_its_fact_is_durable() -> None:
     assert [answer.reply for answer in answers] == [Ok("10.32.0.1/24")]
 
 
-def test_neighbours_hear_of_a_fact_only_when_it_is_durable() -> None:
+def test_fact_is_announced_to_neighbours_only_when_it_is_durable() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
@@ -62,7 +62,7 @@ def test_neighbours_hear_of_a_fact_only_when_it_is_durable() -> None:
     assert dict(have.heads) == {me: book.replica.store.have()[me]}
 
 
-def test_nothing_of_our_own_is_numbered_before_we_know_what_others_know_of_us() -> None:
+def test_own_facts_are_not_committed_until_the_initial_sync_ends() -> None:
     book = Playbook(config(targets=("10.0.0.9",)))
     effects = book.start()
     assert of(effects, Dial)
@@ -75,7 +75,7 @@ def test_nothing_of_our_own_is_numbered_before_we_know_what_others_know_of_us() 
 
 
 def test_a_rolled_back_journal_starts_a_new_incarnation() -> None:
-    # The life before said more than the journal remembers; the neighbour has heard it.
+    # The previous run wrote more facts than the journal has, and the neighbour received them.
     before = Playbook(config(targets=("10.0.0.9",)))
     before.start()
     before.passes(15_000)
@@ -100,7 +100,7 @@ def test_a_rolled_back_journal_starts_a_new_incarnation() -> None:
     assert book.replica.store.head(Origin(ME, 1)) is None
 
 
-def test_a_full_disk_refuses_with_advice_and_later_saves_only_what_was_announced() -> None:
+def test_full_disk_rejects_new_requests_and_later_commits_only_the_pending_one() -> None:
     book = Playbook()
     book.start()
     book.is_disk_well = False
@@ -125,7 +125,7 @@ def test_a_full_disk_refuses_with_advice_and_later_saves_only_what_was_announced
     assert idents == ["c1"], "what was refused never takes effect"
 
 
-def test_a_removal_or_reset_refused_for_want_of_disk_never_takes_effect() -> None:
+def test_rmpeer_or_reset_rejected_on_a_full_disk_never_takes_effect() -> None:
     book = Playbook()
     book.start()
     book.is_disk_well = False
@@ -141,7 +141,7 @@ def test_a_removal_or_reset_refused_for_want_of_disk_never_takes_effect() -> Non
     assert [answer.reply for answer in ask(book, 4, Allocate("c2", ""))] == [Ok("10.32.0.2/24")]
 
 
-def test_a_lookup_never_waits() -> None:
+def test_lookup_does_not_wait_for_the_initial_sync() -> None:
     book = Playbook(config(targets=("10.0.0.9",)))
     book.start()
     assert [answer.reply for answer in ask(book, 1, Lookup("c1", ""))] == [Ok("")]
@@ -155,7 +155,7 @@ def test_a_claim_outside_the_range_is_accepted() -> None:
     assert isinstance(bad.reply, Refusal)
 
 
-def test_targets_outlive_the_agent_for_those_who_resume() -> None:
+def test_saved_targets_are_dialled_after_a_restart_only_with_resume() -> None:
     book = Playbook()
     book.start()
     ask(book, 1, Connect(("10.0.0.7",), replace=False))
@@ -166,7 +166,7 @@ def test_targets_outlive_the_agent_for_those_who_resume() -> None:
     assert of(fresh.start(), Dial) == []
 
 
-def test_a_resumed_agent_connects_to_its_last_targets_not_to_those_of_its_launch() -> None:
+def test_resumed_agent_dials_its_current_targets_not_the_launch_targets() -> None:
     launched = config(targets=("10.0.0.7",), resume=True)
     book = Playbook(launched)
     assert of(book.start(), Dial) == [Dial("10.0.0.7")], "nobody has told it anything yet"
@@ -177,7 +177,7 @@ def test_a_resumed_agent_connects_to_its_last_targets_not_to_those_of_its_launch
     assert of(Playbook(launched, streams=(stream,)).start(), Dial) == [Dial("10.0.0.8")]
 
 
-def test_targets_outlive_the_journal_for_those_who_resume() -> None:
+def test_targets_of_a_previous_incarnation_are_restored_only_with_resume() -> None:
     before = Playbook()
     before.start()
     ask(before, 1, Connect(("10.0.0.7",), replace=False))
@@ -190,7 +190,7 @@ def test_targets_outlive_the_journal_for_those_who_resume() -> None:
 
 
 @pytest.mark.parametrize("incarnation", [1, 2], ids=["journal kept", "journal lost"])
-def test_thousands_of_targets_take_few_facts_and_outlast_a_restart(incarnation: int) -> None:
+def test_thousands_of_targets_are_stored_compactly_and_survive_a_restart(incarnation: int) -> None:
     names = tuple(f"node-{number}.rack-{number % 7}.example.org" for number in range(3_000))
     before = Playbook(config(targets=names))
     before.start()
@@ -215,11 +215,11 @@ def test_targets_that_an_older_version_has_saved_one_by_one_are_all_kept() -> No
 
 
 @pytest.mark.parametrize("names", [b"", b"no zlib", zlib.compress(b"\xff\n"), zlib.compress(bytes(1 << 23))], ids=len)
-def test_a_forged_list_of_targets_names_none(names: bytes) -> None:
+def test_corrupt_or_oversized_target_list_decodes_to_no_targets(names: bytes) -> None:
     assert targets_in([TargetList(names)]) == ()
 
 
-def test_no_target_is_too_long_to_be_remembered() -> None:
+def test_target_of_maximum_length_can_be_added_and_forgotten() -> None:
     longest = f"{'ü' * 253}:65535"
     book = Playbook()
     book.start()

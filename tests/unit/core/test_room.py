@@ -18,7 +18,7 @@ def size_of_stream(host: BusyHost) -> int:
     return stream.size
 
 
-def test_more_earlier_lives_than_fit_into_one_do_not_end_a_host() -> None:
+def test_adopting_oversized_previous_incarnations_stays_within_the_stream_limit() -> None:
     host = BusyHost()
     for life in (1, 2):
         names = [f"n{life}-{index}.{'long.' * 40}{DOMAIN}" for index in range(1_500)]
@@ -29,7 +29,7 @@ def test_more_earlier_lives_than_fit_into_one_do_not_end_a_host() -> None:
     assert STREAM_SIZE_MAX * 3 // 4 < size_of_stream(host) < STREAM_SIZE_MAX
 
 
-def test_services_that_lead_to_a_host_leave_it_room_for_containers() -> None:
+def test_endpoints_for_many_services_leave_stream_space_for_new_containers() -> None:
     host, container = BusyHost(), "a" * 64
     for number in range(100):
         host.runs(f"{container}{number}", f"container-{number}.{DOMAIN}")
@@ -43,7 +43,7 @@ def test_services_that_lead_to_a_host_leave_it_room_for_containers() -> None:
     assert host.runs("late").startswith("10.32.0."), "there is room for another container"
 
 
-def test_ranges_in_more_pieces_than_can_be_named_do_not_end_a_host() -> None:
+def test_heavily_fragmented_ring_does_not_crash_the_agent() -> None:
     host = BusyHost(config(datapath=True, universe=universe_of("10.32.0.0/12")))
     lo = address_of("10.40.0.0")
     for peer in (LOW, HIGH, "02:00:00:00:00:0a"):

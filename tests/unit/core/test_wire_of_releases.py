@@ -23,20 +23,20 @@ SAMPLES = [
 
 
 @pytest.mark.parametrize("sample", SAMPLES)
-def test_what_a_release_said_means_what_it_meant(sample: dict[str, Any]) -> None:
+def test_recorded_messages_of_every_release_decode_to_the_same_values(sample: dict[str, Any]) -> None:
     message = decode(bytes.fromhex(sample["bytes"]))
     assert_holds(plain(message), sample["means"], type(message).__name__)
     assert decode(encode(message)) == message
 
 
-def test_every_kind_of_message_and_fact_of_today_is_recorded() -> None:
+def test_every_current_message_and_fact_type_has_a_recorded_sample() -> None:
     recorded = {kind for path in GOLDEN.glob("wire-*.json") for kind in json.loads(path.read_text())}
     assert {message.__name__ for message in Message.__args__} <= recorded
     assert {f"Deltas with {kind}" for kind in KINDS} <= recorded
 
 
 def assert_holds(today: Any, then: Any, place: str) -> None:
-    """Fail if something that was said is missing or another; that more is said today is well."""
+    """Assert that every recorded value is still present and unchanged. New fields are allowed."""
     if isinstance(then, dict):
         for name, value in then.items():
             assert name in today, f"{place}.{name} is gone"

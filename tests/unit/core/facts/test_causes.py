@@ -22,24 +22,24 @@ from core.facts.causes import SEED, Cause, Mark, Reason, reason_of, removed_owne
         ("ended", Reason(Cause.OTHER, (), "ended")),
     ],
 )
-def test_a_stored_text_is_a_reason_and_the_reason_is_stored_as_that_text(text: str, reason: Reason) -> None:
+def test_stored_text_and_typed_reason_convert_in_both_directions(text: str, reason: Reason) -> None:
     assert reason_of(text) == reason
     assert reason.stored == text
 
 
 @given(st.lists(st.sampled_from(["attach", "ended", "adopted", "x", "", " "])).map(", ".join) | st.text())
-def test_any_text_of_a_peer_is_a_reason_that_is_stored_unchanged(text: str) -> None:
+def test_any_text_parses_to_a_reason_that_survives_a_round_trip(text: str) -> None:
     reason = reason_of(text)
     assert reason_of(reason.stored) == reason
 
 
-def test_a_mark_is_not_set_twice_in_a_row_and_is_removed_at_once() -> None:
+def test_repeated_mark_is_stored_once_and_removal_deletes_all_occurrences() -> None:
     reason = Reason(Cause.CLAIM).marked(Mark.ENDED).marked(Mark.ENDED).marked(Mark.ADOPTED)
     assert reason.stored == "claim, ended, adopted"
     assert reason.marked(Mark.ENDED).without(Mark.ENDED).stored == "claim, adopted"
 
 
-def test_the_reason_of_a_claim_names_the_removed_peer_as_in_0_1_0() -> None:
+def test_takeover_reason_names_the_removed_peer_in_the_0_1_0_format() -> None:
     reason = taken_over("7e:00:00:00:00:01", "7e:00:00:00:00:02")
     assert reason == "taken over by 7e:00:00:00:00:01 from 7e:00:00:00:00:02 (rmpeer)"
     assert removed_owner(reason) == "7e:00:00:00:00:02"

@@ -31,7 +31,7 @@ def owners(facts: FactIndex) -> list[str]:
     return [body.owner for _, _, body in facts.all(RingClaim)]
 
 
-def test_claims_of_an_previous_incarnation_count_until_a_later_one_has_adopted_them() -> None:
+def test_claims_of_a_previous_incarnation_count_until_they_are_adopted() -> None:
     facts = FactIndex(ME)
     facts.absorb(FIRST, (fact(1, claim()),))
     facts.absorb(SECOND, (fact(1, peer_record(0)),))
@@ -40,14 +40,14 @@ def test_claims_of_an_previous_incarnation_count_until_a_later_one_has_adopted_t
     assert owners(facts) == []
 
 
-def test_an_incarnation_that_arrives_with_its_adoption_leaves_no_earlier_claims() -> None:
+def test_incarnation_that_has_already_adopted_hides_earlier_claims() -> None:
     facts = FactIndex(ME)
     facts.absorb(FIRST, (fact(1, claim()),))
     facts.absorb(SECOND, (fact(1, peer_record(1)),))
     assert owners(facts) == []
 
 
-def test_a_claim_for_us_that_a_fenced_peer_makes_too_late_does_not_count() -> None:
+def test_grant_to_this_host_written_after_the_fence_has_no_owner() -> None:
     facts = FactIndex(ME)
     facts.absorb(FIRST, (fact(5, claim(owner=ME.peer)),))
     before = facts.version(RingClaim)
@@ -62,14 +62,14 @@ def test_a_claim_for_us_that_a_fenced_peer_makes_too_late_does_not_count() -> No
     assert owners(facts) == [ME.peer]
 
 
-def test_a_claim_of_a_fenced_peer_against_us_still_counts() -> None:
+def test_fenced_peers_claim_for_itself_still_counts() -> None:
     facts = FactIndex(ME)
     facts.absorb(FIRST, (fact(5, claim()),))
     facts.fence({PEER: {1: 4}})
     assert owners(facts) == [PEER]
 
 
-def test_deleted_facts_take_no_room() -> None:
+def test_deleted_facts_do_not_leak_memory_in_the_index() -> None:
     facts, sizes = FactIndex(ME), []
     for seq in range(1, 600, 3):
         first, second = (Change(f"ring/r/{seq + index:x}", claim().kind, claim().body) for index in range(2))

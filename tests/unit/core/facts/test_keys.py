@@ -22,7 +22,7 @@ READERS = (
 )
 
 
-def test_keys_are_parsed_as_they_were_built() -> None:
+def test_fact_keys_survive_a_build_and_parse_round_trip() -> None:
     assert keys.read_address_key(keys.address_key("web", WEB)) == ("web", WEB)
     assert keys.read_address_key(keys.address_key("a/b", Address(5))) == ("a/b", 5)
     assert keys.read_attachment_key(keys.attachment_key("web", "ethwe")) == ("web", "ethwe")
@@ -35,18 +35,18 @@ def test_keys_are_parsed_as_they_were_built() -> None:
 
 
 @pytest.mark.parametrize("reader", READERS)
-def test_a_key_of_another_kind_has_empty_parts(reader: object) -> None:
+def test_key_of_another_fact_type_parses_to_empty_fields(reader: object) -> None:
     assert callable(reader)
     for key in ("", "x", "/", "foo/web/7", "self", "peer/self"):
         assert reader(key) in ("", ("", ""), ("", None))
 
 
 @given(st.text() | st.sampled_from(["ip/", "att/", "dns/", "link/"]).flatmap(lambda kind: st.text().map(kind.__add__)))
-def test_any_text_can_be_parsed_as_a_key(key: str) -> None:
+def test_key_parsers_do_not_raise_on_arbitrary_text(key: str) -> None:
     for reader in READERS:
         reader(key)
 
 
-def test_an_address_is_parsed_only_in_the_form_of_keys() -> None:
+def test_address_in_a_key_must_be_canonical_hexadecimal() -> None:
     for text in ("0x5", "+5", "05", "5_0", " 5", "A", "five", ""):
         assert keys.read_address_key(f"ip/web/{text}") == ("web", None)

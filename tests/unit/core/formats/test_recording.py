@@ -72,11 +72,11 @@ def fault_of(data: bytes) -> str:
         (file_of(begun()) + bytes(8) + b"x", "record 2: invalid MessagePack"),
     ],
 )
-def test_what_is_no_recording_is_named(data: bytes, message: str) -> None:
+def test_invalid_recording_is_rejected_with_a_specific_error(data: bytes, message: str) -> None:
     assert fault_of(data).startswith(message)
 
 
-def test_a_damaged_record_is_found_after_all_before_it() -> None:
+def test_corrupt_record_is_reported_after_the_preceding_records_are_read() -> None:
     good = file_of(begun(), TOLD, NOTHING)
     record = bytearray(encode(Told(Instant(3, 4), LinkDown(LinkId(1), "EOF"))))
     record[-1] ^= 1
@@ -87,14 +87,14 @@ def test_a_damaged_record_is_found_after_all_before_it() -> None:
         next(entries)
 
 
-def test_a_wrong_field_is_named_with_its_record() -> None:
+def test_field_type_error_names_the_record_and_the_field() -> None:
     plain = ["Told", {"at": {"mono_ms": 1, "wall_ms": 2}, "event": ["LinkDown", {"link": "one", "reason": ""}]}]
     body = msgpack.packb(plain)
     data = file_of(begun()) + len(body).to_bytes(4, "big") + zlib.crc32(body).to_bytes(4, "big") + body
     assert fault_of(data) == 'record 2: Told.event.LinkDown.link: expected an integer, found "one"'
 
 
-def test_an_event_without_its_decisions_is_the_last() -> None:
+def test_truncated_recording_ends_with_an_event_without_decisions() -> None:
     recording = Recording(file_of(begun(1), Found(STREAM), TOLD, NOTHING, TOLD) + b"\0\0")
     assert recording.recovered.streams == (STREAM,)
     first, last = recording.entries()
@@ -104,7 +104,7 @@ def test_an_event_without_its_decisions_is_the_last() -> None:
     assert recording.ended is None
 
 
-def test_texts_of_the_operating_system_need_not_be_text() -> None:
+def test_strings_with_surrogates_survive_a_recording_round_trip() -> None:
     told = Told(Instant(1, 2), LinkDown(LinkId(1), "no such file: \udcff"))
     (entry,) = Recording(file_of(begun(), told)).entries()
     assert entry.told == told
@@ -118,5 +118,5 @@ def test_log_notes_are_not_recorded_as_decisions() -> None:
     assert effect_digests([Note(LogLevel.INFO, "x")]) == NOTHING
 
 
-def test_an_event_takes_few_bytes() -> None:
+def test_small_event_encodes_to_fewer_than_80_bytes() -> None:
     assert len(encode(Told(Instant(1 << 40, 1 << 41), KernelChanged()))) < 80

@@ -57,19 +57,19 @@ class Either:
     value: int | str
 
 
-def test_a_field_that_an_older_version_did_not_know_has_its_default() -> None:
+def test_field_missing_from_an_older_version_gets_its_default() -> None:
     plain = codec_of(Older).plain(Older("n"))
     assert codec_of(Newer).typed(plain) == Newer("n", Colour.RED, ())
 
 
-def test_a_field_of_a_newer_version_is_named() -> None:
+def test_unknown_field_from_a_newer_version_is_named_in_the_error() -> None:
     plain = codec_of(Newer).plain(Newer("n", None, (("x", 1 << 127),)))
     assert codec_of(Newer).typed(plain) == Newer("n", None, (("x", 1 << 127),))
     with pytest.raises(PlainError, match="colour: unknown field; expected one of name"):
         codec_of(Older).typed(plain)
 
 
-def test_named_tuples_are_like_dataclasses() -> None:
+def test_named_tuples_are_serialized_like_dataclasses() -> None:
     plain = codec_of(Pair).plain(Pair(1, "x"))
     assert plain == {"one": 1, "other": "x"}
     assert codec_of(Pair | Older).typed(["Pair", {"one": 1}]) == Pair(1, "o")
@@ -77,7 +77,7 @@ def test_named_tuples_are_like_dataclasses() -> None:
         codec_of(Pair).typed({})
 
 
-def test_secrets_are_not_written_and_read_as_their_default() -> None:
+def test_secret_fields_are_omitted_and_deserialize_to_their_default() -> None:
     plain = codec_of(Guarded).plain(Guarded("n", "hunter2"))
     assert plain == {"name": "n"}
     assert codec_of(Guarded).typed(plain) == Guarded("n", "")
@@ -85,7 +85,7 @@ def test_secrets_are_not_written_and_read_as_their_default() -> None:
         codec_of(Guarded).typed({"name": "n", "password": "hunter2"})
 
 
-def test_no_setting_that_sounds_secret_is_written() -> None:
+def test_config_fields_named_like_secrets_are_marked_secret() -> None:
     sounding = [
         item
         for item in fields(Config)
@@ -95,7 +95,7 @@ def test_no_setting_that_sounds_secret_is_written() -> None:
 
 
 @pytest.mark.parametrize("kind", [Careless, Vague, Either, list[int], float])
-def test_what_has_no_plain_form_is_refused_when_the_codec_is_made(kind: Any) -> None:
+def test_unserializable_type_is_rejected_when_the_codec_is_created(kind: Any) -> None:
     with pytest.raises(TypeError):
         codec_of(kind)
 
@@ -131,13 +131,13 @@ def test_what_has_no_plain_form_is_refused_when_the_codec_is_made(kind: Any) -> 
         ),
     ],
 )
-def test_what_is_wrong_is_named_with_its_place(kind: Any, plain: object, message: str) -> None:
+def test_deserialization_error_names_the_field_path_and_the_problem(kind: Any, plain: object, message: str) -> None:
     with pytest.raises(PlainError) as error:
         codec_of(kind).typed(plain)
     assert str(error.value).startswith(message)
 
 
-def test_what_a_type_itself_refuses_is_an_error_with_its_place() -> None:
+def test_constructor_validation_error_names_the_field_path() -> None:
     codec = codec_of(Config)
     plain = codec.plain(Config(PeerName("a"), "a", universe=universe_of("10.32.0.0/12,fd00::/64")))
     assert codec.typed(plain).universe == universe_of("fd00::/64,10.32.0.0/12")

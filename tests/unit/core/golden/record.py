@@ -55,18 +55,18 @@ from crdt.store import Store
 from sim.generate import draw
 
 SEEDS = [(seed, profile) for profile in ("all", "edge", "services", "takeover") for seed in range(10)]
-"""Each with its profile."""
+"""Pairs of a seed and its simulation profile."""
 EACH = 2
-"""Samples of every kind."""
+"""The number of samples to keep of each type."""
 SIZE_MAX = 8000
-"""Bytes of a sample."""
+"""The maximum size of a sample, in bytes."""
 PORT = PortRecord("c0ffee", "web.weave.local.", "_http._tcp", 8080, 1, 2, 30, 1_700_000_000_000)
 KEPT = KeptRecord("c0ffee", "txt/web.weave.local./c0ffee", "txt.1", b"\x80", False, 1_700_000_000_000)
 POD = WorkloadRecord("default", "web-0", "0c4e", ("app=web",), ("http=8080/tcp",), 1_700_000_000_000)
 SETTINGS = InterfaceRecord("pods", ("0.0.0.0/0 10.32.0.1",), 1300, (8_000_000, 64_000, 0, 0))
 CLOSED = PolicyRecord(3, '{"kind":"NetworkPolicy"}', "anna", 1_700_000_000_000)
 RARE = (EspOffer(7, 0xC0FFEE), EspTaken(7), NameTaken("a copy of host b has gone on in its name since 12:00"), Renew())
-"""What no seed here says."""
+"""Messages that none of the seeds produces."""
 
 
 def main() -> None:
@@ -114,7 +114,7 @@ def formatted(samples: dict[str, list[dict[str, Any]]]) -> str:
 
 
 def kinds_of(message: Message) -> Iterator[str]:
-    """Yield what a message is a sample of."""
+    """Yield the message type and the fact types of which a message is a sample."""
     yield type(message).__name__
     if isinstance(message, Deltas):
         for delta in message.deltas:
@@ -123,8 +123,8 @@ def kinds_of(message: Message) -> Iterator[str]:
                     yield f"Deltas with {fact.kind}"
 
 
-def plain(value: object) -> Any:  # what JSON can hold
-    """Return what a message means, without what depends on how it is held; bodies of facts included."""
+def plain(value: object) -> Any:  # any JSON value
+    """Return the content of a message as JSON values, independent of its classes' layout, with fact bodies decoded."""
     if isinstance(value, bytes):
         return value.hex()
     if isinstance(value, tuple):

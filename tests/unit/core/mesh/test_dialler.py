@@ -27,13 +27,13 @@ PLACE = "10.0.0.9"
 
 
 class Far:
-    """The facts of the peer at `PLACE`, as its neighbours pass them on."""
+    """The facts of the peer at `PLACE`, as relayed by its neighbours."""
 
     def __init__(self) -> None:
         self._store = Store()
 
     def is_heard_of(self, book: Playbook) -> None:
-        """Let new facts of it arrive from another neighbour."""
+        """Deliver a new fact from the peer through another neighbour."""
         origin = Origin(HIGH, 1)
         delta = self._store.write(origin, [Change("future", "future.1", b"x")])
         needs = sent(book.hears(2, Have(((origin, delta.head.seq),))), Need)
@@ -41,7 +41,7 @@ class Far:
 
 
 def book_with_a_lost_peer(*, ago_ms: int = LOST_MS) -> Playbook:
-    """Return a host that had a session with a peer, has lost it some time ago, and has another neighbour."""
+    """Return a host that lost its session with a peer `ago_ms` ago, and still has another neighbour."""
     book = Playbook(config(targets=(PLACE,)))
     book.start()
     book.happens(LinkUp(LinkId(1), True, HostPort(PLACE, 6783), PLACE))
@@ -58,7 +58,7 @@ def book_with_a_lost_peer(*, ago_ms: int = LOST_MS) -> Playbook:
 
 
 def next_call_in_ms(book: Playbook) -> int:
-    """Let time pass until a call is made; return how long it took."""
+    """Advance the clock to the next connection attempt, and return the elapsed time."""
     began_ms = book.now_ms
     for _ in range(1_000):
         book.passes(50)
@@ -67,7 +67,7 @@ def next_call_in_ms(book: Playbook) -> int:
     raise AssertionError("it is never called again")
 
 
-def test_the_wait_between_calls_to_a_lost_peer_grows() -> None:
+def test_reconnect_attempts_to_a_lost_peer_back_off() -> None:
     book = book_with_a_lost_peer()
     waits = []
     for _ in range(6):
@@ -77,14 +77,14 @@ def test_the_wait_between_calls_to_a_lost_peer_grows() -> None:
     assert sum(waits[3:]) > 2 * sum(waits[:3])
 
 
-def test_a_peer_that_was_lost_lately_is_dialled_about_once_a_second() -> None:
+def test_recently_lost_peer_is_dialled_about_once_a_second() -> None:
     book = book_with_a_lost_peer(ago_ms=0)
     for _ in range(20):
         assert next_call_in_ms(book) <= LOST_WAIT_MS * 3 // 2 + 50
         book.happens(DialFailed(PLACE, "no route to host"))
 
 
-def test_an_unanswered_call_to_a_peer_that_was_lost_lately_is_repeated() -> None:
+def test_hanging_dial_to_a_recently_lost_peer_is_restarted() -> None:
     book = book_with_a_lost_peer(ago_ms=0)
     next_call_in_ms(book)
     for _ in range(5):
@@ -92,7 +92,7 @@ def test_an_unanswered_call_to_a_peer_that_was_lost_lately_is_repeated() -> None
     assert book.replica.marks["dialler.called-anew"] == 5
 
 
-def test_a_lost_peer_is_dialled_at_once_when_new_facts_of_it_arrive() -> None:
+def test_gossip_from_a_lost_peer_triggers_an_immediate_reconnect() -> None:
     book, far = book_with_a_lost_peer(), Far()
     for _ in range(6):
         next_call_in_ms(book)
@@ -101,7 +101,7 @@ def test_a_lost_peer_is_dialled_at_once_when_new_facts_of_it_arrive() -> None:
     assert next_call_in_ms(book) <= EARLY_DIAL_MS + 50
 
 
-def test_new_facts_do_not_cut_the_wait_short_twice_in_a_row() -> None:
+def test_gossip_does_not_bypass_the_backoff_twice_in_a_row() -> None:
     book, far = book_with_a_lost_peer(), Far()
     for _ in range(6):
         next_call_in_ms(book)
@@ -117,7 +117,7 @@ def test_new_facts_do_not_cut_the_wait_short_twice_in_a_row() -> None:
 
 
 def longest_wait_ms(places: int) -> int:
-    """Return the longest wait for a target that never answers, with so many like it."""
+    """Return the longest retry interval when this many targets never respond."""
     targets = tuple(f"10.1.0.{number}" for number in range(places))
     book = Playbook(config(targets=targets))
     for dial in of(book.start(), Dial):
@@ -133,13 +133,13 @@ def longest_wait_ms(places: int) -> int:
     return longest_ms
 
 
-def test_the_longest_wait_grows_with_the_number_of_lost_targets() -> None:
+def test_maximum_backoff_grows_with_the_number_of_unreachable_targets() -> None:
     assert longest_wait_ms(1) <= DIAL_INTERVAL_MS * 3 // 2 + 500
     assert DIAL_INTERVAL_MS * 2 <= longest_wait_ms(4) <= DIAL_INTERVAL_MS * 6 + 500
     assert longest_wait_ms(30) <= WAIT_MAX_MS * 3 // 2 + 500
 
 
-def test_a_call_that_was_begun_before_new_facts_arrived_is_repeated() -> None:
+def test_stale_pending_dial_is_restarted_when_gossip_from_the_peer_arrives() -> None:
     book, far = book_with_a_lost_peer(), Far()
     next_call_in_ms(book)
     book.passes(STALE_MS)
@@ -147,7 +147,7 @@ def test_a_call_that_was_begun_before_new_facts_arrived_is_repeated() -> None:
     assert next_call_in_ms(book) <= EARLY_DIAL_MS + 50
 
 
-def test_a_call_that_has_just_begun_is_not_repeated() -> None:
+def test_recent_pending_dial_is_not_restarted_by_gossip() -> None:
     book, far = book_with_a_lost_peer(), Far()
     next_call_in_ms(book)
     book.passes(STALE_MS - 100)
@@ -158,7 +158,7 @@ def test_a_call_that_has_just_begun_is_not_repeated() -> None:
 
 
 def calls_by_discovery(*addresses: str) -> tuple[Playbook, list[str]]:
-    """Let a neighbour report the addresses at which others have links to a peer; return the targets dialled."""
+    """Receive gossip that other hosts have links to a peer at these addresses; return the host and its dials."""
     book = Playbook(config())
     book.start()
     book.session(1, LOW, host="10.0.0.1")
@@ -199,7 +199,7 @@ def test_a_target_with_an_ipv6_address_is_recognised_however_it_is_written() -> 
 
 
 FURTHER = PeerName("02:00:00:00:00:0b")
-"""In the network of `HIGH`."""
+"""A peer on the same side of the network as `HIGH`."""
 
 
 def book_between_two_networks(*, forgets_us: bool = False, **changes: object) -> Playbook:
@@ -225,9 +225,9 @@ def book_between_two_networks(*, forgets_us: bool = False, **changes: object) ->
 
 
 def called_in_an_hour(book: Playbook) -> set[str]:
-    """Return the targets that the host dials while none answers."""
+    """Return the targets that the host dials in an hour in which none responds."""
     called = set()
-    # It may have been called before.
+    # A dial to this address may already be pending.
     effects = book.happens(DialFailed("10.0.0.11:6783", "connection timed out"))
     for _ in range(1_800):
         for name in (RETRY, "mesh/routes", f"mesh/hold/{HIGH}"):
@@ -239,13 +239,13 @@ def called_in_an_hour(book: Playbook) -> set[str]:
     return called
 
 
-def test_all_peers_of_a_lost_part_of_the_network_are_dialled() -> None:
+def test_all_peers_behind_a_lost_connection_are_dialled() -> None:
     book = book_between_two_networks()
     book.loses(1)
     assert called_in_an_hour(book) == {PLACE, f"{PLACE}:6783", "10.0.0.11:6783"}
 
 
-def test_a_forgotten_part_of_the_network_is_not_dialled_once_it_is_out_of_reach() -> None:
+def test_peers_behind_a_forgotten_target_are_not_dialled_after_a_disconnect() -> None:
     for changes in ({}, {"discovery": False}):
         book = book_between_two_networks(**changes)
         book.happens(CommandReceived(RequestId(1), Forget((PLACE,))))
@@ -254,13 +254,13 @@ def test_a_forgotten_part_of_the_network_is_not_dialled_once_it_is_out_of_reach(
         assert called_in_an_hour(book) == set()
 
 
-def test_a_network_that_has_forgotten_this_host_is_not_dialled_except_for_named_targets() -> None:
+def test_only_configured_targets_are_dialled_in_a_network_that_forgot_this_host() -> None:
     book = book_between_two_networks(forgets_us=True)
     book.loses(1)
     assert called_in_an_hour(book) == {PLACE}
 
 
-def test_a_peer_that_is_named_again_is_not_forgotten_any_more() -> None:
+def test_connect_after_forget_restores_dialling_and_discovery() -> None:
     for target in (PLACE, f"{PLACE}:6783"):
         book = book_between_two_networks()
         book.happens(CommandReceived(RequestId(1), Forget((PLACE,))))
@@ -269,7 +269,7 @@ def test_a_peer_that_is_named_again_is_not_forgotten_any_more() -> None:
         assert called_in_an_hour(book) >= {target, "10.0.0.11:6783"}
 
 
-def test_a_target_without_a_session_is_shown_with_its_port_and_once() -> None:
+def test_unconnected_target_is_listed_once_with_its_port() -> None:
     book = Playbook(config(targets=("host9", PLACE, f"{PLACE}:6783", "fd00::9")))
     book.start()
     book.happens(DialFailed("host9", "no such host"))

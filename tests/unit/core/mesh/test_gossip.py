@@ -19,7 +19,7 @@ FAR = Origin("02:00:00:00:00:0f", 1)
 
 
 class Writer:
-    """A peer somewhere in the mesh."""
+    """A remote peer that writes facts."""
 
     def __init__(self) -> None:
         self.store = Store()
@@ -34,7 +34,7 @@ def quiet_book() -> Playbook:
     book.start()
     book.session(1, LOW)
     book.session(2, HIGH)
-    # Equal stores: nothing remains to be learnt, and the host begins to write.
+    # The digests match, so the host is in sync and starts writing its own facts.
     book.hears(1, Digest(book.replica.store.digest.root))
     book.passes(1_000)
     book.fires(ANNOUNCE)
@@ -64,7 +64,7 @@ def test_nothing_is_announced_to_a_neighbour_that_announces_it_first() -> None:
     assert sent(book.fires(ANNOUNCE), Have) == []
 
 
-def test_a_neighbour_that_announces_less_gets_an_announcement() -> None:
+def test_neighbour_that_announces_an_older_sequence_number_is_sent_the_newer() -> None:
     book, writer = quiet_book(), Writer()
     first, _ = writer.says("one"), writer.says("two")
     book.hears(1, Have(((FAR, 2),)))
@@ -82,7 +82,7 @@ def test_nothing_is_announced_to_a_neighbour_that_has_fetched_it() -> None:
     assert sent(book.fires(ANNOUNCE), Have) == []
 
 
-def test_facts_newer_than_an_answer_are_requested_after_it_so_that_none_comes_twice() -> None:
+def test_newer_facts_are_requested_only_after_the_pending_response() -> None:
     book, writer = quiet_book(), Writer()
     first = writer.says("one")
     book.hears(1, Have(((FAR, 1),)))
@@ -92,7 +92,7 @@ def test_facts_newer_than_an_answer_are_requested_after_it_so_that_none_comes_tw
     assert to(effects, 2) == [Need(((FAR, 1),))]
 
 
-def test_another_neighbour_is_asked_when_no_answer_comes() -> None:
+def test_timed_out_request_is_sent_to_another_neighbour() -> None:
     book, writer = quiet_book(), Writer()
     writer.says("one")
     effects = book.hears(1, Have(((FAR, 1),)))
@@ -106,7 +106,7 @@ def test_another_neighbour_is_asked_when_no_answer_comes() -> None:
     assert not [timer for timer in of(effects, SetTimer) if timer.name == ASK]
 
 
-def test_another_neighbour_is_asked_at_once_when_the_asked_one_is_lost() -> None:
+def test_request_moves_to_another_neighbour_immediately_on_disconnect() -> None:
     book, writer = quiet_book(), Writer()
     writer.says("one")
     book.hears(1, Have(((FAR, 1),)))
@@ -115,7 +115,7 @@ def test_another_neighbour_is_asked_at_once_when_the_asked_one_is_lost() -> None
     assert to(effects, 2) == [Need(((FAR, 0),))]
 
 
-def test_a_change_after_a_pause_is_announced_soon_and_a_burst_is_collected() -> None:
+def test_first_change_is_announced_quickly_and_bursts_are_batched_with_jitter() -> None:
     book, writer = quiet_book(), Writer()
     delays = []
     for number in range(20):
@@ -131,7 +131,7 @@ def test_a_change_after_a_pause_is_announced_soon_and_a_burst_is_collected() -> 
     assert len(dict.fromkeys(delays)) > 5, "neighbours must not speak in chorus"
 
 
-def test_a_digest_is_sent_to_one_neighbour_now_and_then() -> None:
+def test_periodic_digest_is_sent_to_one_neighbour() -> None:
     book = quiet_book()
     assert sent(book.fires(ROUND), Digest) == [Digest(book.replica.store.digest.root)]
 
@@ -144,7 +144,7 @@ def test_facts_of_this_host_are_announced_to_all_neighbours() -> None:
     assert to(effects, 1) == to(effects, 2) == [Have(((Origin(ME, 1), seq),))]
 
 
-def test_a_delta_with_a_gap_is_requested_again_from_the_last_number_held() -> None:
+def test_delta_with_a_gap_is_requested_again_from_the_last_sequence_number() -> None:
     book, writer = quiet_book(), Writer()
     first, _ = writer.says("one"), writer.says("two")
     book.hears(1, Deltas((first,)))
@@ -153,7 +153,7 @@ def test_a_delta_with_a_gap_is_requested_again_from_the_last_number_held() -> No
     assert book.replica.marks["gossip.gap"] == 1
 
 
-def test_one_number_with_two_contents_is_an_alarm() -> None:
+def test_conflicting_facts_with_one_sequence_number_raise_an_alarm() -> None:
     book, one, other = quiet_book(), Writer(), Writer()
     book.hears(1, Deltas((one.says("one"),)))
     book.hears(2, Deltas((other.says("another"),)))
@@ -172,7 +172,7 @@ def test_after_a_corrupt_delta_the_whole_stream_is_requested() -> None:
     assert book.replica.store.head(FAR) == writer.store.head(FAR)
 
 
-def test_no_message_can_push_a_host_past_the_last_possible_incarnation() -> None:
+def test_forged_announcement_cannot_overflow_the_incarnation_number() -> None:
     book = quiet_book()
     for life in (SEQ_MAX - 1, SEQ_MAX):
         effects = book.hears(1, Have(((Origin(ME, life), 1),)))

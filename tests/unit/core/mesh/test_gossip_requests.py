@@ -18,7 +18,7 @@ def test_only_the_first_neighbour_to_announce_is_asked() -> None:
     assert not asked
 
 
-def test_even_newer_facts_are_requested_after_the_answer() -> None:
+def test_newer_announcement_is_requested_after_the_pending_response() -> None:
     asked = PendingRequests()
     asked.offered(A, 5, ONE, 0)
     assert not asked.offered(A, 6, TWO, 1), "or the same facts would come twice"
@@ -43,14 +43,14 @@ def test_an_incomplete_answer_of_another_neighbour_does_not_end_the_request() ->
     assert not asked
 
 
-def test_a_neighbour_that_sends_less_than_it_announced_is_not_asked_for_ever() -> None:
+def test_request_is_not_retried_if_a_neighbour_sends_less_than_it_announced() -> None:
     asked = PendingRequests()
     asked.offered(A, 9, ONE, 0)
     assert asked.answered(A, 5, ONE, 1)[1] is None
     assert not asked
 
 
-def test_a_neighbour_that_does_not_answer_in_time_is_passed_over() -> None:
+def test_timed_out_request_fails_over_to_the_next_neighbour() -> None:
     asked = PendingRequests()
     asked.offered(A, 5, ONE, 0)
     asked.offered(A, 5, TWO, 1)
@@ -60,14 +60,14 @@ def test_a_neighbour_that_does_not_answer_in_time_is_passed_over() -> None:
     assert not asked
 
 
-def test_a_neighbour_with_a_new_announcement_is_asked_when_the_first_one_is_late() -> None:
+def test_new_announcer_is_asked_if_the_pending_request_has_timed_out() -> None:
     asked = PendingRequests()
     asked.offered(A, 5, ONE, 0)
     assert asked.offered(A, 5, TWO, REQUEST_TIMEOUT_MS)
     assert not asked.offered(A, 5, THREE, REQUEST_TIMEOUT_MS + 1)
 
 
-def test_a_lost_neighbour_is_replaced_by_another_one() -> None:
+def test_requests_to_a_disconnected_neighbour_fail_over_to_another() -> None:
     asked = PendingRequests()
     asked.offered(A, 5, ONE, 0)
     asked.offered(A, 6, TWO, 1)
@@ -77,7 +77,7 @@ def test_a_lost_neighbour_is_replaced_by_another_one() -> None:
     assert asked.answered(A, 6, TWO, 4) == ({TWO: 6}, None)
 
 
-def test_nobody_else_is_asked_while_a_long_answer_is_coming_in() -> None:
+def test_request_does_not_time_out_while_earlier_responses_are_arriving() -> None:
     asked = PendingRequests()
     for origin in (A, B):
         asked.offered(origin, 5, ONE, 0)

@@ -20,7 +20,7 @@ SPI = 0xABCDEF01
 
 
 class Sealed(Frames):
-    """A host whose kernel does what it is told, and a neighbour with the same password."""
+    """A host with a fake kernel, and a neighbour with the same password."""
 
     def __init__(self, **changes: object) -> None:
         self.kernel = FakeKernel()
@@ -28,7 +28,7 @@ class Sealed(Frames):
         self.works(self.happens(KernelDumped(())))
 
     def works(self, effects: list[Effect]) -> list[Effect]:
-        """Let the kernel carry out effects, and the effects that follow from that; return all of them."""
+        """Execute kernel effects and their follow-up effects, and return all of them."""
         found = list(effects)
         for _ in range(20):
             done = False
@@ -59,7 +59,7 @@ class Sealed(Frames):
         return [item for item in self.kernel.observe() if isinstance(item, EspAssociation)]
 
     def with_load(self, *, is_inbound: bool, size_bytes: int) -> list[KernelObject]:
-        """Return what the kernel holds after its associations of one direction have carried this much."""
+        """Return the kernel state with this byte count on the security associations of one direction."""
         return [
             replace(item, size_bytes=size_bytes if item.is_inbound == is_inbound else 0)
             if isinstance(item, EspAssociation)
@@ -73,12 +73,12 @@ class Sealed(Frames):
         return found
 
 
-def test_a_hello_says_whether_the_kernel_has_esp() -> None:
+def test_hello_advertises_kernel_esp_support() -> None:
     book = Sealed()
     assert sent(book.link(9), Hello)[0].esp
 
 
-def test_no_frame_leaves_before_there_are_keys() -> None:
+def test_outbound_vxlan_is_blocked_until_the_neighbour_offers_a_key() -> None:
     book = Sealed()
     offer = sent(book.meets(), EspOffer)[0]
     assert book.holds(OverlayFirewall) == [OverlayFirewall(6784)]
@@ -91,11 +91,11 @@ def test_no_frame_leaves_before_there_are_keys() -> None:
 
 @pytest.fixture(autouse=True)
 def no_jumps(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The wall clock of a playbook stands still, which would count as a jump."""
+    """Disable clock jump detection, which the frozen wall clock of a `Playbook` would trigger."""
     monkeypatch.setattr("core.mesh.reauthentication.JUMP_MS", 1 << 62)
 
 
-def test_an_association_is_offered_only_once_it_is_installed() -> None:
+def test_security_association_is_offered_only_after_it_is_installed() -> None:
     book = Sealed()
     book.kernel.fail = lambda op: Refused("no", "none") if isinstance(op.object, EspAssociation) else None
     assert sent(book.meets(), EspOffer) == []
@@ -105,7 +105,7 @@ def test_an_association_is_offered_only_once_it_is_installed() -> None:
     assert [offer.epoch for offer in offers] == [1], "one that was refused is not tried again"
 
 
-def test_an_offered_association_is_used_and_confirmed() -> None:
+def test_offered_security_association_is_installed_and_acknowledged() -> None:
     book = Sealed()
     book.meets()
     effects = book.works(book.hears(1, EspOffer(0, SPI)))
@@ -117,7 +117,7 @@ def test_an_offered_association_is_used_and_confirmed() -> None:
     assert book.seal().spi == SPI
 
 
-def test_a_key_is_replaced_in_time_and_retired_after_the_new_one_is_in_use() -> None:
+def test_key_is_rotated_on_schedule_and_retired_after_the_new_one_is_in_use() -> None:
     book = Sealed()
     book.meets()
     first = book.associations()
@@ -136,7 +136,7 @@ def test_a_key_is_replaced_in_time_and_retired_after_the_new_one_is_in_use() -> 
     assert [item.epoch for item in book.associations()] == [1]
 
 
-def test_a_key_is_replaced_once_it_has_carried_enough() -> None:
+def test_key_is_rotated_when_it_reaches_the_byte_limit() -> None:
     book = Sealed(rotate_bytes=1000)
     book.meets()
     book.hears(1, EspTaken(0))
@@ -152,7 +152,7 @@ def test_a_key_is_replaced_once_it_has_carried_enough() -> None:
     assert carried == {999: [], 1000: [1]}
 
 
-def test_a_sender_far_beyond_the_limit_asks_once_for_a_new_key() -> None:
+def test_sender_requests_a_rekey_once_at_twice_the_byte_limit() -> None:
     book = Sealed(rotate_bytes=1000)
     book.meets()
     book.works(book.hears(1, EspOffer(0, SPI)))
@@ -164,7 +164,7 @@ def test_a_sender_far_beyond_the_limit_asks_once_for_a_new_key() -> None:
     assert asked == [[], [-1], []]
 
 
-def test_the_neighbours_next_key_is_in_use_before_its_last_one_is_removed() -> None:
+def test_outbound_rekey_switches_to_the_new_key_before_removing_the_old_one() -> None:
     book = Sealed()
     book.meets()
     book.works(book.hears(1, EspOffer(0, SPI)))
@@ -179,7 +179,7 @@ def test_the_neighbours_next_key_is_in_use_before_its_last_one_is_removed() -> N
     assert [message.epoch for message in sent(effects, EspTaken)] == [1]
 
 
-def test_a_vanished_association_is_not_installed_again_but_replaced_by_the_next_epoch() -> None:
+def test_deleted_security_association_is_rekeyed_instead_of_reinstalled() -> None:
     book = Sealed()
     book.meets()
     book.works(book.hears(1, EspOffer(0, SPI)))
@@ -195,7 +195,7 @@ def test_a_vanished_association_is_not_installed_again_but_replaced_by_the_next_
     assert book.seal().spi == SPI + 1
 
 
-def test_a_neighbour_that_has_lost_its_association_gets_a_new_one() -> None:
+def test_rekey_request_from_the_neighbour_triggers_a_new_offer() -> None:
     book = Sealed()
     book.meets()
     book.hears(1, EspTaken(-1))
@@ -223,7 +223,7 @@ def test_keys_of_an_earlier_session_stay_in_use_until_the_new_one_has_its_own() 
     assert {item.session for item in book.associations()} == {NEXT}
 
 
-def test_unneeded_offers_and_offers_on_other_connections_are_ignored() -> None:
+def test_esp_offer_is_ignored_on_a_session_without_esp() -> None:
     book = Sealed()
     book.opens(1, is_sealed=True, esp=False)
     book.learns(1)

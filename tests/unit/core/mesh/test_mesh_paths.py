@@ -1,4 +1,4 @@
-"""Which transport carries frames to a neighbour, when its link is established, and what status shows."""
+"""Tests transport selection for a neighbour, when its link counts as established, and the reported status."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_a_link_is_established_when_a_transport_is_up_and_the_fast_one_is_prefer
     assert book.choice == (True, FASTDP)
 
 
-def test_messages_reach_a_neighbour_that_frames_do_not() -> None:
+def test_neighbour_without_a_data_path_is_reachable_but_has_no_next_hop() -> None:
     book = Frames()
     book.opens(1)
     book.learns(1)
@@ -75,7 +75,7 @@ def test_messages_reach_a_neighbour_that_frames_do_not() -> None:
     assert book.replica.mesh.next_hops == {HIGH: HIGH}
 
 
-def test_without_a_datapath_or_a_session_name_a_link_is_established_at_once() -> None:
+def test_link_is_established_immediately_without_a_datapath_or_session_id() -> None:
     for book in (Frames(config()), Frames()):
         book.opens(1, "" if book.replica.desired() else SESSION)
         assert book.choice == (True, FASTDP)
@@ -92,7 +92,7 @@ def test_a_tunnel_is_created_once_both_short_ids_are_known() -> None:
     assert book.wants(Tunnel) == [tunnel]
 
 
-def test_a_change_of_transport_changes_hops_and_trees_and_nothing_else() -> None:
+def test_transport_change_updates_next_hops_and_trees_but_not_the_graph() -> None:
     book = Frames()
     book.opens(1)
     book.learns(1)
@@ -116,7 +116,7 @@ def test_a_change_of_transport_changes_hops_and_trees_and_nothing_else() -> None
     assert (far.parent, far.parent_number) == ("10.0.0.9", FAR_ID)
 
 
-def test_an_older_neighbour_with_an_ipv6_address_gets_frames_by_the_sleeve_and_not_by_vxlan() -> None:
+def test_older_ipv6_neighbour_uses_the_sleeve_instead_of_vxlan() -> None:
     book = Frames()
     book.opens(1, host="fd00::9")
     book.learns(1)
@@ -139,7 +139,7 @@ def test_an_older_neighbour_with_an_ipv6_address_gets_frames_by_the_sleeve_and_n
     }
 
 
-def test_a_neighbour_with_an_ipv6_address_gets_vxlan_if_both_ends_can_do_that() -> None:
+def test_ipv6_neighbour_uses_vxlan_if_both_ends_support_it() -> None:
     book = Frames(config(datapath=True, fastdp_ipv6=True))
     book.opens(1, host="fd00::9", transports=WITH_IPV6)
     book.learns(1)
@@ -166,7 +166,7 @@ def test_a_neighbour_with_an_ipv6_address_gets_vxlan_if_both_ends_can_do_that() 
         ({}, {}, "fe80::9%2", LINK_LOCAL),
     ],
 )
-def test_why_encrypted_vxlan_does_not_go_by_ipv6(
+def test_link_policy_reports_why_encrypted_vxlan_over_ipv6_is_unavailable(
     here: dict[str, bool], there: dict[str, object], host: str, why: str
 ) -> None:
     settings = {"has_password": True, "esp": True, "fastdp_ipv6": True, "esp_ipv6": True, **here}
@@ -176,7 +176,7 @@ def test_why_encrypted_vxlan_does_not_go_by_ipv6(
     assert (policy.no_fastdp, policy.has_esp) == (why, not why)
 
 
-def test_vxlan_is_not_assumed_to_work_for_a_neighbour_that_comes_back_by_ipv6() -> None:
+def test_vxlan_is_not_assumed_up_when_a_neighbour_reconnects_over_ipv6() -> None:
     book = Frames()
     book.opens(1)
     book.learns(1)
@@ -187,7 +187,7 @@ def test_vxlan_is_not_assumed_to_work_for_a_neighbour_that_comes_back_by_ipv6() 
     assert not book.wants(NextHop)
 
 
-def test_a_link_that_comes_back_keeps_its_transport_until_the_prober_reports_on_it() -> None:
+def test_reconnected_link_keeps_its_transport_until_the_prober_reports_on_it() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -204,7 +204,7 @@ def test_a_link_that_comes_back_keeps_its_transport_until_the_prober_reports_on_
     ("transport", "is_silent_first", "is_told"),
     [(SLEEVE, True, True), (SLEEVE, False, False), (STREAM, False, True), (FASTDP, True, False)],
 )
-def test_the_network_is_told_of_a_transport_that_was_assumed_to_work_and_lost_frames(
+def test_link_fact_is_republished_if_an_assumed_transport_may_have_lost_frames(
     transport: str, is_silent_first: bool, is_told: bool
 ) -> None:
     book = Frames()
@@ -219,7 +219,7 @@ def test_the_network_is_told_of_a_transport_that_was_assumed_to_work_and_lost_fr
     assert bool(of(effects, Persist)) == is_told
 
 
-def test_an_unconfirmed_transport_is_not_assumed_for_long() -> None:
+def test_unconfirmed_transport_times_out_in_favour_of_a_confirmed_one() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -231,7 +231,7 @@ def test_an_unconfirmed_transport_is_not_assumed_for_long() -> None:
     assert book.choice == (True, SLEEVE)
 
 
-def test_an_unconfirmed_sole_transport_is_given_up_after_twice_the_time_and_comes_back() -> None:
+def test_link_with_only_an_unconfirmed_transport_goes_down_after_two_timeouts() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -250,7 +250,7 @@ def test_an_unconfirmed_sole_transport_is_given_up_after_twice_the_time_and_come
     assert book.choice == (True, SLEEVE)
 
 
-def test_a_held_link_keeps_the_fast_datapath_whatever_is_reported_and_loses_the_sleeve() -> None:
+def test_held_link_ignores_probe_failures_for_fastdp_but_not_for_the_sleeve() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -268,7 +268,7 @@ def test_a_held_link_keeps_the_fast_datapath_whatever_is_reported_and_loses_the_
     assert not book.replica.mesh.transport_selection.link_policies
 
 
-def test_reports_about_ended_sessions_are_ignored() -> None:
+def test_path_reports_for_old_sessions_or_unknown_transports_are_ignored() -> None:
     book = Frames()
     book.opens(1)
     book.loses(1)
@@ -278,7 +278,7 @@ def test_reports_about_ended_sessions_are_ignored() -> None:
     assert book.choice == (False, "")
 
 
-def test_a_transport_that_is_switched_off_is_neither_used_nor_tried() -> None:
+def test_disabled_transport_is_neither_used_nor_probed() -> None:
     book = Frames(config(datapath=True, fastdp=False))
     greeting = sent(book.happens(LinkUp(LinkId(9), False, HostPort("10.0.0.1", 1), None, "", False)), Hello)[0]
     assert greeting.transports == f"{SLEEVE} {STREAM}"
@@ -344,7 +344,7 @@ def test_no_frames_are_sent_if_the_connection_should_be_encrypted_and_is_not() -
     assert not book.wants(Tunnel, PlaintextPeer)
 
 
-def test_a_restarted_agent_keeps_the_transports_in_its_link_facts() -> None:
+def test_restarted_agent_restores_transports_from_its_link_facts() -> None:
     book = Frames()
     book.opens(1)
     book.learns(1)
@@ -360,7 +360,7 @@ def test_a_restarted_agent_keeps_the_transports_in_its_link_facts() -> None:
     assert again.choice == (True, FASTDP)
 
 
-def test_a_stream_is_the_last_choice_and_given_up_as_soon_as_another_transport_is_up() -> None:
+def test_stream_transport_is_used_only_while_no_other_transport_is_up() -> None:
     book = Frames()
     book.opens(1)
     book.learns(1)
@@ -385,7 +385,7 @@ def test_a_stream_is_the_last_choice_and_given_up_as_soon_as_another_transport_i
     assert book.line.why == "fastdp: no VXLAN; sleeve: no UDP; stream: not needed"
 
 
-def test_a_stream_is_used_only_if_both_ends_know_it() -> None:
+def test_stream_transport_is_not_used_unless_the_peer_supports_it() -> None:
     book = Frames()
     book.opens(1, transports="fastdp sleeve")
     book.learns(1)
@@ -394,7 +394,7 @@ def test_a_stream_is_used_only_if_both_ends_know_it() -> None:
     assert "stream: disabled on the peer" in book.line.why
 
 
-def test_the_dialling_end_asks_for_the_stream_at_the_port_that_answered() -> None:
+def test_only_the_dialling_end_opens_the_stream_at_the_port_it_connected_to() -> None:
     config_ = config(datapath=True)
     greeting = hello(HIGH, uid=1, port=7000)
     for outbound, wanted in ((True, 16_783), (False, 0)):

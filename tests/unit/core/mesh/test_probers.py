@@ -19,7 +19,7 @@ from tests.unit.core.frames import NEXT, SESSION, Frames
 from tests.unit.core.playbook import HIGH, of, sent
 
 
-def test_frames_continue_while_a_new_prober_has_heard_nothing_yet() -> None:
+def test_fastdp_stays_up_for_a_grace_period_while_a_new_prober_gets_no_reply() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -33,7 +33,7 @@ def test_frames_continue_while_a_new_prober_has_heard_nothing_yet() -> None:
     assert book.choice == (False, "")
 
 
-def test_an_assumed_transport_is_left_when_the_neighbour_answers_by_another() -> None:
+def test_failed_assumed_transport_is_dropped_when_another_is_confirmed() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -44,7 +44,7 @@ def test_an_assumed_transport_is_left_when_the_neighbour_answers_by_another() ->
     assert book.choice == (True, SLEEVE)
 
 
-def test_an_agent_that_stops_again_before_any_report_leaves_the_fast_datapath_alone() -> None:
+def test_fastdp_stays_up_if_the_session_drops_again_before_a_probe_result() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -81,7 +81,7 @@ def test_transports_stay_assumed_while_a_lost_prober_restarts() -> None:
     assert book.choice == (False, "")
 
 
-def test_a_prober_that_dies_takes_the_sleeve_with_it_but_not_the_fast_datapath() -> None:
+def test_prober_crash_takes_down_the_sleeve_but_not_fastdp() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(SLEEVE)
@@ -97,7 +97,7 @@ def test_a_prober_that_dies_takes_the_sleeve_with_it_but_not_the_fast_datapath()
     assert book.choice == (True, FASTDP)
 
 
-def test_the_previous_agents_sleeve_counts_as_up_until_the_new_one_has_taken_over() -> None:
+def test_old_sleeve_counts_as_up_until_the_handover_times_out_or_it_crashes() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(SLEEVE)
@@ -117,7 +117,7 @@ def test_the_previous_agents_sleeve_counts_as_up_until_the_new_one_has_taken_ove
             book.loses(2)
 
 
-def test_neighbours_are_told_when_the_prober_is_away_and_when_it_is_back() -> None:
+def test_heartbeats_report_when_the_prober_goes_down_and_recovers() -> None:
     book = Frames()
     book.opens(1)
     book.learns(1)
@@ -136,7 +136,7 @@ def test_neighbours_are_told_when_the_prober_is_away_and_when_it_is_back() -> No
     assert PROBER_DOWN_TIMER not in [timer.name for timer in of(effects, SetTimer)]
 
 
-def test_the_silence_of_an_absent_prober_is_no_failure() -> None:
+def test_probe_failures_are_ignored_while_the_neighbours_prober_is_down() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(SLEEVE)
@@ -159,7 +159,7 @@ def test_the_silence_of_an_absent_prober_is_no_failure() -> None:
     assert book.choice == (False, "")
 
 
-def test_the_silence_counts_again_once_the_neighbour_stops_reporting_an_absent_prober() -> None:
+def test_probe_failures_count_again_when_the_prober_down_notice_expires() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -171,7 +171,7 @@ def test_the_silence_counts_again_once_the_neighbour_stops_reporting_an_absent_p
     assert book.choice == (False, "")
 
 
-def test_a_report_of_silence_is_corrected_when_the_neighbours_message_comes_later() -> None:
+def test_late_prober_down_notice_restores_a_path_that_was_marked_down() -> None:
     book = Frames()
     book.opens(1)
     book.goes_up(FASTDP)
@@ -181,7 +181,7 @@ def test_a_report_of_silence_is_corrected_when_the_neighbours_message_comes_late
     assert book.choice == (True, FASTDP)
 
 
-def test_a_path_that_fails_is_left_at_once_while_both_probers_run() -> None:
+def test_failed_path_is_dropped_immediately_while_both_probers_run() -> None:
     for is_sleeve_up in (False, True):
         book = Frames()
         book.opens(1)

@@ -19,13 +19,13 @@ def link_fact(book: Playbook, peer: PeerName) -> LinkRecord | None:
     return book.replica.facts.get(ME, link_key(peer), LinkRecord)
 
 
-def test_each_side_says_hello_at_once() -> None:
+def test_hello_is_sent_as_soon_as_a_connection_opens() -> None:
     book = Playbook()
     book.start()
     assert [message.peer for message in sent(book.link(1), Hello)] == [ME]
 
 
-def test_after_the_hello_there_is_a_link_and_stores_are_compared() -> None:
+def test_hello_establishes_the_link_and_triggers_a_digest_exchange() -> None:
     book = Playbook()
     book.start()
     effects = book.session(1, HIGH)
@@ -65,21 +65,21 @@ def test_a_connection_without_a_proper_hello_is_closed_with_a_reason(message: ob
     assert link_fact(book, HIGH) is None
 
 
-def test_a_connection_without_any_hello_is_closed() -> None:
+def test_connection_is_closed_when_the_handshake_times_out() -> None:
     book = Playbook()
     book.start()
     book.link(1)
     assert "no Hello" in of(book.fires("mesh/handshake/1"), Hangup)[0].reason
 
 
-def test_a_second_hello_is_a_violation() -> None:
+def test_second_hello_closes_the_connection() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
     assert "a second Hello" in of(book.hears(1, hello(HIGH)), Hangup)[0].reason
 
 
-def test_broken_bytes_close_the_session_and_nothing_else() -> None:
+def test_protocol_violation_closes_only_the_offending_session() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
@@ -99,7 +99,7 @@ def test_a_target_that_turns_out_to_be_this_host_is_never_dialled_again() -> Non
 
 
 @pytest.mark.parametrize(("peer", "kept"), [(LOW, "inbound"), (HIGH, "outbound")])
-def test_of_two_connections_the_one_dialled_by_the_lower_name_is_kept(peer: PeerName, kept: str) -> None:
+def test_duplicate_connection_dialled_by_the_lower_peer_name_is_kept(peer: PeerName, kept: str) -> None:
     for first in ("inbound", "outbound"):
         book = Playbook(config(targets=("10.0.0.9",)))
         book.start()
@@ -113,7 +113,7 @@ def test_of_two_connections_the_one_dialled_by_the_lower_name_is_kept(peer: Peer
 
 
 def asked(effects: list[Effect]) -> list[tuple[LinkId, int]]:
-    """Return the connections on which a neighbour is asked whether it is still there, with the questions' numbers."""
+    """Return the link and the request number of each liveness check that was sent."""
     sends = [(send.link, send.message) for send in of(effects, Send)]
     return [(link, message.asks) for link, message in sends if isinstance(message, Heartbeat) and message.asks]
 
@@ -132,7 +132,7 @@ def test_a_restarted_peer_replaces_its_old_connection_once_that_is_known_to_be_d
         assert book.replica.mesh.alarms() == ()
 
 
-def test_a_host_confirms_that_it_is_still_there_when_asked() -> None:
+def test_heartbeat_liveness_request_is_answered_with_its_number() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
@@ -140,7 +140,7 @@ def test_a_host_confirms_that_it_is_still_there_when_asked() -> None:
 
 
 def copied() -> Playbook:
-    """Return a host with a neighbour, of which a copy has connected and was refused."""
+    """Return a host that has rejected a second host with the same peer name as its neighbour."""
     book = Playbook()
     book.start()
     book.session(1, HIGH, uid=1)
@@ -156,7 +156,7 @@ def copied() -> Playbook:
     return book
 
 
-def test_a_copy_of_a_connected_neighbour_is_refused_and_told_why() -> None:
+def test_duplicate_of_a_connected_peer_name_is_rejected_with_the_reason() -> None:
     book = copied()
     assert book.replica.mesh.sessions.links[HIGH] == 1
     assert book.replica.mesh.alarms() == (
@@ -165,7 +165,7 @@ def test_a_copy_of_a_connected_neighbour_is_refused_and_told_why() -> None:
     )
 
 
-def test_an_answer_to_another_question_refuses_nobody() -> None:
+def test_unrelated_heartbeat_reply_does_not_reject_the_new_connection() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH, uid=1)
@@ -174,7 +174,7 @@ def test_an_answer_to_another_question_refuses_nobody() -> None:
     assert of(book.hears(1, Heartbeat()), Hangup) == []
 
 
-def test_a_disputed_name_stays_reserved_for_a_while_for_the_host_that_had_it_first() -> None:
+def test_duplicate_peer_name_is_reserved_temporarily_for_its_first_holder() -> None:
     book = copied()
     book.loses(1)
     book.passes(RESERVED_MS - 1)
@@ -192,7 +192,7 @@ def test_a_disputed_name_stays_reserved_for_a_while_for_the_host_that_had_it_fir
     assert book.replica.mesh.sessions.links[HIGH] == 7, "it has been away for long"
 
 
-def test_a_dispute_ends_when_nobody_was_refused_for_long() -> None:
+def test_peer_name_conflict_expires_without_further_rejections() -> None:
     book = copied()
     book.passes(DISPUTE_MS)
     book.loses(1)
@@ -201,7 +201,7 @@ def test_a_dispute_ends_when_nobody_was_refused_for_long() -> None:
     assert book.replica.mesh.sessions.links[HIGH] == 2
 
 
-def test_a_waiting_connection_with_too_many_messages_is_closed() -> None:
+def test_waiting_connection_is_closed_when_its_message_queue_overflows() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH, uid=1)
@@ -211,7 +211,7 @@ def test_a_waiting_connection_with_too_many_messages_is_closed() -> None:
     assert [hangup.link for hangup in of(book.hears(2, Digest(0)), Hangup)] == [2]
 
 
-def test_a_copy_that_all_neighbours_refuse_is_not_in_sync_and_says_why() -> None:
+def test_host_rejected_by_all_neighbours_is_out_of_sync_and_raises_an_alarm() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
@@ -232,7 +232,7 @@ def test_a_copy_that_all_neighbours_refuse_is_not_in_sync_and_says_why() -> None
     assert book.replica.mesh.alarms() == ()
 
 
-def test_a_link_is_held_if_the_neighbour_was_heard_shortly_before() -> None:
+def test_link_is_held_for_a_minute_after_a_live_session_closes() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
@@ -245,7 +245,7 @@ def test_a_link_is_held_if_the_neighbour_was_heard_shortly_before() -> None:
     assert link_fact(book, HIGH) is None
 
 
-def test_a_silent_connection_is_closed_and_its_link_removed() -> None:
+def test_heartbeat_timeout_closes_the_connection_and_removes_the_link() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
@@ -254,7 +254,7 @@ def test_a_silent_connection_is_closed_and_its_link_removed() -> None:
     assert link_fact(book, HIGH) is None
 
 
-def test_a_stall_of_this_agent_is_not_the_silence_of_a_neighbour() -> None:
+def test_local_agent_stall_does_not_trigger_a_heartbeat_timeout() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
@@ -266,14 +266,14 @@ def reasons_to_hang_up(book: Playbook, after_ms: int) -> list[str]:
     return [hangup.reason for hangup in of(book.fires(HEARTBEAT), Hangup)]
 
 
-def test_the_connection_limit_holds_in_both_directions() -> None:
+def test_connection_limit_applies_to_inbound_and_outbound_connections() -> None:
     book = Playbook(config(connection_limit=1, targets=("10.0.0.7", "10.0.0.8")))
     assert len(of(book.start(), Dial)) == 1
     book.link(1, target="10.0.0.7")
     assert of(book.link(2), Hangup)[0].reason == "Connection limit reached (1)"
 
 
-def test_a_host_has_no_more_neighbours_than_the_datapath_can_send_a_broadcast_to() -> None:
+def test_connections_are_capped_at_the_broadcast_fan_out_of_the_datapath() -> None:
     book = Playbook(config(connection_limit=0, datapath=True))
     book.start()
     hangups = [of(book.link(number), Hangup) for number in range(1, 258)]
@@ -281,7 +281,7 @@ def test_a_host_has_no_more_neighbours_than_the_datapath_can_send_a_broadcast_to
     assert hangups[256][0].reason == "Connection limit reached (256)"
 
 
-def test_waits_between_calls_grow_and_start_again_when_a_session_comes_up() -> None:
+def test_dial_backoff_grows_and_resets_when_a_session_is_established() -> None:
     book = Playbook(config(targets=("10.0.0.7",)))
     book.start()
     waits = []

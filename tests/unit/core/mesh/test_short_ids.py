@@ -16,7 +16,7 @@ from tests.unit.core.playbook import HIGH, LOW, ME, config
 
 
 class Stage:
-    """The short ids of a host, which learns those of other peers."""
+    """The short ID component of one host, which can receive the short IDs of peers."""
 
     def __init__(self) -> None:
         self.context = Context(config(), Store(), FactIndex(Origin(ME, 1)), random.Random(1))
@@ -27,7 +27,7 @@ class Stage:
         self.context.facts.absorb(Origin(peer, 1), (Fact(1, change.key, change.kind, change.body),))
 
 
-def test_a_short_id_is_drawn_once_and_kept() -> None:
+def test_short_id_is_chosen_once_and_stays_stable() -> None:
     stage = Stage()
     assert stage.short_ids.mine() is None
     stage.short_ids.settle()
@@ -38,7 +38,7 @@ def test_a_short_id_is_drawn_once_and_kept() -> None:
     assert not stage.context.marks
 
 
-def test_the_lower_name_keeps_a_short_id_and_the_other_peer_draws_again() -> None:
+def test_short_id_collision_is_won_by_the_lower_peer_name() -> None:
     stage = Stage()
     stage.short_ids.settle()
     mine = stage.short_ids.mine()

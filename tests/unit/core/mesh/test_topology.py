@@ -19,7 +19,7 @@ from tests.unit.core.playbook import HIGH, LOW, ME, config
 
 
 class Stage:
-    """The topology of a host, which learns of links."""
+    """The topology component of one host, which can receive link facts."""
 
     def __init__(self, **changes: object) -> None:
         self.context = Context(config(**changes), Store(), FactIndex(Origin(ME, 1)), random.Random(1))
@@ -40,7 +40,7 @@ class Stage:
                 self.context.facts.absorb(Origin(writer, 1), (fact,))
 
 
-def test_a_host_that_only_gossips_reads_the_graph_on_demand_and_not_too_often() -> None:
+def test_gossip_only_host_recomputes_the_graph_lazily_with_a_rate_limit() -> None:
     stage = Stage(datapath=False, discovery=False)
     stage.link(ME, LOW)
     assert not stage.topology.refresh(), "nobody has asked"
@@ -54,7 +54,7 @@ def test_a_host_that_only_gossips_reads_the_graph_on_demand_and_not_too_often() 
 
 
 @pytest.mark.parametrize("changes", [{"datapath": True}, {"datapath": False, "discovery": True}])
-def test_a_host_that_needs_the_graph_reads_it_as_soon_as_it_may(changes: dict[str, object]) -> None:
+def test_datapath_or_discovery_host_recomputes_the_graph_eagerly_with_a_rate_limit(changes: dict[str, object]) -> None:
     stage = Stage(**changes)
     stage.link(ME, LOW)
     assert stage.topology.refresh()

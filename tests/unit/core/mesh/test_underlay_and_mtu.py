@@ -32,7 +32,7 @@ class Host(BusyHost):
         return {item.mtu for item in self.kernel.observe() if hasattr(item, "mtu")}
 
 
-def test_it_falls_at_once_and_in_place_and_rises_later() -> None:
+def test_mtu_is_lowered_immediately_in_place_and_raised_after_a_delay() -> None:
     host, done = Host(LEARNS), list[Op]()
     host.kernel.fail = done.append
     host.sees(1296)
@@ -44,7 +44,7 @@ def test_it_falls_at_once_and_in_place_and_rises_later() -> None:
     assert host.mtus() == {1376}
 
 
-def test_the_narrowest_link_of_any_host_counts_also_after_a_restart() -> None:
+def test_smallest_mtu_of_any_host_applies_and_survives_a_restart() -> None:
     host = Host(LEARNS)
     host.sees(1376)
     host.is_told(1156)
@@ -54,7 +54,7 @@ def test_the_narrowest_link_of_any_host_counts_also_after_a_restart() -> None:
     assert Playbook(LEARNS, journal, LIFE).replica.config.mtu == 1156
 
 
-def test_jumbo_frames_need_all_hosts() -> None:
+def test_jumbo_mtu_is_used_only_if_all_hosts_support_it() -> None:
     host = Host(LEARNS)
     host.sees(8876)
     for told, mtu in ((0, 1376), (8876, 8876)):
@@ -63,14 +63,14 @@ def test_jumbo_frames_need_all_hosts() -> None:
         assert host.mtus() == {mtu}
 
 
-def test_an_mtu_that_was_set_stays() -> None:
+def test_explicitly_configured_mtu_ignores_the_underlay() -> None:
     host = Host()
     host.sees(1296)
     host.is_told(1156)
     assert host.mtus() == {1376}
 
 
-def test_it_never_gets_too_small_for_the_addresses_of_containers() -> None:
+def test_mtu_is_at_least_576_for_ipv4_and_1280_for_ipv6() -> None:
     host = Host(LEARNS)
     host.sees(1376)
     host.is_told(-5)

@@ -1,4 +1,4 @@
-"""The examples of Kubernetes' documentation, as YAML, and what they should do.
+"""Tests the example policies from the Kubernetes documentation against their documented behaviour.
 
 Source: kubernetes.io/docs/concepts/services-networking/network-policies, and network-policy-api.sigs.k8s.io.
 """
@@ -73,7 +73,9 @@ def reaches(texts: list[str], source: str, target: str, port: int, protocol: int
         ("other", "frontend", 80, True),
     ],
 )
-def test_the_first_example(source: str, target: str, port: int, expected: bool) -> None:
+def test_documented_example_policy_allows_only_the_listed_peers_and_ports(
+    source: str, target: str, port: int, expected: bool
+) -> None:
     assert reaches([HEAD + EXAMPLE], source, target, port) == expected
 
 
@@ -87,12 +89,12 @@ def test_the_first_example(source: str, target: str, port: int, expected: bool) 
         ("  podSelector: {}\n  policyTypes: [Ingress, Egress]", False, False),
     ],
 )
-def test_defaults_for_a_namespace(spec: str, into: bool, out_of: bool) -> None:
+def test_default_deny_and_allow_policies_apply_per_direction(spec: str, into: bool, out_of: bool) -> None:
     assert reaches([HEAD + spec], "project", "other", 80) == into
     assert reaches([HEAD + spec], "other", "project", 80) == out_of
 
 
-def test_one_entry_with_two_selectors_is_not_two_entries() -> None:
+def test_selectors_are_anded_within_a_peer_and_ored_across_peers() -> None:
     rule = "  podSelector: {matchLabels: {role: db}}\n  ingress:\n    - from:\n"
     space, pod = "namespaceSelector: {matchLabels: {project: myproject}}", "podSelector: {matchLabels: {role: client}}"
     both, either = f"        - {{{space}, {pod}}}\n", f"        - {space}\n        - {pod}\n"
@@ -100,14 +102,14 @@ def test_one_entry_with_two_selectors_is_not_two_entries() -> None:
     assert [reaches([HEAD + rule + either], who, "db", 80) for who in ("client", "project")] == [True, True]
 
 
-def test_a_range_of_ports() -> None:
+def test_end_port_range_is_inclusive_and_matches_only_its_protocol() -> None:
     text = HEAD + "  podSelector: {}\n  policyTypes: [Egress]\n  egress: [{ports: [{port: 32000, endPort: 32768}]}]"
     ports = (31_999, 32_000, 32_500, 32_768, 32_769)
     assert [reaches([text], "other", "project", port) for port in ports] == [False, True, True, True, False]
     assert not reaches([text], "other", "project", 32_000, UDP)
 
 
-def test_tiers_are_asked_in_order() -> None:
+def test_admin_namespace_and_baseline_tiers_are_evaluated_in_order() -> None:
     deny = CLUSTER.replace("{name: c}", "{{name: c}}") + (
         "  tier: {tier}\n  priority: {priority}\n  subject: {{namespaces: {{}}}}\n"
         "  ingress: [{{action: {action}, from: [{{namespaces: {{matchLabels: {{project: myproject}}}}}}]}}]"
@@ -123,7 +125,7 @@ def test_tiers_are_asked_in_order() -> None:
     assert reaches([baseline], "frontend", "other", 80)
 
 
-def test_what_a_newer_version_may_say_is_refused_or_closed() -> None:
+def test_unsupported_peer_types_are_rejected_or_fail_closed() -> None:
     text = CLUSTER + (
         "  tier: Admin\n  priority: 1\n  subject: {namespaces: {}}\n  egress:\n"
         "    - {action: Accept, to: [{domainNames: [example.com]}]}\n    - {action: Pass, to: [{planets: [mars]}]}"

@@ -62,7 +62,7 @@ NO_WAY_OUT = policy("no-way-out", {"podSelector": {"matchLabels": {"app": "web"}
 
 
 class Town(BusyHost):
-    """A host with policies, which hears of a container elsewhere."""
+    """A host that enforces policies and can learn of remote containers."""
 
     def runs_as(self, container: str, *labels: str) -> str:
         self.says(SetWorkload(container, "default", container, container, labels))
@@ -81,14 +81,14 @@ class Town(BusyHost):
         return next((item for item in found if item.container == container), None)
 
     def lets_in(self, container: str, source: str, port: int) -> bool:
-        """Say whether the kernel passes a packet from an address to a container here."""
+        """Return whether the kernel allows a TCP packet from an address to a local container."""
         at = self.port(container)
         entry = self.kernel.policy.get(("address", source))
         return at is None or verdict(self.kernel.policy, at.into, entry.class_id if entry else 0, TCP, port)
 
 
 class SlowTown(Town):
-    """Its kernel takes its time for interfaces."""
+    """A host whose kernel can delay every operation except updates of the policy tables."""
 
     is_slow = False
 
@@ -114,14 +114,14 @@ def journal_of(town: Town) -> tuple[Delta, ...]:
 
 
 def restarted(town: Town, journal: tuple[Delta, ...] = ()) -> Town:
-    """Return the same host with a new agent, which has found a journal: the present one, or another."""
+    """Return the same host with a new agent, started from the given journal or else the current one."""
     again = object.__new__(Town)
     Driven.__init__(again, town.book.replica.mesh._context.config, journal or journal_of(town), town.kernel, 1_000)
     return again
 
 
 def steps_between(done: list[Op], before: SetId, after: SetId) -> list[str]:
-    """Return in which order rules and interfaces have changed from one set to the other."""
+    """Return the order in which rules and interfaces were switched from one policy set to the other."""
     found = []
     for item in (op.object for op in done):
         if isinstance(item, PolicyPort) and item.into == after:
@@ -132,14 +132,14 @@ def steps_between(done: list[Op], before: SetId, after: SetId) -> list[str]:
     return found
 
 
-def test_a_network_without_policy_has_nothing_of_it():
+def test_no_policy_state_is_installed_without_policies():
     town = Town()
     town.runs_as("c2", "app=web")
     assert town.port("c2") is None
     assert not town.kernel.policy
 
 
-def test_a_policy_applies_to_containers_that_run_and_that_come():
+def test_policy_applies_to_existing_and_new_containers():
     town = Town()
     town.runs_as("c2", "app=web")
     town.hears_of("far", "10.32.0.77", "app=api")
@@ -152,7 +152,7 @@ def test_a_policy_applies_to_containers_that_run_and_that_come():
     assert town.port("c1").into == NO_SET
 
 
-def test_a_policy_applies_to_a_container_whose_interface_is_being_made():
+def test_policy_applies_to_a_container_whose_interface_is_being_created():
     town = SlowTown()
     town.applies(NO_WAY_OUT)
     town.is_slow = True
@@ -163,7 +163,7 @@ def test_a_policy_applies_to_a_container_whose_interface_is_being_made():
     assert not town.lets_in("c2", "10.32.0.99", 80)
 
 
-def test_a_container_is_known_by_its_labels_at_once():
+def test_label_change_of_a_remote_container_takes_effect_immediately():
     town = Town()
     town.runs_as("c2", "app=web")
     town.applies(WEB_FROM_API)
@@ -173,7 +173,7 @@ def test_a_container_is_known_by_its_labels_at_once():
     assert town.lets_in("c2", "10.32.0.77", 80)
 
 
-def test_without_policies_nothing_is_left_that_decides():
+def test_removing_all_policies_removes_policy_ports_and_rules():
     town = Town()
     town.runs_as("c2", "app=web")
     town.applies(CLOSED, WEB_FROM_API)
@@ -184,7 +184,7 @@ def test_without_policies_nothing_is_left_that_decides():
     assert not [item for item in town.kernel.policy.values() if item.key[0] == "rule"]
 
 
-def test_each_interface_speaks_for_its_own_addresses():
+def test_each_policy_port_lists_only_the_addresses_of_its_interface():
     town = Town()
     town.runs_as("c2", "app=web")
     town.asks(lambda request: AttachRequested(request, "c2", "eth1", "/run/netns/c2", ("10.32.0.99/24",), True, ()))
@@ -195,7 +195,7 @@ def test_each_interface_speaks_for_its_own_addresses():
     assert [len(port.addresses) for port in ports] == [1, 1]
 
 
-def test_an_interface_comes_up_after_its_policy():
+def test_interface_comes_up_only_after_its_policy_is_installed():
     town = Town()
     town.applies(CLOSED)
     done: list[str] = []
@@ -205,7 +205,7 @@ def test_an_interface_comes_up_after_its_policy():
     assert done.index("policy-tables") < done.index("policy")
 
 
-def test_an_interface_stays_down_while_it_cannot_have_its_policy():
+def test_interface_stays_down_if_its_policy_cannot_be_installed():
     town = Town()
     town.applies(CLOSED)
 
@@ -217,7 +217,7 @@ def test_an_interface_stays_down_while_it_cannot_have_its_policy():
     assert not [item for item in town.kernel.observe() if item.key[:2] == ("up", "c2")]
 
 
-def test_tables_that_could_not_be_written_are_read_again():
+def test_failed_table_write_fails_closed_and_is_retried():
     town = Town()
     town.runs_as("c2", "app=web")
     town.hears_of("far", "10.32.0.77", "app=api")
@@ -231,7 +231,7 @@ def test_tables_that_could_not_be_written_are_read_again():
     assert not town.book.replica.policy.problem
 
 
-def test_what_containers_send_outside_has_a_gate():
+def test_egress_firewall_is_installed_and_removed_with_its_container():
     town = Town()
     town.runs_as("c2", "app=web")
     town.applies(NO_WAY_OUT)
@@ -243,14 +243,14 @@ def test_what_containers_send_outside_has_a_gate():
     assert not [item for item in town.kernel.observe() if isinstance(item, EgressFirewall)]
 
 
-def test_a_policy_that_cannot_be_enforced_is_refused_whole():
+def test_one_invalid_policy_rejects_the_whole_batch():
     town = Town()
     wrong = policy("wrong", {"podSelector": {}, "ingress": [{"form": []}]})
     assert "unknown field 'form'" in town.applies(CLOSED, wrong)
     assert not town.book.replica.policy.registry.known
 
 
-def test_the_newest_revision_counts_and_a_lost_fact_opens_nothing():
+def test_policy_outlives_its_deleted_fact_until_a_newer_revision_removes_it():
     town = Town()
     town.runs_as("c2", "app=web")
     key = policy_key("default", "closed")
@@ -263,7 +263,7 @@ def test_the_newest_revision_counts_and_a_lost_fact_opens_nothing():
     assert town.book.replica.facts.get(ME, key, PolicyRecord).revision == 6
 
 
-def test_the_api_server_decides_on_a_node():
+def test_kubernetes_node_takes_policies_only_from_the_api_server():
     town = Town()
     town.runs_as("c2", "app=web")
     new = policy("new", {"podSelector": {}, "policyTypes": ["Ingress"], "tomorrow": 1})
@@ -276,7 +276,7 @@ def test_the_api_server_decides_on_a_node():
     assert town.lets_in("c2", "10.32.0.99", 80)
 
 
-def test_a_new_agent_finds_its_tables_as_they_should_be():
+def test_agent_restart_does_not_rewrite_correct_policy_tables():
     town = Town()
     town.runs_as("c2", "app=web")
     town.applies(WEB_FROM_API)
@@ -289,7 +289,7 @@ def test_a_new_agent_finds_its_tables_as_they_should_be():
     assert [item for item in objects if isinstance(item, PolicyPort)]
 
 
-def test_a_new_agent_removes_rules_that_its_policies_do_not_have():
+def test_restarted_agent_removes_rules_that_belong_to_no_policy():
     town = Town()
     town.runs_as("c2", "app=web")
     town.applies(WEB_FROM_API)
@@ -313,7 +313,7 @@ def test_a_running_interface_that_cannot_be_repaired_gets_its_new_policies():
     assert town.port("c2").into not in (NO_SET, before)
 
 
-def test_an_interface_gets_its_policy_before_new_programs_and_stays_up():
+def test_repair_installs_the_policy_before_reattaching_the_veth_in_place():
     town, done = Town(), list[Op]()
     town.applies(CLOSED)
     (pair,) = (one for one in town.kernel.observe() if isinstance(one, ContainerVeth))
@@ -336,7 +336,9 @@ def test_an_interface_gets_its_policy_before_new_programs_and_stays_up():
     ],
 )
 @pytest.mark.parametrize("order", [1, -1])
-def test_ingress_rules_know_a_host_by_its_own_addresses(block: dict, comes_in: bool, is_reached: bool, order: int):
+def test_only_ingress_ip_blocks_match_a_host_by_its_underlay_addresses(
+    block: dict, comes_in: bool, is_reached: bool, order: int
+):
     town, peers = Town(), [{"ipBlock": block}]
     own = town.runs_as("c2").partition("/")[0]
     town.applies(CLOSED)
@@ -351,7 +353,7 @@ def test_ingress_rules_know_a_host_by_its_own_addresses(block: dict, comes_in: b
     assert verdict(town.kernel.policy, town.port("c2").out_of, host, TCP, 80) == is_reached
 
 
-def test_old_rules_last_until_no_interface_needs_them():
+def test_old_rules_are_removed_only_after_interfaces_switch_to_new_ones():
     town = Town()
     town.runs_as("c2", "app=web")
     town.hears_of("far", "10.32.0.77", "app=api")
@@ -362,7 +364,7 @@ def test_old_rules_last_until_no_interface_needs_them():
     assert steps_between(done, before, town.port("c2").into) == ["new rules", "interface", "no old rules"]
 
 
-def test_rules_of_an_earlier_agent_last_until_no_interface_needs_them():
+def test_previous_agents_rules_are_removed_only_after_interfaces_switch():
     town = Town()
     town.runs_as("c2", "app=web")
     town.hears_of("far", "10.32.0.77", "app=api")
@@ -375,7 +377,7 @@ def test_rules_of_an_earlier_agent_last_until_no_interface_needs_them():
     assert steps_between(done, before, town.port("c2").into) == ["new rules", "interface", "no old rules"]
 
 
-def test_a_change_is_written_whole_once_the_kernel_takes_it():
+def test_rejected_table_update_is_reported_and_later_applied_in_full():
     town = Town()
     town.runs_as("c2", "app=web")
     town.kernel.fail = lambda op: Refused("no room", "make some") if isinstance(op.object, PolicyChange) else None
@@ -393,7 +395,7 @@ def test_a_change_is_written_whole_once_the_kernel_takes_it():
     assert not town.book.replica.reconciler.describe()
 
 
-def test_labels_of_namespaces_are_applied_like_policies():
+def test_applied_namespace_labels_are_matched_by_namespace_selectors():
     town = Town()
     town.runs_as("c2")
     team = json.dumps({"kind": "Namespace", "metadata": {"name": "default", "labels": {"team": "a"}}})
@@ -405,7 +407,7 @@ def test_labels_of_namespaces_are_applied_like_policies():
     assert town.lets_in("c2", "10.32.0.77", 80)
 
 
-def test_it_can_be_explained_who_reaches_whom():
+def test_policy_explain_reports_the_verdict_and_the_deciding_rule():
     town = Town()
     why = lambda source, target, port="80": town.says(PolicyExplain(source, target, port))  # noqa: E731  # short
     assert why("x", "y") == "allowed: there is no network policy\n"
@@ -425,7 +427,7 @@ def test_it_can_be_explained_who_reaches_whom():
     assert "is not a valid port" in why("far", "c2", "http")
 
 
-def test_status_says_how_many_hosts_enforce_the_policies():
+def test_status_reports_how_many_hosts_enforce_the_current_policies():
     town = Town()
     town.runs_as("c2", "app=web")
     town.applies(WEB_FROM_API)
@@ -441,7 +443,7 @@ def test_status_says_how_many_hosts_enforce_the_policies():
     assert described()[0] == 0
 
 
-def test_what_was_dropped_has_names():
+def test_dropped_packets_are_reported_with_container_and_policy_names():
     town = Town()
     town.runs_as("c2", "app=web")
     town.hears_of("far", "10.32.0.77", "app=other")
@@ -454,7 +456,7 @@ def test_what_was_dropped_has_names():
     )
 
 
-def test_removals_of_the_api_server_are_not_kept_without_limit(monkeypatch):
+def test_removal_records_for_api_server_policies_are_bounded(monkeypatch):
     monkeypatch.setattr(registry, "REMOVED_MAX", 2)
     town = Town()
     node = ClusterNode("n1", "u1", ("10.0.0.1",))
@@ -466,7 +468,7 @@ def test_removals_of_the_api_server_are_not_kept_without_limit(monkeypatch):
     assert len(dict(town.book.replica.facts.of(ME, PolicyRecord))) == 2
 
 
-def test_a_node_that_does_not_copy_policies_forgets_those_that_have_gone():
+def test_non_publishing_node_keeps_no_pending_copy_of_a_deleted_policy():
     town = Town()
     town.take(town.book.happens(PoliciesListed((CLOSED,), is_whole=True)))
     town.take(town.book.happens(PoliciesListed((), (policy_key("default", "closed"),))))
@@ -484,7 +486,7 @@ def test_a_removed_policy_does_not_come_back_when_many_others_are_removed(monkey
     assert not town.book.replica.policy.registry.known
 
 
-def test_the_first_node_keeps_the_policies_of_the_api_server_as_facts():
+def test_first_node_publishes_the_api_server_policies_as_facts():
     town = Town()
     node = ClusterNode("n1", "u1", ("10.0.0.1",))
     town.take(town.book.happens(NodesListed("cluster", "n1", 5, (node,), is_fresh=True)))
@@ -497,7 +499,7 @@ def test_the_first_node_keeps_the_policies_of_the_api_server_as_facts():
 
 
 class TwoClusters(Town):
-    """A node of cluster `a`, which hears of a node of cluster `b`."""
+    """A node of cluster `a` that receives facts from a node of cluster `b`."""
 
     def __init__(self, *policies: str) -> None:
         super().__init__()
@@ -522,7 +524,7 @@ class TwoClusters(Town):
 
 
 @pytest.mark.parametrize("more", [{}, {"cluster": "b"}], ids=["0.2.0", "today"])
-def test_a_cluster_leaves_the_policies_of_another_one_alone(more: dict[str, str]) -> None:
+def test_node_does_not_delete_the_policies_of_another_cluster(more: dict[str, str]) -> None:
     town = TwoClusters()
     town.hears_of_policy(CLOSED, **more)
     town.take(town.book.happens(PoliciesListed((WEB_FROM_API,), is_whole=True)))
@@ -530,7 +532,7 @@ def test_a_cluster_leaves_the_policies_of_another_one_alone(more: dict[str, str]
     assert {record.cluster for record in town.own_policies().values()} == {"a"}
 
 
-def test_policies_of_one_name_hold_in_both_clusters() -> None:
+def test_policies_with_the_same_name_coexist_in_two_clusters() -> None:
     town = TwoClusters(CLOSED)
     town.hears_of_policy(policy("closed", {"podSelector": {"matchLabels": {"app": "b"}}}), 7, cluster="b")
     assert town.own_policies()["policy/default/closed"].document
@@ -543,7 +545,7 @@ def test_policies_of_one_name_hold_in_both_clusters() -> None:
     ]
 
 
-def test_selectors_mean_containers_of_their_own_cluster() -> None:
+def test_selectors_match_another_cluster_only_through_the_cluster_label() -> None:
     spec = {"podSelector": {}, "ingress": [{"from": [{"podSelector": {"matchLabels": {"app": "api"}}}]}]}
     town = TwoClusters(policy("api", spec))
     town.runs_as("c2")
@@ -558,7 +560,7 @@ def test_selectors_mean_containers_of_their_own_cluster() -> None:
     assert town.lets_in("c2", "10.32.0.77", 80)
 
 
-def test_namespaces_of_one_name_have_the_labels_of_their_own_cluster() -> None:
+def test_namespace_labels_are_not_overridden_by_another_cluster() -> None:
     def space(team: str) -> str:
         return json.dumps({"kind": "Namespace", "metadata": {"name": "default", "labels": {"team": team}}})
 
@@ -572,7 +574,7 @@ def test_namespaces_of_one_name_have_the_labels_of_their_own_cluster() -> None:
     assert town.lets_in("c2", near, 80)
 
 
-def test_hosts_outside_enforce_large_policies_of_a_cluster() -> None:
+def test_non_kubernetes_host_enforces_a_large_policy_from_a_cluster() -> None:
     blocks = [{"ipBlock": {"cidr": f"10.32.{number % 256}.{number // 256}/32"}} for number in range(2_000)]
     spec = {"podSelector": {}, "ingress": [{"from": blocks}, {"from": [{"ipBlock": {"cidr": "10.32.0.99/32"}}]}]}
     node = TwoClusters(policy("large", spec))

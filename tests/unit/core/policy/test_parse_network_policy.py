@@ -14,18 +14,18 @@ LIST_OF_PROTOCOLS = {"podSelector": {}, "ingress": [{"ports": [{"protocol": ["TC
 
 
 @pytest.mark.parametrize("document", [{**HEAD, "kind": ["NetworkPolicy"]}, {**HEAD, "spec": LIST_OF_PROTOCOLS}])
-def test_a_list_where_a_word_belongs_is_refused(document: dict[str, Any]) -> None:
+def test_list_in_place_of_a_string_is_rejected(document: dict[str, Any]) -> None:
     with pytest.raises(PolicyError, match="expected"):
         policy_of(document)
 
 
-def test_a_policy_that_exists_with_such_a_list_is_closed() -> None:
+def test_stored_policy_with_a_list_as_protocol_fails_closed() -> None:
     policy = fail_closed_policy_of({**HEAD, "spec": LIST_OF_PROTOCOLS})
     assert policy.ingress == ()
     assert "expected TCP, UDP, SCTP, not ['TCP']" in policy.problem
 
 
-def test_an_exception_is_of_the_same_family_as_its_block() -> None:
+def test_ip_block_except_of_another_address_family_is_rejected() -> None:
     block = {"cidr": "::/0", "except": ["10.0.0.0/8"]}
     with pytest.raises(PolicyError, match=r"10\.0\.0\.0/8 is not within ::/0"):
         policy_of({**HEAD, "spec": {"podSelector": {}, "ingress": [{"from": [{"ipBlock": block}]}]}})
@@ -35,7 +35,7 @@ def with_rule(rule: dict[str, Any]) -> dict[str, Any]:
     return {**HEAD, "spec": {"podSelector": {}, "ingress": [rule]}}
 
 
-def test_a_port_number_as_text_is_refused_and_closes_no_other_port_of_a_stored_policy() -> None:
+def test_quoted_port_number_is_rejected_but_a_stored_policy_keeps_its_other_ports() -> None:
     document = with_rule({"ports": [{"port": "5432"}, {"port": 80}]})
     with pytest.raises(PolicyError, match="without quotation marks"):
         policy_of(document)
@@ -48,18 +48,18 @@ def test_a_port_number_as_text_is_refused_and_closes_no_other_port_of_a_stored_p
     ("written", "meant"),
     [("010.000.0.0/08", "10.0.0.0/8"), ("100.0.0.0/8",) * 2, ("fd00:00a01::/032", "fd00:a01::/32")],
 )
-def test_leading_zeros_mean_nothing(written: str, meant: str) -> None:
+def test_leading_zeros_in_a_cidr_are_ignored(written: str, meant: str) -> None:
     policy = policy_of(with_rule({"from": [{"ipBlock": {"cidr": written}}]}))
     assert str(policy.ingress[0].peers[0].cidr) == meant
 
 
-def test_a_rule_that_accepts_an_unknown_peer_matches_nothing() -> None:
+def test_accept_rule_with_an_unknown_peer_type_matches_nothing() -> None:
     rule = {"action": "Accept", "from": [{"namespaces": {}}, {"serviceAccounts": {}}]}
     spec = {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}}, "ingress": [rule]}
     assert fail_closed_policy_of({**HEAD, "kind": "ClusterNetworkPolicy", "spec": spec}).ingress[0].peers == ()
 
 
-def test_both_versions_of_a_cluster_policy_mean_the_same_and_others_are_refused() -> None:
+def test_cluster_policy_accepts_v1alpha2_and_v1beta1_and_rejects_other_versions() -> None:
     spec = {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}}}
     alpha, beta, unknown = (
         {**HEAD, "kind": "ClusterNetworkPolicy", "apiVersion": f"policy.networking.k8s.io/{version}", "spec": spec}

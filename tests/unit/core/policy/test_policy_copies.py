@@ -16,7 +16,7 @@ from crdt.fact import FACT_BODY_SIZE_MAX
 
 
 def record(addresses: int, kind: str = "NetworkPolicy") -> PolicyRecord:
-    """Return a policy that lets its containers send to many addresses, which nothing makes shorter than they are."""
+    """Return a policy that allows egress to many addresses, which are random so that they compress poorly."""
     entropy = random.Random(1)
     blocks = [
         f"{entropy.randrange(1, 224)}.{entropy.randrange(1 << 8)}.0.{number % 256}/32" for number in range(addresses)
@@ -37,7 +37,7 @@ def record(addresses: int, kind: str = "NetworkPolicy") -> PolicyRecord:
 
 
 @pytest.mark.parametrize("addresses", [1, 100, 1_000])
-def test_what_is_written_is_read(addresses: int) -> None:
+def test_packed_policy_fits_into_a_fact_and_survives_a_round_trip(addresses: int) -> None:
     whole = record(addresses)
     change = put("policy/default/big", packed(whole))
     assert change.body is not None
@@ -49,7 +49,7 @@ def test_what_is_written_is_read(addresses: int) -> None:
     ("kind", "action"),
     [("NetworkPolicy", ""), ("ClusterNetworkPolicy", "Accept"), ("ClusterNetworkPolicy", "Deny")],
 )
-def test_too_large_a_policy_allows_nothing_to_those_whom_it_selects(kind: str, action: str) -> None:
+def test_oversized_policy_is_replaced_with_a_fail_closed_placeholder(kind: str, action: str) -> None:
     whole = record(4_000, kind)
     whole = replace(whole, document=whole.document.replace('"Accept"', f'"{action}"'))
     assert not fits(whole.document)
@@ -65,12 +65,12 @@ def test_too_large_a_policy_allows_nothing_to_those_whom_it_selects(kind: str, a
     assert (found.egress is not None) == (kind == "NetworkPolicy" or action == "Deny")
 
 
-def test_labels_of_a_namespace_that_are_too_many_are_left_out() -> None:
+def test_oversized_namespace_is_replicated_without_its_labels() -> None:
     short = packed(record(10_000, "Namespace"))
     assert "labels" not in json.loads(short.document)["metadata"]
     assert not short.compressed
 
 
 @pytest.mark.parametrize("wrong", [b"x", zlib.compress(b"{}")[:-2], zlib.compress(b" " * DOCUMENT_MAX * 2)])
-def test_a_broken_document_leaves_the_short_one(wrong: bytes) -> None:
+def test_corrupt_or_oversized_compressed_policy_falls_back_to_the_placeholder(wrong: bytes) -> None:
     assert unpacked(replace(record(1), document="{}", compressed=wrong)).document == "{}"

@@ -1,4 +1,4 @@
-"""The work for policies grows about linearly with their number. It is counted in function calls, not in time."""
+"""Tests that the cost of policies grows about linearly with their number, measured in function calls, not time."""
 
 from __future__ import annotations
 
@@ -69,11 +69,11 @@ def calls_for(documents: list[Document]) -> int:
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_ten_times_the_rules_cost_about_ten_times_the_work(shape: str) -> None:
+def test_table_computation_scales_linearly_with_the_number_of_rules(shape: str) -> None:
     assert calls_for(SHAPES[shape](range(400))) < 15 * calls_for(SHAPES[shape](range(40)))
 
 
-def test_one_change_at_the_api_server_parses_one_policy(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_api_server_update_parses_only_the_changed_policy(monkeypatch: pytest.MonkeyPatch) -> None:
     book = Playbook()
     book.start()
     book.happens(PoliciesListed(tuple(json.dumps(policy(one)) for one in range(50)), is_whole=True))

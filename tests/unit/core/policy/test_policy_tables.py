@@ -17,7 +17,7 @@ WEB = ("host", "web")
 
 
 def lets_in(rules: list[dict[str, Any]], source: str) -> bool:
-    """Say whether an address may reach a container that has these ingress rules."""
+    """Return whether an address can reach a container that has these ingress rules."""
     tables = Tables()
     head = {"kind": "NetworkPolicy", "apiVersion": "networking.k8s.io/v1", "metadata": {"name": "p"}}
     tables.set_policy("p", policy_of({**head, "spec": {"podSelector": {}, "ingress": rules}}))
@@ -28,7 +28,7 @@ def lets_in(rules: list[dict[str, Any]], source: str) -> bool:
 
 
 def class_at(tables: Tables, source: str) -> ClassId:
-    """Look up an address as the kernel does: in the smallest block around it, IPv4 as a part of IPv6."""
+    """Look up an address as the kernel does: by longest prefix match, with IPv4 mapped into IPv6."""
     known = tables.entries.get(("address", source))
     if isinstance(known, AddressClass):
         return known.class_id
@@ -38,7 +38,7 @@ def class_at(tables: Tables, source: str) -> ClassId:
 
 
 @pytest.mark.parametrize("source", ["10.32.0.2", "10.32.0.3", "192.0.2.1"])
-def test_a_block_of_ipv6_means_no_address_of_ipv4(source: str) -> None:
+def test_ipv6_ip_block_does_not_match_ipv4_addresses(source: str) -> None:
     every = {"from": [{"ipBlock": {"cidr": "::/0"}}]}
     assert lets_in([every], "2001:db8::1")
     assert not lets_in([every], source)
@@ -46,7 +46,7 @@ def test_a_block_of_ipv6_means_no_address_of_ipv4(source: str) -> None:
     assert lets_in([every, outside], source) == (source == "192.0.2.1")
 
 
-def test_a_list_may_be_as_long_as_those_that_cloud_providers_publish() -> None:
+def test_rule_with_thousands_of_ip_blocks_is_enforced() -> None:
     blocks = [f"{20 + index // 65_536}.{index // 256 % 256}.{index % 256}.0/24" for index in range(4_000)]
     rules = [{"from": [{"ipBlock": {"cidr": cidr}} for cidr in blocks]}]
     assert lets_in(rules, "20.15.159.1")
@@ -54,9 +54,9 @@ def test_a_list_may_be_as_long_as_those_that_cloud_providers_publish() -> None:
 
 
 def reaches(rules: list[dict[str, Any]], port: int) -> bool:
-    """Say whether a container may send to an address of the network that is unknown here.
+    """Return whether a container can send to an overlay address that this host does not know.
 
-    A ClusterNetworkPolicy has these egress rules, and a NetworkPolicy forbids everything else.
+    A ClusterNetworkPolicy has these egress rules, and a NetworkPolicy denies everything else.
     """
     tables = Tables((subnet_of("10.32.0.0/16"),))
     head = {
@@ -77,20 +77,20 @@ ALL = {"action": "Accept", "to": [{"networks": ["0.0.0.0/0"]}]}
 TEST = [{"namespaces": {"matchLabels": {"kubernetes.io/metadata.name": "test"}}}]
 
 
-def test_an_unknown_container_does_not_escape_a_rule_that_passes_on() -> None:
+def test_unknown_container_does_not_bypass_a_pass_rule() -> None:
     assert reaches([ALL], 80)
     assert not reaches([{"action": "Pass", "to": TEST}, ALL], 80)
     http = [{"tcp": {"destinationPort": {"number": 80}}}]
     assert reaches([{"action": "Pass", "to": TEST, "protocols": http}, ALL], 81)
 
 
-def test_an_unknown_container_does_not_escape_a_rule_that_denies_a_port_by_name() -> None:
+def test_unknown_container_does_not_bypass_a_named_port_deny_rule() -> None:
     named = [{"destinationNamedPort": "http"}]
     assert not reaches([{"action": "Deny", "to": TEST, "protocols": named}, ALL], 80)
     assert not reaches([{"action": "Deny", "to": [{"networks": ["10.0.0.0/8"]}], "protocols": named}, ALL], 80)
 
 
-def test_rules_of_an_earlier_agent_for_classes_that_have_gone_are_removed_when_their_set_is_known_again() -> None:
+def test_previous_agents_rules_for_deleted_classes_are_removed() -> None:
     head = {"kind": "NetworkPolicy", "apiVersion": "networking.k8s.io/v1", "metadata": {"name": "p"}}
     rules = [{"from": [{"podSelector": {"matchLabels": {"app": "api"}}}]}]
     earlier, later = Tables(), Tables()

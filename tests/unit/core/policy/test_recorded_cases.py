@@ -24,7 +24,7 @@ SAID = {True: "allowed", False: "blocked"}
 
 
 def follow(tables: Tables, step: dict) -> dict[str, Workload]:
-    """Bring the tables to a step of a scenario, and return its pods by name."""
+    """Update the tables to one step of a scenario, and return its pods by name."""
     for name in {**tables.classes.namespaces, **step["namespaces"]}:
         tables.set_namespace(name, step["namespaces"].get(name) or {})
     policies = {policy.title: policy for policy in (policy_of({**HEAD, **item}) for item in step["policies"])}
@@ -45,7 +45,7 @@ def follow(tables: Tables, step: dict) -> dict[str, Workload]:
     return pods
 
 
-def test_recorded_scenarios_reach_whom_they_should():
+def test_verdicts_match_the_recorded_cyclonus_scenarios():
     count = 0
     for case in RECORDED["cases"]:
         tables = Tables()

@@ -1,4 +1,4 @@
-"""Policies apply to pods on nodes that still run Weave Net, which only the API server describes."""
+"""Tests that policies match pods on nodes that still run Weave Net, which are known only from the API server."""
 
 from __future__ import annotations
 

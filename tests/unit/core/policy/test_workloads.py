@@ -23,7 +23,7 @@ POD = SetWorkload("c1", "default", "web-0", "u1", ("tier=front", "app=web"), ("h
 
 
 class Host(Playbook):
-    """A host whose commands are answered at once."""
+    """A host whose commands complete immediately."""
 
     def __init__(self, wanted: Config | None = None) -> None:
         super().__init__(wanted)
@@ -37,7 +37,7 @@ class Host(Playbook):
         return workload_of(self.replica.facts, ME, "c1")
 
 
-def test_a_pod_is_published_in_order_once_and_again_when_its_labels_change() -> None:
+def test_workload_is_published_sorted_and_rewritten_only_on_change() -> None:
     host = Host()
     assert host.publishes(POD) == Ok("")
     assert host.published() == WorkloadRecord(
@@ -54,13 +54,13 @@ def test_a_pod_is_published_in_order_once_and_again_when_its_labels_change() -> 
     assert workload_names(host.replica.facts) == {"c1": "default/web-0"}
 
 
-def test_containers_of_docker_go_by_their_own_names() -> None:
+def test_docker_containers_are_not_listed_among_pod_names() -> None:
     host = Host()
     assert host.publishes(SetWorkload("c2", "shop", "db", "c2", ("app=db",))) == Ok("")
     assert workload_names(host.replica.facts) == {}
 
 
-def test_news_of_a_pod_change_what_is_said_of_its_containers_here() -> None:
+def test_pod_update_changes_the_labels_of_its_local_containers() -> None:
     host = Host()
     assert host.publishes(replace(POD, container="")) == Ok(""), "none of them is here"
     assert host.published() is None
@@ -73,7 +73,7 @@ def test_news_of_a_pod_change_what_is_said_of_its_containers_here() -> None:
 
 @pytest.mark.parametrize("other", [{"namespace": "evil"}, {"name": "web-1"}])
 @pytest.mark.parametrize("container", ["", "c1", "c2"])
-def test_no_pod_passes_for_another_one(other: dict[str, str], container: str) -> None:
+def test_workload_with_the_uid_of_another_pod_is_rejected(other: dict[str, str], container: str) -> None:
     host = Host()
     host.publishes(POD)
     before = host.published()
@@ -86,7 +86,7 @@ def test_no_pod_passes_for_another_one(other: dict[str, str], container: str) ->
     assert host.publishes(replace(POD, container="c2", **other)) == Ok(""), "nobody has it any more"
 
 
-def test_a_container_of_docker_may_get_another_name() -> None:
+def test_docker_container_workload_can_be_renamed() -> None:
     host = Host()
     host.publishes(SetWorkload("c1", "shop", "db", "c1"))
     assert host.publishes(SetWorkload("c1", "shop", "old-db", "c1")) == Ok("")
@@ -95,14 +95,14 @@ def test_a_container_of_docker_may_get_another_name() -> None:
     assert found.name == "old-db"
 
 
-def test_it_is_answered_once_it_is_on_disk() -> None:
+def test_set_workload_does_not_complete_before_the_disk_commit() -> None:
     host = Host()
     host.is_disk_well = False
     assert not of(host.happens(CommandReceived(RequestId(1), POD)), Answer)
 
 
 @pytest.mark.parametrize("is_removed", [True, False])
-def test_what_is_published_goes_with_the_container(is_removed: bool) -> None:
+def test_workload_is_deleted_when_its_container_exits_or_is_removed(is_removed: bool) -> None:
     host = Host()
     host.publishes(POD)
     host.happens(ContainerGone("c2", is_removed=is_removed))
@@ -127,7 +127,7 @@ def test_what_is_published_goes_with_the_container(is_removed: bool) -> None:
         (replace(POD, name=""), "has no name"),
     ],
 )
-def test_a_workload_that_fits_no_fact_is_refused(wrong: SetWorkload, says: str) -> None:
+def test_invalid_or_oversized_workload_is_rejected_with_the_reason(wrong: SetWorkload, says: str) -> None:
     host = Host()
     reply = host.publishes(wrong)
     assert isinstance(reply, Refusal)
@@ -136,7 +136,7 @@ def test_a_workload_that_fits_no_fact_is_refused(wrong: SetWorkload, says: str) 
 
 
 @pytest.mark.parametrize("has_gone", [True, False])
-def test_a_host_that_lost_its_disk_gets_back_what_runs_in_containers_that_are_still_there(has_gone: bool) -> None:
+def test_workloads_are_recovered_after_disk_loss_unless_the_container_is_gone(has_gone: bool) -> None:
     host = Playbook(config(), incarnation=2)
     host.start()
     host.session(1, LOW, uid=7)
@@ -155,7 +155,7 @@ def large(count: int, value: str = "x") -> SetWorkload:
     return replace(POD, labels=labels, ports=tuple(f"p{number:05}=80/tcp" for number in range(count)))
 
 
-def test_a_pod_has_all_its_labels_and_ports_however_many_facts_they_need() -> None:
+def test_large_pod_keeps_all_labels_and_ports_across_several_facts() -> None:
     host = Host()
     for pod in (large(129), large(8_000), large(8_000, "y"), large(300)):
         assert host.publishes(pod) == Ok("")
@@ -166,7 +166,7 @@ def test_a_pod_has_all_its_labels_and_ports_however_many_facts_they_need() -> No
     assert not host.replica.facts.of(ME, WorkloadRecord)
 
 
-def test_large_pods_leave_room_for_usual_ones() -> None:
+def test_quota_for_large_pods_leaves_room_for_ordinary_pods() -> None:
     host = Host()
     host.publishes(large(8_000))
     assert "left for large pods" in host.publishes(replace(large(1_000), container="c2", uid="u2")).why
@@ -174,7 +174,7 @@ def test_large_pods_leave_room_for_usual_ones() -> None:
         assert host.publishes(replace(large(10), container=f"d{number}", uid=f"v{number}")) == Ok("")
 
 
-def test_texts_call_pods_by_their_names() -> None:
+def test_container_ids_in_messages_are_replaced_with_pod_names() -> None:
     host, pod, other = Host(), "a" * 64, "b" * 64
     host.publishes(replace(POD, container=pod))
     assert with_pod_names(f"{pod} and {other} wait", host.replica.facts) == f"default/web-0 and {other} wait"

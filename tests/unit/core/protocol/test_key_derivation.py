@@ -17,7 +17,7 @@ from core.protocol.key_derivation import (
 SECRET = bytes(range(32))
 
 
-def test_every_use_direction_and_epoch_has_a_key_of_its_own() -> None:
+def test_keys_are_distinct_per_purpose_direction_and_epoch() -> None:
     keys = [
         derive(SECRET, label, direction, epoch)
         for label in (CONTROL, SLEEVE, PROBE, ESP)
@@ -29,12 +29,12 @@ def test_every_use_direction_and_epoch_has_a_key_of_its_own() -> None:
     assert all(len(key) == 32 for key in everything)
 
 
-def test_hosts_of_different_releases_come_to_the_same_keys() -> None:
+def test_key_derivation_matches_fixed_test_vectors() -> None:
     assert session_of(SECRET) == "80deaec47eb30a62"
     assert derive(SECRET, SLEEVE, FROM_DIALLER, 1).hex()[:16] == "eafbd188bc4f4a60"
     assert next_secret(SECRET).hex()[:16] == "03e2cac8c5777ccc"
 
 
-def test_a_session_says_nothing_of_the_secret_but_its_name() -> None:
+def test_session_id_depends_on_the_secret_and_is_not_a_substring_of_it() -> None:
     assert session_of(SECRET) != session_of(next_secret(SECRET))
     assert session_of(SECRET) not in SECRET.hex()

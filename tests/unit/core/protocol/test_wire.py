@@ -37,7 +37,7 @@ from crdt.store import Store
         (b"\x92\x01\xa1\xff", "not valid MessagePack"),
     ],
 )
-def test_a_broken_frame_is_refused_with_its_rule(frame: bytes, rule: str) -> None:
+def test_invalid_frame_is_rejected_with_the_violated_rule(frame: bytes, rule: str) -> None:
     with pytest.raises(PeerFault, match=rule):
         wire.decode(frame)
 
@@ -54,18 +54,18 @@ def test_the_largest_stream_fits_into_one_frame() -> None:
     assert store == sender
 
 
-def test_a_recorded_delta_is_read_with_the_same_care() -> None:
+def test_decode_delta_rejects_malformed_input() -> None:
     with pytest.raises(PeerFault, match="delta: not a list"):
         wire.decode_delta(msgpack.packb("x"))
 
 
-def test_heartbeats_of_older_versions_say_nothing_of_probers() -> None:
+def test_heartbeat_from_an_older_version_decodes_with_default_fields() -> None:
     for older in ([1], [1, 0, 0]):
         assert wire.decode(msgpack.packb(older)) == Heartbeat()
     assert wire.decode(wire.encode(Heartbeat(is_unprobed=True))).is_unprobed  # type: ignore[union-attr]  # a heartbeat
 
 
-def test_small_messages_are_small() -> None:
+def test_heartbeat_digest_and_have_messages_stay_within_their_size_budget() -> None:
     assert len(wire.encode(Heartbeat())) == 5
     assert len(wire.encode(Digest(1))) == 20
     assert len(wire.encode(Have(((Origin("7e:21:4a:70:2f:45", 1), 77),)))) <= 24

@@ -38,7 +38,7 @@ from tests.unit.core.playbook import LOW, ME, config
 
 
 class Bench(Driven):
-    """A host whose endpoints answer as the test says."""
+    """A host whose health check results the test controls."""
 
     def __init__(self, *streams: Delta, kernel: FakeKernel | None = None, is_slow: bool = False) -> None:
         self.asked = CheckEndpoints((), ())
@@ -68,7 +68,7 @@ class Bench(Driven):
         return self.asks(lambda request: CommandReceived(request, command))
 
     def runs(self, container: str, *addresses: str, name: str = "") -> str:
-        """Attach a container; return its first bare address."""
+        """Attach a container and return its first address, without the prefix length."""
         names, path = (name or container,), f"/run/netns/{container}"
         answer = self.asks(lambda request: AttachRequested(request, container, "ethwe", path, addresses, True, names))
         return answer.partition("/")[0]
@@ -96,7 +96,7 @@ def export(name: str, port: str, *targets: str, hosts: tuple[str, ...] = (), che
     return ServiceSet(name, "export", port, hosts, targets, check)
 
 
-def test_an_exported_port_leads_to_the_containers_of_that_name_that_answer() -> None:
+def test_exported_port_forwards_to_healthy_containers_with_the_service_name() -> None:
     bench = Bench()
     web = bench.runs("c1", name="web")
     bench.well[f"{web}:80"] = (web,)
@@ -115,7 +115,7 @@ def test_an_exported_port_leads_to_the_containers_of_that_name_that_answer() -> 
     assert (bench.listeners(), bench.endpoints(), bench.names(EXPORTED)) == ((), [], [])
 
 
-def test_a_host_that_serves_gets_an_address_that_lets_nobody_in() -> None:
+def test_exporting_host_gets_a_bridge_address_without_being_exposed() -> None:
     bench = Bench()
     bench.says(export("web", "80"))
     assert bench.edge() == NatRules("weave", (), (), (), ("10.32.0.0/24",))
@@ -124,7 +124,7 @@ def test_a_host_that_serves_gets_an_address_that_lets_nobody_in() -> None:
     assert bench.edge() is None
 
 
-def test_an_ended_container_is_no_endpoint_even_if_the_service_has_its_name() -> None:
+def test_exited_container_is_removed_from_the_service_endpoints() -> None:
     bench = Bench()
     web = bench.runs("c1", name="web")
     bench.well[f"{web}:80"] = (web,)
@@ -145,7 +145,7 @@ def test_a_service_does_not_follow_an_address_to_another_container() -> None:
     assert (bench.listeners(), bench.endpoints()) == ((), [])
 
 
-def test_targets_are_names_containers_and_addresses_with_ports_of_their_own() -> None:
+def test_targets_can_be_dns_names_containers_or_addresses_with_their_own_ports() -> None:
     bench = Bench()
     one, two, three = bench.runs("c1", name="app"), bench.runs("c2"), bench.runs("c3")
     for place in (f"{one}:8080", f"{two}:80", f"{three}:9000"):
@@ -154,7 +154,7 @@ def test_targets_are_names_containers_and_addresses_with_ports_of_their_own() ->
     assert bench.listeners() == (Listener("tcp", "", 80, ((one, 8080), (two, 80), (three, 9000))),)
 
 
-def test_an_import_is_found_at_an_address_of_the_host_and_leads_outside() -> None:
+def test_import_listens_on_the_bridge_address_and_forwards_to_external_targets() -> None:
     bench = Bench()
     bench.well["db.example.com:5432"] = ("192.0.2.7", "192.0.2.8")
     assert bench.says(ServiceSet("db", "import", "", (), ("db.example.com:5432",))) == ""
@@ -176,7 +176,7 @@ def test_an_import_cannot_have_the_name_of_a_container() -> None:
     assert bench.services() == ()
 
 
-def test_a_container_that_takes_the_name_of_a_service_causes_a_warning() -> None:
+def test_dns_name_that_shadows_an_imported_service_causes_a_warning() -> None:
     bench = Bench()
     bench.says(ServiceSet("db", "import", "", (), ("192.0.2.7:5432",)))
     said = bench.says(NameAdd("", "db.weave.local", ("10.32.0.9",)))
@@ -191,7 +191,7 @@ def test_a_container_that_takes_the_name_of_a_service_causes_a_warning() -> None
     ("target", "is_told"),
     [("web", False), ("c1", False), ("10.32.0.1", False), ("web.weave.local", False), ("c2", True)],
 )
-def test_an_export_whose_name_leads_elsewhere_says_so(target: str, is_told: bool) -> None:
+def test_export_warns_if_its_name_resolves_to_a_container_that_is_not_a_target(target: str, is_told: bool) -> None:
     bench = Bench()
     assert bench.runs("c1", name="web") == "10.32.0.1"
     bench.runs("c2")
@@ -200,7 +200,7 @@ def test_an_export_whose_name_leads_elsewhere_says_so(target: str, is_told: bool
     assert bool(said) == is_told
 
 
-def test_an_endpoint_that_does_not_answer_is_shown_with_the_reason() -> None:
+def test_unhealthy_endpoint_is_reported_with_the_reason() -> None:
     bench = Bench()
     web = bench.runs("web")
     bench.says(export("web", "80"))
@@ -213,7 +213,7 @@ def test_an_endpoint_that_does_not_answer_is_shown_with_the_reason() -> None:
     assert exported.answering == 0
 
 
-def test_an_export_can_lead_to_an_import() -> None:
+def test_export_can_forward_to_an_imported_service() -> None:
     bench = Bench()
     bench.well = {"192.0.2.7:5432": ("192.0.2.7",), "10.32.0.1:5432": ("10.32.0.1",)}
     bench.says(ServiceSet("db", "import", "", (), ("192.0.2.7:5432",)))
@@ -221,7 +221,7 @@ def test_an_export_can_lead_to_an_import() -> None:
     assert Listener("tcp", "", 15432, (("10.32.0.1", 5432),)) in bench.listeners()
 
 
-def test_a_service_leads_to_its_former_target_until_the_new_one_answers() -> None:
+def test_rebound_service_forwards_to_its_old_target_until_the_new_one_is_healthy() -> None:
     bench = Bench()
     old, new = bench.runs("old"), bench.runs("new")
     bench.well = {f"{old}:80": (old,)}
@@ -236,7 +236,7 @@ def test_a_service_leads_to_its_former_target_until_the_new_one_answers() -> Non
     assert bench.listeners() == (), "it has been settled where it leads"
 
 
-def test_a_service_does_not_take_a_port_at_which_a_program_of_the_host_listens() -> None:
+def test_service_yields_a_privileged_port_to_a_listening_host_process() -> None:
     bench = Bench()
     web = bench.runs("web")
     bench.well[f"{web}:22"] = (web,)
@@ -263,7 +263,7 @@ def test_a_service_keeps_an_unprivileged_port_once_it_has_it() -> None:
     assert len(bench.listeners()) == 1, "who comes later has to take another one"
 
 
-def test_a_service_takes_a_port_only_after_it_was_checked() -> None:
+def test_service_does_not_listen_until_its_port_is_confirmed_free() -> None:
     bench = Bench()
     web = bench.runs("web")
     bench.well[f"{web}:80"] = (web,)
@@ -305,7 +305,7 @@ def test_two_services_cannot_have_the_same_port_on_one_host() -> None:
     assert bench.says(export("other", "80/udp")) == ""
 
 
-def test_a_service_that_would_lead_to_itself_is_refused() -> None:
+def test_service_that_would_create_a_forwarding_loop_is_rejected() -> None:
     here = LinkRecord("192.0.2.1:6783", True, True, "fastdp")
     bench = Bench(said(LOW, put(link_key(ME), here)))
     assert bench.says(export("gate", "15432", "db:5432")) == ""
@@ -330,7 +330,7 @@ def test_the_highest_revision_wins_whichever_host_writes_it() -> None:
     assert bench.book.replica.facts.of(ME, ServiceRecord) == ()
 
 
-def test_a_removed_service_does_not_come_back_with_a_host_that_was_away() -> None:
+def test_removed_service_is_not_resurrected_by_a_stale_peer() -> None:
     bench = Bench()
     bench.says(export("web", "80"))
     bench.says(ServiceRemove("web"))
@@ -340,7 +340,7 @@ def test_a_removed_service_does_not_come_back_with_a_host_that_was_away() -> Non
     assert bench.services() == ()
 
 
-def test_unreachable_endpoints_are_left_out_while_there_are_others() -> None:
+def test_unreachable_endpoints_are_used_only_as_a_last_resort() -> None:
     here, there = address_of("10.32.0.7"), address_of("10.32.0.8")
     service = ServiceRecord("web", 1, "export", "tcp", 80, (), ("web:80",), (), "tcp", 0)
     facts = [put(service_key("web"), service)]
@@ -381,7 +381,7 @@ def test_a_restarted_agent_keeps_its_listeners_until_checks_have_run() -> None:
     assert [op for op in touched if isinstance(op.object, Services)] == []
 
 
-def test_a_host_always_selects_the_same_few_of_many_endpoints() -> None:
+def test_host_selects_a_stable_bounded_subset_of_many_endpoints() -> None:
     service = ServiceRecord("web", 1, "export", "tcp", 80, (), ("web:80",), (), "tcp", 0)
     places = [Address(address_of("10.32.0.100") + number) for number in range(40)]
     facts = [put(service_key("web"), service)]
@@ -394,7 +394,7 @@ def test_a_host_always_selects_the_same_few_of_many_endpoints() -> None:
     assert Bench(said(LOW, *facts)).listeners() == (listener,)
 
 
-def test_many_endpoints_of_one_family_leave_room_for_those_of_the_other() -> None:
+def test_endpoint_limit_applies_separately_to_each_address_family() -> None:
     service = ServiceRecord("web", 1, "export", "tcp", 80, (), ("web:80",), (), "tcp", 0)
     places = [address_of("10.32.0.7"), *(Address(address_of("fd00::100") + number) for number in range(100))]
     facts = [
@@ -405,7 +405,7 @@ def test_many_endpoints_of_one_family_leave_room_for_those_of_the_other() -> Non
     assert len(listener.targets) == 1 + TARGETS_MAX
 
 
-def test_a_new_host_gets_an_address_in_every_subnet_that_services_lead_to() -> None:
+def test_host_gets_a_bridge_address_in_every_subnet_that_has_endpoints() -> None:
     host = BusyHost(config(datapath=True, universe=universe_of("10.32.0.0/12")))
     places = [address_of(f"10.33.{subnet}.7") for subnet in range(70)]
     said = [
@@ -425,7 +425,7 @@ def test_a_new_host_gets_an_address_in_every_subnet_that_services_lead_to() -> N
 
 
 @pytest.mark.parametrize("place", ["127.0.0.1", "0.0.0.1", "224.0.0.1", "fe80::1", "ff02::1"])
-def test_no_port_leads_to_loopback_and_other_unusable_addresses(place: str) -> None:
+def test_loopback_multicast_and_link_local_endpoints_are_ignored(place: str) -> None:
     host = BusyHost()
     address = address_of(place)
     host.hears(
@@ -436,7 +436,7 @@ def test_no_port_leads_to_loopback_and_other_unusable_addresses(place: str) -> N
     assert [item.port for item in services.listeners] == [80], "only what its own container answers for"
 
 
-def test_services_with_too_many_endpoints_for_a_host_say_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_service_beyond_the_health_check_endpoint_limit_reports_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("core.services.local_endpoints.ENDPOINTS_MAX", 1)
     bench = Bench()
     for name in ("one", "two"):

@@ -42,7 +42,7 @@ def link(transport: str, why: str, *codes: Problem) -> ConnectionStatus:
         [failed("its password is another one", Problem.WRONG_PASSWORD, 40000), link("fastdp", "")],
     ],
 )
-def test_what_is_intended_or_mended_is_no_trouble(lines: list[ConnectionStatus]) -> None:
+def test_intended_or_recovered_connection_states_are_not_problems(lines: list[ConnectionStatus]) -> None:
     assert list_problems(status_with(*lines)) == ()
 
 
@@ -79,7 +79,7 @@ def test_what_is_intended_or_mended_is_no_trouble(lines: list[ConnectionStatus])
         ),
     ],
 )
-def test_a_trouble_is_named_once_and_is_an_alarm_if_wrong(
+def test_problem_is_listed_once_and_is_an_alarm_only_if_severe(
     lines: list[ConnectionStatus], verdict: str, words: str
 ) -> None:
     status = status_with(*lines)
@@ -90,7 +90,7 @@ def test_a_trouble_is_named_once_and_is_an_alarm_if_wrong(
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
-def test_the_name_server_is_an_alarm_only_if_its_process_fails(has_failed: bool) -> None:
+def test_dns_server_problem_is_an_alarm_only_if_its_process_failed(has_failed: bool) -> None:
     status = replace(status_with(), server=DnsServerStatus((), (), "why", has_failed))
     assert [one.result for one in list_problems(status)] == ["DNS server: why"]
     assert bool(alarms(status)) == has_failed

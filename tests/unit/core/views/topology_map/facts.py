@@ -43,7 +43,7 @@ BORN = 1_700_000_000
 
 
 class Hosts:
-    """Facts of all three; `say` adds to them."""
+    """The facts of all three hosts; `say` adds more."""
 
     def __init__(self) -> None:
         self.store = Store()
@@ -74,7 +74,7 @@ class Hosts:
         self.say(peer, put(key, NameRecord(container, name, address_of(address), -1, reason_of("attach"), 8)))
 
     def serve(self, revision: int, *targets: str) -> None:
-        """Let bob write a service, and cat an endpoint of its first target."""
+        """Write a service as bob, and an endpoint for the target `db:80` as cat."""
         service = ServiceRecord("web", revision, "export", "tcp", 80, (BOB,), targets, (), "tcp", 7)
         address = address_of("10.32.0.200")
         endpoint = EndpointRecord("web", "db:80", address, 24, 80, 8)

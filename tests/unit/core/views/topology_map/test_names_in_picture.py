@@ -16,7 +16,7 @@ ADDRESS = address_of("10.32.0.7")
 
 
 def drawn(container: str, *names: str, workload: WorkloadRecord | None = None) -> Item:
-    """Return a container on bob's host as ann's picture has it."""
+    """Return a container on bob as it appears in ann's topology map."""
     hosts = Hosts()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "attach", 7)
     hosts.say(BOB, put(attachment_key(container, "ethwe"), record))
@@ -41,7 +41,7 @@ def drawn(container: str, *names: str, workload: WorkloadRecord | None = None) -
         ([], "6af06af06af0", ""),
     ],
 )
-def test_a_container_goes_by_its_host_name_or_its_name_in_docker(
+def test_container_is_labelled_with_its_hostname_or_docker_name(
     host_names: list[str], given: str, expected: str
 ) -> None:
     workload = WorkloadRecord("shop", given, HASH, (), (), 9) if given else None
@@ -50,23 +50,23 @@ def test_a_container_goes_by_its_host_name_or_its_name_in_docker(
     assert item["namespace"] == ("shop" if given else "")
 
 
-def test_a_pod_goes_by_its_own_name_and_has_its_namespace_and_ports() -> None:
+def test_pod_is_labelled_with_its_name_namespace_and_ports() -> None:
     workload = WorkloadRecord("shop", "web-5d78c9869d-x2x9k", "uid-1", (), ("http=8080/tcp",), 9)
     item = drawn(HASH, "other.weave.local.", workload=workload)
     assert (item["name"], item["namespace"]) == ("web-5d78c9869d-x2x9k", "shop")
     assert item["ports"] == ("8080/tcp http",)
 
 
-def test_a_container_that_was_attached_by_a_name_keeps_it() -> None:
+def test_container_attached_by_name_is_labelled_with_that_name() -> None:
     assert drawn("lab-web")["name"] == "lab-web"
     assert drawn("wnlab-try-bob.web")["name"] == "web"
 
 
-def test_names_that_nobody_can_read_are_none() -> None:
+def test_workload_name_with_invalid_characters_is_not_shown() -> None:
     assert drawn(HASH, workload=WorkloadRecord("a b", "x\n<b>", "uid-1", (), (), 9))["name"] == ""
 
 
-def test_what_another_host_says_of_a_container_is_not_believed() -> None:
+def test_workload_record_from_another_host_does_not_name_a_container() -> None:
     hosts = Hosts()
     hosts.attach(BOB, HASH, "10.32.0.7")
     hosts.say(ANN, put(workload_key(HASH), WorkloadRecord("shop", "stolen", "uid-1", (), (), 9)))

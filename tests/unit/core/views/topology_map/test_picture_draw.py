@@ -21,7 +21,7 @@ def hosts() -> Hosts:
     return Hosts()
 
 
-def test_hosts_are_shown_with_the_way_to_them_and_what_they_own(hosts: Hosts) -> None:
+def test_hosts_are_shown_with_their_next_hop_and_owned_address_count(hosts: Hosts) -> None:
     peers = hosts.picture()["peers"]
     assert list(peers) == [ANN, BOB, CAT]
     assert [peers[peer]["via"] for peer in (BOB, CAT)] == [BOB, BOB], "cat is relayed by bob"
@@ -30,7 +30,7 @@ def test_hosts_are_shown_with_the_way_to_them_and_what_they_own(hosts: Hosts) ->
     assert peers[BOB]["born_ms"] == BORN * 1000
 
 
-def test_a_link_has_the_transport_of_its_ends_and_one_id_from_both(hosts: Hosts) -> None:
+def test_link_is_shown_once_with_its_transport_and_both_ends(hosts: Hosts) -> None:
     links = hosts.picture()["links"]
     assert list(links) == [AB, BC]
     assert (links[BC]["state"], links[BC]["transport"]) == ("established", "sleeve")
@@ -40,7 +40,7 @@ def test_a_link_has_the_transport_of_its_ends_and_one_id_from_both(hosts: Hosts)
     }
 
 
-def test_a_link_that_one_end_alone_reports_carries_nothing(hosts: Hosts) -> None:
+def test_link_reported_by_only_one_end_is_half_open_and_not_routed(hosts: Hosts) -> None:
     hosts.say(CAT, gone(link_key(BOB), LinkRecord))
     picture = hosts.picture()
     assert picture["links"][BC]["state"] == "half"
@@ -49,7 +49,7 @@ def test_a_link_that_one_end_alone_reports_carries_nothing(hosts: Hosts) -> None
     assert hosts.picture()["links"][BC]["state"] == "pending"
 
 
-def test_containers_of_all_hosts_are_shown_and_what_only_their_host_knows_is_null(hosts: Hosts) -> None:
+def test_containers_of_all_hosts_are_shown_with_null_for_unknown_link_state(hosts: Hosts) -> None:
     hosts.attach(ANN, "web", "10.32.0.7")
     hosts.attach(CAT, "db", "10.32.0.200")
     picture = hosts.picture()
@@ -61,14 +61,14 @@ def test_containers_of_all_hosts_are_shown_and_what_only_their_host_knows_is_nul
     assert (name["is_present"], name["container"]) == (True, "db")
 
 
-def test_a_service_has_its_endpoints(hosts: Hosts) -> None:
+def test_service_is_shown_with_its_hosts_and_endpoints(hosts: Hosts) -> None:
     hosts.serve(1, "db:80")
     web = hosts.picture()["services"]["web"]
     assert web["hosts"] == (BOB,)
     assert web["endpoints"] == ({"address": "10.32.0.200", "port": 80, "peer": CAT, "trouble": ""},)
 
 
-def test_ranges_are_fractions_of_their_part(hosts: Hosts) -> None:
+def test_blocks_are_positioned_as_fractions_of_the_ip_range(hosts: Hosts) -> None:
     ranges = list(hosts.picture()["ranges"].values())
     assert [(item["lo"], item["hi"], item["start"], item["end"]) for item in ranges] == [
         ("10.32.0.0", "10.32.0.127", 0.0, 0.5),
@@ -76,7 +76,7 @@ def test_ranges_are_fractions_of_their_part(hosts: Hosts) -> None:
     ]
 
 
-def test_any_fact_of_a_peer_can_be_written_as_json(hosts: Hosts) -> None:
+def test_map_with_malformed_peer_facts_serializes_to_json(hosts: Hosts) -> None:
     hosts.say(CAT, Change("att/only-a-container", "att.2", b"no body"))
     hosts.say(CAT, put(attachment_key("x" * 40, "\t<script>"), AttachmentRecord("", ("\n",), "", True, "", 1 << 70)))
     hosts.say(CAT, put(link_key(CAT), LinkRecord("itself:1", True, True, "fastdp")))
@@ -86,7 +86,7 @@ def test_any_fact_of_a_peer_can_be_written_as_json(hosts: Hosts) -> None:
     assert link_id(CAT, CAT) not in picture["links"], "nobody is linked to himself"
 
 
-def test_a_section_with_too_many_items_is_cut_with_an_alarm(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_section_is_truncated_with_an_alarm(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(drawing, "ITEMS_MAX", 2)
     picture = hosts.picture()
     assert len(picture["peers"]) == 2

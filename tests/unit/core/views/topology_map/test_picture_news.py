@@ -19,11 +19,11 @@ def hosts() -> Hosts:
     return Hosts()
 
 
-def test_equal_pictures_give_no_news(hosts: Hosts) -> None:
+def test_identical_maps_produce_no_change_lines(hosts: Hosts) -> None:
     assert describe_changes(hosts.picture(), hosts.picture()) == ()
 
 
-def test_a_container_comes_and_goes(hosts: Hosts) -> None:
+def test_container_attach_and_detach_are_reported_with_dns_changes(hosts: Hosts) -> None:
     before = hosts.picture()
     hosts.attach(BOB, "web", "10.32.0.200")
     after = hosts.picture()
@@ -38,7 +38,7 @@ def test_a_container_comes_and_goes(hosts: Hosts) -> None:
     assert name.text == "web.weave.local. no longer resolves to 10.32.0.200"
 
 
-def test_a_container_without_a_name_is_not_called_by_its_hash(hosts: Hosts) -> None:
+def test_unnamed_container_is_not_reported_by_its_hash(hosts: Hosts) -> None:
     before = hosts.picture()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "attach", 7)
     hosts.say(ANN, put(attachment_key("6af0" * 16, "ethwe"), record))
@@ -47,7 +47,7 @@ def test_a_container_without_a_name_is_not_called_by_its_hash(hosts: Hosts) -> N
     ]
 
 
-def test_the_address_of_a_host_itself_is_no_container(hosts: Hosts) -> None:
+def test_expose_and_hide_are_reported_as_host_changes(hosts: Hosts) -> None:
     before = hosts.picture()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "expose", 7)
     hosts.say(ANN, put(attachment_key("weave:expose", "weave"), record))
@@ -56,7 +56,7 @@ def test_the_address_of_a_host_itself_is_no_container(hosts: Hosts) -> None:
     assert [line.text for line in describe_changes(after, before)] == ["ann is no longer exposed"]
 
 
-def test_a_service_comes_leads_elsewhere_and_goes(hosts: Hosts) -> None:
+def test_service_creation_retargeting_and_removal_are_reported(hosts: Hosts) -> None:
     pictures = [hosts.picture()]
     for revision, target in ((1, "db:80"), (2, "app:80")):
         hosts.serve(revision, target)
@@ -73,7 +73,7 @@ def test_a_service_comes_leads_elsewhere_and_goes(hosts: Hosts) -> None:
     ]
 
 
-def test_a_failed_link_gives_news_of_the_link_and_of_the_host_behind_it(hosts: Hosts) -> None:
+def test_link_failure_reports_the_link_and_the_unreachable_host(hosts: Hosts) -> None:
     before = hosts.picture()
     for one, two in ((BOB, CAT), (CAT, BOB)):
         hosts.say(one, gone(link_key(two), LinkRecord))
@@ -86,13 +86,13 @@ def test_a_failed_link_gives_news_of_the_link_and_of_the_host_behind_it(hosts: H
     ]
 
 
-def test_a_change_of_transport_is_news(hosts: Hosts) -> None:
+def test_transport_change_of_a_link_is_reported(hosts: Hosts) -> None:
     before = hosts.picture()
     hosts.link(ANN, BOB, "sleeve")
     assert [line.text for line in describe_changes(before, hosts.picture())] == ["ann – bob: using sleeve"]
 
 
-def test_only_the_first_lines_of_many_are_shown(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_list_of_changes_is_truncated(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(told, "LINES_MAX", 3)
     lines = describe_changes({}, hosts.picture())
     assert len(lines) == 4

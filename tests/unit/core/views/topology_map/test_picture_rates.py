@@ -20,7 +20,7 @@ def test_traffic_to_all_hosts_behind_a_neighbour_counts_for_its_link() -> None:
     assert told({B: (100, 0), C: (0, 50)}, {B: (200, 0), C: (30, 60)}) == {LINK: (260, 20)}
 
 
-def test_an_idle_link_is_left_out() -> None:
+def test_idle_link_is_omitted_from_the_rates() -> None:
     assert told({B: (100, 7), C: (0, 0)}, {B: (100, 7), C: (0, 0)}) == {}
 
 
@@ -28,6 +28,6 @@ def test_a_counter_that_was_reset_counts_no_traffic() -> None:
     assert told({B: (1_000, 1_000)}, {B: (10, 1_010)}) == {LINK: (0, 20)}
 
 
-def test_a_peer_read_for_the_first_time_and_no_time_at_all_have_no_rate() -> None:
+def test_first_sample_or_zero_interval_yields_no_rate() -> None:
     assert told({}, {B: (10_000, 10_000)}) == {}
     assert told({B: (0, 0)}, {B: (10, 10)}, span_ms=0) == {}

@@ -75,7 +75,7 @@ def cluster() -> Cluster:
     return found
 
 
-def test_an_address_whose_range_was_given_away_is_explained_on_a_third_host(cluster: Cluster) -> None:
+def test_address_in_a_granted_block_is_explained_on_a_third_host(cluster: Cluster) -> None:
     one, two, three = cluster.hosts
     share = sum(hi - lo for lo, hi in one.owns())
     for index in range(share - 1):
@@ -101,17 +101,17 @@ def test_an_address_whose_range_was_given_away_is_explained_on_a_third_host(clus
     assert all(step.text.endswith("recorded that decision") for step in decided)
 
 
-def test_an_address_that_nobody_holds_still_has_an_owner(cluster: Cluster) -> None:
+def test_unused_address_is_explained_with_the_owner_of_its_block(cluster: Cluster) -> None:
     found = why(cluster.hosts[2], "10.32.0.1/26")
     assert found.headline == "10.32.0.1 is not in use"
     assert lines(found)[0].endswith("belongs to h1")
 
 
-def test_an_address_outside_the_range_is_said_to_be(cluster: Cluster) -> None:
+def test_address_outside_the_allocation_range_is_reported_as_such(cluster: Cluster) -> None:
     assert "it is outside the allocation range 10.32.0.0/26" in lines(why(cluster.hosts[0], "192.168.1.1"))[0]
 
 
-def test_an_address_with_two_users_is_a_conflict(cluster: Cluster) -> None:
+def test_address_with_two_leases_is_reported_as_a_conflict(cluster: Cluster) -> None:
     one, two, three = cluster.hosts
     for host, ident in ((one, "a"), (two, "b")):
         write(
@@ -125,7 +125,7 @@ def test_an_address_with_two_users_is_a_conflict(cluster: Cluster) -> None:
     assert any("restart all but one of them" in line for line in lines(found))
 
 
-def test_a_takeover_is_part_of_the_chain(cluster: Cluster) -> None:
+def test_takeover_appears_in_the_explanations_of_the_address_and_the_peer(cluster: Cluster) -> None:
     one, two, three = cluster.hosts
     three.is_up = False
     cluster.wall_ms = 3 * MINUTE_MS
@@ -163,12 +163,12 @@ def test_earlier_holders_of_an_address_come_from_the_history(cluster: Cluster) -
     assert [step.at_ms for step in found.steps[:2]] == [2_000, 1_000]
 
 
-def test_an_explanation_says_that_the_history_cannot_be_read(cluster: Cluster) -> None:
+def test_explanation_reports_an_unreadable_history(cluster: Cluster) -> None:
     found = why(cluster.hosts[0], "10.32.0.9", (), "it is damaged")
     assert "  previous holders are unknown: it is damaged" in lines(found)
 
 
-def test_a_name_says_who_registered_it_and_what_is_withheld(cluster: Cluster) -> None:
+def test_dns_name_is_explained_with_its_registrants_and_withheld_records(cluster: Cluster) -> None:
     one, two, three = cluster.hosts
     for host, last in ((one, 1), (three, 2)):
         address = Address(address_of("10.32.0.0") + last)
@@ -212,7 +212,7 @@ def test_a_container_is_explained_with_its_addresses(cluster: Cluster) -> None:
         assert any("has it on ethwe, MAC 02:00:00:00:00:07" in line for line in lines(found))
 
 
-def test_a_container_that_is_gone_is_known_from_the_history(cluster: Cluster) -> None:
+def test_removed_container_is_explained_from_the_history(cluster: Cluster) -> None:
     keys = (attachment_key("web", "ethwe"), address_key("web", address_of("10.32.0.5")), "ip/web/odd")
     told = tuple(learnt(cluster.hosts[0], 900 + count, 1_000, key, None) for count, key in enumerate(keys))
     found = why(cluster.hosts[1], "web", told)
@@ -239,7 +239,7 @@ def test_a_peer_is_explained_with_its_route_and_its_incarnations(cluster: Cluste
     assert why(one, "h1").headline == f"h1 ({one.name}) is this host"
 
 
-def test_what_is_unknown_says_what_was_searched_and_what_is_near(cluster: Cluster) -> None:
+def test_unknown_name_lists_what_was_searched_and_similar_names(cluster: Cluster) -> None:
     one = cluster.hosts[0]
     one.allocate("website")
     cluster.settle()
@@ -253,7 +253,7 @@ def test_what_is_unknown_says_what_was_searched_and_what_is_near(cluster: Cluste
     ]
 
 
-def test_a_service_is_explained_by_who_made_it_so_what_answers_and_what_it_was(cluster: Cluster) -> None:
+def test_service_is_explained_with_its_author_endpoints_and_former_targets(cluster: Cluster) -> None:
     one, two, three = cluster.hosts
     first = ServiceRecord("web", 1, "export", "tcp", 80, (two.name,), ("app:80",), (), "tcp", MINUTE_MS)
     write(one, service_key("web"), first)
@@ -299,7 +299,7 @@ def test_invalid_facts_of_peers_do_not_break_explanations(cluster: Cluster) -> N
 @pytest.mark.parametrize(
     "word", ["", "x" * 10_000, "\0", "10.32.0.1/99", "::", "1.2.3.4.5", "a\nb", "/", "ip/", "é" * 200]
 )
-def test_any_word_gets_an_answer(cluster: Cluster, word: str) -> None:
+def test_malformed_query_is_explained_without_an_exception(cluster: Cluster, word: str) -> None:
     one = cluster.hosts[0]
     assert history_search_terms(word, past_of(one)) is not None
     assert explain(word, past_of(one), ()).kind in ("unknown", "address")
