@@ -32,14 +32,14 @@ GUARDS = (OverlayFirewall, PlaintextPeer, EspPolicy, EspAssociation)
 STREAM_S = 2.0
 ROTATIONS = 10
 SPENT_BYTES = 2_000
-"""After so much the next key is due: some twenty packets of the load."""
+"""The volume after which the key is rotated: about twenty packets of the test load."""
 SPENT_S = 20
 PACE_S = 0.01
 IN_FLIGHT_S = 0.15
 
 
 class StandAside:
-    """Keeps the books of a guard for each host's thread, and guards nothing."""
+    """A stub of the overlay firewall that tracks its sets for each host's thread, but filters nothing."""
 
     def __init__(self) -> None:
         self._sets: dict[int, dict[str, dict[str, bool]]] = {}
@@ -67,7 +67,7 @@ class StandAside:
 
 
 class World:
-    """Two hosts, A and B, and what passes between them."""
+    """Two hosts, A and B, with helpers that send and capture traffic between them."""
 
     def __init__(self) -> None:
         self.a, self.b, (self.of_a, self.of_b) = pair()
@@ -80,16 +80,16 @@ class World:
         self.inbox.bind(TARGET)
         self.inbox.settimeout(0.5)
         self.outbox = self.a.containers[0].run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-        # A checksum left to the device would not be in the frame that is heard, and sent again.
+        # An offloaded checksum would be incomplete in the captured frame, which is replayed later.
         self.outbox.setsockopt(socket.SOL_SOCKET, SO_NO_CHECK, 1)
 
     def arrives(self, text: bytes = MARKER) -> bool:
-        """Send a datagram from container to container; say whether it came."""
+        """Send a datagram from container to container, and return whether it arrived."""
         self.outbox.sendto(text, TARGET)
         return text in self.received()
 
     def received(self) -> list[bytes]:
-        """Return what has come, until nothing comes for a while."""
+        """Return the datagrams that arrive before a receive times out."""
         got = []
         try:
             while True:
@@ -98,7 +98,7 @@ class World:
             return got
 
     def sniffed(self) -> tuple[Sniffer, bool]:
-        """Send the marker while listening on the cable at A; return what was heard, and whether it came."""
+        """Send the marker while capturing on A's link, and return the capture and whether the marker arrived."""
         sniffer = Sniffer(self.a, "to2")
         came = self.arrives()
         return sniffer.stop(), came
@@ -108,7 +108,7 @@ class World:
         return MARKER in self.received()
 
     def reconcile(self, host: Host, *desired: KernelObject) -> list[str]:
-        """Carry out a plan about guards alone; return its operations and results."""
+        """Reconcile only the firewall and IPsec objects, and return the operations with their results."""
         observed = [item for item in host.observe() if isinstance(item, GUARDS)]
         done = []
         for op in plan(desired, observed, may_remove=True):
@@ -150,7 +150,7 @@ def spi_of(epoch: int, from_dialler: bool) -> int:
 
 
 def keyed(world: World, host: Host, epoch: int) -> tuple[KernelObject, ...]:
-    """Return all of a host's guards at an epoch; A has dialled."""
+    """Return a host's firewall and IPsec objects for a key epoch. A is the dialler."""
     address = dict(world.hosts)[host]
     ours = host is world.a
     return (
@@ -162,26 +162,26 @@ def keyed(world: World, host: Host, epoch: int) -> tuple[KernelObject, ...]:
 
 
 def rotate(world: World, epoch: int) -> list[str]:
-    """Go from an epoch to the next: both receive by the new, then send by it, then forget the old."""
+    """Rotate to the next epoch: both hosts accept the new key, then send with it, then delete the old one."""
     done: list[str] = []
     for stage in range(3):
         for host, _ in world.hosts:
             old, new = keyed(world, host, epoch), keyed(world, host, epoch + 1)
             desired = ((*old, new[1]), (*old[:3], *new[1:]), new)[stage]
             done += world.reconcile(host, *desired)
-        # What was sent by the old key is still on its way.
+        # Packets that were encrypted with the old key are still in flight.
         time.sleep(IN_FLIGHT_S)
     return done
 
 
 def carried(host: Host, epoch: int) -> int:
-    """Return the bytes of what A has sent B by the key of an epoch, as either counts them."""
+    """Return the bytes sent from A to B with the key of an epoch, as counted by `host`."""
     found = [item for item in host.observe() if isinstance(item, EspAssociation) and item.spi == spi_of(epoch, True)]
     return sum(item.size_bytes for item in found)
 
 
 def rotate_when_spent(world: World, epoch: int) -> list[str]:
-    """Go on to the next epoch once the receiver has counted enough."""
+    """Rotate to the next epoch once the receiver has counted `SPENT_BYTES`."""
     deadline = time.monotonic() + SPENT_S
     while carried(world.b, epoch) < SPENT_BYTES:
         if time.monotonic() > deadline:
@@ -200,7 +200,7 @@ def rise(host: Host, before: dict[str, int]) -> list[str]:
 
 
 def see_plain(world: World, seen: dict[str, Any]) -> Frame:
-    """Without guards, as a control: what must not happen later does happen now."""
+    """Run the control without firewall or IPsec, in which sniffing and injection must succeed."""
     sniffer, came = world.sniffed()
     frame = next(frame for frame in sniffer.frames if MARKER in frame.data)
     seen["plain"] = {
@@ -214,7 +214,7 @@ def see_plain(world: World, seen: dict[str, Any]) -> Frame:
 
 
 def see_closed(world: World, seen: dict[str, Any], plain: Frame) -> None:
-    """With seals and no association."""
+    """Observe traffic with ESP policies but no security associations."""
     for host, address in world.hosts:
         world.reconcile(host, OverlayFirewall(PORT), EspPolicy(address, PORT, 0))
     before = counters(world.a)
@@ -242,7 +242,7 @@ def see_sealed(world: World, seen: dict[str, Any], plain: Frame) -> None:
     }
     seen["attacks"] = {}
     sent = [frame for frame in sniffer.frames if frame.is_esp and frame.source == world.of_a]
-    # SPI, then sequence number, 4 bytes each; then nonce and ciphertext.
+    # The ESP header is a 4-byte SPI and a 4-byte sequence number, followed by the nonce and ciphertext.
     ahead = (99_999).to_bytes(4, "big")
     attacks = {
         "plain": [plain.data],
@@ -271,7 +271,7 @@ def see_rotation(world: World, seen: dict[str, Any]) -> None:
             time.sleep(PACE_S)
 
     def take() -> None:
-        # All the while: what waits in a socket's buffer is limited, and a slow guest sends more than fits.
+        # Read continuously: the socket buffer is limited, and a slow guest sends more than it holds.
         while not stopped.is_set():
             got.extend(world.received())
 
@@ -300,7 +300,7 @@ def see_rotation(world: World, seen: dict[str, Any]) -> None:
 
 
 def see_damage(world: World, seen: dict[str, Any], plain: Frame) -> None:
-    """Flush what the agent has set up, one layer at a time, and let it repair."""
+    """Flush the IPsec policies and then the nftables ruleset, and reconcile after each."""
     seen["damage"] = {}
     for name, words in (("policies", "ip xfrm policy flush"), ("tables", "nft flush ruleset")):
         for host, _ in world.hosts:
@@ -314,7 +314,7 @@ def see_damage(world: World, seen: dict[str, Any], plain: Frame) -> None:
 
 
 def see_restart(world: World, seen: dict[str, Any]) -> None:
-    """Lose the agent of A: the kernel goes on, and the next one does not take its associations for its own."""
+    """Restart A's agent. The kernel keeps forwarding, and the new agent must not adopt the old associations."""
     world.a.stop()
     goes_on = world.arrives()
     world.a.restart()
@@ -334,7 +334,7 @@ def see_restart(world: World, seen: dict[str, Any]) -> None:
 
 
 def see_ipv6(world: World, seen: dict[str, Any]) -> None:
-    """Join the hosts by IPv6, and encrypt there."""
+    """Switch the hosts to an IPv6 underlay, and encrypt it with ESP."""
     with joined_by_ipv6(world.a, world.b, (world.of_a, world.of_b)) as (_, __, (of_a, of_b)):
         world.hosts = ((world.a, of_b), (world.b, of_a))
         epoch = ROTATIONS + 2
@@ -391,7 +391,7 @@ def main() -> None:
 
 
 def say(line: str) -> None:
-    """Print at once: a guest that is silent for long is taken for one that hangs."""
+    """Print without buffering, because a guest that is silent for too long is treated as hung."""
     print(f"{time.monotonic():.0f} s: {line}", flush=True)
 
 

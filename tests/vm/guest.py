@@ -23,29 +23,29 @@ from typing import TextIO
 HERE = Path(__file__).parent
 LINUX, UML_MODULES = "usr/bin/linux.uml", "usr/lib/uml/modules"
 INSTALLED = Path("/")
-"""Where the package `user-mode-linux` is; others may be unpacked elsewhere."""
+"""The root under which the `user-mode-linux` package is installed. Other versions may be unpacked elsewhere."""
 SILENCE_MAX_S = 300
-"""Scripts print a line after each step; a step takes seconds, and a minute beside twenty busy processes."""
+"""Scripts print a line after each step. A step takes seconds, or a minute alongside twenty busy processes."""
 BOOT_SILENCE_MAX_S = 120
-"""The same until the script begins; a boot takes seconds."""
+"""The same limit before the script starts. A boot takes seconds."""
 BOOTS_MAX = 3
 BEGAN = "began"
-"""The file that says that the script is about to begin."""
+"""The file that the guest creates just before it starts the script."""
 LOOK_EVERY_S = 0.2
 KERNEL = os.environ.get("WEAVE_VM_KERNEL", "")
-"""Folder of an unpacked Debian kernel with virtiofs built in (6.12 or later, flavour cloud), for QEMU."""
+"""The directory of an unpacked Debian kernel with virtiofs built in (6.12 or later, cloud flavour), for QEMU."""
 QEMU, VIRTIOFSD = "qemu-system-x86_64", "/usr/lib/qemu/virtiofsd"
 MEMORY = "1G"
 FILES = "files"
-"""The socket where QEMU gets the machine's files."""
+"""The virtiofsd socket through which QEMU accesses this machine's files."""
 
 
 class GuestError(Exception):
-    """The guest did not do its work; the text ends with what it said."""
+    """The guest failed. The message ends with the guest's last output."""
 
 
 def why_no_guest() -> str:
-    """Return why no guest can be had here; empty when one can."""
+    """Return why a guest cannot run on this machine, or "" if it can."""
     if os.geteuid() != 0:
         return "the guest's files are this machine's, and writing them needs root"
     if KERNEL and (shutil.which(QEMU) is None or not Path(VIRTIOFSD).exists()):
@@ -56,10 +56,10 @@ def why_no_guest() -> str:
 
 
 def run(script: Path, out: Path, *, linux: Path = INSTALLED) -> str:
-    """Boot, run `script` with the folder `out` as its argument, and return what it printed.
+    """Boot a guest, run `script` with the directory `out` as its argument, and return its output.
 
-    A boot that fails before the script begins says nothing about the script. It is repeated, with a warning. `linux` is
-    where the package `user-mode-linux` is. Raises: GuestError.
+    A boot that fails before the script starts is not the script's fault, so it is retried with a warning. `linux` is
+    the root of the `user-mode-linux` package. Raises: GuestError.
     """
     for boot in range(1, BOOTS_MAX + 1):
         for name in (BEGAN, "status", "log", FILES):
@@ -107,12 +107,12 @@ def _run_uml(words: dict[str, str], out: Path, console: TextIO, linux: Path) -> 
 
 def _run_qemu(words: dict[str, str], out: Path, console: TextIO) -> None:
     image = next(Path(KERNEL, "boot").glob("vmlinuz-*"))
-    # Packages since Debian 13 have it below `usr`.
+    # Since Debian 13, the modules are under `usr`.
     modules = next(path for folder in ("lib", "usr/lib") for path in Path(KERNEL, folder).glob("modules/*"))
     files = out / FILES
     root = {"root": "root", "rootfstype": "virtiofs", "console": "ttyS0", "panic": "-1"}
     line = " ".join(("rw", *_joined(root | {"weave_modules": str(modules)} | words)))
-    # Not in a namespace of its own: root may not be pivoted from everywhere.
+    # Use chroot rather than the namespace sandbox, because pivot_root does not work in every environment.
     options = ("-o", "source=/", "-o", "cache=always", "-o", "sandbox=chroot")
     served = _start((VIRTIOFSD, f"--socket-path={files}", *options), console)
     while not files.exists() and served.poll() is None:
@@ -136,7 +136,7 @@ def _start(command: tuple[str, ...], console: TextIO) -> subprocess.Popen[bytes]
 
 
 def _wait(guest: subprocess.Popen[bytes], out: Path) -> None:
-    """Wait for the guest's end as long as it goes on printing. Raises: GuestError."""
+    """Wait for the guest to exit, and kill it if it stops printing. Raises: GuestError."""
     printed, since = -1, time.monotonic()
     while guest.poll() is None:
         now = sum(path.stat().st_size for path in (out / "console", out / "log") if path.exists())
@@ -150,7 +150,7 @@ def _wait(guest: subprocess.Popen[bytes], out: Path) -> None:
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
-    """End a process with its children."""
+    """Kill a process and its process group."""
     if process.poll() is None:
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()

@@ -19,13 +19,13 @@ from tests.vm import modules
 
 NEEDED = ("ip_vs", "ip_vs_rr", "dummy")
 ADD_SERVICE, ADD_DESTINATION = 1154, 1159
-"""Options of a raw socket. Source: linux/ip_vs.h."""
+"""The socket options that configure IPVS. Source: linux/ip_vs.h."""
 SERVICE, DESTINATION = struct.Struct("=H2x4sHxxI16sII4s"), struct.Struct("=4sHxxIiII")
 ONE_HOST = b"\xff" * 4
 
 
 def lead(address: str, endpoint: str) -> None:
-    """Let IPVS translate a service's address to that of its endpoint."""
+    """Add an IPVS service that forwards to one endpoint."""
     port = socket.htons(PORT)
     service = SERVICE.pack(TCP, socket.inet_aton(address), port, 0, b"rr", 0, 0, ONE_HOST)
     target = DESTINATION.pack(socket.inet_aton(endpoint), socket.htons(ENDPOINT_PORT), 0, 1, 0, 0)

@@ -12,7 +12,7 @@ import os
 import sys
 
 INIT_MODULE = 175
-"""On x86-64, the only machine that these guests run on."""
+"""The system call number on x86-64, the only architecture that these guests run on."""
 EEXIST = 17
 
 libc = ctypes.CDLL(None, use_errno=True)
@@ -30,7 +30,7 @@ def paths_in(folder: str) -> dict[str, str]:
 
 def load(paths: dict[str, str], name: str, done: dict[str, bool]) -> None:
     if name in done or name not in paths:
-        # What is no module is built into the kernel; if it is not, the test says so.
+        # A name without a module file is assumed to be built in. If it is not, the test fails later.
         return
     done[name] = True
     with open(paths[name], "rb") as file:

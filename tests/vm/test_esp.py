@@ -17,7 +17,7 @@ WHY_NOT = guest.why_no_guest()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)
 Seen = dict[str, Any]
 SENT_MIN = 200
-"""Datagrams during the rotations; with fewer the load would not have been one."""
+"""The minimum number of datagrams during the key rotations for them to count as under load."""
 
 
 @pytest.fixture(scope="module")
@@ -28,8 +28,8 @@ def seen(tmp_path_factory: pytest.TempPathFactory) -> Seen:
     return answer
 
 
-def test_without_guards_everything_can_be_read_and_injected(seen: Seen) -> None:
-    """The control: each of these is seen to fail below."""
+def test_without_esp_traffic_can_be_sniffed_and_injected(seen: Seen) -> None:
+    """This is the control: the tests below show that ESP prevents both."""
     plain = seen["plain"]
     assert plain["arrives"]
     assert plain["readable"]
@@ -37,12 +37,12 @@ def test_without_guards_everything_can_be_read_and_injected(seen: Seen) -> None:
     assert plain["injected_arrives"]
 
 
-def test_esp_is_found_by_trying(seen: Seen) -> None:
+def test_esp_support_is_detected_by_probing_the_kernel(seen: Seen) -> None:
     assert "no ESP" not in seen["why_no_esp"]
     assert (seen["why_no_esp"] == "") == seen["has_guard"]
 
 
-def test_without_an_association_nothing_leaves_and_nothing_comes_in(seen: Seen) -> None:
+def test_esp_policy_without_an_association_blocks_both_directions(seen: Seen) -> None:
     closed = seen["closed"]
     assert not closed["arrives"]
     assert (closed["plain"], closed["esp"]) == (0, 0)
@@ -50,7 +50,7 @@ def test_without_an_association_nothing_leaves_and_nothing_comes_in(seen: Seen) 
     assert closed["counted"] == ["XfrmOutNoStates"]
 
 
-def test_frames_pass_inside_esp_and_cannot_be_read(seen: Seen) -> None:
+def test_frames_are_carried_in_esp_and_not_readable_on_the_wire(seen: Seen) -> None:
     sealed = seen["sealed"]
     assert sealed["arrives"]
     assert not sealed["readable"]
@@ -59,7 +59,7 @@ def test_frames_pass_inside_esp_and_cannot_be_read(seen: Seen) -> None:
     assert all(sealed["carried"]), "both ends count"
 
 
-def test_a_plan_leads_there_and_finds_it_done(seen: Seen) -> None:
+def test_reconciling_esp_succeeds_and_is_idempotent(seen: Seen) -> None:
     assert all(line.endswith("Done") for line in seen["sealed"]["done"])
     assert seen["sealed"]["again"] == []
 
@@ -73,14 +73,14 @@ def test_a_plan_leads_there_and_finds_it_done(seen: Seen) -> None:
         ("foreign", "XfrmInNoStates"),
     ],
 )
-def test_what_the_neighbour_did_not_send_now_is_dropped_and_counted(seen: Seen, attack: str, counter: str) -> None:
+def test_plaintext_replayed_and_forged_packets_are_dropped_and_counted(seen: Seen, attack: str, counter: str) -> None:
     got = seen["attacks"][attack]
     assert not got["arrives"]
-    # Plain packets may meet the guard before they meet the policy.
+    # The overlay firewall may drop plaintext packets before they reach the IPsec policy.
     assert got["counted"] == [counter] or (attack == "plain" and seen["has_guard"] and got["counted"] == [])
 
 
-def test_keys_rotate_by_volume_under_load_without_loss_and_without_plain_text(seen: Seen) -> None:
+def test_keys_rotate_by_volume_under_load_without_loss_or_plaintext(seen: Seen) -> None:
     rotation = seen["rotation"]
     assert rotation["failed"] == []
     assert rotation["removals_of_seals"] == [], "a seal is changed in place"
@@ -91,7 +91,7 @@ def test_keys_rotate_by_volume_under_load_without_loss_and_without_plain_text(se
     assert (rotation["associations"], rotation["policies"]) == (2, 2)
 
 
-def test_each_layer_keeps_closed_what_the_other_has_lost(seen: Seen) -> None:
+def test_flushing_either_the_firewall_or_ipsec_policies_leaks_no_plaintext(seen: Seen) -> None:
     if not seen["has_guard"]:
         pytest.skip(f"nftables of kernel {seen['kernel']} has no IPv4 tables: WEAVE_VM_KERNEL (guest.py) has")
     for name, damage in seen["damage"].items():
@@ -102,7 +102,7 @@ def test_each_layer_keeps_closed_what_the_other_has_lost(seen: Seen) -> None:
     assert not seen["damage"]["policies"]["arrives"]
 
 
-def test_the_kernel_goes_on_without_an_agent_and_the_next_brings_keys_of_its_own(seen: Seen) -> None:
+def test_esp_keeps_working_without_an_agent_and_the_next_one_rekeys(seen: Seen) -> None:
     restart = seen["restart"]
     assert restart["goes_on"]
     assert sorted(restart["found"]) == [["", -1, False], ["", -1, True]]
@@ -110,7 +110,7 @@ def test_the_kernel_goes_on_without_an_agent_and_the_next_brings_keys_of_its_own
     assert restart["arrives"]
 
 
-def test_frames_pass_inside_esp_by_ipv6_too(seen: Seen) -> None:
+def test_frames_are_carried_in_esp_on_an_ipv6_underlay(seen: Seen) -> None:
     ipv6 = seen["ipv6"]
     assert ipv6["has_esp"]
     assert (ipv6["failed"], ipv6["again"]) == ([], [])
@@ -120,9 +120,9 @@ def test_frames_pass_inside_esp_by_ipv6_too(seen: Seen) -> None:
     assert ipv6["esp"] > 0
 
 
-def test_a_key_serves_once(seen: Seen) -> None:
+def test_esp_key_is_never_installed_twice(seen: Seen) -> None:
     assert seen["reused"] == ["Refused", "Refused"]
 
 
-def test_nothing_is_left_after_a_reset(seen: Seen) -> None:
+def test_reset_removes_all_xfrm_state_policies_and_nftables_tables(seen: Seen) -> None:
     assert seen["left"] == [""] * 6

@@ -20,7 +20,7 @@ echo %d >"$out/status"
 
 
 def linux(folder: Path, failures: int, status: int = 0) -> Path:
-    """Return a folder with a kernel that does not boot a number of times; then the script ends with `status`."""
+    """Return a directory with a fake kernel that fails to boot `failures` times, and then reports `status`."""
     file = folder / guest.LINUX
     file.parent.mkdir(parents=True)
     file.write_text(LINUX % (failures, status))
@@ -32,7 +32,7 @@ def boots(out: Path) -> int:
     return len((out / "boots").read_text().splitlines())
 
 
-def test_a_boot_that_fails_is_repeated_with_a_warning(tmp_path: Path) -> None:
+def test_failed_boot_is_retried_with_a_warning(tmp_path: Path) -> None:
     made = linux(tmp_path / "linux", guest.BOOTS_MAX - 1)
     with pytest.warns(UserWarning, match="has failed, the next begins") as said:
         assert guest.run(tmp_path, tmp_path, linux=made) == "done\n"
@@ -52,7 +52,7 @@ def test_a_script_that_fails_is_not_run_again(tmp_path: Path) -> None:
     assert boots(tmp_path) == 1
 
 
-def test_an_optional_module_that_the_kernel_refuses_is_said(
+def test_module_load_failure_is_fatal_unless_the_module_is_optional(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "odd_one.ko").touch()

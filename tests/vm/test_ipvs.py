@@ -14,7 +14,7 @@ pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)
 ONE, FAR = "10.32.0.1", "198.18.3.2"
 
 
-def test_what_ipvs_leads_outside_needs_leave(tmp_path: Path) -> None:
+def test_egress_policy_applies_to_ipvs_services_with_external_endpoints(tmp_path: Path) -> None:
     print(guest.run(Path(__file__).with_name("ipvs_in_guest.py"), tmp_path))
     seen = json.loads((tmp_path / "seen.json").read_text())
     everything = {
@@ -26,5 +26,5 @@ def test_what_ipvs_leads_outside_needs_leave(tmp_path: Path) -> None:
     assert seen["no policy"] == seen["open"] == everything
     closed = {**everything, "to the outside": "", "to the outside without a service": ""}
     assert seen["closed"] == closed
-    # The control: without the chain for it, IPVS leads past the policy.
+    # The control: without the `leaving` chain, IPVS traffic bypasses the policy.
     assert seen["judged before routing only"] == {**closed, "to the outside": ONE}

@@ -1,4 +1,4 @@
-"""The limits of the neighbour table belong to the whole machine, so they are tested in another kernel."""
+"""Tests the neighbour cache limits in a guest kernel, because they apply to the whole machine."""
 
 from __future__ import annotations
 
@@ -12,6 +12,6 @@ from tests.vm import guest
 pytestmark = pytest.mark.skipif(bool(guest.why_no_guest()), reason=guest.why_no_guest())
 
 
-def test_limits_grow_with_the_containers_and_are_never_lowered(tmp_path: Path) -> None:
+def test_neighbour_cache_limits_grow_with_containers_and_are_never_lowered(tmp_path: Path) -> None:
     print(guest.run(Path(__file__).with_name("neighbour_table_in_guest.py"), tmp_path))
     assert json.loads((tmp_path / "seen.json").read_text()) == [["", 128, 16384, 50000], ["", 128, 32768, 65536]]
