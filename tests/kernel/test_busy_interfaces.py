@@ -25,7 +25,7 @@ from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 CONTAINERS = 4
 DOCTOR_S = 5.0
-"""Promised for a host with 500 interfaces."""
+"""The time limit that is promised for a host with 500 interfaces."""
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def host() -> Iterator[Host]:
 
 @contextmanager
 def coming_and_going(host: Namespace, others: int) -> Iterator[None]:
-    """Let interfaces come and go beside some that stay, as fast as they can."""
+    """Add `others` permanent interfaces, then create and delete more as fast as possible during the block."""
     lines = "".join(
         f"link add q{others}-{number} type veth peer name r{others}-{number}\n" for number in range(others // 2)
     )
@@ -63,7 +63,7 @@ def coming_and_going(host: Namespace, others: int) -> Iterator[None]:
         thread.join()
 
 
-def test_a_list_that_changes_all_the_time_shows_all_that_is_ours(host: Host) -> None:
+def test_dump_finds_all_own_interfaces_during_interface_churn(host: Host) -> None:
     expected = host.observe()
     assert sum(isinstance(item, ContainerVeth) for item in expected) == CONTAINERS
     with coming_and_going(host, others=200):
@@ -71,7 +71,9 @@ def test_a_list_that_changes_all_the_time_shows_all_that_is_ours(host: Host) -> 
             assert host.observe() == expected
 
 
-def test_only_the_namespace_of_what_has_changed_is_looked_into(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_partial_dump_enters_only_the_namespace_of_the_changed_interface(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
     entered: list[str] = []
     run_in = netns.run_in
 
@@ -89,7 +91,7 @@ def test_only_the_namespace_of_what_has_changed_is_looked_into(host: Host, monke
 
 
 def read(host: Host, monitor: Monitor, wanted: Part) -> Part:
-    """Return what a monitor tells, until all is told that is wanted, or a second has passed."""
+    """Read from a monitor until it has reported all of `wanted` or a second has passed, and return the union."""
     found, until = Part(), time.monotonic() + 1
     while found | wanted != found and time.monotonic() < until:
         found |= host.run(monitor.read)
@@ -97,7 +99,7 @@ def read(host: Host, monitor: Monitor, wanted: Part) -> Part:
     return found
 
 
-def test_it_is_told_where_others_have_changed_something_and_not_what_we_have_made(host: Host) -> None:
+def test_monitor_reports_external_link_changes_but_not_the_agents_own(host: Host) -> None:
     monitor = host.run(Monitor)
     new = Namespace()
     host.containers.append(new)
@@ -116,8 +118,8 @@ def test_it_is_told_where_others_have_changed_something_and_not_what_we_have_mad
     monitor.close()
 
 
-def test_our_own_devices_are_no_way_to_other_hosts(host: Host) -> None:
-    """Else the MTU, which is made from that of links to others, would shrink with every launch."""
+def test_underlay_mtu_ignores_weavenets_own_devices(host: Host) -> None:
+    """Otherwise the overlay MTU, which is derived from the underlay MTU, would shrink with every launch."""
     sh("ip", "-n", host.name, "addr", "add", "10.32.0.100/12", "dev", "weave")
     assert host.run(lambda: underlay_mtu(())) == 1500
     sh("ip", "-n", host.name, "link", "add", "eth0", "mtu", "1480", "type", "veth", "peer", "name", "far")
@@ -130,7 +132,7 @@ def test_our_own_devices_are_no_way_to_other_hosts(host: Host) -> None:
     sh("ip", "-n", host.name, "addr", "del", "10.32.0.100/12", "dev", "weave")
 
 
-def test_weave_doctor_says_what_it_finds_while_500_interfaces_come_and_go(host: Host) -> None:
+def test_doctor_finishes_in_time_on_a_host_with_500_interfaces_and_churn(host: Host) -> None:
     settings = parse((), {"WEAVE_RUNTIME_DIR": "/run/no-agent-here"})
     with coming_and_going(host, others=500):
         begin = time.thread_time()

@@ -22,7 +22,7 @@ TEXT = lab_file(
 )
 
 
-def test_clones_say_what_is_wrong_and_work_once_one_has_another_name() -> None:
+def test_duplicate_peer_name_is_reported_and_fixed_by_renaming_one_host() -> None:
     with quiet_lab(TEXT) as lab:
         world = World(lab)
         for host, other in ("AB", "BA"):

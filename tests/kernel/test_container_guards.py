@@ -70,12 +70,12 @@ def arrives(world: World, sender: str, receiver: str, source: str = "", to: str 
 
 
 def is_answered(world: World, place: str, address: str, port: int) -> bool:
-    """A refusal is an answer, too."""
+    """Return whether a TCP connection is accepted or refused, as opposed to dropped."""
     with opened(world, place) as caller:
         return caller.connect_ex((address, port)) in (0, 111)
 
 
-def test_a_container_sends_from_its_own_mac_address_and_from_nobodys(world: World) -> None:
+def test_container_may_send_from_an_unused_mac_but_not_spoof_a_known_one(world: World) -> None:
     for taken in (mac(world, "A.two"), mac(world, "B.far"), peer_name(NAME, "A"), peer_name(NAME, "B")):
         eventually_equal(lambda taken=taken: arrives(world, "A.one", "A.two", taken), False)
     assert arrives(world, "A.one", "B.far", NOBODY)
@@ -85,7 +85,7 @@ def test_a_container_sends_from_its_own_mac_address_and_from_nobodys(world: Worl
     assert arrives(world, "B.far", "A.two", to=mac(world, "A.two")), "nobody has learnt the wrong place"
 
 
-def test_two_that_were_attached_with_one_mac_address_keep_it_and_are_named(world: World) -> None:
+def test_containers_attached_with_a_duplicate_mac_work_and_raise_an_alarm(world: World) -> None:
     shared = mac(world, "A.one")
     world.weave("B", "attach", "--mac", shared, world.path("B.twin"))
     eventually_equal(lambda: f"have the same MAC address {shared}" in alarms(world), True)
@@ -99,7 +99,7 @@ def alarms(world: World) -> str:
     return " ".join(world.weave("A", "status").split())
 
 
-def test_containers_reach_the_ports_of_agents_only_at_other_containers(world: World) -> None:
+def test_containers_cannot_reach_the_agent_ports_of_hosts(world: World) -> None:
     gateway, bridge = world.weave("A", "expose").strip(), "br-0123456789ab"
     world.run("A.one", "ip", "route", "add", "default", "via", gateway)
     for place, command in (
@@ -126,7 +126,7 @@ def test_containers_reach_the_ports_of_agents_only_at_other_containers(world: Wo
     eventually_equal(lambda: is_answered(world, "A.one", gateway, 6783), False)
 
 
-def test_a_closed_interface_passes_no_frames_that_policies_cannot_judge(world: World, tmp_path: Path) -> None:
+def test_isolated_container_sends_and_receives_no_non_ip_frames_but_arp(world: World, tmp_path: Path) -> None:
     def passed() -> list[bool]:
         ways = [(place, to) for place in ("A.two", "B.far") for to in (EVERYBODY, mac(world, place))]
         kinds = (ARP, EXPERIMENT, IP_IN_VLAN)
@@ -138,6 +138,6 @@ def test_a_closed_interface_passes_no_frames_that_policies_cannot_judge(world: W
     eventually_equal(lambda: arrives(world, "A.one", "A.two"), False)
     assert passed() == [True] * 4 + [False] * 8
     for place in ("A.two", "B.far"):
-        # The host's bridge is no closed interface, so only the receiver's counts here.
+        # No policy selects the host's bridge, so only the receiver's policy applies here.
         for kind in (ARP, EXPERIMENT, IP_IN_VLAN):
             assert arrives(world, "A", place, NOBODY, mac(world, place), kind) == (kind == ARP)

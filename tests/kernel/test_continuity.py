@@ -27,14 +27,14 @@ ROOT = Path(__file__).parents[2]
 OTHER = "99.0"
 NAME = f"wnc{os.getpid()}"
 THREE = lab_file(NAME, "ABC", launch=("--no-discovery", "--proxy=false"), containers=("A.a", "C.c", "B.b"))
-"""Frames between A and C pass through B, where everything happens."""
+"""Frames between A and C are relayed by B, where all faults are injected."""
 SENT_MIN = 100
-"""Packets that flow while an agent comes and goes, at the very least."""
+"""The minimum number of packets that must be sent during an agent restart."""
 REPAIRED_S = 2.0
 OUTAGE_S, RESTARTED_S = 1.0, 10.0
-"""How long there is no network at all, and until everything passes again after that."""
+"""How long the host's network is down, and the time limit for recovery afterwards."""
 BEFORE_S, AFTER_S = 0.3, 0.5
-"""How long packets flow before something happens, and after all is said to be well."""
+"""How long packets flow before a fault, and after recovery is reported."""
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +48,7 @@ def lab() -> Iterator[Lab]:
 
 @contextmanager
 def pings(lab: Lab, source: str, target: str) -> Iterator[Pings]:
-    """Send 1,000 packets a second while the block runs; see afterwards which came back."""
+    """Send 1,000 pings per second during the block. Their losses can be read afterwards."""
     flow = Pings(str(lab.namespace(*source.split(".")).path), address(lab, target))
     flow.begin()
     try:
@@ -87,7 +87,7 @@ def kill_and_launch(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("happens", [stop_and_launch, kill_and_launch])
-def test_an_agent_may_go_and_come_back_without_a_lost_packet(lab: Lab, happens: Callable[[Lab], None]) -> None:
+def test_agent_restart_loses_no_packets(lab: Lab, happens: Callable[[Lab], None]) -> None:
     with pings(lab, "A.a", "C.c") as through, pings(lab, "A.a", "B.b") as to:
         happens(lab)
         eventually(lambda: len(re.findall(r"established +\w+ +fastdp", weave(lab, "status", "connections"))) == 2)
@@ -102,11 +102,11 @@ def kill(lab: Lab) -> None:
 
 
 def is_sleeve_up(lab: Lab) -> bool:
-    """Say whether the device is up through which the sleeve gets its frames."""
+    """Return whether the sleeve's TAP device is up."""
     return ",UP" in lab.run("B", "ip", "link", "show", "weave-sleeve").stdout
 
 
-def test_the_sleeve_s_device_is_up_until_the_host_leaves_the_network(lab: Lab) -> None:
+def test_sleeve_tap_stays_up_after_a_crash_and_goes_down_on_weave_stop(lab: Lab) -> None:
     eventually(lambda: is_sleeve_up(lab))
     kill(lab)
     assert is_sleeve_up(lab), "another agent may come"
@@ -120,8 +120,8 @@ def test_the_sleeve_s_device_is_up_until_the_host_leaves_the_network(lab: Lab) -
     eventually(lambda: is_sleeve_up(lab))
 
 
-def test_only_root_can_change_the_agent_s_files(lab: Lab) -> None:
-    """Other users can pass through the directory to the Docker proxy's socket."""
+def test_agent_runtime_files_are_writable_only_by_root(lab: Lab) -> None:
+    """Other users can traverse the directory, because they need to reach the Docker proxy's socket."""
     weave(lab, "stop")
     directory = lab_kernel.directory(NAME, "B") / "run"
     for file in directory.iterdir():
@@ -133,7 +133,7 @@ def test_only_root_can_change_the_agent_s_files(lab: Lab) -> None:
     assert not any(modes.values()), modes
 
 
-def test_an_upgrade_loses_nothing_and_says_who_is_next(lab: Lab, tmp_path: Path) -> None:
+def test_upgrade_loses_no_packets_and_lists_peers_on_the_old_version(lab: Lab, tmp_path: Path) -> None:
     another = other_version(tmp_path)
     assert weave(lab, "upgrade").startswith(f"this host already runs {VERSION},")
     with pings(lab, "A.a", "C.c") as through, pings(lab, "A.a", "B.b") as to:
@@ -146,7 +146,7 @@ def test_an_upgrade_loses_nothing_and_says_who_is_next(lab: Lab, tmp_path: Path)
     assert f"{OTHER} -> {VERSION}" in weave(lab, "upgrade"), "the way back is the same"
 
 
-def test_a_version_that_does_not_start_harms_nobody(lab: Lab, tmp_path: Path) -> None:
+def test_upgrade_to_a_broken_version_keeps_the_old_agent_running(lab: Lab, tmp_path: Path) -> None:
     broken = other_version(tmp_path)
     agent = broken / "adapters/agent/main.py"
     agent.write_text(agent.read_text() + "\nraise OSError('not today')\n")
@@ -159,7 +159,7 @@ def test_a_version_that_does_not_start_harms_nobody(lab: Lab, tmp_path: Path) ->
 
 
 def other_version(place: Path) -> Path:
-    """Return a copy of the code that calls itself another version."""
+    """Return a copy of the code that reports a different version."""
     for package in ("adapters", "core", "crdt", "datapath"):
         shutil.copytree(ROOT / package, place / package, ignore=shutil.ignore_patterns("__pycache__"))
     source = place / "core/version.py"
@@ -169,8 +169,8 @@ def other_version(place: Path) -> Path:
     return place
 
 
-def test_a_restart_of_the_hosts_network_is_recovered_from_without_the_agents(lab: Lab) -> None:
-    """All links and addresses go and come back, as `systemctl restart networking` does it."""
+def test_overlay_recovers_from_a_host_network_restart_without_agent_restart(lab: Lab) -> None:
+    """All links and addresses are removed and restored, as `systemctl restart networking` does."""
     links = [f"to-{host}" for host in "AC"]
     addresses = {link: lab.address("B", link[-1]) for link in links}
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "B") / "run")
@@ -203,7 +203,7 @@ def test_a_restart_of_the_hosts_network_is_recovered_from_without_the_agents(lab
         "tc qdisc delete dev vxlan-6784 clsact",
     ],
 )
-def test_what_is_taken_away_by_accident_is_back_within_seconds(lab: Lab, words: str) -> None:
+def test_deleted_or_disabled_devices_are_repaired_within_seconds(lab: Lab, words: str) -> None:
     with pings(lab, "A.a", "C.c") as through, pings(lab, "A.a", "B.b") as to:
         done = lab.run("B", *words.split())
         assert done.returncode == 0, done.stderr

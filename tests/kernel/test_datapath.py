@@ -59,7 +59,7 @@ def ping(source: Namespace, address: str, *options: str) -> str:
     return source.sh("ping", "-c3", "-i0.2", "-W1", "-q", *options, address).stdout
 
 
-def test_nothing_is_missing_here() -> None:
+def test_running_kernel_has_all_required_features() -> None:
     assert kernel_features.missing_features() == ()
 
 
@@ -72,10 +72,10 @@ def test_every_container_reaches_every_other(line: tuple[Host, Host, Host]) -> N
                 assert "duplicates" not in output
 
 
-def test_a_host_notes_where_its_own_frames_go_but_not_those_that_it_relays(line: tuple[Host, Host, Host]) -> None:
+def test_active_destinations_include_local_traffic_but_not_relayed_traffic(line: tuple[Host, Host, Host]) -> None:
     ping(line[0].containers[0], "10.32.0.3")
     for host in line:
-        # Otherwise containers confirm their entries now and then.
+        # Otherwise the containers would occasionally probe their neighbour cache entries.
         host.containers[0].sh("ip", "neigh", "flush", "all")
     for host in line:
         host.driver.take_active_destinations()
@@ -84,8 +84,8 @@ def test_a_host_notes_where_its_own_frames_go_but_not_those_that_it_relays(line:
 
 
 @pytest.mark.parametrize("from_host", [False, True], ids=["a container", "the host"])
-def test_a_confirmation_of_a_neighbour_does_not_ask_for_a_direct_path(line: tuple[Host, ...], from_host: bool) -> None:
-    """Linux sends one five seconds after a single ping."""
+def test_unicast_arp_and_ndp_probes_do_not_request_a_direct_path(line: tuple[Host, ...], from_host: bool) -> None:
+    """Linux sends such a probe five seconds after a single ping."""
     ping(line[0].containers[0], "10.32.0.3")
     target, source = bytes.fromhex("020000000203"), bytes.fromhex("020000007701")
     arp = bytes.fromhex("0806 0001 0800 0604 0001") + source + bytes((10, 32, 0, 1, *bytes(6), 10, 32, 0, 99))
@@ -102,7 +102,7 @@ def test_a_confirmation_of_a_neighbour_does_not_ask_for_a_direct_path(line: tupl
     assert talked == [(), (), (3,)]
 
 
-def test_directed_arp_spares_other_hosts_and_finds_an_address_that_has_moved_without_a_word(
+def test_directed_arp_avoids_flooding_and_finds_a_silently_moved_address(
     line: tuple[Host, Host, Host],
 ) -> None:
     asker, between, holder = (host.containers[0] for host in line)
@@ -132,7 +132,7 @@ def test_directed_arp_spares_other_hosts_and_finds_an_address_that_has_moved_wit
         asker.sh("ip", "neigh", "flush", "all")
 
 
-def test_a_full_frame_passes_two_hops_unfragmented(line: tuple[Host, Host, Host]) -> None:
+def test_full_mtu_frame_crosses_two_hops_unfragmented(line: tuple[Host, Host, Host]) -> None:
     overhead = 28
     output = ping(line[0].containers[0], "10.32.0.3", "-Mdo", "-s", str(MTU - overhead))
     assert "3 received" in output, output
@@ -141,10 +141,10 @@ def test_a_full_frame_passes_two_hops_unfragmented(line: tuple[Host, Host, Host]
 @pytest.mark.parametrize(
     ("sender", "host", "device", "header_size"), [(0, 0, "to2", 50), (0, 1, "to3", 70), (2, 2, "to2", 70)]
 )
-def test_a_packet_that_a_link_cannot_carry_is_answered(
+def test_packet_above_the_underlay_mtu_gets_icmp_fragmentation_needed(
     line: tuple[Host, Host, Host], sender: int, host: int, device: str, header_size: int
 ) -> None:
-    """Also where a relay meets the small link, and where that is one of IPv6, whose headers are larger."""
+    """This includes a low-MTU link at a relay, and an IPv6 link, whose headers are larger."""
     container, target = line[sender].containers[0], f"10.32.0.{3 - sender}"
     sh("ip", "-n", line[host].name, "link", "set", device, "mtu", "1400")
     try:
@@ -181,7 +181,7 @@ def test_a_broadcast_arrives_exactly_once_everywhere(line: tuple[Host, Host, Hos
                 assert heard.get(speaker.name) == 1, f"{listener.name} heard {heard}"
 
 
-def test_a_restarted_driver_sees_what_the_old_one_made_and_loses_no_frame(line: tuple[Host, Host, Host]) -> None:
+def test_restarted_driver_adopts_kernel_state_and_loses_no_frames(line: tuple[Host, Host, Host]) -> None:
     before = line[1].observe()
     stream = subprocess.Popen(
         ("nsenter", f"--net={line[0].containers[0].path}", "ping", "-q", "-i0.005", "-W1", "10.32.0.3"),
@@ -198,7 +198,7 @@ def test_a_restarted_driver_sees_what_the_old_one_made_and_loses_no_frame(line: 
     assert received >= sent - 1 > 0, f"the last may be on its way: {output}"
 
 
-def test_what_was_created_is_observed_as_it_was_asked_for(host: Host) -> None:
+def test_created_kernel_objects_are_read_back_unchanged(host: Host) -> None:
     container = Namespace()
     host.containers.append(container)
     wanted = (*devices(9), *endpoint(container, 9, "10.32.0.9/12"))
@@ -206,7 +206,7 @@ def test_what_was_created_is_observed_as_it_was_asked_for(host: Host) -> None:
     assert sorted(host.observe(), key=creation_order) == sorted(wanted, key=creation_order)
 
 
-def test_an_interface_that_is_down_carries_nothing(line: tuple[Host, Host, Host]) -> None:
+def test_container_is_unreachable_while_its_interface_is_down(line: tuple[Host, Host, Host]) -> None:
     container = line[2].containers[0]
     up = ContainerLinkUp(container.name, "ethwe", container.path)
     assert line[2].execute(Verb.REMOVE, up) is not None
@@ -216,13 +216,11 @@ def test_an_interface_that_is_down_carries_nothing(line: tuple[Host, Host, Host]
 
 
 @pytest.mark.parametrize("is_a_file_left", [False, True])
-def test_a_namespace_that_does_not_exist_is_refused_with_what_to_do(
-    host: Host, tmp_path: Path, is_a_file_left: bool
-) -> None:
+def test_attach_to_a_missing_namespace_is_refused_with_a_hint(host: Host, tmp_path: Path, is_a_file_left: bool) -> None:
     host.create(*devices(9))
     path = tmp_path / "gone"
     if is_a_file_left:
-        # As Docker does for a while.
+        # Docker leaves such a file behind for a while.
         path.touch()
     item = ContainerVeth("gone", "ethwe", "vethwepl0000001", str(path), "02:00:00:00:02:01", MTU)
     result = host.execute(Verb.CREATE, item)
@@ -230,7 +228,7 @@ def test_a_namespace_that_does_not_exist_is_refused_with_what_to_do(
     assert "start the container" in result.hint
 
 
-def test_no_interface_is_put_into_the_namespace_of_the_host_itself(host: Host) -> None:
+def test_attach_to_the_hosts_own_namespace_is_refused(host: Host) -> None:
     host.create(*devices(9))
     item = ContainerVeth("self", "ethwe", "vethwepl0000002", "/proc/thread-self/ns/net", "02:00:00:00:02:02", MTU)
     result = host.execute(Verb.CREATE, item)
@@ -238,7 +236,7 @@ def test_no_interface_is_put_into_the_namespace_of_the_host_itself(host: Host) -
     assert "is the host's own network namespace" in result.why
 
 
-def test_another_kind_of_device_called_weave_is_left_alone(host: Host) -> None:
+def test_non_bridge_device_named_weave_is_left_alone(host: Host) -> None:
     host.run(lambda: None)
     assert host.sh("ip", "link", "add", "weave", "type", "veth", "peer", "name", "x").returncode == 0
     result = host.execute(Verb.CREATE, devices(9)[0])
@@ -247,11 +245,11 @@ def test_another_kind_of_device_called_weave_is_left_alone(host: Host) -> None:
     assert "veth" in host.sh("ip", "-d", "link", "show", "weave").stdout
 
 
-def test_a_port_without_its_bridge_is_tried_again(host: Host) -> None:
+def test_vxlan_device_creation_is_retried_while_the_bridge_is_missing(host: Host) -> None:
     assert isinstance(host.execute(Verb.CREATE, devices(9)[1]), RetryLater)
 
 
-def test_a_udp_port_in_use_is_named(host: Host) -> None:
+def test_vxlan_port_in_use_is_refused_with_a_hint(host: Host) -> None:
     def occupy() -> socket.socket:
         taken = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         taken.bind(("0.0.0.0", 6784))
@@ -265,7 +263,7 @@ def test_a_udp_port_in_use_is_named(host: Host) -> None:
     assert "ss -ulnp" in result.hint
 
 
-def test_nothing_of_ours_remains_after_remove_all(host: Host) -> None:
+def test_remove_all_deletes_the_bridge_vxlan_device_and_veths(host: Host) -> None:
     container = Namespace()
     host.containers.append(container)
     host.create(*devices(9), *endpoint(container, 9, "10.32.0.9/12"))
@@ -277,7 +275,7 @@ def test_nothing_of_ours_remains_after_remove_all(host: Host) -> None:
     assert "vethwepl" not in names
 
 
-def test_the_driver_does_not_touch_what_is_not_ours(host: Host) -> None:
+def test_driver_refuses_to_change_or_remove_a_foreign_veth(host: Host) -> None:
     host.create(devices(9)[0])
     assert host.sh("ip", "link", "add", "vethwepl0000009", "type", "veth", "peer", "name", "y").returncode == 0
     assert host.sh("ip", "link", "set", "vethwepl0000009", "alias", "somebody else").returncode == 0
@@ -288,7 +286,7 @@ def test_the_driver_does_not_touch_what_is_not_ours(host: Host) -> None:
     assert "somebody else" in host.sh("ip", "link", "show", "vethwepl0000009").stdout
 
 
-def test_vxlan_of_who_is_no_neighbour_ends_here() -> None:
+def test_vxlan_from_a_non_neighbour_is_dropped_and_counted() -> None:
     a, b, (near_b, _) = pair()
     stranger = Host(3)
     try:
@@ -327,7 +325,7 @@ def test_vxlan_of_who_is_no_neighbour_ends_here() -> None:
             host.remove()
 
 
-def test_what_vanishes_while_it_is_looked_at_does_no_harm(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dump_tolerates_a_bridge_that_is_deleted_during_it(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     host.create(*devices(9))
     look = bridge_and_vxlan.observe_port
 
@@ -339,7 +337,7 @@ def test_what_vanishes_while_it_is_looked_at_does_no_harm(host: Host, monkeypatc
     assert [item for item in host.observe() if isinstance(item, VxlanPort)] == [replace(devices(9)[1], bridge="")]
 
 
-def test_a_container_that_has_moved_is_announced_to_all(line: tuple[Host, Host, Host]) -> None:
+def test_attached_container_is_announced_by_gratuitous_arp(line: tuple[Host, Host, Host]) -> None:
     host, container, number = line[0], Namespace(), 77
     host.containers.append(container)
     listener = line[2].containers[0].run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0806)))
@@ -354,7 +352,7 @@ def test_a_container_that_has_moved_is_announced_to_all(line: tuple[Host, Host, 
     assert frame[38:42] == ip, "sender and target are one address"
 
 
-def test_a_container_that_has_moved_is_announced_in_ipv6_too(line: tuple[Host, Host, Host]) -> None:
+def test_attached_container_is_announced_by_ipv6_neighbour_advertisement(line: tuple[Host, Host, Host]) -> None:
     host, container, number = line[0], Namespace(), 78
     host.containers.append(container)
     listener = line[2].containers[0].run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x86DD)))

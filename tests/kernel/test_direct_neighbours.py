@@ -23,17 +23,17 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces ne
 PROBE = str(Path(__file__).parents[2] / "bench" / "probe.py")
 OVERLAY = f"vxlan-{PORT}"
 HEADERS = 28
-"""Bytes of IPv4 and ICMP."""
+"""The size of the IPv4 and ICMP headers in bytes."""
 INNER = 50
-"""Where the inner packet begins, after IPv4, UDP, VXLAN and Ethernet."""
+"""The offset of the inner packet, after the IPv4, UDP, VXLAN and Ethernet headers."""
 PINGS = 40
 ALL = 3
-"""`ETH_P_ALL`: such a socket sees packets before any program takes them."""
+"""`ETH_P_ALL`: such a socket captures packets before any eBPF program redirects them."""
 
 
 @pytest.fixture(scope="module")
 def line() -> Iterator[tuple[Host, Host, Host]]:
-    """A–B–C, with all neighbours direct."""
+    """Hosts A–B–C, which bypass the VXLAN device for all neighbours."""
     hosts = line_of_three(is_mixed=False)
     for host in hosts:
         host.create(Tap("weave-sleeve", MTU, PORT - 1))
@@ -41,7 +41,7 @@ def line() -> Iterator[tuple[Host, Host, Host]]:
             sh("ip", "-n", container.name, "addr", "add", f"fd00::{host.number}/64", "dev", "ethwe", "nodad")
     for host in hosts:
         host.observe()
-    # Everybody learns where everybody is, and the hosts each other's MAC addresses.
+    # Populate the MAC tables and the neighbour caches of all containers and hosts.
     for target in ("10.32.0.2", "10.32.0.3", "fd00::2", "fd00::3"):
         assert reaches(hosts[0].containers[0], target)
     yield hosts
@@ -61,7 +61,7 @@ def packets(host: Host, *directions: str) -> int:
 
 
 def set_offloads(device: str, *, is_whole: bool, is_joined: bool) -> None:
-    """Let a device take large packets of TCP in one piece, or not; and join those that it receives, or not."""
+    """Enable or disable TCP segmentation offload (`is_whole`) and GRO (`is_joined`) on a device."""
     tool = IoctlEthtool()
     tool.change_ifname(device)
     features = tool.get_features()
@@ -73,7 +73,7 @@ def set_offloads(device: str, *, is_whole: bool, is_joined: bool) -> None:
 
 @contextmanager
 def past_the_device(*hosts: Host, is_so: bool = True) -> Iterator[None]:
-    """Check that the VXLAN devices of all hosts carry nothing but ARP and the like; or else, that each carries all."""
+    """Assert that traffic other than ARP and the like bypasses each host's VXLAN device, or uses it if not `is_so`."""
     before = [packets(host) for host in hosts]
     yield
     carried = [packets(host) - count for host, count in zip(hosts, before, strict=True)]
@@ -81,19 +81,21 @@ def past_the_device(*hosts: Host, is_so: bool = True) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("target", ["10.32.0.2", "10.32.0.3", "fd00::2", "fd00::3"])
-def test_small_packets_pass_one_hop_and_two(line: tuple[Host, Host, Host], target: str) -> None:
+def test_small_packets_bypass_the_vxlan_device_over_one_and_two_hops(
+    line: tuple[Host, Host, Host], target: str
+) -> None:
     with past_the_device(*line):
         assert reaches(line[0].containers[0], target)
 
 
-def test_a_full_frame_passes_whole_and_a_larger_one_in_pieces(line: tuple[Host, Host, Host]) -> None:
+def test_full_mtu_and_fragmented_packets_bypass_the_vxlan_device(line: tuple[Host, Host, Host]) -> None:
     with past_the_device(*line):
         assert reaches(line[0].containers[0], "10.32.0.3", "-Mdo", "-s", str(MTU - HEADERS))
         assert reaches(line[0].containers[0], "10.32.0.3", "-s", "4000")
 
 
 def on_the_wire(a: Host, b: Host, *options: str) -> bytes:
-    """Return the headers in which a ping from A comes to B, without what differs each time: id, sum and source port."""
+    """Return the outer headers of a ping from A to B, with the IP ID, checksum and source port zeroed."""
     with b.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ALL))) as ear:
         ear.settimeout(5)
         ear.bind(("to1", ALL))
@@ -108,7 +110,7 @@ def on_the_wire(a: Host, b: Host, *options: str) -> bytes:
 
 @pytest.mark.parametrize("family", ["-4", "-6"])
 @pytest.mark.parametrize("options", [("-Mdo",), ("-Mdont",), ("-Q2",), ("-Q3",), ("-Q184",)])
-def test_the_headers_are_those_of_the_device(
+def test_ebpf_encapsulation_writes_the_same_headers_as_the_vxlan_device(
     line: tuple[Host, Host, Host], options: tuple[str, ...], family: str
 ) -> None:
     a, b, _ = line
@@ -121,7 +123,7 @@ def test_the_headers_are_those_of_the_device(
 
 
 def pour(source: Namespace, sink: Namespace, target: str) -> None:
-    """Send a stream of TCP to a container for a moment."""
+    """Send a short bulk TCP stream to a container."""
     words = (sys.executable, PROBE, "sink", "5302", target)
     with subprocess.Popen(("nsenter", f"--net={sink.path}", *words), stdout=subprocess.PIPE, text=True) as reader:
         assert reader.stdout is not None
@@ -136,7 +138,7 @@ def pour(source: Namespace, sink: Namespace, target: str) -> None:
     [(True, False), (False, True), (False, False)],
     ids=["whole on the wire", "joined by the card", "joined by nobody"],
 )
-def test_a_stream_passes_the_device_unless_it_has_to_join_the_packets(
+def test_tcp_bypasses_the_vxlan_device_unless_the_receiver_needs_its_gro(
     line: tuple[Host, Host, Host], is_whole: bool, is_joined: bool, target: str
 ) -> None:
     a, b, c = line
@@ -151,8 +153,8 @@ def test_a_stream_passes_the_device_unless_it_has_to_join_the_packets(
             host.run(lambda device=device: set_offloads(device, is_whole=True, is_joined=False))
 
 
-def test_a_stream_that_a_container_passes_on_takes_the_device(line: tuple[Host, Host, Host]) -> None:
-    """Only the device can unwrap joined packets so that they may leave the container again."""
+def test_tcp_to_a_forwarding_container_uses_the_vxlan_device(line: tuple[Host, Host, Host]) -> None:
+    """Only the VXLAN device can decapsulate GRO packets so that the container can forward them."""
     a, b, _ = line
     router, behind = b.containers[0], Namespace()
     try:
@@ -171,8 +173,8 @@ def test_a_stream_that_a_container_passes_on_takes_the_device(line: tuple[Host, 
         a.containers[0].sh("ip", "route", "del", "198.18.9.0/30")
 
 
-def test_a_smaller_link_on_the_way_is_told_to_the_sender(line: tuple[Host, Host, Host]) -> None:
-    """The link behind the next host shrinks, and nobody is told."""
+def test_lower_mtu_beyond_the_relay_is_reported_to_the_sender(line: tuple[Host, Host, Host]) -> None:
+    """The MTU of the link beyond the next hop shrinks, and the drivers are not notified."""
     sender = line[0].containers[0]
     for host, device in ((line[1], "to3"), (line[2], "to2")):
         sh("ip", "-n", host.name, "link", "set", device, "mtu", "1300")
@@ -186,8 +188,8 @@ def test_a_smaller_link_on_the_way_is_told_to_the_sender(line: tuple[Host, Host,
         sender.sh("ip", "route", "flush", "cache")
 
 
-def test_packets_take_the_device_when_the_route_has_changed(line: tuple[Host, Host, Host]) -> None:
-    """The new way is no worse, but the agent has not looked at it yet."""
+def test_packets_use_the_vxlan_device_until_a_changed_route_is_reread(line: tuple[Host, Host, Host]) -> None:
+    """The new route works equally well, but the agent has not read it yet."""
     a, b, _ = line
     sh("ip", "link", "add", "new2", "netns", a.name, "type", "veth", "peer", "name", "new1", "netns", b.name)
     for host, device, address in ((a, "new2", "198.18.9.1"), (b, "new1", "198.18.9.2")):
@@ -220,7 +222,7 @@ POLICY = f"ip xfrm policy add {ENDS} dir out tmpl {ENDS} proto esp mode tunnel"
     ],
     ids=["another source", "IPsec"],
 )
-def test_packets_take_the_device_where_the_host_may_change_them(
+def test_packets_use_the_vxlan_device_if_snat_or_ipsec_may_apply(
     line: tuple[Host, Host, Host], setup: str, undo: str
 ) -> None:
     a, b, _ = line
@@ -236,7 +238,7 @@ def test_packets_take_the_device_where_the_host_may_change_them(
         assert reaches(a.containers[0], "10.32.0.2")
 
 
-def test_the_filters_of_others_see_every_packet(line: tuple[Host, Host, Host]) -> None:
+def test_third_party_tc_filter_disables_the_vxlan_device_bypass(line: tuple[Host, Host, Host]) -> None:
     a, b, _ = line
     passes = b.driver._programs.fds["to_container"]
     index = b.run(lambda: socket.if_nametoindex("to1"))
@@ -250,7 +252,7 @@ def test_the_filters_of_others_see_every_packet(line: tuple[Host, Host, Host]) -
         b.observe()
 
 
-def test_the_receiving_program_goes_with_the_agent(line: tuple[Host, Host, Host]) -> None:
+def test_receive_bypass_stops_with_the_agent_and_resumes_after_restart(line: tuple[Host, Host, Host]) -> None:
     a, b, _ = line
     b.stop()
     try:
@@ -263,8 +265,8 @@ def test_the_receiving_program_goes_with_the_agent(line: tuple[Host, Host, Host]
         assert reaches(a.containers[0], "10.32.0.2")
 
 
-def test_nothing_passes_the_overlay_firewall(line: tuple[Host, Host, Host]) -> None:
-    """Last, because a host with a password never goes back."""
+def test_vxlan_device_bypass_does_not_evade_the_overlay_firewall(line: tuple[Host, Host, Host]) -> None:
+    """This test runs last, because a host that has had a password never re-enables the bypass."""
     a, b, _ = line
     b.create(OverlayFirewall(PORT))
     assert not reaches(a.containers[0], "10.32.0.2")

@@ -36,13 +36,13 @@ def lab() -> Iterator[Lab]:
 
 
 def examined(lab: Lab, *options: str) -> tuple[Finding, ...]:
-    """Return what is found on A, as if that had been the options of the last run."""
+    """Return the findings on A, as if it had last been launched with `options`."""
     env = {"WEAVE_RUNTIME_DIR": str(lab_kernel.directory(NAME, "A") / "run")}
     return run_in(str(lab.namespace("A").path), lambda: tuple(agent.diagnose_host(parse_options(options, env))))
 
 
 def about(lab: Lab, what: str, verdict: str, *options: str) -> str:
-    """Return what is said of something, with what to do."""
+    """Return the result and advice of the findings with the given topic and verdict."""
     findings = examined(lab, *options)
     texts = [f"{item.result}; {item.advice}" for item in findings if (item.what, item.verdict) == (what, verdict)]
     assert texts, findings
@@ -58,7 +58,7 @@ def expose(lab: Lab) -> None:
     run_in(str(lab.namespace("A").path), lambda: nat.ensure(NatRules("weave", (RANGE,), (RANGE,))))
 
 
-def test_a_healthy_host_counts_its_checks_and_lists_them_for_scripts(lab: Lab) -> None:
+def test_doctor_counts_passed_checks_and_lists_them_in_json(lab: Lab) -> None:
     listed = json.loads(lab.run("A", "weave", "doctor", "--json", timeout_s=60).stdout)
     good = [item["what"] for item in listed if item["verdict"] == OK]
     done = lab.run("A", "weave", "doctor", timeout_s=60)
@@ -78,7 +78,7 @@ def test_a_healthy_host_counts_its_checks_and_lists_them_for_scripts(lab: Lab) -
         (socket.SOCK_STREAM, 6784, "--http-addr"),
     ],
 )
-def test_a_port_that_somebody_has_is_named_with_the_option_that_changes_it(
+def test_doctor_reports_a_port_in_use_and_the_option_that_changes_it(
     lab: Lab, kind: int, port: int, option: str
 ) -> None:
     def take() -> socket.socket:
@@ -122,7 +122,9 @@ def test_a_port_that_somebody_has_is_named_with_the_option_that_changes_it(
         ),
     ],
 )
-def test_what_is_in_the_way_is_found(lab: Lab, done: str, undone: str, what: str, expected: str) -> None:
+def test_doctor_reports_conflicting_devices_and_routes(
+    lab: Lab, done: str, undone: str, what: str, expected: str
+) -> None:
     do(lab, *done.split())
     try:
         assert expected in about(lab, what, WRONG)
@@ -130,11 +132,11 @@ def test_what_is_in_the_way_is_found(lab: Lab, done: str, undone: str, what: str
         do(lab, *undone.split())
 
 
-def test_a_directory_in_place_of_the_proxy_s_socket_is_found(lab: Lab, tmp_path: Path) -> None:
+def test_doctor_reports_a_directory_at_the_proxy_socket_path(lab: Lab, tmp_path: Path) -> None:
     assert f"rmdir {tmp_path}" in about(lab, "sockets", WRONG, "-H", f"unix://{tmp_path}")
 
 
-def test_options_are_examined_too(lab: Lab) -> None:
+def test_doctor_reports_an_oversized_mtu_and_an_unresolvable_peer(lab: Lab) -> None:
     findings = examined(lab, "--mtu", "1490", "no-such-host.invalid")
     wrong = {item.what: item.result for item in findings if item.verdict == WRONG}
     assert "VXLAN adds 50" in wrong["MTU"]
@@ -144,7 +146,7 @@ def test_options_are_examined_too(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("backend", ["nft", "legacy"])
-def test_others_who_drop_what_they_do_not_know_are_named(lab: Lab, backend: str) -> None:
+def test_doctor_reports_iptables_chains_with_a_drop_policy(lab: Lab, backend: str) -> None:
     tool = f"iptables-{backend}"
     with ExitStack() as stack:
         for chain in ("FORWARD", "INPUT"):
@@ -160,7 +162,7 @@ def test_others_who_drop_what_they_do_not_know_are_named(lab: Lab, backend: str)
         assert "NAT and forwarding rules are incomplete" in about(lab, "forwarding", WRONG)
 
 
-def test_a_chain_of_nftables_that_takes_no_rules_of_ours_is_for_its_owner_to_change(lab: Lab) -> None:
+def test_doctor_suggests_a_rule_for_a_foreign_nftables_drop_chain(lab: Lab) -> None:
     do(lab, "nft", "add", "table", "inet", "theirs")
     try:
         do(lab, "nft", "add chain inet theirs way { type filter hook forward priority 0; policy drop; }")
@@ -173,7 +175,7 @@ def test_a_chain_of_nftables_that_takes_no_rules_of_ours_is_for_its_owner_to_cha
 
 
 @pytest.mark.parametrize("wanted", [NatRules("weave", (RANGE,), (RANGE,)), NatRules("weave", (), (), (), (RANGE,))])
-def test_a_host_with_an_edge_that_does_not_forward_is_found(lab: Lab, wanted: NatRules) -> None:
+def test_doctor_reports_disabled_ip_forwarding_on_a_host_with_nat_rules(lab: Lab, wanted: NatRules) -> None:
     run_in(str(lab.namespace("A").path), lambda: nat.ensure(wanted))
     try:
         assert RANGE in about(lab, "forwarding", OK)
@@ -199,7 +201,7 @@ def on_marks(lab: Lab) -> list[str]:
         ("-j CONNMARK --save-mark", 0),
     ],
 )
-def test_rules_of_iptables_that_overwrite_marks_are_named(lab: Lab, tool: str, rule: str, count: int) -> None:
+def test_doctor_reports_iptables_rules_that_overwrite_packet_marks(lab: Lab, tool: str, rule: str, count: int) -> None:
     do(lab, tool, "-t", "mangle", "-A", "PREROUTING", *rule.split())
     try:
         assert [f"{tool} -t mangle -A PREROUTING" in text for text in on_marks(lab)] == [True] * count
@@ -207,7 +209,7 @@ def test_rules_of_iptables_that_overwrite_marks_are_named(lab: Lab, tool: str, r
         do(lab, tool, "-t", "mangle", "-F")
 
 
-def test_the_rule_of_wg_quick_is_named(lab: Lab) -> None:
+def test_doctor_reports_the_wg_quick_rule_that_overwrites_packet_marks(lab: Lab) -> None:
     rules = "meta l4proto udp meta mark set ct mark; meta mark set meta mark | 4; ct mark set mark"
     do(lab, "nft", f"table ip wg-quick-wg0 {{ chain premangle {{ {rules}; }}; }}")
     try:
@@ -217,7 +219,7 @@ def test_the_rule_of_wg_quick_is_named(lab: Lab) -> None:
         do(lab, "nft", "delete", "table", "ip", "wg-quick-wg0")
 
 
-def test_no_route_to_a_host_that_answers_pings_is_a_firewall(lab: Lab) -> None:
+def test_doctor_blames_a_firewall_for_no_route_to_a_pingable_host(lab: Lab) -> None:
     reject = ("iptables", "-A", "INPUT", "-p", "tcp", "-j", "REJECT", "--reject-with", "icmp-host-prohibited")
     assert lab.run("B", *reject).returncode == 0
     do(lab, "weave", "launch", "--name=::1", "--proxy=false", "--plugin=false", lab.address("B", "A"))
@@ -232,7 +234,7 @@ def test_no_route_to_a_host_that_answers_pings_is_a_firewall(lab: Lab) -> None:
         do(lab, "weave", "reset", "--force")
 
 
-def test_a_host_alone_is_reset_right_after_its_launch(lab: Lab) -> None:
+def test_single_host_can_be_reset_right_after_launch_without_force(lab: Lab) -> None:
     launch = ("weave", "launch", "--name=::1", "--proxy=false", "--plugin=false")
     for words in (launch, ("weave", "prime"), ("weave", "stop")):
         do(lab, *words)

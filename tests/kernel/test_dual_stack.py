@@ -22,7 +22,7 @@ HOSTS = ("A", "B", "C")
 RANGE = "10.32.0.0/12,fd00:10:32::/64"
 MTU = 1376
 HEADERS = 48
-"""Bytes of IPv6 and ICMPv6 in a ping."""
+"""The size of a ping's IPv6 and ICMPv6 headers in bytes."""
 TCP_BYTES = 4_000_000
 SERVER = """
 import socket
@@ -48,7 +48,7 @@ sender.sendto(advertisement, ("ff02::1", 0, 0, socket.if_nametoindex("ethwe")))
 
 
 def text_of(name: str, *options: str, has_outside: bool = False) -> str:
-    """Return A - B - C. The outside is a host without an agent that is linked only to A."""
+    """Return the lab file for A–B–C. `has_outside` adds a host without an agent that is linked only to A."""
     hosts: dict[str, HostTable] = {host: {} for host in HOSTS}
     links = [("A", "B"), ("B", "C")]
     if has_outside:
@@ -63,7 +63,7 @@ class Line:
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        # As Docker leaves a container whose own network has no IPv6.
+        # Docker leaves a container in this state if its own network has no IPv6.
         assert lab.run("B.c", "sysctl", "-qw", "net.ipv6.conf.default.disable_ipv6=1").returncode == 0
         self.addresses = {host: self.weave(host, "attach", self.path(host)).split() for host in HOSTS}
 
@@ -123,7 +123,7 @@ def check_large_ones_and_tcp(line: Line) -> None:
         server.kill()
 
 
-def test_attach_gives_and_shows_both(line: Line) -> None:
+def test_attach_assigns_and_lists_an_ipv4_and_an_ipv6_address(line: Line) -> None:
     for host in HOSTS:
         four, six = line.addresses[host]
         assert re.fullmatch(r"10\.\d+\.\d+\.\d+", four)
@@ -136,25 +136,25 @@ def test_attach_gives_and_shows_both(line: Line) -> None:
         assert "ff00::/8" in line.lab.run(f"{host}.c", "ip", "-6", "route", "show", "table", "local").stdout
 
 
-def test_both_families_cross_two_hops(line: Line) -> None:
+def test_ipv4_and_ipv6_cross_two_fastdp_hops(line: Line) -> None:
     line.carried_by("fastdp")
     check_all_reach_each_other(line)
     neighbours = line.lab.run("A.c", "ip", "-6", "neigh", "show", line.addresses["C"][1]).stdout
     assert "lladdr" in neighbours, neighbours
 
 
-def test_large_packets_and_tcp_cross(line: Line) -> None:
+def test_large_ipv6_packets_and_tcp_cross_two_fastdp_hops(line: Line) -> None:
     line.carried_by("fastdp")
     check_large_ones_and_tcp(line)
 
 
-def test_the_sleeve_carries_both(sleeved: Line) -> None:
+def test_sleeve_carries_ipv4_and_ipv6(sleeved: Line) -> None:
     sleeved.carried_by("sleeve")
     check_all_reach_each_other(sleeved)
     check_large_ones_and_tcp(sleeved)
 
 
-def test_status_and_report_tell_of_both(line: Line) -> None:
+def test_status_and_report_show_the_ipv4_and_ipv6_ranges(line: Line) -> None:
     assert f"Range: {RANGE}" in line.weave("A", "status")
     ipam = line.weave("A", "status", "ipam")
     assert re.search(r"^\S+\(A\) +\d+ IPs \(\d\d\.\d% of 10\.32\.0\.0/12\) \(1 active\)$", ipam, re.M), ipam
@@ -165,20 +165,20 @@ def test_status_and_report_tell_of_both(line: Line) -> None:
     assert report["IPAM"]["RangeNumIPs"] == str((1 << 20) + (1 << 64))
 
 
-def test_a_router_advertisement_of_a_container_changes_nothing(line: Line) -> None:
+def test_router_advertisement_from_a_container_is_ignored(line: Line) -> None:
     # The kernel accepts router advertisements only after duplicate address detection of the link-local address.
     show = ("ip", "-6", "addr", "show", "ethwe", "scope", "link")
     eventually(lambda: "tentative" not in line.lab.run("A.c", *show).stdout, "a link-local address")
     done = line.lab.run("A.c", sys.executable, "-c", ROUTER)
     assert done.returncode == 0, done.stderr
-    # What comes after it has been heard: the ping.
+    # Once this later ping has its reply, the advertisement has been delivered too.
     assert "2 received" in line.ping("A", line.addresses["B"][1])
     for place in ("B", "B.c", "A"):
         assert "proto ra" not in line.lab.run(place, "ip", "-6", "route").stdout
         assert " 2001:db8:" not in line.lab.run(place, "ip", "-6", "addr").stdout
 
 
-def test_containers_leave_by_both_through_an_exposed_host(line: Line) -> None:
+def test_exposed_host_is_an_ipv4_and_ipv6_gateway_for_containers(line: Line) -> None:
     addresses = {"A": ("to-out", "fd00:8::1/64"), "out": ("to-A", "fd00:8::2/64")}
     for host, (device, address) in addresses.items():
         assert line.lab.run(host, "ip", "addr", "add", address, "dev", device, "nodad").returncode == 0
@@ -195,7 +195,7 @@ def test_containers_leave_by_both_through_an_exposed_host(line: Line) -> None:
             line.lab.run(f"{host}.c", "ip", family, "route", "del", "default")
 
 
-def test_one_family_comes_and_goes_without_the_other(line: Line) -> None:
+def test_extra_ipv6_addresses_attach_and_detach_without_affecting_others(line: Line) -> None:
     four, six = line.addresses["A"]
     more = line.weave("A", "attach", "net:fd00:10:32::7000/116", "ip:fd00:99::5/64", line.path("A")).split()
     assert more[1] == "fd00:99::5", "in the order in which they were asked for"
@@ -211,7 +211,7 @@ def test_one_family_comes_and_goes_without_the_other(line: Line) -> None:
     assert line.weave("A", "attach", line.path("A")).split() == [four, six], "the same as before"
 
 
-def test_what_no_container_can_have_is_refused(line: Line) -> None:
+def test_attach_refuses_link_local_multicast_and_loopback_ipv6_addresses(line: Line) -> None:
     for address in ("ip:fe80::5/64", "ip:ff02::1/128", "net:fe80::/64", "ip:::1/128"):
         done: subprocess.CompletedProcess[str] = line.lab.run("A", "weave", "attach", address, line.path("A"))
         assert done.returncode == 1

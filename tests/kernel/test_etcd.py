@@ -1,7 +1,7 @@
-"""A real etcd over the network while agents are upgraded, killed and launched again: no write may fail.
+"""Tests that no write to a real etcd cluster on the overlay fails while agents are upgraded, killed and relaunched.
 
-etcd members send heartbeats every 100 ms. After a second without one they elect another leader, which fails the writes
-under way. The three members run on three hosts in a line, so two of them talk through the third.
+etcd members send heartbeats every 100 ms. After a second without one they elect a new leader, which fails the writes in
+flight. The three members run on three hosts in a line, so two of them communicate through the third.
 """
 
 from __future__ import annotations
@@ -37,16 +37,16 @@ pytestmark = [
 NAME = f"wne{os.getpid()}"
 HOSTS = "ABC"
 WRITE_TIMEOUT_S = 30.0
-"""etcd itself gives a write up sooner, and says so: when its members do not hear of each other for some seconds."""
+"""etcd itself fails a write sooner, with an error, if its members lose contact for a few seconds."""
 PAUSE_S = 0.02
 SETTLED_S = 1.0
-"""Writes go on for so long before and after something happens."""
+"""How long writes continue before and after each agent is replaced."""
 WRITES_MIN = 50
 ATTEMPTS_MAX = 3
 
 
 class Writer:
-    """Writes to one member without a pause to speak of, and keeps what went wrong."""
+    """Writes to one member almost continuously, and records the failures."""
 
     def __init__(self, namespace: str, address: str) -> None:
         self._namespace, self._address = namespace, address
@@ -142,7 +142,7 @@ def password_of(lab: Lab) -> tuple[str, ...]:
 
 
 def failures_while(lab: Lab, happens: Callable[[Lab, str], None]) -> list[str]:
-    """Write on all hosts while something happens to each; return what went wrong."""
+    """Write on all hosts while `happens` is applied to each in turn, and return the failures."""
     writers = [Writer(str(lab.namespace(host, "member").path), address(lab, host)) for host in HOSTS]
     try:
         for host in HOSTS:
@@ -157,9 +157,9 @@ def failures_while(lab: Lab, happens: Callable[[Lab, str], None]) -> list[str]:
 
 
 @pytest.mark.parametrize("happens", [upgrade, kill_and_launch])
-def test_no_write_fails_while_agents_are_replaced(lab: Lab, happens: Callable[[Lab, str], None]) -> None:
-    # On a busy machine etcd's members may get no processor for a second, and then elect another leader by themselves.
-    # What agents interrupt fails each time.
+def test_no_etcd_write_fails_while_agents_are_replaced(lab: Lab, happens: Callable[[Lab, str], None]) -> None:
+    # On a busy machine, etcd's members may get no CPU time for a second, and then elect a new leader by themselves.
+    # An interruption that the agents cause would fail every attempt.
     failures = [failures_while(lab, happens)]
     while failures[-1] and len(failures) < ATTEMPTS_MAX:
         eventually(lambda: all(is_healthy(lab, host, address(lab, host)) for host in HOSTS))

@@ -36,7 +36,7 @@ def reaches(world: World, place: str, *words: str) -> bool:
     return world.try_to(place, "ping", "-c1", "-W1", *words).returncode == 0
 
 
-def test_a_policy_knows_a_host_by_each_of_its_own_addresses(world: World, tmp_path: Path) -> None:
+def test_ipblock_policy_matches_a_host_by_any_of_its_addresses(world: World, tmp_path: Path) -> None:
     target, file = world.address("A.a"), tmp_path / "policy.json"
     world.weave("B", "expose")
     head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "hosts"}}
@@ -49,7 +49,7 @@ def test_a_policy_knows_a_host_by_each_of_its_own_addresses(world: World, tmp_pa
     world.weave("A", "policy", "rm", "hosts")
 
 
-def test_the_mtu_follows_a_narrow_link_and_containers_keep_what_they_have_added(world: World) -> None:
+def test_mtu_follows_the_underlay_and_keeps_container_addresses_and_routes(world: World) -> None:
     ip(world, "A.a", "addr add 10.47.0.9/12 dev ethwe", "route add 192.0.2.0/24 dev ethwe")
     for host, device in (("A", "to-B"), ("B", "to-A")):
         ip(world, host, f"link set {device} mtu 1280")

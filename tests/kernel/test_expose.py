@@ -28,7 +28,7 @@ NAME = f"wne{os.getpid()}"
 RANGE = "10.32.0.0/12"
 SIX, SIX_OUT = "fd00:7::1/64", "fd00:8::2"
 NOTICED_S = 5.0
-"""The promise is a second or two; a look once a minute would find it, too."""
+"""The promise is one or two seconds. The check that runs once a minute would find the damage too, but later."""
 BACKENDS = ("nft", "legacy")
 OURS = re.compile(r"^-A FORWARD -[io] weave .*weave: marked, .*\n", re.M)
 WITHIN = re.compile(r"^-A FORWARD -i weave -o weave .*weave: within weave.*\n", re.M)
@@ -46,7 +46,7 @@ def made() -> Iterator[World]:
 
 @pytest.fixture
 def world(made: World) -> Iterator[World]:
-    """Three hosts, hidden before and after."""
+    """Three hosts, none of which is exposed before or after the test."""
     yield made
     for host in ("A", "B"):
         exposed = made.weave(host, "ps").splitlines()[0].split()[2:]
@@ -56,7 +56,7 @@ def world(made: World) -> Iterator[World]:
 
 
 def gate(world: World, host: str, *words: str) -> str:
-    """Expose a host and let all containers leave through it; return its address."""
+    """Expose a host, make it the default gateway of all containers, and return its address."""
     address = world.weave(host, "expose", *words)
     for container in ("A.a1", "B.b1", "C.c1"):
         world.run(container, "ip", "route", "replace", "default", "via", address)
@@ -64,11 +64,11 @@ def gate(world: World, host: str, *words: str) -> str:
 
 
 def towards(world: World, host: str) -> contextlib.ExitStack:
-    """Let the machine outside, which runs no agent, send what is for the network to a host."""
+    """Route the overlay's IP range from the external machine, which runs no agent, through a host."""
     return world.route("out", RANGE, "via", world.lab.address(host, "out"))
 
 
-def test_the_host_reaches_containers_everywhere_under_a_name_that_it_serves(world: World) -> None:
+def test_exposed_host_reaches_all_containers_and_gets_dns_names(world: World) -> None:
     address = world.weave("A", "expose", "-h", "gate.weave.local")
     assert re.fullmatch(r"10\.\d+\.\d+\.\d+", address)
     assert world.weave("A", "expose", "-h", "door.weave.local") == address
@@ -86,21 +86,21 @@ def test_the_host_reaches_containers_everywhere_under_a_name_that_it_serves(worl
     assert world.seen("A", "A.a1", world.address("A.a1")) == ""
 
 
-def test_containers_of_all_hosts_go_out_through_it_and_look_like_it(world: World) -> None:
+def test_outbound_traffic_from_containers_of_all_hosts_is_masqueraded(world: World) -> None:
     gate(world, "A")
     server = world.lab.address("out", "A")
     for container in ("A.a1", "B.b1", "C.c1"):
         assert world.seen(container, "out", server) == world.lab.address("A", "out")
 
 
-def test_a_machine_without_an_agent_comes_in_through_it_and_looks_like_it(world: World) -> None:
+def test_inbound_traffic_from_an_external_machine_is_masqueraded(world: World) -> None:
     address = gate(world, "A")
     with towards(world, "A"):
         for container in ("A.a1", "C.c1"):
             assert world.seen("out", container, world.address(container)) == address
 
 
-def test_without_masquerade_both_see_who_it_is(world: World) -> None:
+def test_without_masquerade_preserves_source_addresses_in_both_directions(world: World) -> None:
     gate(world, "A", "--without-masquerade")
     with towards(world, "A"):
         for container in ("A.a1", "C.c1"):
@@ -111,14 +111,14 @@ def test_without_masquerade_both_see_who_it_is(world: World) -> None:
     assert world.seen("A.a1", "out", world.lab.address("out", "A")) == world.lab.address("A", "out"), "the last word"
 
 
-def test_where_sources_are_kept_local_containers_see_who_it_is_and_others_the_host(world: World) -> None:
+def test_no_masq_local_preserves_the_source_only_for_local_containers(world: World) -> None:
     address = gate(world, "B")
     with towards(world, "B"):
         assert world.seen("out", "B.b1", world.address("B.b1")) == world.lab.address("out", "B")
         assert world.seen("out", "C.c1", world.address("C.c1")) == address
 
 
-def test_several_subnets_are_exposed_and_others_only_answer(world: World) -> None:
+def test_unexposed_subnet_allows_outbound_but_not_inbound_connections(world: World) -> None:
     world.weave("A", "attach", "10.2.1.5/24", "10.2.2.5/24", world.path("A.a1"))
     assert world.weave("A", "expose", "net:default", "10.2.1.1/24").split()[0] == "10.2.1.1"
     world.run("A", "ip", "addr", "add", "10.2.2.1/24", "dev", "weave")
@@ -133,7 +133,7 @@ def test_several_subnets_are_exposed_and_others_only_answer(world: World) -> Non
     world.weave("A", "detach", "10.2.1.5/24", "10.2.2.5/24", world.path("A.a1"))
 
 
-def test_ipv6_goes_in_and_out_in_the_same_way(world: World) -> None:
+def test_ipv6_is_forwarded_and_masqueraded_in_both_directions(world: World) -> None:
     world.run("A", "ip", "addr", "add", "fd00:8::1/64", "dev", "to-out", "nodad")
     world.run("out", "ip", "addr", "add", f"{SIX_OUT}/64", "dev", "to-A", "nodad")
     world.weave("A", "attach", "fd00:7::5/64", world.path("A.a1"))
@@ -157,7 +157,7 @@ def test_ipv6_goes_in_and_out_in_the_same_way(world: World) -> None:
         ("sysctl", "-qw", "net.ipv4.ip_forward=0"),
     ],
 )
-def test_what_somebody_takes_away_comes_back(world: World, damage: tuple[str, ...]) -> None:
+def test_deleted_nat_rules_address_bridge_and_sysctl_are_restored(world: World, damage: tuple[str, ...]) -> None:
     address = gate(world, "A")
     whole = world.run("A", "nft", "-s", "list", "table", "inet", "weave-edge")
     if "chain" in damage:
@@ -174,9 +174,7 @@ def test_what_somebody_takes_away_comes_back(world: World, damage: tuple[str, ..
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_rules_of_docker_and_kubernetes_stay_and_what_only_their_policy_would_drop_passes(
-    world: World, backend: str
-) -> None:
+def test_expose_overrides_a_drop_policy_and_keeps_docker_and_kubernetes_rules(world: World, backend: str) -> None:
     server, host = world.lab.address("out", "A"), world.lab.address("A", "out")
     with foreign(world, backend, *DOCKER, *KUBE, nat=(*DOCKER_NAT, *KUBE_NAT)):
         eventually_equal(lambda: len(WITHIN.findall(saved(world, backend))), 1)
@@ -198,16 +196,14 @@ def test_rules_of_docker_and_kubernetes_stay_and_what_only_their_policy_would_dr
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_groups_of_containers_hear_each_other_although_docker_drops_what_it_does_not_know(
-    world: World, backend: str
-) -> None:
+def test_multicast_passes_despite_dockers_forward_drop_policy(world: World, backend: str) -> None:
     with foreign(world, backend, *DOCKER):
         eventually_equal(lambda: hears(world, "A.a1", "C.c1"), True)
         eventually_equal(lambda: hears(world, "C.c1", "A.a1"), True)
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_who_drops_all_later_is_outdone_as_soon_as_it_is_seen(world: World, backend: str) -> None:
+def test_accept_rules_are_added_when_a_drop_policy_or_reject_rule_appears(world: World, backend: str) -> None:
     server, host = world.lab.address("out", "A"), world.lab.address("A", "out")
     gate(world, "A")
     with foreign(world, backend, "-A FORWARD -i to-nowhere -j ACCEPT"):
@@ -221,8 +217,8 @@ def test_who_drops_all_later_is_outdone_as_soon_as_it_is_seen(world: World, back
         assert saved(world, backend).rindex("weave: marked") < saved(world, backend).index("REJECT")
 
 
-def test_beside_firewalld_all_passes_once_it_is_told(world: World, tmp_path: Path) -> None:
-    """As docs/how-to/expose.md says."""
+def test_traffic_passes_firewalld_once_it_is_configured_as_documented(world: World, tmp_path: Path) -> None:
+    """The configuration follows docs/how-to/expose.md."""
     try:
         firewall = Firewalld(tmp_path, ("nsenter", f"--net={world.path('A')}"))
     except Missing as error:
@@ -235,7 +231,7 @@ def test_beside_firewalld_all_passes_once_it_is_told(world: World, tmp_path: Pat
         firewall.command(*(f"--add-port={port}" for port in ("6783/tcp", "6783/udp", "6784/udp")))
         for container in ("A.a1", "C.c1"):
             assert world.seen(container, "out", server) == host
-        # On a busy machine firewalld may not answer in time, and that is said instead.
+        # On a busy machine firewalld may not respond in time, and the doctor reports that instead.
         answers = (firewall.asked(world, "A", "weave", "doctor", "--json") for _ in range(10))
         said = next(text for text in answers if "firewalld did not report" not in text)
         assert "firewalld has weave in zone trusted" in said
@@ -250,7 +246,7 @@ def test_beside_firewalld_all_passes_once_it_is_told(world: World, tmp_path: Pat
     assert world.seen("A.a1", "out", server) == host
 
 
-def test_nothing_comes_from_dockers_bridge_and_nothing_of_the_host_on_loopback_is_reached(world: World) -> None:
+def test_expose_blocks_traffic_from_docker0_and_to_the_hosts_loopback(world: World) -> None:
     gate(world, "A")
     with contextlib.ExitStack() as stack:
         world.run(
@@ -272,7 +268,7 @@ def outside_name(world: World) -> str:
     return world.path("out").rpartition("/")[2]
 
 
-def test_recipes_by_hand_go_on_working(world: World) -> None:
+def test_manual_dnat_rule_from_weave_nets_documentation_still_works(world: World) -> None:
     """Source: Weave Net's documentation, "Exporting Services"."""
     gate(world, "A")
     inside, outside = world.address("C.c1"), world.lab.address("A", "out")
@@ -302,7 +298,7 @@ def test_recipes_by_hand_go_on_working(world: World) -> None:
         world.run("A", "nft", "delete", "table", "ip", "recipe")
 
 
-def test_a_killed_agent_leaves_it_all_and_its_successor_changes_nothing(world: World) -> None:
+def test_nat_rules_survive_an_agent_crash_and_restart_unchanged(world: World) -> None:
     gate(world, "A", "--without-masquerade")
     whole = world.run("A", "nft", "-a", "list", "table", "inet", "weave-edge")
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "A") / "run")
@@ -329,14 +325,16 @@ def test_a_killed_agent_leaves_it_all_and_its_successor_changes_nothing(world: W
         (("hide", "nonsense"), "Usage"),
     ],
 )
-def test_a_mistake_is_explained_and_exposes_nothing(world: World, words: tuple[str, ...], message: str) -> None:
+def test_invalid_arguments_print_an_error_and_expose_nothing(
+    world: World, words: tuple[str, ...], message: str
+) -> None:
     done = world.try_to("A", "weave", *words)
     assert (done.returncode, done.stdout) == (1, "")
     assert message in done.stderr
     assert not world.has_edge("A")
 
 
-def test_an_address_that_a_container_has_is_refused(world: World) -> None:
+def test_expose_refuses_an_address_that_a_container_uses(world: World) -> None:
     taken = world.address("C.c1")
     done = world.try_to("A", "weave", "expose", f"{taken}/12")
     assert done.returncode == 1
@@ -344,7 +342,7 @@ def test_an_address_that_a_container_has_is_refused(world: World) -> None:
     assert not world.has_edge("A")
 
 
-def test_a_reset_takes_everything_away(made: World) -> None:
+def test_reset_removes_all_firewall_rules_and_devices(made: World) -> None:
     world = made
     with foreign(world, "legacy", *DOCKER):
         gate(world, "A")
@@ -357,7 +355,7 @@ def test_a_reset_takes_everything_away(made: World) -> None:
 
 @contextlib.contextmanager
 def foreign(world: World, backend: str, *rules: str, nat: tuple[str, ...] = ()) -> Iterator[None]:
-    """Let somebody else have rules of his on A, in a backend of iptables, and take them away again."""
+    """Add third-party rules to an iptables backend on A for the duration of the block."""
     try:
         for words in rules:
             rule(world, backend, words)
@@ -375,7 +373,7 @@ def foreign(world: World, backend: str, *rules: str, nat: tuple[str, ...] = ()) 
 
 
 def hears(world: World, sender: str, receiver: str) -> bool:
-    """Say whether a container hears what another one sends to a group."""
+    """Return whether a container receives another container's multicast datagram."""
 
     def listen() -> socket.socket:
         listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -401,7 +399,7 @@ def rule(world: World, backend: str, words: str) -> None:
 
 
 def saved(world: World, backend: str) -> str:
-    """Return all of a backend's rules, without what changes by itself."""
+    """Return all rules of an iptables backend, without counters and comment lines."""
     shown = world.run("A", f"iptables-{backend}-save")
     return re.sub(r"\[\d+:\d+\]|^#.*\n", "", shown, flags=re.M)
 

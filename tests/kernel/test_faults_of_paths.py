@@ -24,32 +24,32 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 PASSWORD = f"correct-horse-{os.getpid()}"
 ASLEEP_S = 35.0
-"""Longer than any timeout of ours between hosts, so everything must be made anew."""
+"""Longer than every timeout between hosts, so that all state must be re-established."""
 MOVED = "198.18.99.2"
 BACK_S = 60.0
-"""For what takes seconds on a quiet machine."""
+"""The time limit for recoveries that take seconds on an idle machine."""
 AGAIN_S = 120.0
-"""For what waits until TCP gives up after 30 s, and then for a call."""
+"""The time limit for recoveries that need a TCP timeout of 30 s and then a reconnect."""
 CALLS_MAX = 6
-"""Within `WATCH_S`, of a host that is refused: at once, and then after 2 s and more, half of it left to chance."""
+"""The most connection attempts of a refused host in `WATCH_S`: one at once, then a backoff from 2 s with 50% jitter."""
 WATCH_S = 6.0
 
 
 @dataclass(slots=True)
 class Asleep:
-    """A pair of which one host sleeps."""
+    """A pair of hosts, one of which is suspended."""
 
     world: World
-    """Where."""
+    """The two hosts."""
     since: float
-    """Since when, on the monotonic clock."""
+    """When the host was suspended, on the monotonic clock."""
     processes: tuple[int, ...]
-    """Agent and worker of A."""
+    """The PIDs of A's agent and sleeve process."""
 
 
 @pytest.fixture(scope="module")
 def asleep() -> Iterator[Asleep]:
-    """Put a laptop to sleep; the other tests fill the time."""
+    """Suspend host A like a laptop. The other tests run in the meantime."""
     world = World(f"wnfl{os.getpid()}")
     try:
         world.pings_within(BACK_S)
@@ -65,7 +65,7 @@ def asleep() -> Iterator[Asleep]:
 
 @pytest.fixture(scope="module", autouse=True)
 def _begin(asleep: Asleep) -> None:
-    """See that it sleeps before anything else happens."""
+    """Suspend the host before any test runs."""
 
 
 @pytest.fixture(scope="module")
@@ -83,7 +83,7 @@ def sealed() -> Iterator[World]:
 
 
 def inject(world: World) -> int:
-    """Send VXLAN to A's container in B's name; return how many frames of it came out there."""
+    """Send VXLAN to A with B's spoofed address, and return how many frames reached A's container."""
     ear = world.inside.ear("ethwe")
     frame = b"\xff" * 6 + b"\x02\0\0\0\x07\x07\x88\xb6" + b"injected" + bytes(60)
     with world.evil.mouth(world.b, SLEEVE_PORT) as mouth:
@@ -96,7 +96,7 @@ def inject(world: World) -> int:
 
 
 @pytest.mark.parametrize("kind", ["plain", "sealed"])
-def test_a_worker_that_is_killed_is_replaced(kind: str, request: pytest.FixtureRequest) -> None:
+def test_killed_sleeve_process_is_restarted(kind: str, request: pytest.FixtureRequest) -> None:
     world: World = request.getfixturevalue(kind)
     world.pings_within(BACK_S)
     agent, worker = world.agent(), world.worker()
@@ -108,12 +108,12 @@ def test_a_worker_that_is_killed_is_replaced(kind: str, request: pytest.FixtureR
     assert world.report()["Weavenet"]["Dropped"]["SleeveDeaths"] == 1
 
 
-def test_without_a_password_vxlan_in_the_name_of_the_peer_would_arrive(plain: World) -> None:
+def test_spoofed_vxlan_is_delivered_if_no_password_is_set(plain: World) -> None:
     plain.pings_within(BACK_S)
     assert inject(plain) > 0
 
 
-def test_flushed_rules_are_back_within_seconds(sealed: World) -> None:
+def test_flushed_overlay_firewall_is_restored_within_seconds(sealed: World) -> None:
     for words in (("flush", "ruleset"), ("delete", "table", "inet", "weave-guard")):
         assert sealed.lab.run("A", "nft", *words).returncode == 0
         eventually(sealed.guard_is_there, timeout_s=5)
@@ -121,7 +121,7 @@ def test_flushed_rules_are_back_within_seconds(sealed: World) -> None:
         assert sealed.dropped()["Guard input"] > 0
 
 
-def test_a_host_whose_address_changes_is_found_by_the_sleeve_and_then_by_vxlan(plain: World) -> None:
+def test_traffic_and_fastdp_recover_after_a_peers_address_changes(plain: World) -> None:
     move(plain)
     plain.pings_within(BACK_S)
     eventually(lambda: MOVED in connections(plain) and "established" in connections(plain), timeout_s=AGAIN_S)
@@ -129,7 +129,7 @@ def test_a_host_whose_address_changes_is_found_by_the_sleeve_and_then_by_vxlan(p
     plain.pings_within(BACK_S)
 
 
-def test_an_agent_that_is_killed_leaves_nothing_open(sealed: World) -> None:
+def test_killed_agent_and_sleeve_process_let_no_plaintext_vxlan_through(sealed: World) -> None:
     sealed.pings_within(BACK_S)
     agent, worker = sealed.agent(), sealed.worker()
     assert worker is not None
@@ -153,7 +153,7 @@ def test_an_agent_that_is_killed_leaves_nothing_open(sealed: World) -> None:
     sealed.pings_within(BACK_S)
 
 
-def test_a_sealed_host_whose_address_changes_is_followed(sealed: World) -> None:
+def test_encrypted_traffic_recovers_after_a_peers_address_changes(sealed: World) -> None:
     agents = [sealed.agent(host) for host in "AB"]
     move(sealed)
     sealed.pings_within(BACK_S)
@@ -165,7 +165,7 @@ def connections(world: World) -> str:
 
 
 def move(world: World) -> None:
-    """Give B another address on its cable to A."""
+    """Change B's address on its link to A."""
     for host, words in (
         ("A", f"route add {MOVED}/32 dev to-B"),
         ("B", f"addr del {world.b}/30 dev to-A"),
@@ -193,7 +193,7 @@ def mixed() -> Iterator[Lab]:
         yield lab
 
 
-def test_a_namesake_is_refused_on_both_sides_and_calls_gently(mixed: Lab) -> None:
+def test_duplicate_peer_name_is_refused_on_both_sides_and_retries_back_off(mixed: Lab) -> None:
     def seen(host: str) -> str:
         return mixed.run(host, "weave", "status", "connections").stdout
 
@@ -207,7 +207,7 @@ def test_a_namesake_is_refused_on_both_sides_and_calls_gently(mixed: Lab) -> Non
     assert "established" not in seen("N")
 
 
-def test_another_range_is_named_on_both_sides_and_each_gives_from_its_own(mixed: Lab) -> None:
+def test_ip_range_mismatch_is_reported_and_each_host_allocates_from_its_own(mixed: Lab) -> None:
     assert mixed.attach("B", "b", "net:default")
     init = f"seed={peer_name(mixed.file.name, 'R')}"
     launch = ("weave", "launch", "--nickname", "R", "--name", peer_name(mixed.file.name, "R"), "--ipalloc-init", init)
@@ -223,7 +223,7 @@ def test_another_range_is_named_on_both_sides_and_each_gives_from_its_own(mixed:
 
 
 def _calls(lab: Lab) -> int:
-    """Count how often N begins to call A within `WATCH_S`."""
+    """Count N's connection attempts to A during `WATCH_S`."""
     member = Member(lab, "A")
     ear = member.ear("to-N")
     time.sleep(WATCH_S)
@@ -237,7 +237,7 @@ def _calls(lab: Lab) -> int:
     return count
 
 
-def test_a_laptop_that_slept_is_back_without_a_restart(asleep: Asleep) -> None:
+def test_suspended_host_reconnects_after_resume_without_a_restart(asleep: Asleep) -> None:
     time.sleep(max(0.0, asleep.since + ASLEEP_S - time.monotonic()))
     world = asleep.world
     assert "established" not in world.weave("B", "status", "connections")

@@ -55,7 +55,7 @@ def guarded(host: Namespace, bridges: ContainerBridges) -> list[str]:
     return host.run(write)
 
 
-def test_each_table_that_cannot_be_written_is_an_alarm_until_it_can(tmp_path: Path) -> None:
+def test_failed_nftables_write_raises_an_alarm_until_it_succeeds(tmp_path: Path) -> None:
     nft, fails = tmp_path / "nft", tmp_path / "nft.fails"
     nft.write_text(FAILING_NFT.format(nft=shutil.which("nft")))
     nft.chmod(0o755)
@@ -81,7 +81,7 @@ def test_a_quote_in_the_name_of_a_bridge_breaks_no_rule(host: Namespace) -> None
     assert guarded(host, ContainerBridges(('we"ave', "docker0"))) == ["docker0", 'we"ave']
 
 
-def test_reported_bridges_are_guarded_unless_hosts_connect_over_them(host: Namespace) -> None:
+def test_agent_port_firewall_covers_reported_bridges_except_underlay_ones(host: Namespace) -> None:
     names = ("shop", "lan", "to-peer", "uplink")
     run(host, *(f"ip link add {name} up type bridge" for name in (*names, "unreported")))
     run(host, "ip link add port master shop type veth", "ip link add nic master lan type vxlan id 1 dstport 4789")
@@ -101,7 +101,7 @@ def test_an_exposed_host_blocks_the_configured_default_bridge_of_docker(host: Na
     assert ('iifname "dock1"' in rules, "docker0" in rules) == (True, False)
 
 
-def test_the_rule_that_accepts_by_the_mark_alone_is_replaced_after_an_upgrade(host: Namespace) -> None:
+def test_legacy_mark_only_accept_rule_is_replaced_after_an_upgrade(host: Namespace) -> None:
     run(host, "iptables-nft -P FORWARD DROP")
     host.run(lambda: nat.ensure(EDGE))
     assert host.sh("iptables-nft", "-A", "FORWARD", *iptables_accept.MARK_ALONE.args).returncode == 0

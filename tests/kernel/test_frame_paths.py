@@ -20,17 +20,17 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NUMBERS = itertools.count()
-"""Of labs: several are up at once."""
+"""Makes lab names unique, because several labs are up at once."""
 PING_EVERY_S = 0.1
 GAP_MAX_S = 4.0
-"""The promise is three; machines that run tests are busy."""
+"""The promise is three seconds; the margin is for busy test machines."""
 NAT = (
     "nft add table ip nat; nft 'add chain ip nat out {{ type nat hook postrouting priority srcnat; }}'; "
     "nft add rule ip nat out oifname {0} masquerade random; "
     "nft add table ip wall; nft 'add chain ip wall through {{ type filter hook forward priority filter; }}'; "
     "nft add rule ip wall through ct state established,related accept; nft add rule ip wall through iifname {0} drop"
 )
-"""What a home router does, with its outside interface."""
+"""The NAT and firewall rules of a home router. The placeholder is its WAN interface."""
 
 
 def lab_text(hosts: Sequence[str] | Mapping[str, HostTable], *launch: str, populated: str = "ABC") -> str:
@@ -50,7 +50,7 @@ def up(text: str) -> Iterator[Lab]:
 
 
 def line_about(lab: Lab, host: str, peer: str) -> str:
-    """Return what a host says about its connection to a peer; empty when there is none."""
+    """Return a host's line in `weave status connections` for a peer, or "" if there is none."""
     shown = lab.run(host, "weave", "status", "connections", timeout_s=TIMEOUT_S).stdout
     return next((line for line in shown.splitlines() if f"({peer})" in line), "")
 
@@ -81,7 +81,7 @@ def nft(lab: Lab, host: str, *lines: str) -> None:
 
 @contextmanager
 def rule(lab: Lab, host: str, text: str, family: str = "ip") -> Iterator[None]:
-    """Have a rule for what comes in at a host, for a while."""
+    """Add an nftables input rule on a host for the duration of the block."""
     nft(lab, host, f"add table {family} test", f"add chain {family} test in {{ type filter hook input priority -10; }}")
     nft(lab, host, f"add rule {family} test in {text}")
     try:
@@ -91,7 +91,7 @@ def rule(lab: Lab, host: str, text: str, family: str = "ip") -> Iterator[None]:
 
 
 class Pings:
-    """Pings all the time, and tells how long nothing came back."""
+    """Pings continuously, and measures the longest gap between replies."""
 
     def __init__(self, lab: Lab, place: str, target: str) -> None:
         self._process = lab.start(place, "ping", "-n", "-D", "-i", str(PING_EVERY_S), target)
@@ -111,19 +111,19 @@ def lab() -> Iterator[Lab]:
         yield made
 
 
-def test_the_fast_path_carries_frames_where_it_can(lab: Lab) -> None:
+def test_unencrypted_hosts_use_fastdp_by_default(lab: Lab) -> None:
     assert reaches(lab, "A.a", address(lab, "B", "b"))
     assert "unencrypted fastdp" in line_about(lab, "B", "A")
     assert "mtu=1376" in line_about(lab, "B", "A")
 
 
-def test_frames_take_the_sleeve_while_vxlan_is_blocked_and_go_back_by_themselves(lab: Lab) -> None:
+def test_traffic_falls_back_to_sleeve_while_vxlan_is_blocked_and_returns(lab: Lab) -> None:
     pings = Pings(lab, "A.a", address(lab, "B", "b"))
     time.sleep(1)
     with rule(lab, "B", "udp dport 6784 drop"):
         eventually(lambda: transport(lab, "A", "B") == "sleeve", "the sleeve")
         assert "(fastdp: " in line_about(lab, "A", "B"), "it says why"
-        # Smaller frames count as heard for a moment longer.
+        # Probes of smaller sizes take a moment longer to time out.
         eventually(lambda: "UDP port 6784 blocked?" in line_about(lab, "A", "B"), "the reason")
         time.sleep(1)
     eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "fastdp", "the way back")
@@ -131,7 +131,7 @@ def test_frames_take_the_sleeve_while_vxlan_is_blocked_and_go_back_by_themselves
     assert pings.longest_gap_s() < GAP_MAX_S
 
 
-def test_large_packets_get_through_a_black_hole(lab: Lab) -> None:
+def test_large_packets_cross_an_mtu_black_hole_over_the_sleeve(lab: Lab) -> None:
     lab.run("A", "ip", "link", "set", "to-B", "gso_max_segs", "1")
     lab.run("B", "ip", "link", "set", "to-A", "gso_max_segs", "1")
     target = address(lab, "B", "b")
@@ -146,7 +146,7 @@ def test_large_packets_get_through_a_black_hole(lab: Lab) -> None:
     assert reaches(lab, "A.a", target, "-s", "10000")
 
 
-def test_loss_of_a_third_makes_nothing_flap(lab: Lab) -> None:
+def test_transport_does_not_flap_at_30_percent_packet_loss(lab: Lab) -> None:
     with rule(lab, "B", "udp dport { 6783, 6784 } numgen random mod 10 < 3 drop"):
         seen: dict[str, None] = {}
         for _ in range(30):
@@ -155,7 +155,7 @@ def test_loss_of_a_third_makes_nothing_flap(lab: Lab) -> None:
     assert list(seen) == ["fastdp"]
 
 
-def test_a_host_may_have_no_fast_path_by_option_or_environment() -> None:
+def test_fastdp_can_be_disabled_by_option_or_environment_variable() -> None:
     with up(pair(A={"launch": ["--no-fastdp"]})) as lab:
         eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "sleeve", "the sleeve")
         assert "(fastdp: disabled on this host)" in line_about(lab, "A", "B")
@@ -169,7 +169,7 @@ def test_a_host_may_have_no_fast_path_by_option_or_environment() -> None:
         eventually(lambda: "mtu 1200" in lab.run("A", "ip", "link", "show", "weave").stdout, "the other MTU")
 
 
-def test_jumbo_frames_pass_where_the_links_have_them() -> None:
+def test_jumbo_frames_pass_if_the_underlay_supports_them() -> None:
     jumbo = "ip link set to-{} mtu 9000"
     with up(pair(A={"setup": [jumbo.format("B")]}, B={"setup": [jumbo.format("A")]})) as lab:
         eventually(lambda: transport(lab, "A", "B") == "fastdp", "the fast path")
@@ -191,7 +191,7 @@ def nat_text(launch: str = "") -> str:
 
 
 @pytest.mark.parametrize("launch", ["", "--password wfvAwt7sj"])
-def test_hosts_behind_nats_meet_through_one_that_both_can_call(launch: str) -> None:
+def test_hosts_behind_nat_communicate_through_a_public_relay(launch: str) -> None:
     with up(nat_text(launch)) as lab:
         eventually(lambda: transport(lab, "A", "C") == transport(lab, "C", "B") == "sleeve", "the sleeve")
         for place, target in (("A.a", "C"), ("C.c", "B"), ("A.a", "B"), ("B.b", "A")):
@@ -199,13 +199,13 @@ def test_hosts_behind_nats_meet_through_one_that_both_can_call(launch: str) -> N
                 lambda place=place, target=target: reaches(lab, place, address(lab, target, target.lower())),
                 f"a path from {place} to {target}",
             )
-        # Masquerading forgets its mappings with the device: from now on A's packets come from other ports.
+        # Taking the link down flushes the masquerade mappings, so A's packets now come from new ports.
         lab.cut("NA", "C")
         lab.heal("NA", "C")
         eventually(lambda: reaches(lab, "A.a", address(lab, "B", "b")), "a path through the router as it is now")
 
 
-def test_a_relay_needs_no_addresses_of_its_own() -> None:
+def test_relay_without_ipam_forwards_between_fastdp_and_sleeve() -> None:
     allocating = HostTable(launch=consensus(2))
     text = lab_text({"A": allocating, "B": {"launch": ["--ipalloc-range="]}, "C": allocating}, populated="AC")
     with up(text) as lab, rule(lab, "C", "udp dport 6784 drop"):
@@ -217,7 +217,7 @@ def test_a_relay_needs_no_addresses_of_its_own() -> None:
 
 
 class Capture:
-    """What passes a device, by tcpdump."""
+    """A tcpdump capture on a device."""
 
     def __init__(self, lab: Lab, host: str, device: str) -> None:
         words = ("tcpdump", "--immediate-mode", "-U", "-w", "-", "-i", device)
@@ -240,7 +240,7 @@ def packets(capture: bytes, expression: str) -> int:
     return len(done.stdout.splitlines())
 
 
-def test_what_is_on_the_wire_of_a_sealed_pair(lab: Lab) -> None:
+def test_password_encrypts_traffic_on_the_wire_and_no_vxlan_is_sent(lab: Lab) -> None:
     pattern = "77656176656e6574"
     plain = Capture(lab, "A", "to-B")
     assert reaches(lab, "A.a", address(lab, "B", "b"), "-p", pattern)
@@ -262,7 +262,7 @@ def test_what_is_on_the_wire_of_a_sealed_pair(lab: Lab) -> None:
         assert bytes.fromhex(pattern * 3) not in shown
 
 
-def test_trusted_subnets_spare_the_frames_and_not_the_control() -> None:
+def test_trusted_subnets_disable_data_encryption_only_if_both_sides_agree() -> None:
     options = "--password wfvAwt7sj --trusted-subnets 198.18.0.0/15"
     with up(pair(options)) as lab:
         eventually(lambda: transport(lab, "A", "B") == "fastdp", "the fast path")

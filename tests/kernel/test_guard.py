@@ -46,7 +46,7 @@ def made() -> Iterator[World]:
 
 @pytest.fixture
 def world(made: World) -> Iterator[World]:
-    """Two hosts that reach each other, unguarded before and after."""
+    """Two connected hosts, without overlay firewall or IPsec policies before and after the test."""
     assert gets_through(made)
     yield made
     for host in made[:2]:
@@ -77,7 +77,7 @@ def drops_of(host: Host) -> dict[str, int]:
 
 
 def reconcile(host: Host, *desired: KernelObject) -> list[Op]:
-    """Carry out a plan about guards alone; return it."""
+    """Reconcile only the firewall and IPsec objects, and return the operations."""
     ops = plan(desired, guards_of(host), may_remove=True)
     for op in ops:
         assert host.run(lambda op=op: host.driver.execute(op)) == Done(), op  # type: ignore[misc]  # bound now
@@ -85,12 +85,12 @@ def reconcile(host: Host, *desired: KernelObject) -> list[Op]:
 
 
 def inject(source: Namespace, address: str) -> None:
-    """Send a datagram that VXLAN would take."""
+    """Send a datagram with a valid VXLAN header."""
     code = f"import socket; socket.socket(2, 2).sendto(bytes([8]) + bytes(60), ({address!r}, {PORT}))"
     source.sh("python3", "-S", "-c", code)
 
 
-def test_nothing_leaves_towards_a_stranger(world: World) -> None:
+def test_outbound_vxlan_to_an_untrusted_host_is_dropped(world: World) -> None:
     a, b, _ = world
     a.create(OverlayFirewall(PORT))
     assert not gets_through(world)
@@ -98,20 +98,20 @@ def test_nothing_leaves_towards_a_stranger(world: World) -> None:
     assert drops_of(b) == {}
 
 
-def test_nothing_comes_in_from_a_stranger(world: World) -> None:
+def test_inbound_vxlan_from_an_untrusted_host_is_dropped(world: World) -> None:
     a, b, _ = world
     b.create(OverlayFirewall(PORT))
     assert not gets_through(world)
-    # B's own answers would have to leave: none does, for no question has come in.
+    # B sends no replies, because no request has got in.
     assert drops_of(b)["input"] > 0
     assert drops_of(a) == {}
 
 
-def test_the_trusted_pass_as_they_are(world: World) -> None:
+def test_plaintext_vxlan_passes_only_while_the_peer_is_trusted(world: World) -> None:
     a, b, (of_a, of_b) = world
     a.create(OverlayFirewall(PORT), PlaintextPeer(of_b))
     b.create(OverlayFirewall(PORT), PlaintextPeer(of_a))
-    # What the other end's kernel sent of itself before it was trusted was dropped, and rightly.
+    # Packets that the other kernel sent on its own before it was trusted have been dropped, correctly.
     before = drops_of(a), drops_of(b)
     assert gets_through(world)
     assert (drops_of(a), drops_of(b)) == before
@@ -121,11 +121,11 @@ def test_the_trusted_pass_as_they_are(world: World) -> None:
 
 
 NOBODY = 65534
-"""A user who is not root."""
+"""An unprivileged user."""
 
 
 def sends_as(source: Namespace, address: str, user: int) -> bool:
-    """Say whether a user of a host, or of a container, may send a datagram that VXLAN would take."""
+    """Return whether a user on a host or in a container can send a datagram with a valid VXLAN header."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     send = f"socket.socket({family:d}, 2).sendto(bytes([8]) + bytes(60), ({address!r}, {PORT}))"
     code = f"import os, socket; os.setuid({user}); {send}"
@@ -133,7 +133,7 @@ def sends_as(source: Namespace, address: str, user: int) -> bool:
 
 
 def got_by_vxlan(host: Host) -> int:
-    """Return how many packets have come to the overlay device, and been looked at by nobody but our program."""
+    """Return how many injected packets have reached the VXLAN device, where the eBPF program drops and counts them."""
     return host.run(host.driver.drops)["key"]
 
 
@@ -146,7 +146,7 @@ def trusting(world: World) -> World:
 
 
 @pytest.mark.parametrize("user", [0, NOBODY])
-def test_what_a_program_sends_to_a_neighbours_port_does_not_leave(world: World, user: int) -> None:
+def test_vxlan_sent_by_a_local_process_to_a_neighbour_is_dropped(world: World, user: int) -> None:
     a, b, (_, of_b) = world
     before = got_by_vxlan(b)
     assert sends_as(a, of_b, user)
@@ -158,7 +158,7 @@ def test_what_a_program_sends_to_a_neighbours_port_does_not_leave(world: World, 
     assert gets_through(world)
 
 
-def test_ipv6_is_guarded_in_the_same_way(world: World) -> None:
+def test_overlay_firewall_also_filters_an_ipv6_underlay(world: World) -> None:
     with joined_by_ipv6(*world) as (a, b, (of_a, of_b)):
         assert gets_through(world)
         check_guard_by_ipv6(world, of_a, of_b)
@@ -170,7 +170,7 @@ def test_ipv6_is_guarded_in_the_same_way(world: World) -> None:
 
 
 def check_guard_by_ipv6(world: World, of_a: str, of_b: str) -> None:
-    """Check what passes between two hosts that are joined by IPv6 when there is a guard."""
+    """Check what the overlay firewall lets through between two hosts on an IPv6 underlay."""
     a, b, _ = world
     b.create(OverlayFirewall(PORT))
     assert not gets_through(world)
@@ -188,7 +188,7 @@ def check_guard_by_ipv6(world: World, of_a: str, of_b: str) -> None:
 
 @pytest.fixture
 def guest(world: World) -> Iterator[Namespace]:
-    """A container of another network on A, whose packets leave under A's address."""
+    """A container of another network on A, whose packets are masqueraded to A's address."""
     a, guest = world[0], Namespace()
     sh("ip", "link", "add", "guest0", "netns", a.name, "type", "veth", "peer", "name", "eth0", "netns", guest.name)
     for place, device, address in ((a, "guest0", "172.31.7.1/24"), (guest, "eth0", "172.31.7.2/24")):
@@ -204,7 +204,7 @@ def guest(world: World) -> Iterator[Namespace]:
     guest.remove()
 
 
-def test_nor_does_what_another_networks_container_sends_under_the_hosts_address(world: World, guest: Namespace) -> None:
+def test_vxlan_masqueraded_from_another_networks_container_is_dropped(world: World, guest: Namespace) -> None:
     a, b, (_, of_b) = world
     before = got_by_vxlan(b)
     assert sends_as(guest, of_b, 0)
@@ -216,7 +216,7 @@ def test_nor_does_what_another_networks_container_sends_under_the_hosts_address(
     assert "0% packet loss" in guest.sh("ping", "-c2", "-i0.05", "-W1", "-q", of_b).stdout
 
 
-def test_what_a_host_only_routes_is_none_of_the_guards_business(world: World, guest: Namespace) -> None:
+def test_vxlan_that_is_only_routed_through_the_host_is_not_filtered(world: World, guest: Namespace) -> None:
     a, _, (_, of_b) = trusting(world)
     a.sh("nft", "flush", "table", "ip", "natted")
     dropped = drops_of(a)[overlay_firewall.LAST]
@@ -224,7 +224,7 @@ def test_what_a_host_only_routes_is_none_of_the_guards_business(world: World, gu
     assert drops_of(a)[overlay_firewall.LAST] == dropped
 
 
-def test_users_who_are_not_root_reach_containers_from_their_host(world: World) -> None:
+def test_unprivileged_host_users_can_reach_remote_containers(world: World) -> None:
     a, b, _ = trusting(world)
     sh("ip", "-n", a.name, "addr", "add", "10.32.9.1/12", "dev", "weave")
     inbox = b.containers[0].run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
@@ -238,19 +238,19 @@ def test_users_who_are_not_root_reach_containers_from_their_host(world: World) -
     sh("ip", "-n", a.name, "addr", "del", "10.32.9.1/12", "dev", "weave")
 
 
-def test_the_bit_is_the_one_that_the_programs_set() -> None:
+def test_firewall_mark_matches_the_mark_in_the_ebpf_source() -> None:
     source = Path(overlay_firewall.__file__).parents[1] / "bpf" / "weave.bpf.c"
     assert f"#define OURS {overlay_firewall.MARK:#x}\n" in source.read_text()
 
 
-def test_other_traffic_between_the_hosts_stays(world: World) -> None:
+def test_non_vxlan_traffic_between_hosts_is_not_filtered(world: World) -> None:
     a, b, (of_a, of_b) = world
     a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
     b.create(OverlayFirewall(PORT), EspPolicy(of_a, PORT, 0))
     assert "0% packet loss" in a.sh("ping", "-c2", "-i0.05", "-W1", "-q", of_b).stdout
 
 
-def test_the_sealed_do_not_pass_without_esp(world: World) -> None:
+def test_esp_policy_without_an_association_blocks_traffic(world: World) -> None:
     a, b, (of_a, of_b) = world
     a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
     assert not gets_through(world)
@@ -260,7 +260,7 @@ def test_the_sealed_do_not_pass_without_esp(world: World) -> None:
     assert not gets_through(world)
 
 
-def test_flushed_policies_open_nothing(world: World) -> None:
+def test_firewall_blocks_plaintext_after_ipsec_policies_are_flushed(world: World) -> None:
     a, b, (of_a, of_b) = world
     a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
     b.create(OverlayFirewall(PORT), EspPolicy(of_a, PORT, 0))
@@ -276,7 +276,7 @@ def test_flushed_policies_open_nothing(world: World) -> None:
     assert drops_of(b)["input"] > before
 
 
-def test_a_flushed_guard_opens_nothing_while_policies_stand(world: World) -> None:
+def test_ipsec_policies_block_plaintext_after_the_firewall_is_flushed(world: World) -> None:
     a, _, (_, of_b) = world
     a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
     a.sh("nft", "flush", "ruleset")
@@ -284,7 +284,7 @@ def test_a_flushed_guard_opens_nothing_while_policies_stand(world: World) -> Non
     assert not gets_through(world)
 
 
-def test_others_flush_their_own_tables_and_the_guard_stays(world: World) -> None:
+def test_firewall_is_unaffected_by_accept_rules_and_flushes_of_other_tables(world: World) -> None:
     a, _, _ = world
     a.create(OverlayFirewall(PORT))
     a.sh("nft", "add", "table", "ip", "filter")
@@ -297,7 +297,7 @@ def test_others_flush_their_own_tables_and_the_guard_stays(world: World) -> None
     assert guards_of(a) == [OverlayFirewall(PORT)]
 
 
-def test_it_stands_without_an_agent_and_is_known_to_the_next(world: World) -> None:
+def test_firewall_outlives_the_agent_and_is_adopted_by_the_next(world: World) -> None:
     a, _, (_, of_b) = world
     wanted = [EspPolicy(of_b, PORT, SPI), OverlayFirewall(PORT), PlaintextPeer("198.18.7.7")]
     a.create(wanted[1], wanted[0], wanted[2])
@@ -321,7 +321,9 @@ def test_it_stands_without_an_agent_and_is_known_to_the_next(world: World) -> No
         ),
     ],
 )
-def test_damage_is_told_of_seen_and_repaired(host: Host, damage: tuple[str, ...], repairs: tuple[str, ...]) -> None:
+def test_damage_to_firewall_or_ipsec_policies_is_detected_and_repaired(
+    host: Host, damage: tuple[str, ...], repairs: tuple[str, ...]
+) -> None:
     wanted: tuple[KernelObject, ...] = (
         OverlayFirewall(PORT),
         EspPolicy("198.18.7.8", PORT, SPI),
@@ -338,7 +340,7 @@ def test_damage_is_told_of_seen_and_repaired(host: Host, damage: tuple[str, ...]
     assert reconcile(host, *wanted) == []
 
 
-def test_a_new_spi_takes_over_in_place(host: Host) -> None:
+def test_new_spi_updates_the_esp_policy_in_place(host: Host) -> None:
     seal = EspPolicy("198.18.7.8", PORT, 0)
     reconcile(host, OverlayFirewall(PORT), seal)
     ops = reconcile(host, OverlayFirewall(PORT), replace(seal, spi=SPI))
@@ -346,7 +348,7 @@ def test_a_new_spi_takes_over_in_place(host: Host) -> None:
     assert f"spi 0x{SPI:08x}" in host.sh("ip", "xfrm", "policy").stdout
 
 
-def test_a_seal_goes_whole_and_the_guard_stays(host: Host) -> None:
+def test_removing_an_esp_policy_clears_its_set_entry_and_keeps_the_firewall(host: Host) -> None:
     seal = EspPolicy("198.18.7.8", PORT, SPI)
     reconcile(host, OverlayFirewall(PORT), seal)
     reconcile(host, OverlayFirewall(PORT))
@@ -355,13 +357,13 @@ def test_a_seal_goes_whole_and_the_guard_stays(host: Host) -> None:
     assert host.execute(Verb.REMOVE, seal) == Unchanged()
 
 
-def test_a_seal_needs_the_guard(host: Host) -> None:
+def test_esp_policy_is_retried_until_the_firewall_exists(host: Host) -> None:
     result = host.execute(Verb.CREATE, EspPolicy("198.18.7.8", PORT, 0))
     assert isinstance(result, RetryLater)
     assert guards_of(host) == [EspPolicy("198.18.7.8", PORT, 0, is_whole=False)]
 
 
-def test_a_policy_of_somebody_else_is_left_alone(host: Host) -> None:
+def test_foreign_ipsec_policy_is_neither_replaced_nor_removed(host: Host) -> None:
     words = f"dst 198.18.7.8/32 proto udp dport {PORT} dir out tmpl proto esp mode transport reqid 7".split()
     assert host.sh("ip", "xfrm", "policy", "add", *words).returncode == 0
     host.create(OverlayFirewall(PORT))
@@ -373,7 +375,7 @@ def test_a_policy_of_somebody_else_is_left_alone(host: Host) -> None:
     assert host.sh("ip", "xfrm", "policy").stdout == before
 
 
-def test_everything_of_ours_goes_and_nothing_else(host: Host) -> None:
+def test_remove_all_deletes_own_rules_and_policies_but_not_foreign_tables(host: Host) -> None:
     host.sh("nft", "add", "table", "inet", "theirs")
     host.create(OverlayFirewall(PORT), PlaintextPeer("198.18.7.7"), EspPolicy("198.18.7.8", PORT, SPI))
     host.run(host.driver.remove_all)
@@ -381,13 +383,13 @@ def test_everything_of_ours_goes_and_nothing_else(host: Host) -> None:
     assert host.sh("ip", "xfrm", "policy").stdout == ""
 
 
-def test_without_its_secret_an_association_waits(host: Host) -> None:
+def test_esp_association_is_retried_until_its_secret_is_known(host: Host) -> None:
     result = host.execute(Verb.CREATE, EspAssociation("198.18.7.8", False, SPI, PORT, "f" * 16, 0, True))
     assert isinstance(result, RetryLater)
     assert "the secret of session ffffffffffffffff is not known" in result.why
 
 
-def test_a_kernel_without_esp_is_known_by_trying(host: Host) -> None:
+def test_missing_esp_support_is_detected_by_probing_the_kernel(host: Host) -> None:
     if host.run(kernel_features.has_esp):
         pytest.skip("this kernel has ESP: what tests/vm shows, it can show itself")
     why = host.run(kernel_features.why_no_esp)

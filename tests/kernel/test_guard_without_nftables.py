@@ -40,7 +40,7 @@ def made() -> Iterator[World]:
 
 @pytest.fixture
 def world(made: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    """Two hosts that reach each other; nft answers as in a kernel with tables, but none that see IPv4."""
+    """Two connected hosts, on which `nft` fails as on a kernel whose nftables has no IPv4 support."""
 
     def run(*_: str, script: Any = None) -> str:
         raise OSError(errno.EOPNOTSUPP if script else errno.ENOENT, LACK)
@@ -64,11 +64,11 @@ def trusting(world: World) -> World:
 
 
 def received(host: Host, other: Host) -> int:
-    """Return the bytes that have come to a host by VXLAN from another."""
+    """Return the number of bytes that a host has received from another over VXLAN."""
     return host.run(lambda: host.driver.traffic([other.number]))[other.number][1]
 
 
-def test_nothing_leaves_towards_a_stranger(world: World) -> None:
+def test_outbound_vxlan_to_an_untrusted_host_is_dropped(world: World) -> None:
     a, b, _ = world
     a.create(OverlayFirewall(PORT))
     before = received(b, a)
@@ -76,7 +76,7 @@ def test_nothing_leaves_towards_a_stranger(world: World) -> None:
     assert received(b, a) == before > 0
 
 
-def test_nothing_comes_in_from_a_stranger(world: World) -> None:
+def test_inbound_vxlan_from_an_untrusted_host_is_dropped(world: World) -> None:
     a, b, (_, of_b) = world
     b.create(OverlayFirewall(PORT))
     before = got_by_vxlan(b), received(b, a)
@@ -85,7 +85,7 @@ def test_nothing_comes_in_from_a_stranger(world: World) -> None:
     assert (got_by_vxlan(b), received(b, a)) == before
 
 
-def test_the_trusted_pass_until_they_are_not(world: World) -> None:
+def test_plaintext_vxlan_passes_only_while_the_peer_is_trusted(world: World) -> None:
     _, b, (of_a, _) = trusting(world)
     assert b.execute(Verb.REMOVE, PlaintextPeer(of_a)) == Done()
     assert b.execute(Verb.REMOVE, PlaintextPeer(of_a)) == Unchanged()
@@ -93,19 +93,19 @@ def test_the_trusted_pass_until_they_are_not(world: World) -> None:
 
 
 @pytest.mark.parametrize("user", [0, NOBODY])
-def test_what_a_program_sends_to_a_neighbours_port_does_not_leave(world: World, user: int) -> None:
+def test_vxlan_sent_by_a_local_process_to_a_neighbour_is_dropped(world: World, user: int) -> None:
     a, b, (_, of_b) = trusting(world)
     before = got_by_vxlan(b)
     sends_as(a, of_b, user)
     assert got_by_vxlan(b) == before
 
 
-def test_ipv6_is_guarded_in_the_same_way(world: World) -> None:
+def test_ipsec_fallback_also_filters_an_ipv6_underlay(world: World) -> None:
     with joined_by_ipv6(*world) as (_, __, (of_a, of_b)):
         check_guard_by_ipv6(world, of_a, of_b)
 
 
-def test_a_plan_leads_there_finds_it_done_and_repairs_it(world: World) -> None:
+def test_reconciler_creates_and_repairs_the_fallback_ipsec_policies(world: World) -> None:
     a, _, (_, of_b) = world
     desired = (OverlayFirewall(PORT), PlaintextPeer(of_b))
     for damage in ("", "ip xfrm policy delete dir in proto udp dport 6784", "ip xfrm policy flush"):
@@ -117,7 +117,7 @@ def test_a_plan_leads_there_finds_it_done_and_repairs_it(world: World) -> None:
         assert sorted(guards_of(a), key=str) == sorted(desired, key=str)
 
 
-def test_a_table_takes_the_place_of_the_policies_once_there_can_be_one(
+def test_nftables_table_replaces_the_ipsec_policies_once_it_is_supported(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, _, _ = trusting(world)
@@ -128,7 +128,9 @@ def test_a_table_takes_the_place_of_the_policies_once_there_can_be_one(
     assert [item for item in a.observe() if isinstance(item, GUARDS)] == [OverlayFirewall(PORT)]
 
 
-def test_a_kernel_that_can_keep_nothing_out_is_known_by_trying(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kernel_without_nftables_and_xfrm_is_detected_as_unsupported(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     host = world[0]
     assert host.run(overlay_firewall.unsupported_reason) == ""
     assert host.sh("ip", "xfrm", "policy").stdout == ""

@@ -29,14 +29,14 @@ def container_of(host: Host) -> Namespace:
 
 
 def take(host: Host, container: Namespace) -> None:
-    """Do as libnetwork does."""
+    """Move the inner end into a container and configure it, as libnetwork does."""
     sh("ip", "-n", host.name, "link", "set", PAIR.inner_ifname, "netns", container.name)
     sh("ip", "-n", container.name, "link", "set", PAIR.inner_ifname, "name", "ethwe0")
     sh("ip", "-n", container.name, "addr", "add", "10.32.0.5/12", "dev", "ethwe0")
     sh("ip", "-n", container.name, "link", "set", "ethwe0", "up")
 
 
-def test_a_pair_that_was_taken_is_recognised_carries_frames_and_goes_with_its_namespace(host: Host) -> None:
+def test_moved_veth_is_tracked_carries_traffic_and_goes_with_its_namespace(host: Host) -> None:
     host.create(PAIR)
     taker, other = container_of(host), container_of(host)
     host.create(*endpoint(other, 9, "10.32.0.9/12"))
@@ -53,7 +53,7 @@ def test_a_pair_that_was_taken_is_recognised_carries_frames_and_goes_with_its_na
     assert not any(isinstance(item, LibnetworkVeth) for item in host.observe())
 
 
-def test_what_is_missing_is_put_right_without_another_pair(host: Host) -> None:
+def test_veth_removed_from_the_bridge_is_repaired_in_place(host: Host) -> None:
     host.create(PAIR)
     taker = container_of(host)
     take(host, taker)
@@ -65,7 +65,7 @@ def test_what_is_missing_is_put_right_without_another_pair(host: Host) -> None:
     assert "ethwe0" in taker.sh("ip", "link").stdout
 
 
-def test_it_is_removed_with_its_inner_end_and_by_remove_all(host: Host) -> None:
+def test_remove_and_remove_all_delete_both_ends_of_the_veth_pair(host: Host) -> None:
     host.create(PAIR)
     assert host.execute(Verb.REMOVE, PAIR) == Done()
     assert "vethwep" not in host.sh("ip", "link").stdout

@@ -16,7 +16,7 @@ from tests.support.waiting import eventually, eventually_equal
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnt{os.getpid()}"
 INSTANCES = [f"i{number}" for number in range(int(os.environ.get("WEAVE_TEST_INSTANCES", "4")))]
-"""With `pytest -s`, the test prints how long each has waited for its first address."""
+"""With `pytest -s`, the test prints how long each instance waited for its first address."""
 PLAIN = ("--proxy=false", "--plugin=false", "--docker-api=")
 STAR = lab_file(
     NAME,
@@ -48,7 +48,7 @@ def addresses(world: World, place: str) -> list[str]:
     return [line.split()[3] for line in world.run(place, "ip", "-4", "-o", "addr", "show", "ethwe").splitlines()]
 
 
-def test_each_instance_that_vanishes_takes_only_a_small_block_with_it() -> None:
+def test_each_vanished_instance_strands_only_a_block_of_256_addresses() -> None:
     with quiet_lab(STAR) as lab:
         world = World(lab)
         for number, host in enumerate(INSTANCES):
@@ -62,7 +62,7 @@ def test_each_instance_that_vanishes_takes_only_a_small_block_with_it() -> None:
 
 
 @pytest.mark.parametrize("identity", ["A", "A with a new machine id"])
-def test_a_reinstalled_first_host_gives_way(identity: str) -> None:
+def test_reinstalled_first_host_yields_a_conflicting_address_on_rejoin(identity: str) -> None:
     with quiet_lab(PAIR) as lab:
         world = World(lab)
         launch(world, "A")

@@ -39,18 +39,18 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 KINDS = ("random", "truncated", "replayed", "reordered", "forged")
 COUNT = 250_000
-"""Of a kind, at one port of one pair."""
+"""Datagrams per kind, port and pair of hosts."""
 WARM_COUNT = 20_000
-"""Before memory is measured: buffers and pools have their sizes then."""
+"""Datagrams sent before memory is measured, so that buffers and pools have reached their full size."""
 PACES = {SLEEVE_PORT: 150_000, VXLAN_PORT: 1_000_000}
-"""Datagrams a second: what a worker can read, so that it does read them, and as fast as one can."""
+"""Datagrams per second: no more than the sleeve process can read, and as many as possible for VXLAN."""
 VARIETY = 400
-"""Calls with datagrams that differ; then they come again."""
+"""The number of distinct batches, after which they repeat."""
 GROWTH_MAX_KB = 5_000
 LOSS_MAX_PERCENT = 10
-"""Of pings meanwhile, on two processors that are busy with nothing else than the flood."""
+"""The ping loss allowed during the flood, on two CPUs that are busy only with the flood."""
 COUNTED_MIN = 0.95
-"""Of what was sent: the rest may find a queue of the kernel full on its way."""
+"""The share of the sent datagrams that must be counted. The rest may be lost in full kernel queues."""
 WHY = {
     "random": "for no tunnel of ours",
     "truncated": "too short for a datagram",
@@ -58,17 +58,17 @@ WHY = {
     "reordered": "seen before, or too old",
     "forged": "not authentic",
 }
-"""The main reason in the sleeve's counters…"""
+"""The expected drop reason in the sleeve's counters, for each kind."""
 WHY_MIN = 0.1
-"""…and the least share of it; what is random or cut off is wrong in several ways."""
+"""The minimum share of that reason. Random and truncated datagrams are invalid in several ways."""
 STANDBY_S = 30.0
-"""Three times as long as a transport that stands by may go without a probe."""
+"""Three times the longest interval between probes of a standby transport."""
 TOKEN_SIZE, TUNNEL, COUNTER = 8, slice(2, 6), slice(8, 16)
-"""Of the sleeve's datagrams: see `datapath/sleeve/datagram.py`."""
+"""The layout of the sleeve's datagrams: see `datapath/sleeve/datagram.py`."""
 
 
 class Siege:
-    """A world, what C has heard in it, and what is seen of what C does."""
+    """A test network, the traffic that the attacker C has captured in it, and C's flood generators."""
 
     def __init__(self, name: str, *, is_sealed: bool) -> None:
         options = ("--password", f"correct-horse-{os.getpid()}") if is_sealed else ()
@@ -83,7 +83,7 @@ class Siege:
         tapped = list(wire.frames())
         until = time.monotonic() + STANDBY_S
         while not datagrams(tapped, SLEEVE_PORT, world.b):
-            # Where the kernels carry frames, the sleeve is probed seldom.
+            # While fastdp carries the frames, the sleeve is probed only rarely.
             assert time.monotonic() < until, "the sleeve is never probed"
             time.sleep(0.1)
             tapped.extend(wire.frames())
@@ -102,7 +102,7 @@ class Siege:
         return {pid: resident_kb(pid) for _, *pids in self.pids for pid in pids if pid is not None}
 
     def send(self, kind: str, port: int, count: int) -> int:
-        """Send so many of a kind; return how many they were."""
+        """Send about `count` datagrams of one kind, and return the actual number."""
         makers = {
             "random": self._random,
             "truncated": self._truncated,
@@ -150,7 +150,7 @@ class Siege:
         for one in self._some(port):
             bad = bytearray(one)
             if port == SLEEVE_PORT:
-                # As if it were news.
+                # Raise the counter, so that the datagram does not look like a replay.
                 counter = int.from_bytes(bad[COUNTER], "little") + self.rng.randint(1, 1 << 20)
                 bad[COUNTER] = counter.to_bytes(8, "little")
                 first = 16 if self.is_sealed else len(bad) - TOKEN_SIZE
@@ -177,12 +177,12 @@ def siege(request: pytest.FixtureRequest) -> Iterator[Siege]:
 
 
 def seen(frames: Iterator[bytes]) -> Counter[bytes]:
-    """Return what a container has got but ARP, and how often."""
+    """Count the frames other than ARP that a container has received."""
     return Counter(frame for frame in frames if frame[12:14] != b"\x08\x06")
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_nothing_of_it_arrives_and_nothing_else_is_disturbed(siege: Siege, kind: str) -> None:
+def test_flood_is_dropped_and_counted_without_disrupting_traffic_or_leaking(siege: Siege, kind: str) -> None:
     world, before, memory = siege.world, siege.world.dropped(), siege.memory()
     ear = world.inside.ear("ethwe")
     pings = world.lab.start("A.a", "ping", "-i0.02", "-q", world.addresses["b"])
@@ -218,7 +218,7 @@ def test_nothing_of_it_arrives_and_nothing_else_is_disturbed(siege: Siege, kind:
     eventually(lambda: counted("Sleeve datagrams") >= COUNTED_MIN * sent[SLEEVE_PORT], timeout_s=10)
     assert counted(f"Sleeve datagrams {WHY[kind]}") >= WHY_MIN * sent[SLEEVE_PORT]
     if siege.is_sealed:
-        # Before they are taken apart.
+        # The firewall counts each GRO batch once, before it is segmented.
         assert counted("Guard input") >= COUNTED_MIN * sent[VXLAN_PORT] / SEGMENTS
     elif kind in ("replayed", "reordered", "forged"):
         assert counted("Programs", "Sleeve false probes") >= COUNTED_MIN * sent[VXLAN_PORT]

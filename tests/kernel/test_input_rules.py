@@ -20,7 +20,7 @@ RULES = {
 
 
 @pytest.mark.parametrize("rule", RULES)
-def test_a_rule_for_the_ports_ends_the_warning(rule: str) -> None:
+def test_doctor_warns_of_an_input_drop_policy_unless_a_rule_opens_the_port(rule: str) -> None:
     script = f'iptables-nft -P INPUT DROP\n{RULES[rule]}\n"$0" -c "$1"'
     output = subprocess.check_output(("unshare", "--net", "sh", "-ec", script, sys.executable, CHECK), text=True)
     assert ("drops incoming packets" in output) == (rule == "none"), output

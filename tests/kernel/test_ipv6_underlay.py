@@ -36,7 +36,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces
 SETUP_A = ("ip -4 addr flush dev to-B", "ip addr add fd00:6783::a/64 dev to-B nodad")
 SETUP_B = ("ip -4 addr flush dev to-A", "ip addr add fd00:6783::b/64 dev to-A nodad")
 PREFERRED = "fd00:6783::aa"
-"""Another address of A. Its kernel would send from this one, while B knows the first."""
+"""A second address of A. Its kernel prefers it as the source address, while B knows only the first."""
 
 
 @pytest.fixture(scope="module")
@@ -53,18 +53,18 @@ def line() -> Iterator[Lab]:
         yield made
 
 
-def test_frames_cross_both_kinds_of_hops(line: Lab) -> None:
+def test_frames_cross_ipv4_and_ipv6_underlay_hops(line: Lab) -> None:
     assert "fd00:6783::b" in line_about(line, "A", "B")
     assert f"src {PREFERRED}" in line.run("A", "ip", "route", "get", "fd00:6783::b").stdout
     for place, host in (("A.a", "B"), ("B.b", "A"), ("A.a", "C"), ("C.c", "A")):
         target = address(line, host, host.lower())
-        # The neighbour's table is emptied, so that a broadcast must pass as well.
+        # Flush the neighbour cache, so that an ARP broadcast must get through too.
         line.run(place, "ip", "neigh", "flush", "all")
         eventually(lambda place=place, target=target: reaches(line, place, target), f"a path from {place} to {host}")
         assert reaches(line, place, target, "-s", "10000")
 
 
-def test_the_kernels_carry_on_when_an_agent_is_killed(line: Lab) -> None:
+def test_killed_relay_agent_loses_no_packets_on_an_ipv6_underlay(line: Lab) -> None:
     flow = Pings(str(line.namespace("A", "a").path), address(line, "C", "c"))
     flow.begin()
     pid = agent_process.running_pid(lab_kernel.directory(line.file.name, "B") / "run")
@@ -78,7 +78,7 @@ def test_the_kernels_carry_on_when_an_agent_is_killed(line: Lab) -> None:
     assert flow.lost == 0
 
 
-def test_nobody_can_pose_as_a_neighbour_without_ipv4(line: Lab) -> None:
+def test_packet_spoofed_from_the_placeholder_neighbour_address_is_dropped(line: Lab) -> None:
     def listen() -> socket.socket:
         ear = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         ear.bind(("", 999))
@@ -97,7 +97,7 @@ def test_nobody_can_pose_as_a_neighbour_without_ipv4(line: Lab) -> None:
         assert ear.recvfrom(99)[1][0] == line.address("C", "B"), "what came first was dropped"
 
 
-def test_a_transfer_by_tcp_is_whole(line: Lab) -> None:
+def test_bulk_tcp_transfer_arrives_complete_over_an_ipv6_underlay(line: Lab) -> None:
     for host in "BC":
         place = f"{host}.{host.lower()}"
         sink = line.start(place, "python3", "-c", SINK, str(BULK_PORT))
@@ -108,7 +108,7 @@ def test_a_transfer_by_tcp_is_whole(line: Lab) -> None:
         assert taken > 20 << 20
 
 
-def test_large_packets_get_through_a_smaller_path_by_the_sleeve(line: Lab) -> None:
+def test_sleeve_carries_large_packets_over_an_ipv6_path_with_a_low_mtu(line: Lab) -> None:
     target = address(line, "B", "b")
     for host, towards in ("AB", "BA"):
         line.run(host, "ip", "link", "set", f"to-{towards}", "gso_max_segs", "1")
@@ -123,7 +123,7 @@ def test_large_packets_get_through_a_smaller_path_by_the_sleeve(line: Lab) -> No
         )
 
 
-def test_a_password_encrypts_by_ipv6_as_well() -> None:
+def test_password_enables_encryption_on_an_ipv6_underlay() -> None:
     a, b = HostTable(peers=[], setup=SETUP_A), HostTable(peers=[], launch=["fd00:6783::a"], setup=SETUP_B)
     with up(pair("--password wfvAwt7sj", A=a, B=b)) as lab:
         eventually_by(lab, "fastdp" if has_esp_ipv6() else "sleeve")
@@ -131,7 +131,7 @@ def test_a_password_encrypts_by_ipv6_as_well() -> None:
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "10000")
 
 
-def test_where_only_tcp_passes_a_stream_is_taken(line: Lab) -> None:
+def test_tcp_stream_transport_is_used_if_ipv6_udp_is_blocked(line: Lab) -> None:
     with rule(line, "A", "meta l4proto udp drop", "ip6"), rule(line, "B", "meta l4proto udp drop", "ip6"):
         eventually_by(line, "stream")
         eventually(lambda: reaches(line, "A.a", address(line, "C", "c"), "-s", "10000"), "a large packet")

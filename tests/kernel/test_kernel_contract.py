@@ -54,7 +54,7 @@ class Subject:
         self._containers = containers
 
     def run(self, *desired: KernelObject) -> None:
-        """Bring about what is desired; nothing may fail."""
+        """Reconcile to the desired state, and assert that no operation fails."""
         for op in plan(desired, self.observe(), may_remove=True):
             result = self.execute(op)
             assert not isinstance(result, RetryLater | Refused), f"{op}: {result}"
@@ -70,13 +70,13 @@ class Subject:
         return self.execute(Op(Verb.REMOVE, item))
 
     def parts(self, index: int) -> tuple[KernelObject, ...]:
-        """Return what attaches one of the containers."""
+        """Return the kernel objects that attach one of the containers."""
         name, path = self._containers[index]
         place = type("Place", (), {"name": name, "path": path})()
         return endpoint(place, NUMBER + index, f"10.32.0.{NUMBER + index}/12")
 
     def whole(self) -> tuple[KernelObject, ...]:
-        """Return a host with everything."""
+        """Return all kernel objects of a fully configured host."""
         one = ShortId(1)
         routes: tuple[KernelObject, ...] = (
             NextHop(one, one, "198.18.0.1", PORT),
@@ -88,29 +88,29 @@ class Subject:
 
 
 class Meddler(Protocol):
-    """Somebody who works on the same machine."""
+    """Another program or an administrator that changes the same kernel."""
 
     def lose(self, item: KernelObject) -> None:
-        """Delete an object of ours."""
+        """Delete one of weavenet's objects."""
 
     def unplug(self, pair: ContainerVeth) -> None:
-        """Take a pair out of the bridge."""
+        """Remove a veth pair from the bridge."""
 
     def squat(self, item: Bridge | VxlanPort | ContainerVeth) -> None:
-        """Delete an object of ours, if it is there, and make another device of its name."""
+        """Replace one of weavenet's devices, if it exists, with a foreign device of the same name."""
 
     def clear_away(self) -> None:
-        """Delete what was made in the place of ours."""
+        """Delete the foreign device."""
 
     def is_left_alone(self) -> bool:
-        """Say whether nobody has touched it."""
+        """Return whether the foreign device is unchanged."""
 
     def replace_agent(self) -> None:
-        """Let the agent die, and the overlay port with it, before another agent starts."""
+        """Stop the agent, delete the VXLAN device, and start another agent."""
 
 
 class FakeMeddler:
-    """Works on the fake."""
+    """Changes the fake kernel."""
 
     def __init__(self, kernel: FakeKernel) -> None:
         self._kernel = kernel
@@ -130,7 +130,7 @@ class FakeMeddler:
 
 
 class RealMeddler:
-    """Works with `ip`."""
+    """Changes the real kernel with `ip`."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -195,7 +195,7 @@ def subject(request: pytest.FixtureRequest) -> Iterator[Subject]:
     host.remove()
 
 
-def test_what_is_created_in_order_is_observed_and_removed_in_reverse(subject: Subject) -> None:
+def test_objects_are_created_in_order_observed_and_removed_in_reverse(subject: Subject) -> None:
     for item in subject.whole():
         assert subject.create(item) == Done(), item
     assert subject.observe() == subject.whole()
@@ -204,7 +204,7 @@ def test_what_is_created_in_order_is_observed_and_removed_in_reverse(subject: Su
     assert subject.observe() == ()
 
 
-def test_doing_it_again_changes_nothing(subject: Subject) -> None:
+def test_creating_objects_is_idempotent(subject: Subject) -> None:
     for item in subject.whole():
         subject.create(item)
     for item in subject.whole():
@@ -212,14 +212,14 @@ def test_doing_it_again_changes_nothing(subject: Subject) -> None:
     assert subject.observe() == subject.whole()
 
 
-def test_removing_what_is_not_there_is_no_failure(subject: Subject) -> None:
+def test_removing_a_missing_object_reports_unchanged(subject: Subject) -> None:
     for item in devices(NUMBER)[:1]:
         subject.create(item)
     for item in (*subject.parts(0), NextHop(ShortId(9), ShortId(9), "198.18.0.9", PORT)):
         assert subject.remove(item) == Unchanged(), item
 
 
-def test_what_needs_something_else_first_is_tried_again_later(subject: Subject) -> None:
+def test_object_with_a_missing_dependency_is_retried_later(subject: Subject) -> None:
     bridge, port, _ = devices(NUMBER)
     assert isinstance(subject.create(port), RetryLater)
     assert isinstance(subject.create(subject.parts(0)[0]), RetryLater)
@@ -228,7 +228,7 @@ def test_what_needs_something_else_first_is_tried_again_later(subject: Subject) 
         assert isinstance(subject.create(item), RetryLater), item
 
 
-def test_with_a_pair_all_its_parts_go(subject: Subject) -> None:
+def test_removing_a_veth_pair_removes_its_addresses_and_routes(subject: Subject) -> None:
     for item in subject.whole():
         subject.create(item)
     pair = next(item for item in subject.parts(0) if isinstance(item, ContainerVeth))
@@ -236,7 +236,7 @@ def test_with_a_pair_all_its_parts_go(subject: Subject) -> None:
     assert subject.observe() == tuple(item for item in subject.whole() if item not in subject.parts(0))
 
 
-def test_routes_and_trees_change_in_place(subject: Subject) -> None:
+def test_next_hops_and_broadcast_trees_change_in_place(subject: Subject) -> None:
     for item in subject.whole():
         subject.create(item)
     hop = NextHop(ShortId(1), ShortId(2), "198.18.0.2", PORT)
@@ -246,14 +246,14 @@ def test_routes_and_trees_change_in_place(subject: Subject) -> None:
         assert item in subject.observe()
 
 
-def test_plans_lead_from_one_state_to_another(subject: Subject) -> None:
+def test_plans_converge_to_each_desired_state(subject: Subject) -> None:
     for desired in (subject.whole(), devices(NUMBER), (*devices(NUMBER), *subject.parts(1)), ()):
         for op in plan(desired, subject.observe(), may_remove=True):
             assert not isinstance(subject.execute(op), RetryLater | Refused), op
         assert subject.observe() == tuple(sorted(desired, key=creation_order))
 
 
-def test_what_a_container_is_in_changes_in_place(subject: Subject) -> None:
+def test_subnet_membership_changes_without_recreating_the_veth(subject: Subject) -> None:
     pair, *parts = subject.parts(0)
     assert isinstance(pair, ContainerVeth)
     for subnets, is_open in ((("10.2.1.0/24",), False), (("fd00:7::/64", "10.2.1.128/25", "10.32.0.0/12"), True)):
@@ -273,7 +273,7 @@ def test_a_bridge_changes_in_place(subject: Subject) -> None:
     assert len(subject.observe()) == len(subject.whole())
 
 
-def test_with_the_bridge_all_that_was_in_it_is_taken_apart_and_made_whole_again_in_place(subject: Subject) -> None:
+def test_deleted_bridge_detaches_its_ports_which_are_repaired_in_place(subject: Subject) -> None:
     subject.run(*subject.whole())
     subject.meddler.lose(devices(NUMBER)[0])
     expected = [
@@ -292,7 +292,7 @@ def test_with_the_bridge_all_that_was_in_it_is_taken_apart_and_made_whole_again_
     subject.run(*subject.whole())
 
 
-def test_a_pair_that_is_not_whole_and_not_wanted_any_more_goes(subject: Subject) -> None:
+def test_damaged_veth_pair_is_removed_when_no_longer_desired(subject: Subject) -> None:
     subject.run(*subject.whole())
     pair = subject.parts(0)[0]
     assert isinstance(pair, ContainerVeth)
@@ -301,7 +301,7 @@ def test_a_pair_that_is_not_whole_and_not_wanted_any_more_goes(subject: Subject)
     subject.run(*(item for item in subject.whole() if item not in subject.parts(0)))
 
 
-def test_a_pair_that_is_not_whole_is_made_so_with_other_addresses(subject: Subject) -> None:
+def test_damaged_veth_pair_is_repaired_while_its_address_changes(subject: Subject) -> None:
     subject.run(*subject.whole())
     pair, address, up, route = subject.parts(0)
     assert isinstance(pair, ContainerVeth)
@@ -310,7 +310,7 @@ def test_a_pair_that_is_not_whole_is_made_so_with_other_addresses(subject: Subje
     subject.run(*devices(NUMBER), pair, replace(address, cidr="10.32.0.99/12"), up, route)
 
 
-def test_the_maps_outlive_the_port_while_an_agent_holds_them(subject: Subject) -> None:
+def test_ebpf_maps_survive_deletion_of_the_vxlan_device_while_an_agent_runs(subject: Subject) -> None:
     subject.run(*subject.whole())
     port = devices(NUMBER)[1]
     subject.meddler.lose(port)
@@ -318,7 +318,7 @@ def test_the_maps_outlive_the_port_while_an_agent_holds_them(subject: Subject) -
     subject.run(*subject.whole())
 
 
-def test_the_maps_go_with_the_port_while_no_agent_runs_and_pairs_get_programs_on_the_new_ones(
+def test_ebpf_maps_lost_without_an_agent_are_rebuilt_and_veths_are_kept(
     subject: Subject,
 ) -> None:
     subject.run(*subject.whole())
@@ -335,7 +335,7 @@ def test_the_maps_go_with_the_port_while_no_agent_runs_and_pairs_get_programs_on
 
 
 @pytest.mark.parametrize("index", [0, 1, 3])
-def test_who_took_a_name_of_ours_is_refused_left_alone_and_made_up_for_once_gone(subject: Subject, index: int) -> None:
+def test_foreign_device_with_our_name_is_left_alone_and_replaced_once_gone(subject: Subject, index: int) -> None:
     wanted = (*devices(NUMBER), *subject.parts(0))
     item = wanted[index]
     assert isinstance(item, Bridge | VxlanPort | ContainerVeth)
@@ -352,7 +352,7 @@ def test_who_took_a_name_of_ours_is_refused_left_alone_and_made_up_for_once_gone
 
 
 @pytest.mark.parametrize("index", [0, 1, 2, 3])
-def test_a_lost_part_takes_with_it_what_rests_on_it(subject: Subject, index: int) -> None:
+def test_deleting_a_container_object_also_deletes_its_dependents(subject: Subject, index: int) -> None:
     subject.run(*subject.whole())
     part = subject.parts(0)[index]
     subject.meddler.lose(part)
@@ -362,7 +362,7 @@ def test_a_lost_part_takes_with_it_what_rests_on_it(subject: Subject, index: int
     subject.run(*subject.whole())
 
 
-def test_creating_and_changing_bring_about_the_form_asked_for_whatever_was_there(subject: Subject) -> None:
+def test_create_and_change_both_apply_the_desired_state_as_an_upsert(subject: Subject) -> None:
     bridge, _, _ = devices(NUMBER)
     assert isinstance(bridge, Bridge)
     assert subject.execute(Op(Verb.CHANGE, bridge)) == Done()
@@ -376,7 +376,7 @@ def test_creating_and_changing_bring_about_the_form_asked_for_whatever_was_there
 
 
 @pytest.mark.parametrize("number", [7, 101, 102])
-def test_of_several_addresses_one_may_go_without_the_others(subject: Subject, number: int) -> None:
+def test_removing_one_address_keeps_the_others(subject: Subject, number: int) -> None:
     pair, first, up, route = subject.parts(0)
     assert isinstance(first, ContainerAddress)
     addresses = {host: replace(first, cidr=f"10.32.0.{host}/12") for host in (7, 101, 102)}
@@ -387,7 +387,7 @@ def test_of_several_addresses_one_may_go_without_the_others(subject: Subject, nu
     assert subject.observe() == tuple(sorted(left, key=creation_order))
 
 
-def test_only_the_last_address_of_ipv4_takes_the_route_along_and_ipv6_outlives_a_link_that_is_down(
+def test_route_goes_with_the_last_ipv4_address_and_ipv6_survives_link_down(
     subject: Subject,
 ) -> None:
     pair, four, up, route = subject.parts(0)
@@ -399,12 +399,12 @@ def test_only_the_last_address_of_ipv4_takes_the_route_along_and_ipv6_outlives_a
         assert subject.remove(lost) == Done()
         assert subject.observe() == tuple(item for item in whole if item not in goes)
     subject.run(*whole)
-    # Another address of one family while that of the other stays.
+    # Replace the IPv4 address while the IPv6 address stays.
     subject.run(*devices(NUMBER), pair, replace(four, cidr="10.32.0.99/12"), six, up, route)
     subject.run(*devices(NUMBER), pair, six, up)
 
 
-def test_an_exposed_host_has_rules_and_addresses_which_go_with_the_bridge(subject: Subject) -> None:
+def test_deleting_the_bridge_removes_its_addresses_but_not_the_nat_rules(subject: Subject) -> None:
     rules = NatRules("weave", ("10.32.0.0/12", "fd00:10:32::/64"), ("10.32.0.0/12",), ("10.32.0.0-10.33.255.255",))
     addresses = tuple(BridgeAddress("weave", cidr) for cidr in ("10.32.0.9/12", "10.47.255.254/12", "fd00:10:32::9/64"))
     assert isinstance(subject.create(addresses[0]), RetryLater), "there is no bridge yet"
@@ -428,7 +428,7 @@ def test_an_exposed_host_has_rules_and_addresses_which_go_with_the_bridge(subjec
         assert subject.remove(item) == Unchanged(), item
 
 
-def test_ports_that_lead_elsewhere_change_in_place_and_are_seen_as_they_were_desired(subject: Subject) -> None:
+def test_port_forwards_change_in_place_and_are_read_back_as_desired(subject: Subject) -> None:
     endpoints = tuple(sorted((f"10.32.0.{number}", 8000 + number) for number in range(1, 21)))
     web = Listener("tcp", "", 80, endpoints[:3])
     many = Listener("tcp", "", 8080, endpoints)

@@ -25,7 +25,7 @@ NAME = f"wnkp{os.getpid()}"
 TWO = lab_file(NAME, "AB", launch=consensus(2), containers=("A.a", "B.b"))
 KILLS = int(os.environ.get("WEAVE_TEST_KILLS", "5"))
 HANG_S = 5.0
-"""Longer than silence is borne: an agent notices in time that its worker hangs."""
+"""Longer than the liveness timeout, so that the agent detects that its sleeve process hangs."""
 
 
 @pytest.fixture(scope="module")
@@ -50,26 +50,26 @@ def pings(lab: Lab) -> Iterator[Pings]:
 
 
 def is_fast(lab: Lab) -> bool:
-    """Say whether both ends use VXLAN, and nobody only believes so."""
+    """Return whether both hosts, and not only one, report fastdp."""
     seen = [lab.run(host, "weave", "status", "connections", timeout_s=TIMEOUT_S).stdout for host in "AB"]
     return all(re.search(r"established +unencrypted +fastdp", text) for text in seen)
 
 
 def processes(lab: Lab) -> dict[int, str]:
-    """Return the processes of B's agent, itself included, with their titles."""
+    """Return the command lines of B's agent and its helper processes, by PID."""
     found = {}
     for pid in lab_kernel.processes([lab.namespace("B")]):
         try:
             title = Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode()
         except FileNotFoundError:
-            # It has ended since it was listed.
+            # The process has exited since it was listed.
             continue
         if " -m " in title:
             found[pid] = title
     return found
 
 
-def test_the_kernels_carry_on_whatever_is_killed(lab: Lab, pings: Pings) -> None:
+def test_fastdp_loses_no_packets_when_any_weavenet_process_is_killed(lab: Lab, pings: Pings) -> None:
     entropy = random.Random(NAME)
     count = len(processes(lab))
     assert count >= 3, "agent, sleeve and name server"
@@ -84,7 +84,7 @@ def test_the_kernels_carry_on_whatever_is_killed(lab: Lab, pings: Pings) -> None
     eventually(lambda: is_fast(lab))
 
 
-def test_the_kernels_carry_on_while_a_sleeve_hangs(lab: Lab, pings: Pings) -> None:
+def test_fastdp_loses_no_packets_while_the_sleeve_process_hangs(lab: Lab, pings: Pings) -> None:
     hung = next(pid for pid, title in processes(lab).items() if "datapath.sleeve" in title)
     os.kill(hung, signal.SIGSTOP)
     time.sleep(HANG_S)

@@ -81,17 +81,17 @@ def test_a_cut_link_carries_nothing_until_it_heals(lab: Lab) -> None:
     assert ping(lab, "A", lab.address("B", "A"))
 
 
-def test_a_link_that_is_not_there_cannot_be_cut(lab: Lab) -> None:
+def test_cutting_a_nonexistent_link_is_an_error(lab: Lab) -> None:
     with pytest.raises(LabError, match="no link A – C; A is linked to B"):
         set_link(NAME, "A", "C", up=False)
 
 
-def test_an_unknown_host_is_answered_with_those_there_are(lab: Lab) -> None:
+def test_unknown_host_error_lists_the_labs_hosts(lab: Lab) -> None:
     with pytest.raises(LabError, match="no host Z; its hosts are A, B, C"):
         find_host(NAME, "Z")
 
 
-def test_a_command_runs_on_its_host_and_finds_its_agent(lab: Lab) -> None:
+def test_exec_runs_in_the_hosts_namespace_with_its_runtime_directory(lab: Lab) -> None:
     done = weave_lab("--lab", NAME, "exec", "B", "--", "sh", "-c", "ip -br link; echo $WEAVE_RUNTIME_DIR; exit 7")
     assert done.returncode == 7
     assert "to-A" in done.stdout
@@ -99,22 +99,22 @@ def test_a_command_runs_on_its_host_and_finds_its_agent(lab: Lab) -> None:
     assert f"/run/weavenet-lab/{NAME}/B/run" in done.stdout
 
 
-def test_a_container_is_a_namespace_of_its_own_with_loopback(lab: Lab) -> None:
+def test_container_has_its_own_namespace_with_loopback_up(lab: Lab) -> None:
     assert ping(lab, "A.a1", "127.0.0.1")
     assert "to-B" not in lab.run("A.a1", "ip", "-br", "link").stdout
 
 
-def test_a_wish_the_kernel_cannot_fulfil_is_said_aloud(lab: Lab, said: list[str]) -> None:
+def test_link_rate_is_either_applied_or_reported_as_unsupported(lab: Lab, said: list[str]) -> None:
     queue = lab.run("B", "tc", "qdisc", "show", "dev", "to-C").stdout
     assert ("10Mbit" in queue) != any("WARNING: link B – C runs without its rate" in line for line in said)
 
 
-def test_up_twice_says_what_to_do(lab: Lab) -> None:
+def test_second_up_fails_and_suggests_lab_down(lab: Lab) -> None:
     with pytest.raises(LabError, match=f"already up; run 'weave lab down {NAME}' first"):
         Lab(parse(LINE)).up()
 
 
-def test_half_a_lab_is_told_and_removed(lab: Lab) -> None:
+def test_partly_created_lab_is_reported_and_can_be_removed(lab: Lab) -> None:
     kernel.ip("netns", "del", lab.namespace("B").name)
     with pytest.raises(LabError, match=r"partly up \(missing: B\)"):
         Lab(parse(LINE)).up()
@@ -122,7 +122,7 @@ def test_half_a_lab_is_told_and_removed(lab: Lab) -> None:
     assert left() == []
 
 
-def test_down_ends_processes_mounts_and_files(lab: Lab) -> None:
+def test_down_kills_processes_and_removes_mounts_and_files(lab: Lab) -> None:
     sleepers = [lab.start("A", "sleep", "600"), lab.start("A.a1", "sh", "-c", "sleep 600; true")]
     bystander = subprocess.Popen(("sleep", "600"))
     mount = kernel.directory(NAME, "A") / "run" / "mnt"
@@ -140,12 +140,12 @@ def test_down_ends_processes_mounts_and_files(lab: Lab) -> None:
     assert str(mount) not in Path("/proc/self/mountinfo").read_text()
 
 
-def test_down_again_finds_nothing(lab: Lab) -> None:
+def test_second_down_finds_nothing_to_remove(lab: Lab) -> None:
     assert remove(NAME, lambda _: None)
     assert not remove(NAME, lambda _: None)
 
 
-def test_a_failed_start_leaves_nothing() -> None:
+def test_failed_launch_leaves_no_namespaces_or_files() -> None:
     text = LINE.replace('name = "A"\nlaunch = false', 'name = "A"\nlaunch = ["--no-such-option"]')
     with pytest.raises(LabError, match="weave launch on A failed"):
         Lab(parse(text), say=lambda _: None).up()
@@ -153,7 +153,7 @@ def test_a_failed_start_leaves_nothing() -> None:
     assert not kernel.directory(NAME).exists()
 
 
-def test_hosts_are_set_up_before_agents_start() -> None:
+def test_setup_commands_run_on_their_hosts() -> None:
     routed = LINE.replace(
         'name = "B"\nlaunch = false', 'name = "B"\nlaunch = false\nsetup = ["sysctl -qw net.ipv4.ip_forward=1"]'
     )
@@ -166,7 +166,7 @@ def test_hosts_are_set_up_before_agents_start() -> None:
         assert ping(lab, "A", lab.address("C", "B"))
 
 
-def test_a_setup_that_fails_is_told_and_leaves_nothing() -> None:
+def test_failed_setup_command_is_reported_and_leaves_no_namespaces() -> None:
     text = LINE.replace(
         'name = "A"\nlaunch = false', 'name = "A"\nlaunch = false\nsetup = ["echo no such luck >&2; false"]'
     )
@@ -175,7 +175,7 @@ def test_a_setup_that_fails_is_told_and_leaves_nothing() -> None:
     assert left() == []
 
 
-def test_labs_whose_names_begin_alike_are_not_mixed_up(lab: Lab) -> None:
+def test_removing_a_lab_spares_another_with_the_same_name_prefix(lab: Lab) -> None:
     longer = LINE.replace(f'name = "{NAME}"', f'name = "{NAME}-x"')
     with Lab(parse(longer), say=lambda _: None):
         remove(NAME, lambda _: None)

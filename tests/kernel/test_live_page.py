@@ -34,32 +34,32 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def page(lab: Lab) -> Iterator[Browser]:
-    """A browser on ann's host, with the page open and both hosts shown as linked."""
+    """A browser on the host `ann`, with the web UI open and both hosts shown as connected."""
     with Browser(prefix=command(lab.namespace("ann"), ())) as opened:
         opened.device(1280, 760)
         opened.colours("light")
         opened.open(URL)
         opened.wait_for("document.getElementById('feed').textContent === 'live'")
-        # Interfaces that appear meanwhile make the browser drop requests.
+        # The browser aborts requests when network interfaces appear, which logs errors.
         opened.console.clear()
         opened.wait_for("/2.hosts.*2.containers.*1.fastdp/.test(document.getElementById('counts').textContent)")
         yield opened
 
 
 def rows(page: Browser, section: str) -> str:
-    """Return a list as text."""
+    """Return the text of one of the tables."""
     page.evaluate("document.getElementById('lists-tab').click()")
     page.evaluate(f"document.getElementById('list-{section}').click()")
     return str(page.evaluate("document.getElementById('table').innerText"))
 
 
 def details(page: Browser, text: str) -> str:
-    """Return what is told of the selection once a text is in it."""
+    """Wait until the details panel contains a text, and return the panel's content."""
     page.wait_for(f"document.getElementById('details').innerText.includes({text!r})")
     return str(page.evaluate("document.getElementById('details').innerText"))
 
 
-def test_it_shows_hosts_links_containers_names_and_ranges(page: Browser) -> None:
+def test_web_ui_lists_hosts_links_containers_and_ranges(page: Browser) -> None:
     page.wait_for("document.querySelectorAll('#ranges .piece').length === 2")
     assert "this host" in rows(page, "peers")
     assert "direct" in rows(page, "peers")
@@ -70,7 +70,7 @@ def test_it_shows_hosts_links_containers_names_and_ranges(page: Browser) -> None
     assert "50%" in rows(page, "ranges")
 
 
-def test_it_is_loaded_again_if_a_part_did_not_arrive(page: Browser) -> None:
+def test_web_ui_reloads_if_a_script_failed_to_load(page: Browser) -> None:
     page.block("*/lists.mjs")
     page.open(URL)
     assert page.evaluate("document.getElementById('feed').textContent") != "live"
@@ -79,7 +79,7 @@ def test_it_is_loaded_again_if_a_part_did_not_arrive(page: Browser) -> None:
     page.console.clear()
 
 
-def test_it_is_walked_by_keyboard(page: Browser) -> None:
+def test_web_ui_can_be_navigated_by_keyboard(page: Browser) -> None:
     page.evaluate("document.getElementById('graph-tab').click(); document.getElementById('canvas').focus()")
     page.press("ArrowRight")
     details(page, "this host")
@@ -100,14 +100,14 @@ def test_it_is_walked_by_keyboard(page: Browser) -> None:
     details(page, "NETWORK")
 
 
-def test_it_changes_as_the_network_does_and_goes_back_in_time(page: Browser, lab: Lab) -> None:
+def test_web_ui_updates_live_and_shows_past_states(page: Browser, lab: Lab) -> None:
     page.evaluate("document.getElementById('graph-tab').click()")
     before_ms = int(time.time() * 1000)
     lab.add_container("bob", "cache")
     lab.attach("bob", "cache")
     page.wait_for("/3.containers/.test(document.getElementById('counts').textContent)")
     page.wait_for("document.getElementById('events').innerText.includes('cache on bob is attached')")
-    # It learns how far it reaches when somebody takes hold of it.
+    # The time slider updates its range when the user grabs it.
     page.evaluate("document.getElementById('slider').dispatchEvent(new Event('pointerdown'))")
     page.wait_for(f"Number(document.getElementById('slider').max) > {before_ms}")
     page.evaluate(
@@ -121,7 +121,7 @@ def test_it_changes_as_the_network_does_and_goes_back_in_time(page: Browser, lab
     page.wait_for("/3.containers/.test(document.getElementById('counts').textContent)")
 
 
-def test_it_shows_services_with_what_is_wrong_and_where_they_lead(page: Browser, lab: Lab) -> None:
+def test_web_ui_lists_services_with_their_targets_and_health(page: Browser, lab: Lab) -> None:
     done = lab.run("bob", "weave", "service", "export", "shop", "8080", "--to", "10.32.0.200:80")
     assert done.returncode == 0, done.stderr
     page.wait_for("document.getElementById('events').innerText.includes('service shop: port 8080/tcp forwards to')")
@@ -134,7 +134,7 @@ def test_it_shows_services_with_what_is_wrong_and_where_they_lead(page: Browser,
     page.wait_for("document.getElementById('events').innerText.includes('service shop was removed')")
 
 
-def test_it_shows_how_much_goes_over_a_link(page: Browser, lab: Lab) -> None:
+def test_web_ui_shows_the_traffic_rate_of_a_link(page: Browser, lab: Lab) -> None:
     page.evaluate("document.getElementById('search').value = ''")
     address = lab.run("bob.db", "ip", "-4", "-o", "addr", "show", "ethwe").stdout.split()[3].partition("/")[0]
     pinging = lab.start("ann.web", "ping", "-i", "0.01", "-s", "1000", "-q", address)
@@ -146,7 +146,7 @@ def test_it_shows_how_much_goes_over_a_link(page: Browser, lab: Lab) -> None:
         pinging.wait()
 
 
-def test_nothing_is_told_under_a_name_that_may_be_anybodys(page: Browser, lab: Lab) -> None:
+def test_http_api_rejects_a_foreign_host_header(page: Browser, lab: Lab) -> None:
     code = """if True:
         import http.client
         for path in ("/", "/picture", "/report", "/status"):
@@ -158,7 +158,7 @@ def test_nothing_is_told_under_a_name_that_may_be_anybodys(page: Browser, lab: L
     assert lab.run("ann", sys.executable, "-c", code).stdout.split() == ["403", "200"] * 4
 
 
-def test_it_fits_a_phone_and_a_dark_room_and_has_nothing_to_complain_of(page: Browser, tmp_path: Path) -> None:
+def test_web_ui_fits_a_phone_has_a_dark_mode_and_enforces_its_csp(page: Browser, tmp_path: Path) -> None:
     page.evaluate("document.getElementById('graph-tab').click(); document.getElementById('canvas').focus()")
     page.press("ArrowRight")
     details(page, "this host")

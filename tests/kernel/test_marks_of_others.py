@@ -27,7 +27,7 @@ def world() -> Iterator[PolicyWorld]:
         sh("ip", "-n", made.out.name, "route", "add", "default", "via", made.door)
         sh("ip", "-n", made.far.name, "route", "add", "default", "via", made.back_door)
         assert made.a.sh("nft", OTHER).returncode == 0
-        # The routing rule as version 0.4.0 leaves it.
+        # This is the routing rule that version 0.4.0 leaves behind.
         sh("ip", "-n", made.a.name, "rule", "add", "pref", "50", "fwmark", "0x2000000/0x2000000", "blackhole")
         with made.foreign("nft", "-P FORWARD DROP", "-A FORWARD ! -i weave ! -o weave -j ACCEPT"):
             made.a.create(NatRules("weave", (RANGE,), (RANGE,)))
@@ -38,15 +38,15 @@ def world() -> Iterator[PolicyWorld]:
         made.remove()
 
 
-def test_their_packets_pass_with_their_marks(world: PolicyWorld) -> None:
+def test_foreign_packets_are_forwarded_with_their_marks_intact(world: PolicyWorld) -> None:
     assert world.ask(world.out, world.server, PORTS[0]) == (world.server, world.client)
 
 
-def test_their_marks_open_no_container(world: PolicyWorld) -> None:
+def test_foreign_marks_do_not_bypass_network_policy(world: PolicyWorld) -> None:
     assert world.answered((world.out, each, PORTS[0], "tcp") for each in (THREE, ONE)) == [GATE, ""]
 
 
-def test_their_marks_do_not_get_past_the_policy_of_iptables(world: PolicyWorld) -> None:
+def test_foreign_marks_do_not_bypass_the_iptables_drop_policy(world: PolicyWorld) -> None:
     theirs = ("FORWARD", "!", "-i", "weave", "!", "-o", "weave", "-j", "ACCEPT")
     assert world.a.sh("iptables-nft", "-D", *theirs).returncode == 0
     try:

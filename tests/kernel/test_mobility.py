@@ -23,12 +23,12 @@ HOSTS = ("A", "B", "C")
 MOBILE, CIDR = "10.2.1.7", "10.2.1.7/24"
 MAC = "02:00:00:00:77:07"
 FOUND_S = 1.0
-"""How long it may take until everybody finds it."""
+"""The time limit for all hosts to reach the moved address."""
 STEADY_S = 2.0
-"""How long it is looked at whether it stays where it is; it is announced again within a second."""
+"""How long to watch for the address flapping between hosts. It is announced again within a second."""
 PORT = 4242
 PATIENCE_S = 0.1
-"""For an answer."""
+"""How long to wait for a response."""
 TEXT = lab_file(
     NAME,
     HOSTS,
@@ -60,7 +60,7 @@ def world(made: World) -> Iterator[World]:
 
 @contextmanager
 def answering(world: World, host: str) -> Iterator[None]:
-    """Let the mobile container of a host tell everybody who asks on which host it is."""
+    """Run a UDP server in a host's mobile container that responds with the host's name."""
     ear = run_in(world.path(f"{host}.mobile"), lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
     ear.bind(("", PORT))
 
@@ -72,7 +72,7 @@ def answering(world: World, host: str) -> Iterator[None]:
             try:
                 ear.sendto(host.encode(), who)
             except OSError:
-                # It was asked a moment before its interface went.
+                # The request arrived just before the interface was removed.
                 continue
 
     thread = threading.Thread(target=answer)
@@ -88,7 +88,7 @@ def answering(world: World, host: str) -> Iterator[None]:
 
 
 def who_answers(world: World, host: str) -> str:
-    """Return where a container of a host finds the mobile one; empty if nowhere."""
+    """Return the host on which a watcher container reaches the mobile address, or "" if it cannot."""
     with run_in(world.path(f"{host}.watch"), lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as mouth:
         mouth.settimeout(PATIENCE_S)
         try:
@@ -99,7 +99,7 @@ def who_answers(world: World, host: str) -> str:
 
 
 def settles(world: World, where: str, watchers: str = "ABC", *, for_s: float = 0.0) -> float:
-    """Wait until all find it there; return how long that took. For some time then nobody may find it elsewhere."""
+    """Wait until all watchers reach the address on `where`, and return the delay. It must stay there for `for_s`."""
     begin = time.monotonic()
     eventually_equal(lambda: {who_answers(world, host) for host in watchers}, {where})
     took = time.monotonic() - begin
@@ -114,7 +114,7 @@ def attach(world: World, host: str, *words: str) -> None:
 
 
 @pytest.mark.parametrize("words", [(), ("--mac", MAC)], ids=["its own MAC address", "a fixed one"])
-def test_what_moves_in_order_is_found_at_once(world: World, words: tuple[str, ...]) -> None:
+def test_address_moved_by_detach_and_attach_is_reachable_within_a_second(world: World, words: tuple[str, ...]) -> None:
     attach(world, "A", *words)
     assert settles(world, "A") < FOUND_S
     for before, after in ("AB", "BC"):
@@ -126,7 +126,9 @@ def test_what_moves_in_order_is_found_at_once(world: World, words: tuple[str, ..
 
 
 @pytest.mark.parametrize("words", [(), ("--mac", MAC)], ids=["its own MAC address", "a fixed one"])
-def test_a_host_that_comes_back_from_the_dead_does_not_take_it_back(world: World, words: tuple[str, ...]) -> None:
+def test_host_that_returns_from_a_partition_does_not_reclaim_a_moved_address(
+    world: World, words: tuple[str, ...]
+) -> None:
     attach(world, "A", *words)
     settles(world, "A")
     for other in "BC":
@@ -150,7 +152,7 @@ def test_a_host_that_comes_back_from_the_dead_does_not_take_it_back(world: World
 
 
 @pytest.mark.parametrize(("cidr", "own"), [("10.2.1.9/24", "10.2.1.2{}/24"), ("fd00:2:1::9/64", "fd00:2:1::2{}/64")])
-def test_what_moves_to_an_interface_that_is_up_is_found_by_the_first_packet(world: World, cidr: str, own: str) -> None:
+def test_address_moved_to_an_existing_interface_gets_the_first_packet(world: World, cidr: str, own: str) -> None:
     address = cidr.partition("/")[0]
     places = {host: world.path(f"{host}.mobile") for host in "BC"}
     world.weave("A", "attach", own.format(1), world.path("A.watch"))

@@ -43,11 +43,11 @@ pytestmark = [
 NAME = f"wnn{os.getpid()}"
 CUT_S = 30.0
 BACK_S = 15.0
-"""The target is 2 s on a machine that is not busy; what it took is printed."""
+"""The target is 2 s on an idle machine. The test prints the actual time."""
 GAP_S = 1.0
-"""Below 0.1 s on a machine that is not busy; what it took is printed."""
+"""The gap is below 0.1 s on an idle machine. The test prints the actual time."""
 AFTER_S = 12.0
-"""Longer than the names of a host that is not heard of go on."""
+"""Longer than the DNS records of an unreachable host are still served."""
 ASK = """
 import signal, socket, struct, sys, time
 server, *names = sys.argv[1:]
@@ -95,7 +95,7 @@ while True:
     record = bytes.fromhex("c00c 0001 0001 00000001 0004") + socket.inet_aton("192.0.2.99")
     udp.sendto(query[:2] + bytes.fromhex("8180 0001 0001 0000 0000") + question + record, source)
 """
-"""Takes port 53 of all addresses, as dnsmasq does, and has one answer for everything."""
+"""A DNS server that binds port 53 on all addresses, as dnsmasq does, and returns one address for every name."""
 CLOSED = """
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -106,7 +106,7 @@ spec: {podSelector: {}, policyTypes: [Ingress, Egress]}
 
 @pytest.fixture(scope="module")
 def resolv_conf(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A file that all hosts follow; at first they have nobody to ask."""
+    """The `resolv.conf` that all hosts watch. At first, it names no working upstream server."""
     file = tmp_path_factory.mktemp("hosts") / "resolv.conf"
     file.write_text("nameserver 127.0.0.98\n")
     return file
@@ -138,7 +138,7 @@ def test_dig_gets_all_of_fifty_addresses(lab: Lab, place: str) -> None:
     assert 20 < len(cut) < 50
 
 
-def test_dig_gets_services_texts_and_names_of_addresses(lab: Lab) -> None:
+def test_dig_resolves_srv_txt_ptr_and_aaaa_records(lab: Lab) -> None:
     assert dig(lab, "A.a1", "_sql._tcp.db.weave.local", "SRV") == sorted(["1", "2", "5432", "db.weave.local."])
     assert dig(lab, "A.a1", "db", "TXT") == ['"a', 'b"']
     assert dig(lab, "B.b1", "-x", MANY[0]) == ["Many.weave.local."]
@@ -146,7 +146,7 @@ def test_dig_gets_services_texts_and_names_of_addresses(lab: Lab) -> None:
     assert dig(lab, "B.b1", "web", "AAAA") == ["fd00::1"]
 
 
-def test_libc_finds_names_and_tells_what_is_missing(resolvers: Resolvers) -> None:
+def test_glibc_resolves_names_and_addresses_over_udp_and_tcp(resolvers: Resolvers) -> None:
     for options in ("", "options use-vc"):
         found = resolvers.run("A.a1", "getent", "ahostsv4", "many.weave.local", options=options)
         assert sorted({line.split()[0] for line in found.splitlines()}) == sorted(MANY)
@@ -158,23 +158,23 @@ def test_libc_finds_names_and_tells_what_is_missing(resolvers: Resolvers) -> Non
         assert resolvers.run("A.a1", "getent", "hosts", "nobody.weave.local", options=options) == ""
 
 
-def test_musl_finds_names_of_one_family_and_of_both(resolvers: Resolvers) -> None:
+def test_musl_resolves_ipv4_only_and_dual_stack_names(resolvers: Resolvers) -> None:
     assert resolvers.run("A.a1", resolvers.musl, "db").split() == ["10.46.1.2"]
     assert sorted(resolvers.run("B.b1", resolvers.musl, "web.weave.local").split()) == ["10.46.1.1", "fd00::1"]
-    # Before 1.2.4 it never asks by TCP, and it never returns more than 48.
+    # Before version 1.2.4, musl never retries over TCP. It never returns more than 48 addresses.
     many = resolvers.run("B.b1", resolvers.musl, "many").split()
     assert len(many) > 20
     assert set(many) <= set(MANY)
     assert "does not resolve" in resolvers.run("A.a1", resolvers.musl, "nobody")
 
 
-def test_busybox_finds_names(resolvers: Resolvers) -> None:
+def test_busybox_nslookup_resolves_ipv4_and_ipv6_addresses(resolvers: Resolvers) -> None:
     found = resolvers.run("A.a1", "busybox", "nslookup", "web.weave.local", SERVERS["A"])
     assert "10.46.1.1" in found
     assert "fd00::1" in found
 
 
-def test_every_resolver_finds_names_outside_while_the_first_server_is_silent(
+def test_external_names_resolve_while_the_first_upstream_server_is_down(
     lab: Lab, resolvers: Resolvers, resolv_conf: Path
 ) -> None:
     assert lab.run("A", "ip", "addr", "add", "fe80::53/64", "dev", "lo", "nodad").returncode == 0
@@ -194,7 +194,7 @@ def test_every_resolver_finds_names_outside_while_the_first_server_is_silent(
     resolv_conf.write_text(before)
 
 
-def test_names_are_answered_behind_a_firewall_that_drops_everything_of_containers(lab: Lab) -> None:
+def test_dns_works_behind_a_host_firewall_that_drops_container_traffic(lab: Lab) -> None:
     hooks = ("prerouting", "input", "forward")
     chains = "".join(f"chain {hook} {{ type filter hook {hook} priority 0; iifname weave drop; }}; " for hook in hooks)
     assert lab.run("A", "nft", f"table inet closed {{ {chains} }}").returncode == 0
@@ -205,7 +205,7 @@ def test_names_are_answered_behind_a_firewall_that_drops_everything_of_container
     eventually_contains(lambda: str(dig(lab, "A", "web", "+tcp")), "10.46.1.1")
 
 
-def test_another_name_server_can_start_and_gets_the_queries_for_the_host(lab: Lab, resolvers: Resolvers) -> None:
+def test_another_dns_server_can_bind_port_53_and_gets_the_hosts_queries(lab: Lab, resolvers: Resolvers) -> None:
     with lab.start("A", sys.executable, "-c", OTHER_SERVER) as other:
         try:
             assert other.stdout.readline() == "serves\n"
@@ -221,14 +221,14 @@ def test_another_name_server_can_start_and_gets_the_queries_for_the_host(lab: La
     eventually_contains(lambda: str(dig(lab, "A", "web")), "10.46.1.1")
 
 
-def test_an_address_of_the_bridge_is_served_as_long_as_it_is_there(lab: Lab) -> None:
+def test_dns_server_follows_addresses_added_to_and_removed_from_the_bridge(lab: Lab) -> None:
     lab.run("A", "ip", "addr", "add", "192.0.2.7/32", "dev", "weave")
     eventually_contains(lambda: lab.run("A", "dig", "@192.0.2.7", "+short", "web").stdout, "10.46.1.1")
     lab.run("A", "ip", "addr", "del", "192.0.2.7/32", "dev", "weave")
     eventually_contains(lambda: str("192.0.2.7" in weave(lab, "A", "status")), "False")
 
 
-def test_names_are_answered_by_ipv6_and_under_a_policy_that_allows_nothing(lab: Lab, tmp_path: Path) -> None:
+def test_dns_works_over_ipv4_and_ipv6_under_a_deny_all_policy(lab: Lab, tmp_path: Path) -> None:
     (tmp_path / "closed.yaml").write_text(CLOSED)
     assert "fd00:1::5" in weave(lab, "A", "attach", "fd00:1::5/64", str(lab_kernel.Namespace(NAME, "A", "a1").path))
     weave(lab, "A", "policy", "apply", str(tmp_path / "closed.yaml"))
@@ -240,7 +240,7 @@ def test_names_are_answered_by_ipv6_and_under_a_policy_that_allows_nothing(lab: 
 
 
 @pytest.mark.parametrize("is_known", [True, False])
-def test_a_container_that_ignores_arp_from_other_subnets_gets_answers(lab: Lab, is_known: bool) -> None:
+def test_dns_works_for_a_container_that_ignores_arp_from_other_subnets(lab: Lab, is_known: bool) -> None:
     """VPN clients set `arp_ignore=2`. The server confirms a known address by unicast, and finds others by broadcast."""
 
     def in_container(script: str) -> str:
@@ -264,7 +264,7 @@ def test_a_container_that_ignores_arp_from_other_subnets_gets_answers(lab: Lab, 
         in_container(f"ip neigh del {NAME_SERVER} dev ethwe")
 
 
-def test_the_server_answers_arp_although_its_namespace_has_inherited_arp_ignore(lab: Lab) -> None:
+def test_dns_server_answers_arp_even_if_its_namespace_has_arp_ignore(lab: Lab) -> None:
     agent = agent_process.running_pid(Path(lab.environment("A")["WEAVE_RUNTIME_DIR"]))
     script = f"""for fd in $(find /proc/{agent}/fd -lname 'net:*'); do
         nsenter --net=$fd sh -c 'ip addr | grep {NAME_SERVER} && echo 2 >/proc/sys/net/ipv4/conf/all/arp_ignore'
@@ -275,12 +275,12 @@ def test_the_server_answers_arp_although_its_namespace_has_inherited_arp_ignore(
     eventually_contains(lambda: str(dig(lab, "A.a1", "web")), "10.46.1.1")
 
 
-def test_a_deleted_port_of_the_name_server_is_made_again(lab: Lab) -> None:
+def test_deleted_bridge_port_of_the_dns_server_is_recreated(lab: Lab) -> None:
     assert lab.run("A", "ip", "link", "del", "weave-names").returncode == 0
     eventually_contains(lambda: str(dig(lab, "A.a1", "web")), "10.46.1.1")
 
 
-def test_a_restarted_agent_serves_its_names_and_those_of_others(lab: Lab) -> None:
+def test_restarted_agent_serves_local_and_remote_dns_records(lab: Lab) -> None:
     weave(lab, "B", "stop")
     assert "refused" in dig(lab, "B", "db"), "the server has gone with its agent"
     lab.launch("B")
@@ -288,7 +288,7 @@ def test_a_restarted_agent_serves_its_names_and_those_of_others(lab: Lab) -> Non
     eventually_contains(lambda: " ".join(dig(lab, "B", "db") + dig(lab, "A", "db")), "10.46.1.2 10.46.1.2")
 
 
-def test_each_half_resolves_its_own_side_and_all_names_are_back_after_the_heal(lab: Lab) -> None:
+def test_partition_withholds_only_remote_dns_records_until_it_heals(lab: Lab) -> None:
     begin = time.monotonic()
     lab.cut("A", "B")
     eventually_contains(lambda: str(dig(lab, "A", "db")), "[]")
@@ -306,7 +306,7 @@ def test_each_half_resolves_its_own_side_and_all_names_are_back_after_the_heal(l
     print(f"withheld after {withheld_s:.1f} s, back {time.monotonic() - begin:.2f} s after the heal")
 
 
-def test_an_address_that_is_taken_is_fatal_only_if_it_was_asked_for(lab: Lab) -> None:
+def test_dns_address_in_use_is_fatal_only_if_it_was_set_explicitly(lab: Lab) -> None:
     weave(lab, "B", "stop")
     with lab.start("B", sys.executable, "-c", HOLD_PORT) as holder:
         assert holder.stdout is not None
@@ -320,7 +320,7 @@ def test_an_address_that_is_taken_is_fatal_only_if_it_was_asked_for(lab: Lab) ->
     eventually_contains(lambda: str(dig(lab, "B", "db")), "10.46.1.2")
 
 
-def test_names_are_answered_while_an_agent_is_replaced_or_dies_and_is_launched_again(lab: Lab) -> None:
+def test_dns_keeps_answering_during_an_agent_upgrade_or_crash(lab: Lab) -> None:
     eventually_contains(lambda: str(dig(lab, "A", "db") + dig(lab, "A", "web")), "10.46.1.2', '10.46.1.1")
     upgraded = longest_gaps(lab, lambda: weave(lab, "A", "upgrade", "--force"))
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "A") / "run")
@@ -336,12 +336,12 @@ def test_names_are_answered_while_an_agent_is_replaced_or_dies_and_is_launched_a
 
 
 def longest_gaps(lab: Lab, replace: Callable[[], object]) -> tuple[float, ...]:
-    """Return for how long a name of this host and one of the other were not answered while something was done."""
+    """Return the longest DNS outage for a local and for a remote name while the agent is replaced."""
     with lab.start("A.a1", sys.executable, "-c", ASK, NAME_SERVER, "web", "db") as asker:
         assert asker.stdout is not None
         assert asker.stdout.readline() == "answered\n"
         replace()
-        # Neighbours are heard again after the command is done.
+        # The neighbours reconnect only after the command has returned.
         eventually_contains(lambda: weave(lab, "A", "status", "connections"), "established")
         time.sleep(AFTER_S)
         asker.terminate()

@@ -139,7 +139,7 @@ def test_routes_are_read_as_they_were_added(family: int, default: str, subnet: s
 
 
 @in_new_namespace
-def test_a_filter_is_removed_and_others_stay() -> None:
+def test_removing_a_tc_filter_keeps_the_others() -> None:
     changes.remove_bpf_filter(ETH0, tc_filters.INGRESS, 1, 2)
     changes.add_clsact(ETH0)
     for priority in "1", "2":
@@ -187,7 +187,7 @@ def test_errors_have_the_code_and_the_message_of_the_kernel() -> None:
     ("error", "number"), [(NetlinkDumpInterrupted(), errno.EAGAIN), (NetlinkDecodeError(ValueError()), errno.EPROTO)]
 )
 @in_new_namespace
-def test_errors_of_the_library_are_operating_failures(error: Exception, number: int) -> None:
+def test_pyroute2_errors_are_mapped_to_operating_errors_with_an_errno(error: Exception, number: int) -> None:
     async def fail(_: object) -> None:
         raise error
 

@@ -49,15 +49,15 @@ from tests.kernel.policy_world import (
 from tests.kernel.services_world import GATE
 
 BIG = 5_000
-"""Bytes of a datagram that is sent in fragments."""
+"""The size in bytes of a datagram that needs fragmentation."""
 FOUR = "10.32.0.4"
 NODE_PORT = 30_000
-"""Before the ports of host A that lead to containers."""
+"""The base of host A's node ports, which forward to containers."""
 UPGRADES, SENT_MIN = 8, 100
 DENIED_S = 0.3
-"""How long answers are waited for that must not come."""
+"""How long to wait for replies that must not arrive."""
 CLEAR_R0 = bytes([0xB7, 0, 0, 0, 0, 0, 0, 0])
-"""An instruction of eBPF."""
+"""The eBPF instruction `r0 = 0`."""
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 
 
@@ -82,7 +82,7 @@ def test_containers_that_no_policy_selects_reach_each_other(world: PolicyWorld) 
     assert world.answered(calls) == [form(one) for one, _ in pairs for _ in PROTOCOLS for form in (str, six)]
 
 
-def test_who_is_selected_hears_only_whom_its_policies_name(world: PolicyWorld) -> None:
+def test_ingress_policy_allows_only_the_listed_peers_and_ports(world: PolicyWorld) -> None:
     world.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 1, TCP, 8000, 16))
     one, two, three = (world.containers[each] for each in (ONE, TWO, THREE))
     cases: dict[Call, str] = {}
@@ -92,20 +92,20 @@ def test_who_is_selected_hears_only_whom_its_policies_name(world: PolicyWorld) -
             cases[one, form(target), 8001, "tcp"] = ""
             cases[one, form(target), 8000, "udp"] = ""
             cases[other, form(target), 8000, "tcp"] = ""
-            # It may call whom it likes, and gets answers.
+            # Its egress is unrestricted, and the replies are allowed in.
             cases[place, form(ONE), 8000, "tcp"] = cases[place, form(ONE), 8000, "udp"] = form(target)
     assert world.answered(cases) == list(cases.values())
 
 
 @pytest.fixture(params=["0", "1"], ids=["routed", "filtered"])
 def node(world: PolicyWorld, request: pytest.FixtureRequest) -> PolicyWorld:
-    """Host A with services as on a Kubernetes node, without and with filters for bridged packets."""
+    """Host A with services as on a Kubernetes node, with `bridge-nf-call-iptables` off and on."""
     for name in ("iptables", "ip6tables"):
         assert world.a.sh("sysctl", "-qw", f"net.bridge.bridge-nf-call-{name}={request.param}").returncode == 0
     return world
 
 
-def test_policies_hold_through_services(node: PolicyWorld) -> None:
+def test_policies_apply_to_connections_through_services(node: PolicyWorld) -> None:
     one, three = node.containers[ONE], node.containers[THREE]
     every = [
         (one, *node.service(form(each)), protocol)
@@ -117,23 +117,23 @@ def test_policies_hold_through_services(node: PolicyWorld) -> None:
     others = [(three, *node.service(TWO), "tcp"), (three, *node.service(FAR), "tcp")]
     node.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 1, TCP, 8000, 16))
     assert node.answered([*every, itself, *others]) == [ONE, "", six(ONE), ""] * 2 + [GATE, "", THREE]
-    # The caller is selected, too: answers come back, and it reaches what its own policies name.
+    # Now a policy selects the client: it reaches what its egress rules allow, and gets the replies.
     node.enforce({ONE: (7, 9)}, rule(9, 2, TCP, 8000, 16))
     assert node.answered([*every, itself]) == [ONE, "", six(ONE), ""] + [""] * 4 + [GATE]
 
 
-def test_the_host_and_the_outside(node: PolicyWorld) -> None:
+def test_ingress_policy_exempts_the_local_host_but_not_external_clients(node: PolicyWorld) -> None:
     node.enforce({ONE: (7, 0), TWO: (8, 0)}, rule(8, 5), BlockClass("198.18.3.0/24", ClassId(5)))
     one = node.containers[ONE]
     cases: dict[Call, str] = {
-        # The host reaches its own containers, as the probes of a node do.
+        # The host always reaches its own containers, which the kubelet's probes rely on.
         (node.a, ONE, 8000, "tcp"): GATE,
         (node.a, TWO, 8000, "tcp"): "",
         (node.out, TWO, 8000, "tcp"): "",
         (node.far, TWO, 8000, "tcp"): FAR,
         (node.out, ONE, 8000, "udp"): "",
         (node.far, ONE, 8000, "udp"): "",
-        # A port of the host shows the host's address, but it is not the host that calls.
+        # A node port masquerades to the host's address, but the client is not the host.
         (node.out, node.door, NODE_PORT + 1, "tcp"): "",
         (node.out, node.door, NODE_PORT + 2, "tcp"): "",
         (node.out, node.door, NODE_PORT + 3, "tcp"): GATE,
@@ -144,19 +144,19 @@ def test_the_host_and_the_outside(node: PolicyWorld) -> None:
     assert node.answered(cases) == list(cases.values())
 
 
-def test_a_container_of_another_host_is_taken_for_none_here(node: PolicyWorld) -> None:
-    """Hosts that share a kernel, as those of kind do, find in a packet the tag that the other one has set."""
+def test_remote_container_is_not_mistaken_for_a_local_one_with_the_same_tag(node: PolicyWorld) -> None:
+    """If hosts share a kernel, as kind's nodes do, a packet still carries the tag that the other host has set."""
     two = node.containers[TWO]
     calls = [(two, node.front, NODE_PORT + number, "tcp") for number in (1, 3)]
-    # Its tag on B is that of ONE on A. But ONE does not call itself here, nor does it call THREE.
+    # TWO's tag on B equals ONE's tag on A. The connections must not count as ONE's, to itself or to THREE.
     node.enforce({ONE: (7, 0), THREE: (8, 0)}, rule(8, 1))
     assert node.answered(calls) == ["", ""]
-    # What ONE may not call, others may.
+    # ONE's egress policy must not apply to other clients.
     node.enforce({ONE: (0, 7)})
     assert node.answered(calls) == [GATE, GATE]
 
 
-def test_what_leaves_through_the_host_needs_leave(node: PolicyWorld) -> None:
+def test_egress_policy_applies_to_traffic_routed_through_the_host(node: PolicyWorld) -> None:
     allowed = EgressRule(True, "198.18.3.0/24", TCP, 8000, 8000)
     node.enforce({ONE: (0, 9)}, rule(9, 2), outside={9: (allowed,)})
     one = node.containers[ONE]
@@ -167,7 +167,7 @@ def test_what_leaves_through_the_host_needs_leave(node: PolicyWorld) -> None:
         (one, FAR, 8000, "udp"): "",
         (one, *node.service(FAR), "udp"): "",
         (one, node.client, 8000, "tcp"): "",
-        # Answers, and this host, need none.
+        # Replies and connections to the local host need no rule.
         (node.out, ONE, 8000, "tcp"): node.client,
         (node.out, ONE, 8000, "udp"): node.client,
         (one, GATE, 8000, "tcp"): ONE,
@@ -186,7 +186,7 @@ def test_what_leaves_through_the_host_needs_leave(node: PolicyWorld) -> None:
     assert node.answered(calls[:2]) == [ONE, ONE]
 
 
-def test_a_deleted_routing_rule_is_told_of_and_repaired(node: PolicyWorld) -> None:
+def test_deleted_routing_rule_is_detected_and_repaired(node: PolicyWorld) -> None:
     node.enforce({ONE: (0, 9)}, rule(9, 2))
     monitor = node.a.run(Monitor)
     assert node.a.sh("ip", "rule", "add", "pref", "51", "blackhole").returncode == 0
@@ -201,9 +201,9 @@ def test_a_deleted_routing_rule_is_told_of_and_repaired(node: PolicyWorld) -> No
     assert node.a.run(egress_policy.has_routing_rule)
 
 
-def test_ports_ranges_fragments_and_pings(world: PolicyWorld) -> None:
+def test_policies_handle_port_ranges_fragments_and_icmp(world: PolicyWorld) -> None:
     one = world.containers[ONE]
-    # Ports 8000 to 8001 of UDP, for everybody.
+    # Allow UDP ports 8000 to 8001 from any source.
     world.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 0, UDP, 8000, 15))
     targets = [form(each) for each in (TWO, THREE) for form in (str, six)]
     assert (
@@ -212,16 +212,16 @@ def test_ports_ranges_fragments_and_pings(world: PolicyWorld) -> None:
     )
     assert at_once(lambda each=each: world.send_big(one, each, BIG) for each in targets) == [BIG] * 4
     assert at_once(lambda each=each: world.pings(one, each) for each in targets) == [False] * 4
-    # Who is selected pings others, and hears that nobody listens.
+    # A selected container can ping others, and receives ICMP port unreachable.
     two = world.containers[TWO]
     assert at_once(lambda each=each: world.pings(two, each) for each in (ONE, six(ONE))) == [True] * 2
     assert at_once(lambda each=each: world.is_refused(two, each) for each in (ONE, six(ONE))) == [True] * 2
-    # Without ports, a rule covers everything.
+    # A rule without ports allows all protocols.
     world.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 1))
     assert at_once(lambda each=each: world.pings(one, each) for each in targets) == [True] * 4
 
 
-def test_connections_follow_a_change(world: PolicyWorld) -> None:
+def test_policy_change_applies_to_established_connections(world: PolicyWorld) -> None:
     one = world.containers[ONE]
     world.enforce({})
     kept, cut = world.open(one, TWO, 8000), world.open(one, THREE, 8000)
@@ -230,7 +230,7 @@ def test_connections_follow_a_change(world: PolicyWorld) -> None:
     assert at_once(lambda call=call: is_answered(call) for call in calls) == [True] * 3
     world.enforce({TWO: (8, 0), THREE: (7, 0)}, rule(8, 1, TCP, 8000, 16))
     assert at_once(lambda call=call: is_answered(call) for call in calls) == [True, False, False]
-    # The called one does not open them again by what it still sends.
+    # Packets that the server still sends must not reopen the connections.
     assert at_once(lambda call=call: is_answered(call) for call in calls) == [True, False, False]
     world.enforce({})
     assert is_answered(udp)
@@ -238,7 +238,7 @@ def test_connections_follow_a_change(world: PolicyWorld) -> None:
         call.close()
 
 
-def test_connections_older_than_the_first_policy_follow_it_too(world: PolicyWorld) -> None:
+def test_first_policy_applies_to_connections_established_before_it(world: PolicyWorld) -> None:
     world.lift()
     calls = [world.open(world.containers[ONE], each, 8000) for each in (TWO, THREE)]
     assert at_once(lambda call=call: is_answered(call) for call in calls) == [True] * 2
@@ -257,7 +257,7 @@ def test_broadcasts_obey_policies_too(world: PolicyWorld) -> None:
     assert world.broadcast_from(ONE) == {TWO: True, THREE: True}
 
 
-def test_nobody_speaks_in_the_name_of_others(world: PolicyWorld) -> None:
+def test_spoofed_source_addresses_are_dropped_and_counted(world: PolicyWorld) -> None:
     world.enforce({TWO: (8, 0)}, rule(8, 1))
     assert world.pings(world.containers[ONE], TWO)
     three = world.containers[THREE]
@@ -268,7 +268,7 @@ def test_nobody_speaks_in_the_name_of_others(world: PolicyWorld) -> None:
     assert world.a.run(world.a.driver.drops)["forged"] >= 2
 
 
-def test_drops_are_told_with_both_ends(world: PolicyWorld) -> None:
+def test_policy_drops_are_reported_with_source_and_destination(world: PolicyWorld) -> None:
     world.enforce({ONE: (0, 9), THREE: (7, 0)}, rule(9, 3, UDP))
     one, two = world.containers[ONE], world.containers[TWO]
     calls = [
@@ -295,7 +295,9 @@ def test_drops_are_told_with_both_ends(world: PolicyWorld) -> None:
     assert world.a.run(world.a.driver.drops)["policy"] >= 3
 
 
-def test_upgrades_lose_nothing_and_let_nothing_through(world: PolicyWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upgrade_loses_no_allowed_packets_and_passes_no_denied_ones(
+    world: PolicyWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
     world.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 1))
     allowed = [Pings(world.containers[ONE].path, target) for target in (TWO, THREE)]
     denied = [Pings(world.containers[one].path, target) for one, target in ((THREE, TWO), (TWO, THREE))]
@@ -311,7 +313,7 @@ def test_upgrades_lose_nothing_and_let_nothing_through(world: PolicyWorld, monke
     assert min(flow.sent for flow in allowed) > SENT_MIN
 
 
-def test_policies_stay_when_the_overlay_port_is_lost_without_an_agent(world: PolicyWorld) -> None:
+def test_policies_survive_loss_of_the_vxlan_device_and_an_agent_restart(world: PolicyWorld) -> None:
     world.enforce({THREE: (7, 0)})
     routes = [item for item in world.a.observe() if isinstance(item, NextHop | BroadcastTree)]
     flow = Pings(world.containers[ONE].path, THREE)
@@ -324,7 +326,7 @@ def test_policies_stay_when_the_overlay_port_is_lost_without_an_agent(world: Pol
     assert world.port(THREE, 7) in world.a.observe()
 
 
-def test_a_new_container_receives_nothing_before_its_policies(world: PolicyWorld) -> None:
+def test_new_container_receives_nothing_before_its_policy_applies(world: PolicyWorld) -> None:
     world.enforce({})
     container = Namespace()
     world.a.containers.append(container)
@@ -346,13 +348,13 @@ def test_a_new_container_receives_nothing_before_its_policies(world: PolicyWorld
 
 
 def received_pings(place: Namespace) -> int:
-    """Return how many pings somebody got, answered or not."""
+    """Return how many echo requests a namespace has received, whether or not it replied."""
     lines = [line.split() for line in place.sh("cat", "/proc/net/snmp").stdout.splitlines() if line.startswith("Icmp:")]
     return int(dict(zip(*lines, strict=True))["InEchos"])
 
 
 def another_version(count: int, read: Callable[[], elf.Object]) -> elf.Object:
-    """Return programs that do the same, and begin with some instructions more."""
+    """Return equivalent eBPF programs that start with `count` extra instructions."""
     known = read()
     programs = tuple(
         replace(
@@ -365,7 +367,7 @@ def another_version(count: int, read: Callable[[], elf.Object]) -> elf.Object:
     return replace(known, programs=programs)
 
 
-def test_a_full_table_says_so_and_keeps_what_it_holds(world: PolicyWorld) -> None:
+def test_full_policy_map_is_reported_and_existing_policies_stay(world: PolicyWorld) -> None:
     world.enforce({THREE: (7, 0)})
     blocks = tuple(BlockClass(f"10.{high}.{low}.0/24", ClassId(5)) for high in range(100, 165) for low in range(256))
     result = world.a.execute(Verb.CHANGE, PolicyChange(blocks, ()))
@@ -375,7 +377,7 @@ def test_a_full_table_says_so_and_keeps_what_it_holds(world: PolicyWorld) -> Non
     world.do(world.a, PolicyChange((), blocks))
 
 
-def test_the_next_agent_finds_what_the_last_one_wrote(world: PolicyWorld) -> None:
+def test_restarted_agent_reads_back_the_policy_maps(world: PolicyWorld) -> None:
     entries = (
         rule(8, 1, TCP, 8000, 13),
         rule(8, 0),

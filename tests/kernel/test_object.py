@@ -14,13 +14,13 @@ BUILD = Path(elf.__file__).parent / "build.sh"
 
 
 @pytest.mark.skipif(shutil.which("clang") is None, reason="clang is not installed: the object is not compared")
-def test_the_object_is_built_from_the_source(tmp_path: Path) -> None:
+def test_ebpf_object_matches_a_fresh_build_of_the_source(tmp_path: Path) -> None:
     fresh = tmp_path / "fresh.o"
     subprocess.run([str(BUILD), str(fresh)], check=True)
     assert elf.read(fresh) == elf.read()
 
 
-def test_damage_is_told_apart_from_programs(tmp_path: Path) -> None:
+def test_truncated_ebpf_object_is_rejected(tmp_path: Path) -> None:
     whole = elf.OBJECT.read_bytes()
     for size in (0, 5, 64, len(whole) // 2, len(whole) - 1):
         broken = tmp_path / "broken.o"

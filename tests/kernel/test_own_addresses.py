@@ -26,7 +26,7 @@ def host() -> Iterator[Host]:
 
 
 def wanted(host: Host) -> tuple[KernelObject, ...]:
-    """Return the objects of a host whose container has no route for multicast."""
+    """Return the kernel objects of a host whose container has no multicast route."""
     return (*devices(1), *endpoint(host.containers[0], 1, "10.32.0.1/12")[:-1])
 
 
@@ -35,7 +35,7 @@ def to_do(host: Host) -> tuple[Op, ...]:
 
 
 @pytest.mark.parametrize("cidr", ["10.32.0.9/12", "192.0.2.9/32", "fd00::9/64"])
-def test_an_address_is_removed_only_if_we_have_added_it(host: Host, cidr: str) -> None:
+def test_address_is_removed_only_if_the_agent_added_it(host: Host, cidr: str) -> None:
     (inside,) = host.containers
     address = ContainerAddress(inside.name, "ethwe", inside.path, cidr)
     host.create(address)
@@ -47,7 +47,7 @@ def test_an_address_is_removed_only_if_we_have_added_it(host: Host, cidr: str) -
     assert to_do(host) == ()
 
 
-def test_an_interface_of_an_older_version_gets_its_list_in_place(host: Host) -> None:
+def test_interface_from_an_older_version_gets_its_address_list_in_place(host: Host) -> None:
     (inside,) = host.containers
     sh("ip", "-n", inside.name, "link", "set", "ethwe", "alias", "")
     (op,) = to_do(host)
@@ -56,7 +56,7 @@ def test_an_interface_of_an_older_version_gets_its_list_in_place(host: Host) -> 
     assert to_do(host) == ()
 
 
-def test_more_addresses_than_the_list_holds_are_all_ours(host: Host) -> None:
+def test_all_addresses_count_as_managed_if_the_address_list_overflows(host: Host) -> None:
     (inside,) = host.containers
     host.create(*(ContainerAddress(inside.name, "ethwe", inside.path, f"10.33.0.{last}/12") for last in range(60)))
     assert len(to_do(host)) == 60

@@ -34,7 +34,7 @@ RING: Edges = ((0, 1), (1, 2), (2, 3), (0, 3))
 NOBODY = "02:00:00:00:77:77"
 MULTICAST = "01:00:5e:01:02:03"
 LLDP, GVRP = "01:80:c2:00:00:0e", "01:80:c2:00:00:21"
-"""Between switches: the bridge keeps the first, our programs both."""
+"""Link-local multicast between switches. The bridge filters the first, and the eBPF programs filter both."""
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +60,7 @@ def twins(request: pytest.FixtureRequest, made: Twins) -> Twins:
     return made
 
 
-def test_all_reach_all_and_a_broadcast_arrives_exactly_once_everywhere(twins: Twins) -> None:
+def test_unicast_and_broadcast_reach_each_receiver_exactly_once(twins: Twins) -> None:
     pairs = twins.pairs()
     for host, pair in pairs:
         others = {(other, (item.container, item.ifname)): item for other, item in pairs if item is not pair}
@@ -70,7 +70,7 @@ def test_all_reach_all_and_a_broadcast_arrives_exactly_once_everywhere(twins: Tw
             assert twins.send(host, pair, item.mac).copies == {where: 1}
 
 
-def test_who_is_not_known_is_looked_for_everywhere(twins: Twins) -> None:
+def test_unknown_unicast_is_flooded_and_link_local_multicast_stays_local(twins: Twins) -> None:
     host, pair = twins.pairs()[0]
     assert twins.send(host, pair, NOBODY).copies == {}
     assert twins.send(host, pair, LLDP).copies == {}
@@ -80,7 +80,7 @@ def test_who_is_not_known_is_looked_for_everywhere(twins: Twins) -> None:
     assert twins.send(host, None, NOBODY).arrivals == {1: 1, 2: 1, 3: 1}
 
 
-def test_a_directed_arp_request_reaches_the_holder_only_and_everybody_when_it_is_repeated(twins: Twins) -> None:
+def test_directed_arp_request_goes_to_the_holder_and_is_flooded_on_retry(twins: Twins) -> None:
     (_, asker), (_, beside), *_, (far, holder) = twins.pairs()
     own, near, wanted = (f"10.32.200.{number}" for number in (1, 2, 3))
 
@@ -102,7 +102,7 @@ def test_a_directed_arp_request_reaches_the_holder_only_and_everybody_when_it_is
         assert [hosts_asked(near), hosts_asked(near)] == [[], [1, 2, 3]]
 
 
-def test_a_missing_hop_or_tree_stops_one_direction_only(twins: Twins) -> None:
+def test_missing_next_hops_and_trees_drop_frames_as_in_the_model(twins: Twins) -> None:
     pairs = twins.pairs()
     for item in twins.fakes[0].observe():
         if isinstance(item, NextHop | BroadcastTree):
@@ -115,7 +115,7 @@ def test_a_missing_hop_or_tree_stops_one_direction_only(twins: Twins) -> None:
         twins.send(other, item, EVERYBODY)
 
 
-def test_an_endpoint_that_is_down_or_taken_apart_gets_no_more_than_the_model_says(twins: Twins) -> None:
+def test_down_or_unbridged_interface_drops_frames_as_in_the_model(twins: Twins) -> None:
     pairs = twins.pairs()
     host, pair = pairs[-1]
     twins.execute(host, Op(Verb.REMOVE, ContainerLinkUp(pair.container, pair.ifname, pair.netns)))
@@ -131,7 +131,7 @@ def test_an_endpoint_that_is_down_or_taken_apart_gets_no_more_than_the_model_say
     assert twins.send(host, pair, EVERYBODY).copies == {}
 
 
-def test_what_comes_back_to_its_source_ends_there(twins: Twins) -> None:
+def test_broadcast_that_loops_back_to_its_source_is_dropped(twins: Twins) -> None:
     host, pair = twins.pairs()[0]
     there, back = twins.addresses[0, 1], twins.addresses[1, 0]
     one, two = ShortId(1), ShortId(2)
@@ -141,7 +141,7 @@ def test_what_comes_back_to_its_source_ends_there(twins: Twins) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_whatever_the_tables_say_both_do_the_same(made: Twins, seed: int) -> None:
+def test_kernel_and_model_agree_on_randomly_changed_forwarding_tables(made: Twins, seed: int) -> None:
     entropy = random.Random(seed)
     edges = entropy.choice((LINE, TRIANGLE, RING))
     made.settle(edges, tuple(edge for edge in edges if entropy.random() < 0.5))
@@ -155,7 +155,7 @@ def test_whatever_the_tables_say_both_do_the_same(made: Twins, seed: int) -> Non
 
 
 def disturb(twins: Twins, entropy: random.Random) -> None:
-    """Change one thing on one host."""
+    """Make one random change on one host."""
     host = entropy.randrange(HOSTS)
     number, via = (ShortId(entropy.randint(1, HOSTS + 1)) for _ in range(2))
     neighbours = {other: address for (one, other), address in twins.addresses.items() if one == host}
@@ -184,7 +184,7 @@ def disturb(twins: Twins, entropy: random.Random) -> None:
 
 
 def meddle(twins: Twins, entropy: random.Random, host: int, pair: ContainerVeth) -> None:
-    """Do something to an endpoint or a device."""
+    """Apply a random fault or repair to a container interface or the VXLAN device."""
     up = ContainerLinkUp(pair.container, pair.ifname, pair.netns)
     port = next((item for item in twins.fakes[host].observe() if isinstance(item, VxlanPort)), None)
     draw = entropy.randrange(6)

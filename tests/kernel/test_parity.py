@@ -69,7 +69,7 @@ def weave(lab: Lab, *words: str) -> tuple[int, str, str]:
 
 
 def ask(lab: Lab, *requests: tuple[str, str, str, str]) -> list[tuple[int, str]]:
-    """Return status and text of each answer to (where, method, path, body)."""
+    """Send (where, method, path, body) requests, and return the status and body of each response."""
     command = lab.command("A", "python3", "-c", ASK)
     done = subprocess.run(command, input=json.dumps(requests), capture_output=True, text=True, timeout=TIMEOUT_S)
     assert done.returncode == 0, done.stderr
@@ -80,7 +80,7 @@ def socket_of(lab: Lab) -> str:
     return str(lab_kernel.directory(NAME, "A") / "run" / "control.sock")
 
 
-def test_attach_speaks_as_ever_and_warns_on_the_side(lab: Lab) -> None:
+def test_attach_and_ps_print_weave_nets_output_and_warn_on_stderr(lab: Lab) -> None:
     path = str(lab.namespace("A", "a1").path)
     status, address, err = weave(lab, "attach", "net:10.33.0.0/16", "ip:10.2.1.1/24", "--no-multicast-route", path)
     assert (status, err) == (0, "")
@@ -103,7 +103,7 @@ def test_attach_speaks_as_ever_and_warns_on_the_side(lab: Lab) -> None:
     )
 
 
-def test_paths_that_read_are_open_on_the_host_and_the_others_say_where_to_go(lab: Lab) -> None:
+def test_http_port_serves_reads_and_refers_writes_to_the_unix_socket(lab: Lab) -> None:
     requests, words = [], []
     for line in PARITY.read_text().partition("\n## HTTP\n")[2].splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]
@@ -119,7 +119,7 @@ def test_paths_that_read_are_open_on_the_host_and_the_others_say_where_to_go(lab
             assert (status, "curl --unix-socket" in text) == (403, True), (request, text)
 
 
-def test_answers_have_weave_net_s_codes_and_bodies(lab: Lab) -> None:
+def test_http_responses_have_weave_nets_status_codes_and_bodies(lab: Lab) -> None:
     control = socket_of(lab)
     found = ask(
         lab,
@@ -166,7 +166,7 @@ def test_answers_have_weave_net_s_codes_and_bodies(lab: Lab) -> None:
     assert found[21:] == [(200, "10.32.0.0/12"), (400, "error: must supply one format parameter\n")]
 
 
-def test_status_and_metrics_have_doors_of_their_own(lab: Lab) -> None:
+def test_status_and_metrics_ports_serve_only_their_own_paths(lab: Lab) -> None:
     paths = ((STATUS, "/status"), (STATUS, "/report"), (STATUS, "/metrics"), (METRICS, "/metrics"), (HTTP, "/metrics"))
     closed = ((STATUS, "/domain"), (STATUS, "/ip"), (METRICS, "/status"))
     found = ask(lab, *((where, "GET", path, "") for where, path in (*paths, *closed)))
@@ -175,7 +175,7 @@ def test_status_and_metrics_have_doors_of_their_own(lab: Lab) -> None:
     assert weave(lab, "report", "-f", "{{.Ready}} {{.VersionCheck.Enabled}}") == (0, "true false", "")
 
 
-def test_bridges_are_joined_by_a_cable(lab: Lab) -> None:
+def test_attach_bridge_connects_docker0_to_the_weave_bridge(lab: Lab) -> None:
     assert weave(lab, "bridge-type") == (0, "bridged_fastdp\n", "")
     status, out, err = weave(lab, "docker-bridge-ip")
     assert (status, out) == (1, "")
@@ -196,7 +196,7 @@ def test_bridges_are_joined_by_a_cable(lab: Lab) -> None:
     assert "at most 7 characters" in weave(lab, "attach-bridge", "longname")[2]
 
 
-def test_the_end(lab: Lab) -> None:
+def test_reset_removes_weave_devices_and_later_commands_report_that(lab: Lab) -> None:
     assert weave(lab, "setup")[:2] == (0, "")
     assert "vethwebl" in lab.run("A", "ip", "-br", "link").stdout
     assert weave(lab, "reset") == (0, "", "")

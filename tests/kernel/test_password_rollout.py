@@ -20,13 +20,13 @@ from tests.support.timeouts import SLOW_TIMEOUT_S
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 TWO = lab_file(f"wnpr{os.getpid()}", "AB", launch=("--no-dns",), containers=("A.a", "B.b"))
 CHANGES = (("none", "first"), ("first", "second"), ("second", "none"))
-"""`make test` makes the first one, `make test-passwords` all."""
+"""`make test` runs only the first change; `make test-passwords` runs all."""
 OWN_CLOCK = """
 import os, time
 real = time.time_ns
 time.time_ns = lambda: real() + 3_600_000_000_000 * os.path.exists(__file__ + ".jumped")
 """
-"""A `sitecustomize.py` for agents. Namespaces have no wall clock of their own, and the machine's must stay."""
+"""A `sitecustomize.py` that fakes a clock jump in agents. Namespaces share the wall clock, which must not change."""
 
 
 @pytest.fixture
@@ -70,11 +70,11 @@ def jump(lab: Lab, clock: Path) -> None:
     before = addresses()
     Path(f"{clock}.jumped").touch()
     eventually(lambda: len(now := addresses()) == 2 and now != before)
-    # The new tunnel takes over meanwhile.
+    # Allow time for the new tunnel to take over.
     time.sleep(3)
 
 
-def test_no_packet_is_lost(lab: Lab, tmp_path: Path) -> None:
+def test_password_rollout_and_key_rotation_lose_no_packets(lab: Lab, tmp_path: Path) -> None:
     clock = tmp_path / "sitecustomize.py"
     clock.write_text(OWN_CLOCK)
     address = re.findall(r"inet ([\d.]+)/", said(lab, "B.b", "ip", "-4", "addr", "show", "ethwe"))[0]

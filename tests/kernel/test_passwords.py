@@ -53,14 +53,14 @@ def weave(lab: Lab, host: str, *words: str) -> str:
     return done.stdout
 
 
-def test_those_with_the_password_come_together_and_say_so(lab: Lab) -> None:
+def test_peers_with_the_same_password_connect_and_report_encryption(lab: Lab) -> None:
     for host in "AB":
         eventually(lambda host=host: "established" in weave(lab, host, "status", "connections"))  # type: ignore[misc]
         assert "Encryption: enabled" in weave(lab, host, "status")
     assert "Encryption: disabled" in weave(lab, "D", "status")
 
 
-def test_the_others_are_refused_and_both_sides_can_see_why(lab: Lab) -> None:
+def test_wrong_or_missing_password_is_refused_and_reported_on_both_sides(lab: Lab) -> None:
     words = {
         "C": "authentication failed: the peer rejected this host's password",
         "D": "no password specified, but peer requested an encrypted connection",
@@ -73,7 +73,7 @@ def test_the_others_are_refused_and_both_sides_can_see_why(lab: Lab) -> None:
     eventually(lambda: weave(lab, "A", "status", "connections").count("established") == 1)
 
 
-def test_the_password_is_in_no_title_environment_log_report_or_file(lab: Lab, directory: Path) -> None:
+def test_password_leaks_into_no_cmdline_environment_log_report_or_file(lab: Lab, directory: Path) -> None:
     secrets = [PASSWORD.encode(), OTHER.encode()]
     for host in "ABC":
         runtime = lab_kernel.directory(NAME, host) / "run"
@@ -85,10 +85,10 @@ def test_the_password_is_in_no_title_environment_log_report_or_file(lab: Lab, di
             try:
                 found = (process / name).read_bytes()
             except OSError:
-                # It has ended meanwhile, or is the kernel's.
+                # The process has exited in the meantime, or is a kernel thread.
                 continue
             assert not any(secret in found for secret in secrets), (process, name)
-    # The recording is read while it is written.
+    # The agent is still writing the recording while it is read.
     files = [path for host in "ABC" for path in lab_kernel.directory(NAME, host).rglob("*") if path.is_file()]
     files.append(directory / "A")
     assert any(path.name == "weave.log" for path in files)
@@ -98,6 +98,6 @@ def test_the_password_is_in_no_title_environment_log_report_or_file(lab: Lab, di
         assert PASSWORD not in weave(lab, "A", *words)
 
 
-def test_an_agent_with_a_password_is_reset_without_it(lab: Lab) -> None:
+def test_reset_does_not_need_the_password(lab: Lab) -> None:
     weave(lab, "C", "reset", "--force")
     assert "weave" not in lab.run("C", "ip", "-brief", "link").stdout

@@ -32,7 +32,7 @@ def netns() -> Iterator[str]:
     subprocess.run(("ip", "netns", "delete", name), check=True)
 
 
-def test_ports_are_found_by_the_next_agent_and_come_back_after_a_flush(netns: str) -> None:
+def test_published_ports_are_read_back_and_restored_after_a_flush(netns: str) -> None:
     def changes() -> None:
         table = PortsTable("weave")
         assert table.observe() == ()

@@ -55,7 +55,7 @@ def replayed(file: Path) -> tuple[list[Step], Replay]:
     return steps, replay
 
 
-def test_a_life_is_recorded_and_replays_to_the_same_decisions(lab: Lab, directory: Path) -> None:
+def test_recording_of_an_agent_run_replays_to_the_same_decisions(lab: Lab, directory: Path) -> None:
     weave(lab, "connect", lab.address("B", "A"))
     eventually(lambda: "established" in weave(lab, "status", "connections"))
     path = str(lab.namespace("A", "a1").path)
@@ -77,7 +77,7 @@ def test_a_life_is_recorded_and_replays_to_the_same_decisions(lab: Lab, director
     assert f"identical: {len(steps)} events in " in out.getvalue()
 
 
-def test_what_a_killed_agent_lived_through_replays_to_the_last_whole_record(lab: Lab, directory: Path) -> None:
+def test_recording_of_a_killed_agent_replays_to_the_last_complete_record(lab: Lab, directory: Path) -> None:
     weave(lab, "stop")
     lab.launch("A")
     weave(lab, "connect", lab.address("B", "A"))

@@ -33,17 +33,17 @@ from tests.unit.core.policy.test_recorded_cases import RECORDED, follow
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 CASES = (*RECORDED["cases"][::15], *RECORDED["cases"][171:178:3])
-"""A selection, with some that change policies and labels."""
+"""A sample of the scenarios, including some that change policies and labels."""
 LOCAL_EXPERIMENT = 0x88B5 + 1
-"""An Ethernet type that nobody uses (IEEE 802)."""
+"""An IEEE 802 experimental EtherType that nothing else uses."""
 HEADER_SIZE = 14
 TIMEOUT_S, QUIET_S = 10.0, 0.05
-"""How long allowed frames may take, and how long is listened for others after the last of them."""
+"""The time limit for allowed frames, and how long to listen for denied ones after the last frame."""
 SO_RCVBUFFORCE = 33
 
 
 class Pod:
-    """A container that speaks raw frames; its kernel has no address, and so answers nothing."""
+    """A container that sends and captures raw frames. It has no IP address, so its kernel never responds."""
 
     def __init__(self, host: Host, number: int) -> None:
         self.host, self.number, self.place = host, number, Namespace()
@@ -58,7 +58,7 @@ class Pod:
         self.packed_mac = bytes.fromhex(self.mac.replace(":", ""))
 
     def announce(self) -> None:
-        """Let all hosts learn where this MAC address is."""
+        """Send a broadcast, so that all hosts learn this MAC address."""
         self.ear.send(b"\xff" * 6 + self.packed_mac + struct.pack("!H", LOCAL_EXPERIMENT) + bytes(46))
 
     def heard(self) -> Iterator[int]:
@@ -81,7 +81,7 @@ def _ear() -> socket.socket:
 
 
 def first_packet(source: str, target: str, protocol: int, port: int, number: int) -> bytes:
-    """Return what opens a connection: a SYN, a datagram, or an INIT."""
+    """Return the first packet of a connection: a TCP SYN, a UDP datagram or an SCTP INIT."""
     ports = struct.pack("!HH", 20_000 + number, port)
     body = ports + {6: struct.pack("!IIBBHHH", 1, 0, 0x50, 2, 1000, 0, 0), 17: struct.pack("!HH", 8, 0)}.get(
         protocol, bytes(28)
@@ -111,7 +111,7 @@ def change(host: Host, item: KernelObject) -> None:
     assert host.execute(Verb.CHANGE, item) in (Done(), Unchanged()), item
 
 
-def test_frames_reach_whom_they_should(hosts: tuple[Host, Host]) -> None:
+def test_kernel_delivers_exactly_the_packets_that_recorded_policies_allow(hosts: tuple[Host, Host]) -> None:
     pods: dict[str, Pod] = {}
     tables = Tables()
     for case in CASES:
@@ -135,7 +135,7 @@ def test_frames_reach_whom_they_should(hosts: tuple[Host, Host]) -> None:
 
 
 def send(pods: dict[str, Pod], addresses: dict[str, str], expected: dict[int, Any], allowed: set[int]) -> set[int]:
-    """Open a connection for each expectation; return which of them have arrived."""
+    """Send the first packet of each expected connection, and return the numbers of those that arrived."""
     for number, (source, target, protocol, port, *_) in expected.items():
         sender, receiver = (pods[addresses[name]] for name in (source, target))
         packet = first_packet(addresses[source], addresses[target], PROTOCOLS[protocol], port, number)

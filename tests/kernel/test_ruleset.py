@@ -18,7 +18,7 @@ SET = "{ type ipv4_addr; }"
 
 
 class Place:
-    """A namespace with a table `ours`, of which one thread remembers what is in it."""
+    """A namespace with an nftables table `ours`, whose content one thread caches."""
 
     def __init__(self) -> None:
         self.inside = Namespace()
@@ -47,7 +47,7 @@ def place() -> Iterator[Place]:
     made.inside.remove()
 
 
-def test_it_is_read_again_only_when_somebody_has_changed_it(place: Place) -> None:
+def test_cache_is_reread_only_after_its_table_has_changed(place: Place) -> None:
     assert place.recall() == place.recall() == ()
     place.do("add element inet theirs s { 10.0.0.1 }")
     assert place.recall() == ()
@@ -59,7 +59,7 @@ def test_it_is_read_again_only_when_somebody_has_changed_it(place: Place) -> Non
     assert place.recall() == ()
 
 
-def test_of_iptables_only_the_chain_counts_that_may_drop_all(place: Place) -> None:
+def test_iptables_forward_chain_invalidates_the_cache_but_docker_rules_do_not(place: Place) -> None:
     place.recall()
     for count, words in enumerate(("-N DOCKER", "-A FORWARD -j DOCKER", "-P FORWARD DROP", "-F FORWARD"), 1):
         assert place.inside.sh("iptables-nft", *words.split()).returncode == 0
@@ -70,7 +70,7 @@ def test_of_iptables_only_the_chain_counts_that_may_drop_all(place: Place) -> No
         assert place.reads == count, "a rule in a chain of Docker's"
 
 
-def test_more_news_than_can_be_kept_makes_it_read_again(place: Place) -> None:
+def test_notification_overflow_invalidates_the_cache(place: Place) -> None:
     place.recall()
     many = ", ".join(f"10.{number >> 8}.{number & 255}.1" for number in range(20_000))
     place.inside.run(lambda: nftables.run("-f", "-", script=f"add element inet theirs s {{ {many} }}\n"))
@@ -78,7 +78,7 @@ def test_more_news_than_can_be_kept_makes_it_read_again(place: Place) -> None:
     assert place.recall() == ("10.0.0.1",)
 
 
-def test_what_we_have_made_of_it_is_believed_if_nobody_else_has_done_anything(place: Place) -> None:
+def test_own_write_updates_the_cache_unless_there_was_another_change(place: Place) -> None:
     def replace(address: str, meanwhile: str = "") -> None:
         place.recall()
         if meanwhile:
@@ -94,7 +94,7 @@ def test_what_we_have_made_of_it_is_believed_if_nobody_else_has_done_anything(pl
     assert place.reads == 2, "it might have been different"
 
 
-def test_while_others_work_on_it_what_is_remembered_is_what_is_there(place: Place) -> None:
+def test_cache_matches_the_kernel_after_concurrent_changes(place: Place) -> None:
     entropy = random.Random(7)
 
     def change(number: int) -> None:
@@ -107,7 +107,7 @@ def test_while_others_work_on_it_what_is_remembered_is_what_is_there(place: Plac
             working = other.submit(change, number)
             place.recall()
             if number % 2:
-                # Also looks in the middle of a change must not be believed after it.
+                # A value that was read during a change must not be trusted after it either.
                 place.recall()
             working.result()
             assert place.recall() == place.inside.run(place.read)

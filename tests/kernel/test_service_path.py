@@ -16,7 +16,7 @@ from tests.kernel.services_world import GATE, GATE_SIX, World, half_open, said
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
 CONNECTIONS = 60
-"""Of so many, an endpoint of three gets none once in ten thousand million runs."""
+"""With this many connections, one of three endpoints gets none in about one of ten billion runs."""
 
 
 @pytest.fixture(scope="module")
@@ -45,14 +45,14 @@ def to(*addresses: str) -> tuple[tuple[str, int], ...]:
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
-def test_who_is_outside_reaches_all_endpoints_by_one_port(world: World, protocol: str) -> None:
+def test_external_connections_are_balanced_over_all_endpoints(world: World, protocol: str) -> None:
     assert world.ask(world.out, world.door, 80, protocol) == ("", "")
     world.lead(Listener(protocol, "", 80, to(ONE, TWO, THREE)))
     answers = Counter(world.ask(world.out, world.door, 80, protocol) for _ in range(CONNECTIONS))
     assert dict(answers).keys() == {(ONE, GATE), (TWO, GATE), (THREE, GATE)}
 
 
-def test_so_it_is_in_ipv6(world: World) -> None:
+def test_connections_are_balanced_over_the_endpoints_of_their_ip_family(world: World) -> None:
     world.a.sh("ip", "addr", "add", "fd00:8::1/64", "dev", "to8", "nodad")
     world.out.sh("ip", "addr", "add", "fd00:8::2/64", "dev", "to1", "nodad")
     world.lead(Listener("tcp", "", 80, to(THREE, "fd00:32::1", "fd00:32::2")))
@@ -61,21 +61,21 @@ def test_so_it_is_in_ipv6(world: World) -> None:
     assert world.ask(world.out, world.door, 80) == (THREE, GATE)
 
 
-def test_nothing_else_comes_in(world: World) -> None:
+def test_external_clients_reach_neither_containers_directly_nor_other_ports(world: World) -> None:
     world.lead(Listener("tcp", "", 80, to(ONE)))
     world.out.sh("ip", "route", "replace", "10.32.0.0/12", "via", world.door)
     assert world.ask(world.out, ONE, 8000) == ("", "")
     assert world.ask(world.out, world.door, 81) == ("", "")
 
 
-def test_the_host_itself_is_led_too(world: World) -> None:
+def test_connections_from_the_host_itself_are_forwarded(world: World) -> None:
     world.lead(Listener("tcp", "", 80, to(TWO)))
     assert world.ask(world.a, world.door, 80) == (TWO, GATE)
     assert world.ask(world.a, GATE, 80) == (TWO, GATE)
     assert world.ask(world.a, "127.0.0.1", 80) == world.ask(world.a, "127.0.1.1", 80) == (TWO, GATE)
 
 
-def test_programs_on_loopback_keep_their_callers_and_stay_hidden_from_containers(world: World) -> None:
+def test_loopback_servers_keep_their_port_and_are_hidden_from_containers(world: World) -> None:
     world.serve(world.a, "127.0.0.53", 53, "udp")
     world.lead(Listener("udp", "", 53, to(TWO), spares_loopback=True), Listener("udp", "", 54, to(ONE)))
     assert world.ask(world.a, "127.0.0.53", 53, "udp")[0] == "127.0.0.53"
@@ -96,7 +96,7 @@ def test_programs_on_loopback_keep_their_callers_and_stay_hidden_from_containers
     world.repair()
 
 
-def test_containers_are_led_to_each_other_and_to_themselves(world: World) -> None:
+def test_containers_reach_service_endpoints_including_themselves_by_hairpin(world: World) -> None:
     world.lead(Listener("tcp", "", 80, to(ONE)))
     filters = "net.bridge.bridge-nf-call-iptables"
     before = world.a.sh("sysctl", "-n", filters).stdout.strip()
@@ -108,7 +108,7 @@ def test_containers_are_led_to_each_other_and_to_themselves(world: World) -> Non
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
-def test_containers_reach_what_only_this_host_can(world: World, protocol: str) -> None:
+def test_imported_service_is_reachable_from_containers_but_not_from_outside(world: World, protocol: str) -> None:
     world.lead(Listener(protocol, GATE, 90, to(world.server)))
     for place in world.containers.values():
         assert world.ask(place, GATE, 90, protocol) == (world.server, world.back_door)
@@ -117,18 +117,18 @@ def test_containers_reach_what_only_this_host_can(world: World, protocol: str) -
         assert world.ask(world.out, address, 90, protocol) == ("", ""), "who is outside is not led there"
 
 
-def test_who_is_outside_reaches_what_only_this_host_can(world: World) -> None:
+def test_external_client_is_forwarded_to_an_external_endpoint(world: World) -> None:
     world.lead(Listener("tcp", "", 90, to(world.server)))
     assert world.ask(world.out, world.door, 90) == (world.server, world.back_door)
 
 
-def test_the_port_of_one_address_comes_before_that_of_all(world: World) -> None:
+def test_listener_on_a_specific_address_takes_precedence_over_a_wildcard(world: World) -> None:
     world.lead(Listener("tcp", "", 80, to(ONE)), Listener("tcp", GATE, 80, to(THREE)))
     assert world.ask(world.containers[TWO], GATE, 80)[0] == THREE
     assert world.ask(world.out, world.door, 80)[0] == ONE
 
 
-def test_live_connections_keep_their_endpoint_and_new_ones_go_where_they_are_led_now(world: World) -> None:
+def test_endpoint_change_affects_new_tcp_connections_but_not_established_ones(world: World) -> None:
     world.lead(Listener("tcp", "", 80, to(ONE)))
     with world.open(world.out, world.door, 80) as talk:
         assert said(talk) == (ONE, GATE)
@@ -140,7 +140,7 @@ def test_live_connections_keep_their_endpoint_and_new_ones_go_where_they_are_led
         assert world.ask(world.out, world.door, 80) == ("", "")
 
 
-def test_what_has_no_end_follows_every_change(world: World) -> None:
+def test_udp_flows_are_redirected_when_their_endpoint_changes(world: World) -> None:
     with world.open(world.out, world.door, 80, "udp") as talk, world.open(world.out, world.door, 81, "udp") as other:
         for each in (talk, other):
             with pytest.raises(ConnectionRefusedError):
@@ -164,7 +164,7 @@ def test_what_has_no_end_follows_every_change(world: World) -> None:
 
 
 @pytest.mark.parametrize("backend", ["nft", "legacy"])
-def test_rules_of_docker_and_kubernetes_beside_it_do_no_harm_and_suffer_none(world: World, backend: str) -> None:
+def test_service_rules_coexist_with_docker_and_kubernetes_rules(world: World, backend: str) -> None:
     theirs = (
         f"-t nat -A PREROUTING -p tcp --dport 8080 -j DNAT --to {world.server}:8000",
         f"-t nat -A PREROUTING -p tcp --dport 8081 -j DNAT --to {world.server}:8000",
@@ -187,7 +187,7 @@ def test_rules_of_docker_and_kubernetes_beside_it_do_no_harm_and_suffer_none(wor
         assert world.ask(world.out, world.door, 8081) == (world.server, world.back_door)
 
 
-def test_a_container_of_docker_is_led_and_comes_in_by_no_other_way(world: World) -> None:
+def test_docker0_container_reaches_a_service_but_not_the_overlay_directly(world: World) -> None:
     world.lead(Listener("tcp", "", 80, to(TWO)))
     with world.docker_container() as place:
         assert world.ask(place, "172.17.0.1", 80) == (TWO, GATE)
@@ -210,7 +210,7 @@ def test_a_container_of_docker_is_led_and_comes_in_by_no_other_way(world: World)
         'add element inet weave-services ports4 { tcp . 99 . 3 comment "mine" : 10.32.0.1 . 80 }',
     ],
 )
-def test_what_somebody_takes_apart_is_seen_and_made_whole(world: World, damage: str) -> None:
+def test_damaged_service_table_is_detected_and_repaired(world: World, damage: str) -> None:
     world.lead(Listener("tcp", "", 80, to(ONE, TWO, THREE)))
     assert world.services in world.a.observe()
     assert world.a.sh("nft", damage).returncode == 0
@@ -220,7 +220,7 @@ def test_what_somebody_takes_apart_is_seen_and_made_whole(world: World, damage: 
     assert world.ask(world.out, world.door, 80)[1] == GATE
 
 
-def test_who_begins_ten_thousand_connections_and_ends_none_hurts_nobody(world: World) -> None:
+def test_ten_thousand_half_open_connections_do_not_disrupt_services(world: World) -> None:
     world.lead(Listener("tcp", "", 80, to(ONE)), Listener("tcp", "", 81, to(TWO)))
     with world.open(world.out, world.door, 81) as talk:
         world.a.sh("ip", "route", "add", "198.19.0.0/16", "via", world.client)

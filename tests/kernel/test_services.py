@@ -19,13 +19,13 @@ from tests.support.waiting import eventually_equal
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnv{os.getpid()}"
 DATABASE = "203.0.113.7"
-"""Of `far`, by either of its cables."""
+"""An address of `far` that is reachable over either of its links."""
 DEAF = "add table ip deaf; add chain ip deaf in { type filter hook input priority 0; policy drop; }"
-"""What lets a container answer nobody."""
+"""An nftables ruleset that drops all of a container's input."""
 DEAD_S = 3.0
-"""After this time nobody is led to an endpoint that has died, on a machine that has nothing else to do."""
+"""The time limit, on an idle machine, until no connection is forwarded to a dead endpoint."""
 PATIENCE = 3.0
-"""Of this machine, on which others work, too."""
+"""The factor by which time limits are extended, because the test machine is shared."""
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def made() -> Iterator[World]:
 
 @pytest.fixture
 def world(made: World) -> Iterator[World]:
-    """No services before, and nothing left of them after."""
+    """The lab without services. Afterwards, checks that the services have left nothing behind."""
     yield made
     for host in ("A", "D"):
         names = [line.split()[0] for line in made.weave(host, "service", "ls").splitlines()[1:] if line[0] != " "]
@@ -57,7 +57,7 @@ def tables(world: World, host: str) -> set[str]:
     return {word for word in world.run(host, "nft", "list", "tables").split() if word.startswith("weave")}
 
 
-def test_a_port_of_one_host_or_all_leads_to_containers_everywhere_that_answer(world: World) -> None:
+def test_exported_port_forwards_to_healthy_endpoints_on_any_host(world: World) -> None:
     doors = [world.lab.address(host, "out") for host in ("A", "B")]
     for host in ("B", "C"):
         world.weave(host, "dns-add", world.path(f"{host}.{host.lower()}1"), "-h", "web.weave.local")
@@ -86,7 +86,7 @@ def test_a_port_of_one_host_or_all_leads_to_containers_everywhere_that_answer(wo
         world.weave(host, "dns-remove", world.path(f"{host}.{host.lower()}1"))
 
 
-def test_what_some_hosts_can_reach_is_reached_through_those_that_still_can(world: World) -> None:
+def test_imported_service_fails_over_to_hosts_that_still_reach_it(world: World) -> None:
     with world.serve("far", 5432):
         world.weave("A", "service", "import", "db", f"{DATABASE}:5432", "--on", "B", "--on", "C")
         eventually_equal(lambda: len(world.weave("A", "dns-lookup", "db").split()), 2)
@@ -101,7 +101,7 @@ def test_what_some_hosts_can_reach_is_reached_through_those_that_still_can(world
         eventually_equal(lambda: world.weave("A", "dns-lookup", "db").split(), gates)
 
 
-def test_bound_anew_new_connections_go_elsewhere_and_old_ones_live_on(world: World) -> None:
+def test_bind_redirects_new_connections_and_keeps_established_ones(world: World) -> None:
     door = world.lab.address("A", "out")
     with world.serve("A.a1", 8000), world.serve("C.c1", 9000):
         world.weave("A", "service", "export", "web", "80", "--to", f"{world.path('A.a1')}:8000")
@@ -113,7 +113,7 @@ def test_bound_anew_new_connections_go_elsewhere_and_old_ones_live_on(world: Wor
             assert said(talk) == "A.a1"
 
 
-def test_one_outside_reaches_another_that_only_other_hosts_see(world: World) -> None:
+def test_route_forwards_an_external_client_to_an_imported_service(world: World) -> None:
     with world.serve("far", 5432):
         assert world.ask("out", DATABASE, 5432) == ""
         world.weave("C", "service", "import", "db", f"{DATABASE}:5432")
@@ -121,7 +121,7 @@ def test_one_outside_reaches_another_that_only_other_hosts_see(world: World) -> 
         world.seconds_until(("far",), "out", world.lab.address("A", "out"), 15432)
 
 
-def test_two_networks_with_the_same_addresses_meet(world: World) -> None:
+def test_export_and_import_connect_two_overlays_with_the_same_ip_range(world: World) -> None:
     with world.serve("D.d1", 8000), world.serve("A.a1", 8000):
         world.weave("D", "service", "export", "shop", "80", "--to", f"{world.address('D.d1')}:8000")
         world.weave("C", "service", "import", "shop", f"{world.lab.address('D', 'C')}:80")
@@ -129,7 +129,7 @@ def test_two_networks_with_the_same_addresses_meet(world: World) -> None:
         world.seconds_until(("D.d1",), "A.a1", world.weave("A", "dns-lookup", "shop"), 80)
 
 
-def test_a_killed_agent_leaves_services_as_they_are_and_its_successor_too(world: World) -> None:
+def test_services_keep_working_during_an_agent_crash_and_restart(world: World) -> None:
     door = world.lab.address("A", "out")
     with world.serve("A.a1", 8000), world.serve("B.b1", 8000):
         targets = [word for place in ("A.a1", "B.b1") for word in ("--to", f"{world.address(place)}:8000")]
@@ -142,12 +142,12 @@ def test_a_killed_agent_leaves_services_as_they_are_and_its_successor_too(world:
             eventually_equal(lambda: agent_process.is_alive(pid), False)
             world.lab.launch("A")
             eventually_equal(lambda: ": healthy" in world.weave("A", "service", "ls"), True)
-            # Long enough for a successor to look at everything anew.
+            # Long enough for the new agent to recheck everything.
             time.sleep(2)
         assert asking.answers.keys() == {"A.a1", "B.b1"}, asking.answers
 
 
-def test_recipes_by_hand_work_beside_services(world: World) -> None:
+def test_manual_dnat_rule_works_alongside_services(world: World) -> None:
     """Source: Weave Net's documentation, "Exporting Services"."""
     door, inside = world.lab.address("A", "out"), world.address("C.c1")
     with world.serve("C.c1", 8000), world.serve("B.b1", 8000):
@@ -163,7 +163,7 @@ def test_recipes_by_hand_work_beside_services(world: World) -> None:
             world.weave("A", "hide")
 
 
-def test_a_reset_takes_the_ports_of_a_host_away_and_leaves_those_of_others(world: World) -> None:
+def test_reset_removes_service_ports_only_on_that_host(world: World) -> None:
     doors = [world.lab.address(host, "out") for host in ("A", "B")]
     with world.serve("C.c1", 8000):
         world.weave("A", "service", "export", "web", "80", "--to", f"{world.address('C.c1')}:8000", "--on", "all")

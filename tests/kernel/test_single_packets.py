@@ -18,13 +18,13 @@ from datapath.devices import interfaces
 
 PROG_TEST_RUN = 10
 RUN = struct.Struct("<IIIIQQ")
-"""The first fields of `attr.test`: program, result, sizes and places of the packet before and after."""
+"""The first fields of `attr.test`: program, return value, and the sizes and addresses of the input and output."""
 PASSES, DROPPED = 0, 2
 LOOPBACK = 1
-"""The index of the interface that such a packet is on."""
+"""The interface index that a test packet appears to be on."""
 OWN, OTHER = "10.32.0.2", "10.32.0.9"
 NOBODY = SetId(7)
-"""A set without rules: it lets nobody pass."""
+"""A policy set without rules, which denies all traffic."""
 TCP, UDP = 6, 17
 MORE_FRAGMENTS = 0x2000
 FLOW_KEY_SIZE, FLOW = 40, struct.Struct("<IIII")
@@ -34,8 +34,8 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="programs are loaded b
 
 @pytest.fixture
 def programs(monkeypatch: pytest.MonkeyPatch) -> Iterator[Programs]:
-    """Programs for a container that nobody may call."""
-    # The maps must be new, whatever runs on this machine.
+    """The eBPF programs, with a container whose policy denies all ingress."""
+    # Force new maps, even if an agent runs on this machine.
     monkeypatch.setattr(interfaces, "interfaces", tuple)
     made = Programs(None)
     made.policy.set_port(LOOPBACK, PortPolicy(NOBODY, NO_SET, (OWN,)))
@@ -44,7 +44,7 @@ def programs(monkeypatch: pytest.MonkeyPatch) -> Iterator[Programs]:
 
 
 def run(programs: Programs, name: str, source: str, target: str, rest: tuple[int, int, bytes]) -> int:
-    """Return what a program says to an IPv4 packet; `rest` is its protocol, fragment field and payload."""
+    """Return a program's verdict on an IPv4 packet. `rest` is its protocol, fragment field and payload."""
     protocol, fragment, payload = rest
     head = struct.pack("!BBHHHBBH", 0x45, 0, 20 + len(payload), 1, fragment, 64, protocol, 0)
     frame = bytes.fromhex("0200000000020200000000090800") + head + socket.inet_aton(source) + socket.inet_aton(target)
@@ -56,12 +56,12 @@ def run(programs: Programs, name: str, source: str, target: str, rest: tuple[int
     return result
 
 
-def test_a_fragment_without_the_flags_of_tcp_may_open_a_connection(programs: Programs) -> None:
+def test_tiny_fragment_without_tcp_flags_is_dropped_by_ingress_policy(programs: Programs) -> None:
     ports_and_number = struct.pack("!HHI", 80, 8000, 1)
     assert run(programs, "to_container", OTHER, OWN, (TCP, MORE_FRAGMENTS, ports_and_number)) == DROPPED
 
 
-def test_an_answer_passes_that_another_processor_saw_a_second_later(programs: Programs) -> None:
+def test_reply_passes_if_another_cpu_stamped_the_flow_a_second_later(programs: Programs) -> None:
     assert run(programs, "from_container", OWN, OTHER, (UDP, 0, struct.pack("!HHHH", 999, 53, 8, 0))) == PASSES
     flows = programs._maps["flows"]
     key = syscall.map_next_key(flows, None, FLOW_KEY_SIZE)

@@ -30,11 +30,11 @@ THREE = lab_file(
     launch=("--password", PASSWORD, "--no-fastdp", "--no-discovery", "--no-dns"),
     containers=("A.a", "B.b", "C.c"),
 )
-"""Frames between A and C pass through B, where everything happens."""
+"""Frames between A and C are relayed by B, whose agent is replaced."""
 SENT_MIN = 1_000
-"""Packets that flow meanwhile, at the very least."""
+"""The minimum number of packets that must be sent during the test."""
 AFTER_S = 12.0
-"""Longer than old tunnels linger."""
+"""Longer than old tunnels are kept after a handover."""
 
 
 @pytest.fixture(scope="module")
@@ -74,7 +74,7 @@ def kill_and_launch(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("happens", [upgrade, kill_and_launch])
-def test_no_packet_that_the_sleeve_carries_is_lost(lab: Lab, happens: Callable[[Lab], None]) -> None:
+def test_sleeve_loses_no_packets_during_an_agent_upgrade_or_crash(lab: Lab, happens: Callable[[Lab], None]) -> None:
     places = {"through": "C.c", "to": "B.b"}
     flows = {name: Pings(str(lab.namespace("A", "a").path), address(lab, place)) for name, place in places.items()}
     for flow in flows.values():

@@ -26,7 +26,7 @@ NEXT_SESSION, THIRD_SESSION = "fedcba9876543210", "0011223344556677"
 DROP_MTU_PROBES = "table ip mtu { chain input { type filter hook input priority 0; udp length > 1450 drop; }; }"
 EVERY_S = "0.005"
 BUSY_S = 2.0
-"""How long a worker waits for a processor."""
+"""How long the sleeve process is starved of CPU time."""
 
 
 @pytest.fixture(params=[True, False], ids=["sealed", "plain"])
@@ -46,7 +46,7 @@ def sealed(tmp_path: Path) -> Iterator[tuple[SleeveHost, SleeveHost]]:
 
 
 class Pings:
-    """200 packets a second from the first host to the second while the block runs."""
+    """Sends 200 pings per second from the first host to the second during the block."""
 
     def __init__(self, host: SleeveHost) -> None:
         self._host = host
@@ -67,7 +67,7 @@ class Pings:
     def lost(self) -> int:
         sent, got = map(int, re.findall(r"(\d+) (?:packets transmitted|received)", self.said))
         assert sent > 100
-        # The last one may be on its way when it ends.
+        # The last reply may still be in flight when ping exits.
         return max(0, sent - got - 1)
 
 
@@ -77,7 +77,7 @@ def renew(host: SleeveHost, other: int, *, outbound: bool, is_sealed: bool, sess
     host.run(lambda: host.sleeve.set_tunnel(wish, session.encode() * 2))
 
 
-def test_no_frame_is_lost_when_an_agent_goes_and_another_one_comes(hosts: tuple[SleeveHost, SleeveHost]) -> None:
+def test_handover_to_a_new_agent_loses_no_frames(hosts: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = hosts
     is_sealed = one.sleeve.tunnels()[0].is_sealed
     for host in hosts:
@@ -93,7 +93,7 @@ def test_no_frame_is_lost_when_an_agent_goes_and_another_one_comes(hosts: tuple[
         renew(two, 1, outbound=False, is_sealed=is_sealed)
         two.wait(two.is_up)
         two.events.clear()
-        # Longer than a tunnel is young: its neighbour knows nothing of the session yet, and the old one carries.
+        # Outlast the new tunnel's grace period. The neighbour does not know the session yet, so the old tunnel is used.
         two.wait_for(3)
         assert two.last() is None
         renew(one, 2, outbound=True, is_sealed=is_sealed)
@@ -125,7 +125,7 @@ def test_no_frame_is_lost_when_a_third_session_begins_after_only_one_end_has_swi
     assert pings.lost == 0, pings.said
 
 
-def test_a_worker_without_an_agent_carries_on(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_sleeve_process_keeps_forwarding_without_an_agent(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = sealed
     first = one.sleeve.pid
     assert first is not None
@@ -138,8 +138,8 @@ def test_a_worker_without_an_agent_carries_on(sealed: tuple[SleeveHost, SleeveHo
     one.wait(lambda: not is_alive(first))
 
 
-def test_a_worker_without_an_agent_can_open_sockets(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    """It does so if the neighbour's next worker, on a busy host, is slow to learn of a new session."""
+def test_sleeve_process_can_open_sockets_without_an_agent(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+    """It needs to if the neighbour's new sleeve process, on a busy host, is slow to learn of a new session."""
     one, _ = sealed
     first = one.sleeve.pid
     assert first is not None
@@ -152,7 +152,7 @@ def test_a_worker_without_an_agent_can_open_sockets(sealed: tuple[SleeveHost, Sl
     one.replace_agent_after_close()
 
 
-def test_a_worker_that_is_told_so_ends(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_sleeve_process_exits_on_a_final_shutdown(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, _ = sealed
     first = one.sleeve.pid
     assert first is not None
@@ -162,7 +162,7 @@ def test_a_worker_that_is_told_so_ends(sealed: tuple[SleeveHost, SleeveHost]) ->
     one.replace_agent_after_close()
 
 
-def test_a_worker_that_has_lost_its_agent_can_be_ended(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_orphaned_sleeve_process_can_be_stopped(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, _ = sealed
     first = one.sleeve.pid
     assert first is not None
@@ -173,7 +173,7 @@ def test_a_worker_that_has_lost_its_agent_can_be_ended(sealed: tuple[SleeveHost,
     one.replace_agent_after_close()
 
 
-def test_a_worker_of_another_kind_is_ended_and_so_is_one_that_hangs(
+def test_incompatible_or_hung_sleeve_process_is_terminated_at_handover(
     sealed: tuple[SleeveHost, SleeveHost], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, two = sealed
@@ -182,7 +182,7 @@ def test_a_worker_of_another_kind_is_ended_and_so_is_one_that_hangs(
     monkeypatch.setattr(handover, "FORMAT", "of another time")
     assert handover.take_over(str(one.directory)) is None
     one.wait(lambda: not is_alive(first))
-    # The agent has started another one meanwhile.
+    # The agent has started a new sleeve process in the meantime.
     one.wait(lambda: one.sleeve.pid not in (None, first) and one.sleeve.is_running("weave-sleeve", 6783))
     wish = tunnel(2, "198.18.0.2", outbound=True, is_sealed=True)
     one.run(lambda: one.sleeve.set_tunnel(wish, SECRET))
@@ -199,8 +199,8 @@ def test_a_worker_of_another_kind_is_ended_and_so_is_one_that_hangs(
     one.wait(one.is_up)
 
 
-def test_a_worker_that_waits_for_a_processor_hands_over(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    """On a busy host, a process may get no processor for a second. Its tunnels must not be lost then."""
+def test_sleeve_process_starved_of_cpu_still_hands_over_its_tunnels(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+    """On a busy host, a process may get no CPU time for a second. Its tunnels must survive that."""
     one, _ = sealed
     first = one.sleeve.pid
     assert first is not None
@@ -215,7 +215,7 @@ def test_a_worker_that_waits_for_a_processor_hands_over(sealed: tuple[SleeveHost
     state.close()
 
 
-def test_a_worker_that_hangs_is_replaced(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_hung_sleeve_process_is_replaced(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, _ = sealed
     first = one.sleeve.pid
     assert first is not None
@@ -226,7 +226,7 @@ def test_a_worker_that_hangs_is_replaced(sealed: tuple[SleeveHost, SleeveHost]) 
     assert "did not answer" in one.sleeve.problem
 
 
-def test_a_worker_that_comes_to_itself_stays(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_sleeve_process_that_recovers_from_a_short_stall_is_kept(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, _ = sealed
     first = one.sleeve.pid
     assert first is not None
@@ -238,5 +238,5 @@ def test_a_worker_that_comes_to_itself_stays(sealed: tuple[SleeveHost, SleeveHos
     assert one.sleeve.pid == first
 
 
-def test_the_door_is_for_root_alone(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_handover_socket_is_accessible_only_to_root(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     assert (sealed[0].directory / handover.NAME).stat().st_mode & 0o777 == 0o600

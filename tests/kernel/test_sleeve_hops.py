@@ -40,10 +40,10 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces ne
 PROBE = str(Path(__file__).parents[2] / "bench" / "probe.py")
 STRANGER = "02:00:00:00:77:01"
 MACS = {number: f"02:00:00:00:02:{number:02x}" for number in (1, 2, 3)}
-"""Of the containers."""
+"""The containers' MAC addresses."""
 BULK_SIZE = 8_000_000
 NEEDS_CHECKSUM, GSO_TCPV4 = 1, 1
-"""Of the offload header."""
+"""A flag and a GSO type of the virtio-net header."""
 ETH_P_ALL, SOL_PACKET, PACKET_AUXDATA, VLAN_VALID = 3, 263, 8, 0x10
 
 
@@ -74,7 +74,7 @@ def place_of(host: Host, mac: str) -> tuple[int | None, int] | None:
 
 
 def heard(listener: socket.socket, payload: bytes, *, patience_s: float = 1.0) -> int:
-    """Count the frames with a payload, for as long as there may come more of them."""
+    """Count the received frames that contain a payload, until no more arrive."""
     count = 0
     listener.settimeout(patience_s)
     while True:
@@ -89,14 +89,14 @@ def heard(listener: socket.socket, payload: bytes, *, patience_s: float = 1.0) -
 
 @contextmanager
 def only_drops(host: Host, **reasons: int) -> Iterator[None]:
-    """Expect just these drops."""
+    """Assert that the block causes exactly these drops."""
     before = drops(host)
     yield
     after = drops(host)
     assert {why: after[why] - before[why] for why in after if after[why] != before[why]} == reasons
 
 
-# All frames get there.
+# Frames that must be delivered.
 
 
 @pytest.mark.parametrize("options", [(), ("-Mdo", "-s", str(MTU - 28)), ("-s", "6000")], ids=["small", "full", "large"])
@@ -134,7 +134,7 @@ def test_a_broadcast_arrives_exactly_once_everywhere(line: SleeveLine, address: 
 
 
 @pytest.mark.parametrize(("source", "target"), [(1, 3), (3, 1), (2, 3), (3, 2)])
-def test_super_frames_pass_the_tap_whole(line: SleeveLine, source: int, target: int) -> None:
+def test_gso_super_frames_cross_the_tap_unsegmented(line: SleeveLine, source: int, target: int) -> None:
     bulk = random.Random(source).randbytes(BULK_SIZE)
     line.pump.largest.clear()
     assert stream(line.containers[source - 1], line.containers[target - 1], f"10.32.0.{target}", bulk) == bulk
@@ -143,7 +143,7 @@ def test_super_frames_pass_the_tap_whole(line: SleeveLine, source: int, target: 
 
 
 def stream(source: Namespace, target: Namespace, address: str, bulk: bytes) -> bytes:
-    """Return what arrives of a stream of TCP."""
+    """Send data over TCP, and return what arrives."""
 
     def listen() -> socket.socket:
         made = socket.create_server(("0.0.0.0", 0))
@@ -176,7 +176,7 @@ def stream(source: Namespace, target: Namespace, address: str, bulk: bytes) -> b
 
 @pytest.mark.parametrize(("source", "target"), [(1, 3), (3, 1), (2, 3)])
 @pytest.mark.parametrize("group", [False, True])
-def test_a_containers_own_vlan_tag_stays_on_its_frames(line: SleeveLine, source: int, target: int, group: bool) -> None:
+def test_containers_own_vlan_tag_is_preserved(line: SleeveLine, source: int, target: int, group: bool) -> None:
     there = line.containers[target - 1]
     ping(line.containers[source - 1], f"10.32.0.{target}")
     listener = ear(there, "ethwe", ETH_P_ALL)
@@ -195,7 +195,7 @@ def test_a_containers_own_vlan_tag_stays_on_its_frames(line: SleeveLine, source:
     assert data == raw[:12] + raw[16:]
 
 
-def test_each_child_in_the_sleeve_gets_one_copy_with_its_own_tags(line: SleeveLine) -> None:
+def test_each_sleeve_child_gets_one_broadcast_copy_with_its_own_tags(line: SleeveLine) -> None:
     near, far = line.b, line.taps[2]
     one, three, four, five = (ShortId(number) for number in (1, 3, 4, 5))
     children = ((one, line.a_b), (four, "198.18.9.4"), (five, "198.18.9.5"))
@@ -222,7 +222,7 @@ def test_each_child_in_the_sleeve_gets_one_copy_with_its_own_tags(line: SleeveLi
 
 
 def tcp_super_frame() -> bytes:
-    """Return a broadcast of one TCP segment that is to be cut into ten."""
+    """Return a broadcast TCP super-frame that GSO splits into ten segments."""
     payload = random.Random(5).randbytes(10_000)
     ip = struct.pack("!BBHHHBBHII", 0x45, 0, 40 + len(payload), 1, 0x4000, 64, 6, 0, 0x0A200003, 0x0A200001)
     total = sum(struct.unpack("!10H", ip))
@@ -233,7 +233,9 @@ def tcp_super_frame() -> bytes:
 
 @pytest.mark.parametrize("count", [16, 17, 40, 256])
 @pytest.mark.parametrize("is_own", [False, True])
-def test_a_tree_may_have_as_many_children_as_it_says(line: SleeveLine, count: int, is_own: bool) -> None:
+def test_broadcast_reaches_every_child_of_a_tree_with_up_to_256_children(
+    line: SleeveLine, count: int, is_own: bool
+) -> None:
     near, tap = line.b, line.taps[2]
     others = [ShortId(number) for number in range(10, 9 + count)]
     children = [(number, "198.18.9.9") for number in others]
@@ -260,7 +262,7 @@ def test_a_tree_may_have_as_many_children_as_it_says(line: SleeveLine, count: in
     assert [copy and parse(copy[1]) for copy in copies] == [Tagged(via, source, 0, ttl, raw) for via in others]
 
 
-def test_links_change_between_transports_while_frames_pass(line: SleeveLine) -> None:
+def test_next_hop_can_switch_between_fastdp_and_sleeve(line: SleeveLine) -> None:
     one, two, three = ShortId(1), ShortId(2), ShortId(3)
     line.b.create(NextHop(one, one, line.a_b, PORT, SLEEVE))
     line.pump.strays.clear()
@@ -270,7 +272,7 @@ def test_links_change_between_transports_while_frames_pass(line: SleeveLine) -> 
     assert {(found.source, found.target, found.ttl) for found in tagged} == {(2, 1, 63)}
     line.b.create(NextHop(one, one, line.a_b, PORT, FASTDP))
     assert "3 received" in ping(line.containers[1], "10.32.0.1")
-    # What still comes by the other transport is welcome, from whichever neighbour is the parent.
+    # Broadcasts that still arrive over the other transport are accepted, but only from the parent.
     line.a.create(BroadcastTree(two, line.b_a, (), two))
     listener = ear(line.containers[0], "ethwe")
     with only_drops(line.a, parent=1):
@@ -280,10 +282,10 @@ def test_links_change_between_transports_while_frames_pass(line: SleeveLine) -> 
     listener.close()
 
 
-# What must not pass.
+# Frames that must be dropped.
 
 
-def test_a_broadcast_from_another_than_the_parent_is_dropped(line: SleeveLine) -> None:
+def test_broadcast_from_a_neighbour_other_than_the_parent_is_dropped(line: SleeveLine) -> None:
     listener = ear(line.containers[1], "ethwe")
     with only_drops(line.b, parent=1):
         write(line.taps[2], Tagged(3, 1, 0, 9, frame(EVERYBODY, STRANGER, b"wrong parent")).pack())
@@ -298,7 +300,7 @@ def test_a_broadcast_from_another_than_the_parent_is_dropped(line: SleeveLine) -
     listener.close()
 
 
-def test_the_ttl_ends_a_frames_journey(line: SleeveLine) -> None:
+def test_frame_with_an_expired_ttl_is_not_relayed(line: SleeveLine) -> None:
     listener = ear(line.containers[0], "ethwe")
     for ttl in (0, 1):
         with only_drops(line.b, ttl=1):
@@ -312,7 +314,7 @@ def test_the_ttl_ends_a_frames_journey(line: SleeveLine) -> None:
     listener.close()
 
 
-def test_what_comes_back_is_dropped(line: SleeveLine) -> None:
+def test_looping_and_unroutable_frames_are_dropped(line: SleeveLine) -> None:
     with only_drops(line.b, loop=3):
         write(line.taps[2], Tagged(3, 2, 0, 9, frame(EVERYBODY, STRANGER, b"our own")).pack())
         write(line.taps[2], Tagged(3, 2, 1, 9, frame(MACS[1], STRANGER, b"our own")).pack())
@@ -321,14 +323,14 @@ def test_what_comes_back_is_dropped(line: SleeveLine) -> None:
         write(line.taps[2], Tagged(3, 3, 77, 9, frame(MACS[1], STRANGER, b"to nobody")).pack())
 
 
-def test_without_a_tap_the_frames_for_it_are_dropped(line: SleeveLine) -> None:
+def test_frames_for_the_sleeve_are_dropped_and_counted_without_a_tap(line: SleeveLine) -> None:
     tap_index = line.b.run(lambda: line.b.driver._programs.tap())
     line.b.run(lambda: line.b.driver._programs.set_tap(None))
     before = drops(line.b)["no_tap"]
     try:
         listener = ear(line.b, "weave")
         line.containers[1].run(lambda: emit("ethwe", frame(MACS[3], MACS[2], b"no way")))
-        # Containers ask for each other's addresses now and then, so there may be more.
+        # Containers send occasional ARP requests, so there may be more drops.
         assert drops(line.b)["no_tap"] > before
         before = drops(line.b)["no_tap"]
         line.containers[1].run(lambda: emit("ethwe", frame(EVERYBODY, MACS[2], b"no way")))
@@ -345,10 +347,10 @@ def emit(device: str, raw: bytes) -> None:
         sender.send(raw)
 
 
-# Too big.
+# ICMP "fragmentation needed".
 
 
-def test_the_sleeves_own_too_big_reaches_the_sender(line: SleeveLine) -> None:
+def test_icmp_too_big_from_the_sleeve_reaches_the_sender(line: SleeveLine) -> None:
     line.pump.size_max = 1000
     for source, target in ((1, 3), (3, 1), (2, 3)):
         container = line.containers[source - 1]
@@ -358,7 +360,7 @@ def test_the_sleeves_own_too_big_reaches_the_sender(line: SleeveLine) -> None:
         assert "3 received" in ping(container, f"10.32.0.{target}", "-s", "900")
 
 
-def test_the_kernels_too_big_goes_back_through_the_sleeve(line: SleeveLine) -> None:
+def test_icmp_too_big_from_the_kernel_returns_through_the_sleeve(line: SleeveLine) -> None:
     mtu, overhead = 1300, 50
     for container in line.containers:
         container.sh("ip", "route", "flush", "cache")
@@ -370,7 +372,7 @@ def test_the_kernels_too_big_goes_back_through_the_sleeve(line: SleeveLine) -> N
     assert f"mtu = {mtu - overhead}" in output or f"mtu={mtu - overhead}" in output, output
 
 
-def test_too_big_is_taken_even_with_our_own_number_and_teaches_nothing(line: SleeveLine) -> None:
+def test_icmp_too_big_skips_the_loop_check_and_mac_learning(line: SleeveLine) -> None:
     for container in line.containers:
         ping(container, "10.32.0.2")
         container.sh("ip", "route", "flush", "cache")
@@ -387,7 +389,7 @@ def test_too_big_is_taken_even_with_our_own_number_and_teaches_nothing(line: Sle
         assert heard(listener, answer[14:]) == 1, source
         listener.close()
         assert place_of(line.b, MACS[1]) == before == (1, 0)
-        # Once more when it is not known where the container is.
+        # Repeat with the container's MAC address unknown.
         line.b.run(lambda: line.b.driver._programs.forget_interface(outer))
     with only_drops(line.b, loop=1):
         write(line.taps[2], Tagged(3, 2, 2, 63, about).pack())
@@ -399,13 +401,13 @@ def ipv4_datagram(source: str, target: str) -> bytes:
     ) + struct.pack("!HHHH", 9, 9, 8, 0)
 
 
-def test_neighbours_that_share_an_address_are_told_apart(line: SleeveLine) -> None:
-    """Behind one NAT: what A sends by VXLAN may go on to C through the sleeve, though B sees both at one address."""
+def test_neighbours_that_share_an_underlay_address_are_distinguished(line: SleeveLine) -> None:
+    """Behind one NAT, B sees A and C at one address. It must still relay A's VXLAN frames to C over the sleeve."""
     line.b.create(NextHop(ShortId(3), ShortId(3), line.a_b, PORT, SLEEVE))
     assert "3 received" in ping(line.containers[0], "10.32.0.3")
 
 
-def test_removed_routes_stay_removed(line: SleeveLine) -> None:
+def test_sleeve_next_hop_and_broadcast_tree_can_be_removed(line: SleeveLine) -> None:
     hop = NextHop(ShortId(3), ShortId(3), C_B, PORT, SLEEVE)
     tree = BroadcastTree(ShortId(3), None, ((ShortId(2), B_C),), None, (ShortId(2),))
     assert hop in line.b.observe()
@@ -416,10 +418,10 @@ def test_removed_routes_stay_removed(line: SleeveLine) -> None:
     assert tree not in line.c.observe()
 
 
-# Whatever is written.
+# Malformed input.
 
 
-def test_nothing_written_to_the_tap_does_harm(line: SleeveLine) -> None:
+def test_fuzzed_frames_on_the_tap_do_not_break_forwarding(line: SleeveLine) -> None:
     entropy = random.Random(4)
     tap = line.taps[2]
     before = drops(line.b)
@@ -449,7 +451,7 @@ def test_nothing_written_to_the_tap_does_harm(line: SleeveLine) -> None:
                 assert "3 received" in ping(line.containers[end - 1], f"10.32.0.{other}")
 
 
-def test_a_broken_offload_header_is_refused_or_harmless(line: SleeveLine) -> None:
+def test_malformed_offload_header_is_rejected_or_harmless(line: SleeveLine) -> None:
     entropy = random.Random(7)
     whole = Tagged(3, 3, 0, 9, tcp_super_frame()).pack()
     refused = 0
@@ -462,7 +464,7 @@ def test_a_broken_offload_header_is_refused_or_harmless(line: SleeveLine) -> Non
     assert "3 received" in ping(line.containers[2], "10.32.0.1")
 
 
-def test_a_frame_of_nobody_is_dropped(line: SleeveLine) -> None:
+def test_frame_with_missing_or_invalid_tags_is_dropped(line: SleeveLine) -> None:
     raw = frame(MACS[2], STRANGER, b"nobody", ETHERTYPE)
     with only_drops(line.b, tags=3):
         write(line.taps[2], Tagged(0, 3, 2, 9, raw).pack())

@@ -25,7 +25,7 @@ from tests.kernel.worker_world import SECRET, TAP, UDP_PORT, SleeveHost, pair, t
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 MTU_ON_1500 = 1472 - 16 - 32 - 2 - 36
-"""UDP payload without header, tag, length, virtio-net header, Ethernet and tags."""
+"""The UDP payload minus the header, authentication tag, length field, virtio-net and Ethernet headers, and tags."""
 
 
 @pytest.fixture(params=[True, False], ids=["sealed", "plain"])
@@ -49,7 +49,7 @@ def ping(host: SleeveHost, *options: str, count: int = 3) -> str:
 
 
 def transfer(source: SleeveHost, target: SleeveHost, size: int) -> bool:
-    """Send bytes by TCP; say whether they arrive as they were."""
+    """Send `size` bytes over TCP, and return whether they arrive intact."""
 
     def listen() -> socket.socket:
         made = socket.create_server((f"10.9.0.{target.number}", 7000))
@@ -80,7 +80,7 @@ def transfer(source: SleeveHost, target: SleeveHost, size: int) -> bool:
     return digest.digest() == expected.digest()
 
 
-def test_both_hear_of_the_path_and_its_size(hosts: tuple[SleeveHost, SleeveHost]) -> None:
+def test_both_ends_report_the_path_up_with_its_mtu(hosts: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = hosts
     for host in hosts:
         host.wait(lambda host=host: host.mtu() >= MTU_ON_1500)  # type: ignore[misc]  # binds the loop's host
@@ -90,7 +90,7 @@ def test_both_hear_of_the_path_and_its_size(hosts: tuple[SleeveHost, SleeveHost]
     assert len(two.sleeve.tunnels()) == 1
 
 
-def test_small_and_full_and_far_too_large_frames_cross(hosts: tuple[SleeveHost, SleeveHost]) -> None:
+def test_small_full_mtu_and_fragmented_packets_cross_the_tunnel(hosts: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = hosts
     one.wait(lambda: one.mtu() >= MTU_ON_1500)
     for size in ("8", "56", "1348", "10000"):
@@ -98,7 +98,7 @@ def test_small_and_full_and_far_too_large_frames_cross(hosts: tuple[SleeveHost, 
         assert "3 received" in ping(two, "-s", size), size
 
 
-def test_super_frames_of_tcp_arrive_as_they_were(hosts: tuple[SleeveHost, SleeveHost]) -> None:
+def test_tcp_super_frames_arrive_intact_with_bounded_memory(hosts: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = hosts
     for host in hosts:
         host.wait(lambda host=host: host.mtu() >= MTU_ON_1500)  # type: ignore[misc]  # binds the loop's host
@@ -109,13 +109,13 @@ def test_super_frames_of_tcp_arrive_as_they_were(hosts: tuple[SleeveHost, Sleeve
         assert int(rss[0].split()[1]) < 40_960, rss
 
 
-def test_a_black_hole_of_large_packets_lets_large_frames_through(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_large_frames_cross_an_mtu_black_hole(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = sealed
     one.wait(lambda: one.mtu() >= MTU_ON_1500)
     for host in sealed:
         host.run(lambda: sh("nft", "add table ip hole; add chain ip hole in { type filter hook input priority 0; };"
                             "add rule ip hole in iifname wire meta length > 700 drop"))  # fmt: skip
-        # Datagrams leave one by one, as on a real wire: the rule would drop all that are handed over at once.
+        # Send datagrams singly, as on a physical link. Otherwise the rule would drop whole GSO batches.
         host.tool("link", "set", "wire", "gso_max_segs", "1")
     for host in sealed:
         host.wait(lambda host=host: 500 < host.mtu() <= 672 - 86, 15)  # type: ignore[misc]  # binds the loop's host
@@ -123,7 +123,7 @@ def test_a_black_hole_of_large_packets_lets_large_frames_through(sealed: tuple[S
     assert transfer(one, two, 1 << 20)
 
 
-def test_a_frame_that_must_not_be_cut_is_answered(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_oversized_packet_with_df_gets_icmp_fragmentation_needed(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, _ = sealed
     one.wait(lambda: one.mtu() >= MTU_ON_1500)
     for name in (TAP, "outer", "inner"):
@@ -138,7 +138,7 @@ def _hear_answer(host: SleeveHost) -> tuple[str, int]:
     assert "mtu = 1386" in host.sh("ping", "-c2", "-W1", "-Mdo", "-s", "1600", "10.9.0.2").stdout
     while True:
         data, address = ear.recvfrom(4096)
-        # The outermost tag was taken off by the kernel; two follow, then IPv4 and its ICMP.
+        # The kernel has stripped the outermost tag. Two more follow, then the IPv4 and ICMP headers.
         if address[2] != socket.PACKET_OUTGOING and data[20:22] == b"\x08\x00" and data[22 + 9] == 1 and data[42] == 3:
             assert int.from_bytes(data[14:16], "big") & 0xFFF == 2
             assert int.from_bytes(data[18:20], "big") & 0xFFF == 5
@@ -146,7 +146,7 @@ def _hear_answer(host: SleeveHost) -> tuple[str, int]:
             return f"{data[42]}/{data[43]}", int.from_bytes(data[48:50], "big")
 
 
-def test_a_neighbour_that_moves_is_followed(hosts: tuple[SleeveHost, SleeveHost]) -> None:
+def test_tunnel_follows_a_neighbours_address_change(hosts: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = hosts
     one.tool("addr", "add", "198.18.0.77/24", "dev", "wire")
     one.tool("addr", "del", "198.18.0.1/24", "dev", "wire")
@@ -156,7 +156,7 @@ def test_a_neighbour_that_moves_is_followed(hosts: tuple[SleeveHost, SleeveHost]
     assert "3 received" in ping(one)
 
 
-def test_silence_is_told_within_three_seconds_and_so_is_the_return(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_path_failure_and_recovery_are_reported_within_seconds(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = sealed
     one.run(lambda: sh("nft", "add table ip deaf; add chain ip deaf in { type filter hook input priority 0; };"
                        f"add rule ip deaf in udp dport {UDP_PORT} drop"))  # fmt: skip
@@ -168,7 +168,7 @@ def test_silence_is_told_within_three_seconds_and_so_is_the_return(sealed: tuple
         host.wait(host.is_up, 6)
 
 
-def test_the_worker_may_die_at_any_moment(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_killed_sleeve_process_is_restarted_and_traffic_resumes(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = sealed
     first = one.sleeve.pid
     assert first is not None
@@ -192,14 +192,14 @@ def _is_set(host: SleeveHost, wish: object) -> bool:
     return True
 
 
-def test_a_worker_shows_no_secret_and_leaves_no_core(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_sleeve_process_has_no_secret_in_its_cmdline_and_dumps_no_core(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     pid, directory = sealed[0].sleeve.pid, str(sealed[0].directory)
     words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
     assert words[1:] == ["-P", "-m", "datapath.sleeve", TAP, "", "6783", directory, ""]
     assert "Max core file size        0                    0" in Path(f"/proc/{pid}/limits").read_text()
 
 
-def test_a_worker_has_no_rights_and_gets_its_sockets_from_the_agent(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_sleeve_process_is_unprivileged_and_gets_sockets_from_the_agent(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, _ = sealed
     lines = Path(f"/proc/{one.sleeve.pid}/status").read_text().splitlines()
     status = {name: values for name, *values in map(str.split, lines)}
@@ -214,7 +214,7 @@ def test_a_worker_has_no_rights_and_gets_its_sockets_from_the_agent(sealed: tupl
     assert "3 received" in ping(one)
 
 
-def test_the_worker_goes_before_others_but_not_the_agent(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_cpu_priority_is_raised_for_the_sleeve_process_but_not_the_agent(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     pid = sealed[0].sleeve.pid
     assert pid is not None
     assert os.getpriority(os.PRIO_PROCESS, pid) == NICENESS
@@ -224,14 +224,14 @@ def test_the_worker_goes_before_others_but_not_the_agent(sealed: tuple[SleeveHos
         assert Path(f"/proc/{pid}/autogroup").read_text().split()[-1] == str(NICENESS)
 
 
-def test_a_tunnel_that_is_removed_carries_nothing(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_removed_tunnel_carries_no_traffic(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, _ = sealed
     assert one.sleeve.remove_tunnel(one.sleeve.tunnels()[0].peer)
     assert not one.sleeve.remove_tunnel(tunnel(2, "", outbound=True, is_sealed=True).peer)
     assert " 0 received" in ping(one)
 
 
-def test_twenty_thousand_bad_datagrams_deliver_nothing(sealed: tuple[SleeveHost, SleeveHost]) -> None:
+def test_twenty_thousand_random_datagrams_are_dropped_and_counted(sealed: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = sealed
     rng = random.Random(1)
     ear = two.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))

@@ -21,12 +21,12 @@ from tests.kernel.worker_world import SECRET, SESSION, TAP, SleeveHost, tunnel, 
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 TCP_PORT = 16_783
-"""Of who is asked: not the sleeve's, as where a NAT forwards."""
+"""The listener's TCP port. It differs from the sleeve's port, as behind NAT port forwarding."""
 TAG = keys.tag(SESSION, keys.DIALLER)
 
 
 class Door:
-    """Stands in for the agent at the control port: hands streams over."""
+    """Replaces the agent on the control port: accepts TCP streams and passes them to the sleeve process."""
 
     def __init__(self, host: SleeveHost) -> None:
         self._host = host
@@ -54,7 +54,7 @@ class Door:
 
 
 class Cut:
-    """Two hosts that hear no UDP of each other until `heal`."""
+    """Two hosts between which UDP is blocked until `heal` is called."""
 
     def __init__(self, *, is_sealed: bool, directory: Path | None = None) -> None:
         self.one, self.two = self.hosts = SleeveHost(1, directory), SleeveHost(2)
@@ -106,7 +106,7 @@ def sealed() -> Iterator[Cut]:
         made.remove()
 
 
-def test_everything_passes_by_tcp_alone(cut: Cut) -> None:
+def test_all_traffic_uses_one_tcp_stream_while_udp_is_blocked(cut: Cut) -> None:
     one, two = cut.hosts
     assert not one.is_up(SLEEVE)
     for size in ("8", "1348", "10000"):
@@ -122,7 +122,7 @@ def test_everything_passes_by_tcp_alone(cut: Cut) -> None:
     assert "3 received" in ping(one, "-s", "10000")
 
 
-def test_a_stream_that_is_cut_is_made_anew(sealed: Cut) -> None:
+def test_stream_reconnects_after_a_tcp_reset(sealed: Cut) -> None:
     one, two = sealed.hosts
     two.run(lambda: sh("nft", f"add rule ip deaf in tcp dport {TCP_PORT} reject with tcp reset"))
     one.wait(lambda: not one.is_up(STREAM), 30)
@@ -134,7 +134,7 @@ def test_a_stream_that_is_cut_is_made_anew(sealed: Cut) -> None:
     assert "3 received" in ping(one)
 
 
-def test_who_calls_and_is_not_the_neighbour_changes_nothing(sealed: Cut) -> None:
+def test_unauthenticated_connections_do_not_disturb_the_stream(sealed: Cut) -> None:
     one, two = sealed.hosts
     rng = random.Random(1)
     ear = two.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
@@ -145,7 +145,7 @@ def test_who_calls_and_is_not_the_neighbour_changes_nothing(sealed: Cut) -> None
         caller.settimeout(5)
         caller.sendall(STREAM_PREAMBLE + (TAG if number % 4 else rng.randbytes(8)))
         if number % 4 == 1:
-            # As a record that might be, and as one that cannot be.
+            # Send a well-formed record here, and a malformed one below.
             caller.sendall((96).to_bytes(4, "little") * 2 + rng.randbytes(96))
         elif number % 4 == 2:
             caller.sendall(rng.randbytes(5_000))
@@ -163,28 +163,28 @@ def test_who_calls_and_is_not_the_neighbour_changes_nothing(sealed: Cut) -> None
 
 
 def overheard(host: SleeveHost, count: int) -> list[bytes]:
-    """Return datagrams that a host sends, and that nobody hears: fresh, authentic, and of use to whoever listens."""
+    """Capture UDP datagrams that a host sends and its peer never gets, so they are authentic and fresh for a replay."""
     ear = host.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
     ear.bind(("wire", 0))
     ear.settimeout(10)
     found: list[bytes] = []
     while len(found) < count:
         data, address = ear.recvfrom(4096)
-        # Ethernet, IPv4, UDP.
+        # The frame has Ethernet, IPv4 and UDP headers.
         if address[2] == socket.PACKET_OUTGOING and data[12:14] == b"\x08\x00" and data[23] == socket.IPPROTO_UDP:
             found.append(data[14 + 20 + 8 :])
     ear.close()
     return found
 
 
-def test_datagrams_that_were_overheard_prove_nothing_in_a_stream(sealed: Cut) -> None:
+def test_replayed_udp_datagrams_do_not_authenticate_a_stream(sealed: Cut) -> None:
     one, two = sealed.hosts
     for datagram in overheard(one, 5):
         caller = one.run(lambda: socket.create_connection(("198.18.0.2", TCP_PORT), 5))
         caller.settimeout(10)
         size = len(datagram)
         caller.sendall(STREAM_PREAMBLE + TAG)
-        # The worker has it when it answers; what came with the greeting the agent would have swallowed.
+        # A response shows that the sleeve process has the socket. The agent would swallow data sent with the greeting.
         assert caller.recv(64)
         caller.sendall(size.to_bytes(4, "little") * 2 + datagram + bytes(-size % 8))
         while caller.recv(1_000):
@@ -199,14 +199,14 @@ def counters_of(host: SleeveHost) -> dict[str, int]:
     return host.sleeve.counters
 
 
-def test_a_stream_outlives_its_agent(tmp_path: Path) -> None:
+def test_stream_survives_an_agent_restart_without_packet_loss(tmp_path: Path) -> None:
     made = Cut(is_sealed=True, directory=tmp_path)
     try:
         made.await_up(STREAM)
         made.two.events.clear()
         with Pings(made.one) as pings:
             made.one.replace_agent()
-            # Longer than a stream may be silent.
+            # Wait for longer than the stream's idle timeout.
             made.two.wait_for(12)
         assert pings.lost == 0, pings.said
         assert (made.two.events, made.door.opened) == ([], 1), "the same stream"

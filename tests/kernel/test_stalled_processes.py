@@ -65,14 +65,14 @@ def stalled(lab: Lab, hosts: str) -> Iterator[None]:
             os.kill(pid, signal.SIGCONT)
 
 
-def test_all_hosts_stall_for_longer_than_probes_may_be_missing(lab: Lab) -> None:
+def test_no_packet_is_lost_when_all_hosts_stall_beyond_the_probe_timeout(lab: Lab) -> None:
     with stalled(lab, HOSTS):
         time.sleep(9)
     time.sleep(3)
     eventually(lambda: is_full_mesh(lab))
 
 
-def test_one_host_stalls_until_its_neighbours_close_their_connections(lab: Lab) -> None:
+def test_no_packet_is_lost_when_one_host_stalls_until_it_is_disconnected(lab: Lab) -> None:
     with stalled(lab, "B"):
         time.sleep(25)
         eventually(lambda: "(B)" not in connections(lab, "A"))

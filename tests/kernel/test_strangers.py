@@ -38,7 +38,7 @@ def attach(lab: Lab, host: str, container: str) -> list[str]:
 
 
 def plug_in(lab: Lab, host: str, *addresses: str) -> str:
-    """Plug a machine into a bridge; return its MAC address."""
+    """Connect an unmanaged device to a host's bridge, and return its MAC address."""
 
     def do(place: str, *words: str) -> str:
         done = lab.run(place, "ip", *words)
@@ -60,10 +60,10 @@ def after(address: str, count: int) -> str:
     return str(ipaddress.ip_address(address) + count)
 
 
-def test_what_strangers_have_is_passed_over_refused_and_shown(lab: Lab) -> None:
+def test_foreign_addresses_are_skipped_refused_and_shown_in_status(lab: Lab) -> None:
     four, six = attach(lab, "A", "first")
     mac = plug_in(lab, "A", f"{after(four, 1)}/24", f"{after(six, 2)}/64")
-    # A stranger far away, for what comes next: it answers across the overlay.
+    # A device on the other host takes an upcoming address, and responds across the overlay.
     far = plug_in(lab, "B", f"{after(four, 3)}/24")
     eventually_contains(lambda: weave(lab, "A", "status", "connections"), "established")
     assert attach(lab, "A", "second") == [after(four, 2), after(six, 1)]

@@ -47,28 +47,28 @@ def send(place: Namespace, target: str, ports: tuple[int, int], flags: int, numb
 
 
 def next_sender(ear: socket.socket, port: int) -> str:
-    """Return from whom the next segment for a port comes."""
+    """Return the source address of the next segment that is sent to a port."""
     while True:
         packet, (sender, _) = ear.recvfrom(100)
         if packet[22:24] == port.to_bytes(2, "big"):
             return sender
 
 
-def test_nothing_leaves_under_the_address_of_a_container(world: World) -> None:
+def test_invalid_segment_does_not_leak_a_containers_source_address(world: World) -> None:
     with raw(world.far) as ear:
         for flags in (RST, SYN):
             send(world.containers[ONE], world.server, (4000, 81), flags)
         assert next_sender(ear, 81) == world.back_door
 
 
-def test_what_is_for_the_host_or_routed_for_others_passes(world: World) -> None:
+def test_invalid_segments_for_the_host_or_in_transit_are_not_dropped(world: World) -> None:
     for place, address in ((world.a, world.door), (world.far, world.server)):
         with raw(place) as ear:
             send(world.out, address, (4000, 82), SYN | ACK)
             assert next_sender(ear, 82) == world.client
 
 
-def test_a_segment_outside_the_window_does_not_end_a_connection(world: World) -> None:
+def test_out_of_window_segment_does_not_reset_a_connection(world: World) -> None:
     with raw(world.far) as ear, world.open(world.containers[ONE], world.server, PORT) as talk:
         ear.recv(100)
         port, _, sent, received = struct.unpack_from("!HHII", ear.recv(100), 20)

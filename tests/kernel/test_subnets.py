@@ -32,12 +32,12 @@ ADDRESSES = {
     "B.green2": ("10.2.2.2/24", "fd00:2::2/64"),
     "B.plain2": ("10.32.0.2/12",),
 }
-"""What containers have: two applications in subnets of their own, one container in both, and two in the default one."""
+"""The containers' addresses: two applications in separate subnets, one container in both, two in the default subnet."""
 TEXT = lab_file(NAME, "AB", launch=(*consensus(2), "--no-dns"), attached=ADDRESSES)
 MULTICAST, MULTICAST_MAC = "224.1.2.3", "01:00:5e:01:02:03"
 ALL_NODES, ALL_NODES_MAC = "ff02::1", "33:33:00:00:00:01"
 ELSEWHERE, DOCKERS = "172.31.0.9", "172.17.0.2"
-"""Addresses that nobody here has; the second could be a container's on another network of its own."""
+"""Addresses that no container here has. The second could be a container's address on Docker's default network."""
 
 
 @pytest.fixture(scope="module")
@@ -62,13 +62,13 @@ def is_cut_off(world: World, place: str, address: str) -> bool:
 
 
 def who_hears(world: World, sender: str, frames: dict[str, bytes]) -> dict[str, set[str]]:
-    """Return by the frames' names which containers get them."""
+    """Send frames, and return for each frame's name the containers that received it."""
     others = {world.path(place): place for place in ADDRESSES if place != sender}
     found = heard(world.path(sender), tuple(frames.values()), others)
     return {name: {others[path] for path in found[number]} for number, name in enumerate(frames)}
 
 
-def test_within_a_subnet_everything_passes_and_who_is_in_two_hears_both(world: World) -> None:
+def test_all_frames_pass_within_a_subnet_and_reach_multihomed_containers(world: World) -> None:
     own = mac(world, "A.red1")
     frames = {
         "broadcast": ethernet(own, EVERYBODY, IPV4, packet("10.2.1.1", "255.255.255.255")),
@@ -86,7 +86,7 @@ def test_within_a_subnet_everything_passes_and_who_is_in_two_hears_both(world: W
     assert pings(world, "B.green2", "10.2.2.9")
 
 
-def test_the_default_subnet_takes_addresses_by_hand_and_those_of_links(world: World) -> None:
+def test_default_subnet_allows_manual_link_local_and_dhcp_source_addresses(world: World) -> None:
     own = mac(world, "A.plain1")
     frames = {
         "by hand": ethernet(own, mac(world, "B.plain2"), IPV4, packet("192.168.7.1", "192.168.7.2")),
@@ -97,8 +97,8 @@ def test_the_default_subnet_takes_addresses_by_hand_and_those_of_links(world: Wo
 
 
 @pytest.mark.parametrize("attacker", ["A.red1", "A.plain1"])
-def test_nothing_forged_gets_into_another_subnet(world: World, attacker: str) -> None:
-    """Root in a container, with a raw socket."""
+def test_spoofed_frames_do_not_reach_another_subnet(world: World, attacker: str) -> None:
+    """The attacker is root in a container, and has a raw socket."""
     own, mine = mac(world, attacker), ADDRESSES[attacker][0].partition("/")[0]
     frames: dict[str, bytes] = {}
     for victim in ("A.green1", "B.green2"):
@@ -129,8 +129,8 @@ def test_nothing_forged_gets_into_another_subnet(world: World, attacker: str) ->
     assert not any(lies.values()), "who is in both subnets is not lied to about either"
 
 
-def test_a_forced_route_and_an_address_of_the_others_lead_nowhere(world: World) -> None:
-    """Root in a container that may administer its network."""
+def test_manual_route_or_address_does_not_reach_another_subnet(world: World) -> None:
+    """The attacker is root in a container, and has `CAP_NET_ADMIN`."""
     with world.route("A.red1", "10.2.2.0/24", "dev", "ethwe"):
         for victim in ("10.2.2.1", "10.2.2.2", "10.2.2.9"):
             assert is_cut_off(world, "A.red1", victim)
@@ -141,7 +141,7 @@ def test_a_forced_route_and_an_address_of_the_others_lead_nowhere(world: World) 
     assert pings(world, "A.red1", "10.2.1.9")
 
 
-def test_who_is_in_two_subnets_and_forwards_is_no_bridge_between_them(world: World) -> None:
+def test_multihomed_container_cannot_route_between_its_subnets(world: World) -> None:
     world.run("A.both", "sysctl", "-qw", "net.ipv4.ip_forward=1")
     with (
         world.route("A.red1", "10.2.2.0/24", "via", "10.2.1.9"),
@@ -152,8 +152,8 @@ def test_who_is_in_two_subnets_and_forwards_is_no_bridge_between_them(world: Wor
     assert pings(world, "A.both", "10.2.2.2")
 
 
-def test_programs_without_any_right_do_not_hear_each_other_in_a_group(world: World) -> None:
-    """What Weave Net promises, by rules in each container."""
+def test_multicast_does_not_cross_subnets(world: World) -> None:
+    """Weave Net guarantees this for unprivileged programs, with rules in each container."""
 
     def join() -> socket.socket:
         ear = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -178,7 +178,7 @@ def test_programs_without_any_right_do_not_hear_each_other_in_a_group(world: Wor
                 assert not may_hear, place
 
 
-def test_what_is_kept_apart_is_counted(world: World) -> None:
+def test_subnet_isolation_drops_are_counted_in_metrics(world: World) -> None:
     program = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:6782/metrics').read().decode())"
     done = subprocess.run(
         ("nsenter", f"--net={world.path('A')}", "python3", "-c", program), capture_output=True, text=True, check=True
@@ -199,12 +199,12 @@ def pings_each_ms(world: World, place: str, address: str) -> Iterator[Pings]:
 
 
 def addresses(world: World, place: str) -> list[str]:
-    """Return what a container has on the network, from its own side."""
+    """Return a container's overlay IPv4 addresses, as seen from inside it."""
     shown = world.try_to(place, "ip", "-4", "-o", "addr", "show", "ethwe").stdout
     return [line.split()[3] for line in shown.splitlines()]
 
 
-def test_a_running_container_joins_and_leaves_any_number_of_subnets_at_once(world: World) -> None:
+def test_running_container_joins_and_leaves_many_subnets_without_packet_loss(world: World) -> None:
     before, place = addresses(world, "A.plain1"), world.path("A.plain1")
     many = [f"10.3.{number}.1/24" for number in range(20)]
     with pings_each_ms(world, "A.plain1", "10.32.0.2") as flow:
@@ -220,7 +220,7 @@ def test_a_running_container_joins_and_leaves_any_number_of_subnets_at_once(worl
     assert addresses(world, "A.plain1") == before
 
 
-def test_of_several_subnets_a_container_gets_all_or_none(world: World) -> None:
+def test_attach_to_several_subnets_is_all_or_nothing(world: World) -> None:
     before, shown = addresses(world, "A.red1"), world.weave("A", "ps")
     for impossible in ("10.32.0.2/12", "net:10.32.0.0/31", "10.2.3.0/99"):
         done = world.try_to("A", "weave", "attach", "10.2.2.8/24", "net:10.32.9.0/24", impossible, world.path("A.red1"))
@@ -229,7 +229,7 @@ def test_of_several_subnets_a_container_gets_all_or_none(world: World) -> None:
         assert is_cut_off(world, "A.green1", "10.2.2.8")
 
 
-def test_it_joins_and_leaves_while_the_agent_elsewhere_is_dead(world: World) -> None:
+def test_subnet_changes_are_enforced_while_the_remote_agent_is_down(world: World) -> None:
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "B") / "run")
     assert pid is not None
     os.kill(pid, signal.SIGKILL)

@@ -18,7 +18,7 @@ from tests.kernel.sleeve_world import PROBE_ETHERTYPE, PUMP_TAP, await_carrier, 
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 OUTER_SIZE = 14 + 20 + 8 + 8
-"""Ethernet, IPv4, UDP and VXLAN in front of a frame."""
+"""The size of the outer Ethernet, IPv4, UDP and VXLAN headers."""
 DONT_FRAGMENT = 0x4000
 FLAGS = tap.IFF_TAP | tap.IFF_NO_PI | tap.IFF_VNET_HDR
 ATTACH = f"""
@@ -29,7 +29,7 @@ os.setresgid(65534, 65534, 65534)
 os.setresuid(65534, 65534, 65534)
 fcntl.ioctl(fd, {tap.TUNSETIFF}, struct.pack("<16sH22x", b"{tap.NAME}", {FLAGS}))
 """
-"""Attaches to the device as a user without any privilege."""
+"""A script that attaches to the TAP device as an unprivileged user."""
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def host() -> Iterator[Host]:
 
 
 class Pair:
-    """Two hosts with devices and no numbers."""
+    """Two hosts with devices but no short IDs."""
 
     def __init__(self) -> None:
         self.near, self.far = Host(1), Host(2)
@@ -68,7 +68,7 @@ def pair() -> Iterator[Pair]:
 
 
 def probe(address: str, payload: bytes) -> bytes:
-    """Return a probe of VXLAN to a neighbour."""
+    """Return a VXLAN probe to a neighbour."""
     return frame(octets("02:00", address), octets("02:01", "0.0.0.0"), payload, PROBE_ETHERTYPE)
 
 
@@ -77,14 +77,14 @@ def octets(head: str, address: str) -> str:
 
 
 def next_probe(fd: int, timeout_s: float = 1.0) -> bytes | None:
-    """Return the next probe from the kernel; its own noise does not count."""
+    """Return the next probe from the TAP device, skipping the kernel's own traffic."""
     while (got := read(fd, timeout_s)) is not None:
         if got[1][12:14] == PROBE_ETHERTYPE.to_bytes(2, "big"):
             return got[1]
     return None
 
 
-def test_a_probe_comes_out_of_the_other_tap_with_its_senders_address(pair: Pair) -> None:
+def test_probe_arrives_on_the_remote_tap_with_its_senders_address(pair: Pair) -> None:
     full = os.urandom(MTU)
     for payload in (b"a probe", full):
         write(pair.near_tap, probe(pair.far_address, payload))
@@ -99,7 +99,7 @@ def test_a_probe_comes_out_of_the_other_tap_with_its_senders_address(pair: Pair)
     assert next_probe(pair.near_tap, 0.1) is None
 
 
-def test_a_probe_is_vxlan_of_network_0_that_may_not_be_fragmented(pair: Pair) -> None:
+def test_probe_is_vxlan_with_vni_0_and_the_df_bit(pair: Pair) -> None:
     wire = ear(pair.far, "to1", 0x0800)
     write(pair.near_tap, probe(pair.far_address, bytes(MTU)))
     data = wire.recv(2000)
@@ -111,7 +111,7 @@ def test_a_probe_is_vxlan_of_network_0_that_may_not_be_fragmented(pair: Pair) ->
     assert data[42:50] == b"\x08\0\0\0\0\0\0\0"
 
 
-def test_a_probe_larger_than_the_path_is_lost_and_not_fragmented(pair: Pair) -> None:
+def test_probe_above_the_path_mtu_is_dropped_and_not_fragmented(pair: Pair) -> None:
     fits = 1300
     wire = ear(pair.far, "to1", 0x0800)
     assert pair.near.sh("ip", "link", "set", "to2", "mtu", str(fits)).returncode == 0
@@ -144,7 +144,7 @@ def test_a_container_cannot_send_probes(pair: Pair) -> None:
     assert next_probe(pair.far_tap) is not None
 
 
-def test_a_probe_without_a_sleeve_at_the_other_end_is_counted(pair: Pair) -> None:
+def test_probe_to_a_host_without_a_tap_is_dropped_and_counted(pair: Pair) -> None:
     assert pair.far.execute(Verb.REMOVE, PUMP_TAP) == Done()
     write(pair.near_tap, probe(pair.far_address, b"hello"))
     listening = ear(pair.far, "weave", PROBE_ETHERTYPE)
@@ -155,7 +155,7 @@ def test_a_probe_without_a_sleeve_at_the_other_end_is_counted(pair: Pair) -> Non
     assert pair.far.run(pair.far.driver.drops)["no_tap"] == 1
 
 
-def test_the_device_is_observed_as_it_was_asked_for(host: Host) -> None:
+def test_tap_is_created_changed_read_back_and_removed(host: Host) -> None:
     bridge, port, identity = devices(9)
     host.create(bridge, PUMP_TAP, port, identity)
     assert PUMP_TAP in host.observe()
@@ -172,7 +172,7 @@ def test_the_device_is_observed_as_it_was_asked_for(host: Host) -> None:
     assert host.execute(Verb.REMOVE, wider) == Unchanged()
 
 
-def test_a_device_that_lacks_something_is_not_taken_for_whole_and_is_mended(host: Host) -> None:
+def test_misconfigured_tap_is_detected_and_repaired(host: Host) -> None:
     bridge, port, _ = devices(9)
     host.create(bridge, PUMP_TAP, port)
     for words in (
@@ -190,7 +190,7 @@ def test_a_device_that_lacks_something_is_not_taken_for_whole_and_is_mended(host
     assert PUMP_TAP in host.observe()
 
 
-def test_the_sleeve_may_hold_the_device_while_it_is_mended(host: Host) -> None:
+def test_tap_can_be_reconfigured_while_the_sleeve_holds_it_open(host: Host) -> None:
     host.create(PUMP_TAP)
     fd = open_tap(host)
     host.restart()
@@ -201,7 +201,7 @@ def test_the_sleeve_may_hold_the_device_while_it_is_mended(host: Host) -> None:
 
 
 def is_refused_to_others(host: Host) -> bool:
-    """Say whether the kernel keeps other users than root away from the device."""
+    """Return whether the kernel denies unprivileged users access to the TAP device."""
     done = host.sh(sys.executable, "-c", ATTACH)
     return done.returncode != 0 and "PermissionError" in done.stderr
 
@@ -210,18 +210,18 @@ def make_without_owner(host: Host) -> None:
     assert host.sh("ip", "tuntap", "add", tap.NAME, "mode", "tap", "vnet_hdr").returncode == 0
 
 
-def test_only_root_may_have_the_device_while_no_process_holds_it(host: Host) -> None:
+def test_only_root_can_attach_to_an_unused_tap(host: Host) -> None:
     host.create(PUMP_TAP)
     assert is_refused_to_others(host)
 
 
-def test_a_device_without_an_owner_is_given_to_root(host: Host) -> None:
+def test_driver_makes_root_the_owner_of_an_unowned_tap(host: Host) -> None:
     make_without_owner(host)
     host.create(PUMP_TAP)
     assert is_refused_to_others(host)
 
 
-def test_the_sleeve_gives_a_device_without_an_owner_to_root(host: Host) -> None:
+def test_sleeve_makes_root_the_owner_of_an_unowned_tap(host: Host) -> None:
     make_without_owner(host)
     os.close(host.run(lambda: sleeve_tap.open_tap(tap.NAME)))
     assert is_refused_to_others(host)
@@ -234,7 +234,7 @@ def test_the_sleeve_gives_a_device_without_an_owner_to_root(host: Host) -> None:
         ("ip", "tuntap", "add", tap.NAME, "mode", "tun"),
     ],
 )
-def test_another_kind_of_device_of_that_name_is_left_alone(host: Host, words: tuple[str, ...]) -> None:
+def test_non_tap_device_with_the_taps_name_is_left_alone(host: Host, words: tuple[str, ...]) -> None:
     assert host.sh(*words).returncode == 0
     for verb in (Verb.CREATE, Verb.REMOVE):
         assert isinstance(host.execute(verb, PUMP_TAP), Refused)
@@ -242,13 +242,13 @@ def test_another_kind_of_device_of_that_name_is_left_alone(host: Host, words: tu
     assert host.sh("ip", "link", "show", tap.NAME).returncode == 0
 
 
-def test_it_goes_with_everything_else(host: Host) -> None:
+def test_remove_all_deletes_the_tap(host: Host) -> None:
     host.create(*devices(9), PUMP_TAP)
     host.run(host.driver.remove_all)
     assert tap.NAME not in host.sh("ip", "link").stdout
 
 
-def test_containers_send_super_frames_that_the_sleeve_can_take_at_once(host: Host) -> None:
+def test_container_gso_size_is_limited_to_what_the_sleeve_accepts(host: Host) -> None:
     container = Namespace()
     host.containers.append(container)
     host.create(*devices(9), *endpoint(container, 9, "10.32.0.9/12"))

@@ -30,7 +30,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 BULK_PORT = 7000
 NEWS_MAX_S = 5.0
-"""For a change to be known at the other end of a link that carries all it can: by itself it takes some 0.2 s."""
+"""The time limit for a change to propagate over a saturated link. On an idle link it takes about 0.2 s."""
 SINK = """
 import socket, sys
 listener = socket.create_server(("", int(sys.argv[1])))
@@ -53,7 +53,7 @@ print(size)
 
 @contextmanager
 def no_udp(lab: Lab, one: str = "A", other: str = "B") -> Iterator[None]:
-    """Let no UDP pass between two hosts."""
+    """Drop all UDP between two hosts for the duration of the block."""
     with ExitStack() as stack:
         for here, there in ((one, other), (other, one)):
             stack.enter_context(rule(lab, here, f"iifname to-{there} meta l4proto udp drop"))
@@ -70,7 +70,7 @@ def text_of(process: subprocess.Popen[str]) -> str:
 
 @pytest.fixture(scope="module")
 def line() -> Iterator[Lab]:
-    """A–B–C."""
+    """Three hosts in a line, A–B–C."""
     text = lab_text("ABC", *consensus(3))
     with up(text) as made:
         eventually_by(made, "fastdp")
@@ -78,7 +78,7 @@ def line() -> Iterator[Lab]:
         yield made
 
 
-def test_a_stream_is_taken_where_only_tcp_passes_and_left_when_udp_passes_again(line: Lab) -> None:
+def test_traffic_falls_back_to_tcp_while_udp_is_blocked_and_returns(line: Lab) -> None:
     near, far = address(line, "B", "b"), address(line, "C", "c")
     with no_udp(line):
         eventually_by(line, "stream")
@@ -88,7 +88,7 @@ def test_a_stream_is_taken_where_only_tcp_passes_and_left_when_udp_passes_again(
         assert "sleeve: nothing arrives from" in shown, "it says why not by UDP"
         assert transport(line, "B", "C") == "fastdp"
         for target in (near, far):
-            # The neighbour's table is emptied, so that a broadcast must pass as well.
+            # Flush the neighbour cache, so that an ARP broadcast must get through too.
             line.run("A.a", "ip", "neigh", "flush", "all")
             assert reaches(line, "A.a", target)
             assert reaches(line, "A.a", target, "-s", "10000")
@@ -96,14 +96,14 @@ def test_a_stream_is_taken_where_only_tcp_passes_and_left_when_udp_passes_again(
     assert reaches(line, "A.a", far, "-s", "10000")
 
 
-def test_bulk_by_a_stream_holds_up_no_control(line: Lab) -> None:
+def test_bulk_traffic_over_tcp_does_not_delay_control_messages(line: Lab) -> None:
     with no_udp(line):
         eventually_by(line, "stream")
         target = address(line, "C", "c")
         sink = line.start("C.c", "python3", "-c", SINK, str(BULK_PORT))
         eventually(lambda: f":{BULK_PORT} " in line.run("C.c", "ss", "-ltnH").stdout, "the sink")
         source = line.start("A.a", "python3", "-c", SOURCE, target, str(BULK_PORT), "12")
-        # An attachment that others hear of by its name.
+        # Attach a container, whose DNS record must reach the other hosts.
         line.add_container("C", "late")
         late = line.attach("C", "late").split("/")[0]
         path = str(line.namespace("C", "late").path)
@@ -120,7 +120,7 @@ def test_bulk_by_a_stream_holds_up_no_control(line: Lab) -> None:
         assert transport(line, "A", "B") == "stream", "its own bulk does not make it seem dead"
 
 
-def test_what_is_on_the_wire_of_a_sealed_pair() -> None:
+def test_password_encrypts_the_tcp_stream_on_the_wire() -> None:
     pattern = "77656176656e6574"
     with up(pair("--password wfvAwt7sj")) as lab, no_udp(lab):
         eventually_by(lab, "stream")

@@ -32,21 +32,21 @@ from tests.support.waiting import eventually_equal
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 RANGE_SIX = "fd00:32::/64"
 CALLER, ELSEWHERE, HERE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
-"""Containers: the caller is on host A, which translates, and so is the last one. The other one is on B."""
+"""The containers. `CALLER` (the client) and `HERE` are on host A, which does the DNAT; `ELSEWHERE` is on B."""
 OUTSIDE, OUTSIDE_SIX = "198.18.3.2", "fd00:9::2"
 BIG = 5000
-"""Bytes of a datagram that is sent in fragments."""
+"""The size in bytes of a datagram that needs fragmentation."""
 PROTOCOLS = ("tcp", "udp")
 
 
 def six(address: str) -> str:
-    """Return the IPv6 address of a container or of the machine outside."""
+    """Return the IPv6 address of a container or of the external machine."""
     return OUTSIDE_SIX if address == OUTSIDE else f"fd00:32::{address[-1]}"
 
 
 SERVICES = {address: Service(n, address) for n, address in enumerate((CALLER, ELSEWHERE, HERE, OUTSIDE), 1)}
 SERVICES |= {six(address): Service(service.number, six(address)) for address, service in SERVICES.items()}
-"""By endpoint."""
+"""The services, keyed by endpoint address."""
 EDGE = NatRules("weave", (RANGE, RANGE_SIX), (RANGE, RANGE_SIX))
 
 
@@ -78,12 +78,12 @@ def made() -> Iterator[World]:
 
 
 def await_link_local_address(place: Namespace, device: str) -> None:
-    """Wait until the kernel has checked the address that it gives each link: before, it looks for no neighbours."""
+    """Wait for duplicate address detection of the link-local address. Until then, the kernel resolves no neighbours."""
     eventually_equal(lambda: place.sh("ip", "-6", "addr", "show", "dev", device, "tentative").stdout, "")
 
 
 def load(place: Namespace, script: str, *words: str) -> None:
-    """Have a program in a namespace read a script."""
+    """Run a program in a namespace with a script on its stdin."""
     command = ("nsenter", f"--net={place.path}", *words)
     done = subprocess.run(command, input=script, capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{words}: {done.stderr}"
@@ -91,7 +91,7 @@ def load(place: Namespace, script: str, *words: str) -> None:
 
 @pytest.fixture(params=["nftables", "iptables"], scope="module")
 def translating(made: World, request: pytest.FixtureRequest) -> Iterator[World]:
-    """Host A with rules of kube-proxy."""
+    """Host A with kube-proxy's rules."""
     families = tuple(tuple(item for item in SERVICES.values() if item.is_ipv6 == is_ipv6) for is_ipv6 in (False, True))
     if request.param == "nftables":
         load(made.a, "".join(map(by_nftables, families)), "nft", "-f", "-")
@@ -105,14 +105,14 @@ def translating(made: World, request: pytest.FixtureRequest) -> Iterator[World]:
 
 @pytest.fixture(params=["0", "1"], ids=["routed", "filtered"])
 def world(translating: World, request: pytest.FixtureRequest) -> World:
-    """Host A without and with filters for bridged packets."""
+    """Host A with `bridge-nf-call-iptables` off and on."""
     for name in ("iptables", "ip6tables"):
         assert translating.a.sh("sysctl", "-qw", f"net.bridge.bridge-nf-call-{name}={request.param}").returncode == 0
     return translating
 
 
 def calls(world: World, place: Namespace, targets: dict[str, tuple[str, int]]) -> dict[Any, tuple[str, str]]:
-    """Ask for each endpoint at an address and port, by TCP and UDP; return who answers, and whom he sees."""
+    """Connect to each target over TCP and UDP, and return the server's address and the source that it sees."""
     return {
         (endpoint, protocol): world.ask(place, address, port, protocol)
         for endpoint, (address, port) in targets.items()
@@ -124,7 +124,7 @@ def by_protocol(answers: dict[str, str]) -> dict[Any, tuple[str, str]]:
     return {(endpoint, protocol): (endpoint, who) for endpoint, who in answers.items() for protocol in PROTOCOLS}
 
 
-def test_a_container_calls_services_and_is_seen_as_itself(world: World) -> None:
+def test_cluster_ip_keeps_the_client_address_except_for_hairpin_and_egress(world: World) -> None:
     seen = {
         CALLER: GATE,
         ELSEWHERE: CALLER,
@@ -139,14 +139,14 @@ def test_a_container_calls_services_and_is_seen_as_itself(world: World) -> None:
     assert calls(world, world.containers[CALLER], targets) == by_protocol(seen)
 
 
-def test_another_host_calls_a_port_of_this_one(world: World) -> None:
+def test_node_port_forwards_external_clients_to_local_and_remote_endpoints(world: World) -> None:
     seen = {CALLER: GATE, ELSEWHERE: GATE, six(CALLER): GATE_SIX, six(ELSEWHERE): GATE_SIX}
     doors = {endpoint: "fd00:8::1" if ":" in endpoint else world.door for endpoint in seen}
     targets = {endpoint: (doors[endpoint], SERVICES[endpoint].node_port) for endpoint in seen}
     assert calls(world, world.out, targets) == by_protocol(seen)
 
 
-def test_datagrams_in_fragments_and_errors_come_back(world: World) -> None:
+def test_fragmented_replies_and_icmp_errors_return_through_dnat(world: World) -> None:
     place = world.containers[CALLER]
     for endpoint in (HERE, ELSEWHERE, six(HERE), six(ELSEWHERE)):
         with world.open(place, SERVICES[endpoint].address, SERVICE_PORT, "udp") as talk:
@@ -165,7 +165,7 @@ def test_datagrams_in_fragments_and_errors_come_back(world: World) -> None:
         assert world.a.sh("nft", "delete", "table", family, "closed").returncode == 0
 
 
-def test_a_connection_outlives_the_agent(world: World) -> None:
+def test_translated_connection_survives_an_agent_restart(world: World) -> None:
     place = world.containers[CALLER]
     with contextlib.ExitStack() as stack:
         talks = {
@@ -180,7 +180,7 @@ def test_a_connection_outlives_the_agent(world: World) -> None:
             assert said(talk) == (endpoint, CALLER)
 
 
-def test_answers_come_back_through_the_sleeve(world: World) -> None:
+def test_replies_to_translated_connections_return_over_the_sleeve(world: World) -> None:
     for host in (world.a, world.b):
         host.create(Tap(TAP_NAME, MTU, PORT - 1))
     relay = TapRelay([world.a, world.b])
@@ -198,8 +198,8 @@ def test_answers_come_back_through_the_sleeve(world: World) -> None:
             host.execute(Verb.CHANGE, NextHop(other.number, other.number, address, PORT))
 
 
-def test_nobody_is_sent_past_the_host(world: World) -> None:
-    """A host that forwards a packet back to where it came from may tell the sender of a shorter way (ICMP redirect)."""
+def test_host_sends_no_icmp_redirects_for_translated_connections(world: World) -> None:
+    """A host that forwards a packet out of the interface that it arrived on may send an ICMP redirect."""
     place = world.containers[CALLER]
     for endpoint in (HERE, ELSEWHERE, six(HERE), six(ELSEWHERE)) * 2:
         who = six(CALLER) if ":" in endpoint else CALLER
@@ -209,7 +209,7 @@ def test_nobody_is_sent_past_the_host(world: World) -> None:
     assert dict(zip(names, values, strict=True))["InRedirects"] == "0"
 
 
-def test_a_container_may_call_directly_from_the_port_from_which_it_called_a_service(world: World) -> None:
+def test_source_port_used_for_a_service_can_be_reused_for_a_direct_flow(world: World) -> None:
     place = world.containers[CALLER]
     for endpoint in (HERE, ELSEWHERE):
         with world.open(place, SERVICES[endpoint].address, SERVICE_PORT, "udp") as talk:
@@ -222,7 +222,7 @@ def test_a_container_may_call_directly_from_the_port_from_which_it_called_a_serv
             assert said(talk) == (endpoint, CALLER)
 
 
-def test_a_caller_on_another_host_gets_its_answers_by_the_name_of_this_one(world: World) -> None:
+def test_client_on_another_host_is_masqueraded_and_gets_its_replies(world: World) -> None:
     ports = {7001: CALLER, 7002: ELSEWHERE, 7003: HERE}
     rules = "; ".join(f"ip daddr {GATE} tcp dport {port} dnat to {to}:8000" for port, to in ports.items())
     chain = f"type nat hook prerouting priority -110; {rules}"
@@ -232,8 +232,8 @@ def test_a_caller_on_another_host_gets_its_answers_by_the_name_of_this_one(world
     assert found == [(to, GATE) for to in ports.values()]
 
 
-def test_a_machine_outside_is_seen_by_containers_here_if_the_host_is_told_so(world: World) -> None:
-    """With `externalTrafficPolicy: Local`, kube-proxy leaves the source address, too."""
+def test_no_masq_local_preserves_an_external_clients_address(world: World) -> None:
+    """With `externalTrafficPolicy: Local`, kube-proxy also preserves the source address."""
     world.a.execute(Verb.CHANGE, replace(EDGE, local=("10.32.0.0-10.47.255.255",)))
     chain = f"type nat hook prerouting priority -110; ip daddr {world.door} tcp dport 7001 dnat to {HERE}:8000"
     load(world.a, f"table ip published {{ chain pre {{ {chain}; }}; }}", "nft", "-f", "-")
@@ -243,7 +243,7 @@ def test_a_machine_outside_is_seen_by_containers_here_if_the_host_is_told_so(wor
     assert found == (HERE, world.client)
 
 
-def test_doctor_and_metrics_count_them(world: World) -> None:
+def test_doctor_and_metrics_count_translated_connections(world: World) -> None:
     place = world.containers[CALLER]
     assert world.ask(place, SERVICES[HERE].address, SERVICE_PORT) == (HERE, CALLER)
     known = world.a.run(world.a.driver.counters).translated_connections
@@ -255,7 +255,7 @@ def test_doctor_and_metrics_count_them(world: World) -> None:
     assert found.result.startswith(f"{known} ")
 
 
-def test_a_caller_learns_of_a_smaller_mtu_between_the_hosts(world: World) -> None:
+def test_path_mtu_discovery_works_for_translated_connections(world: World) -> None:
     for mtu, endpoints in (("1400", (ELSEWHERE, six(ELSEWHERE))), ("1500", ())):
         for place, device in ((world.a, "to2"), (world.b, "to1")):
             sh("ip", "-n", place.name, "link", "set", device, "mtu", mtu)

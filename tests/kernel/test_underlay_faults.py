@@ -1,4 +1,4 @@
-"""Underlays that get in the way: a path MTU black hole, and the policy routing of a VPN."""
+"""Tests two underlay problems: a path MTU black hole, and the policy routing of a VPN."""
 
 from __future__ import annotations
 
@@ -62,9 +62,7 @@ def test_hosts_join_and_carry_frames_by_tcp_behind_a_path_mtu_black_hole() -> No
         ("-6 route add default dev vpn table 52; -6 rule add pref 5270 lookup 52", "fd00:32::2 are routed via vpn"),
     ],
 )
-def test_the_doctor_names_rules_that_divert_packets_and_its_command_helps(
-    exposed: Host, commands: str, symptom: str
-) -> None:
+def test_doctor_reports_diverting_routing_rules_and_its_fix_works(exposed: Host, commands: str, symptom: str) -> None:
     assert exposed.run(lambda: list(routing_findings("weave"))) == []
     for command in commands.split("; "):
         sh("ip", "-n", exposed.name, *command.split())

@@ -40,12 +40,12 @@ def underlay_mtu(*peers: str) -> int:
     return int(subprocess.run(words, stdout=subprocess.PIPE, check=True, text=True).stdout)
 
 
-def test_a_host_without_links_is_taken_for_ethernet(host: str) -> None:
+def test_underlay_mtu_defaults_to_1500_without_links(host: str) -> None:
     assert underlay_mtu() == 1500
     assert underlay_mtu("192.0.2.1:6783") == 1500
 
 
-def test_the_way_to_the_peers_counts_and_else_the_default_route(host: str) -> None:
+def test_underlay_mtu_follows_routes_to_peers_or_else_the_default_route(host: str) -> None:
     link("fat", 9000, "192.0.2.1/24")
     link("thin", 1400, "192.0.3.1/24")
     assert underlay_mtu() == 1400, "nobody knows where peers will be"
@@ -55,7 +55,7 @@ def test_the_way_to_the_peers_counts_and_else_the_default_route(host: str) -> No
     assert underlay_mtu() == underlay_mtu("host.example", "192.0.2.9") == 9000
 
 
-def test_the_way_to_peers_by_ipv6_counts_as_well(host: str) -> None:
+def test_underlay_mtu_follows_routes_to_ipv6_peers(host: str) -> None:
     link("fat", 9000, "fd00:1::1/64")
     link("thin", 1400, "fd00:2::1/64")
     assert underlay_mtu() == 1400, "nobody knows where peers will be"
@@ -67,7 +67,7 @@ def test_the_way_to_peers_by_ipv6_counts_as_well(host: str) -> None:
     assert underlay_mtu() == 1400, "nobody is behind a link without an address"
 
 
-def test_a_host_is_known_by_the_addresses_that_lead_to_other_machines(host: str) -> None:
+def test_underlay_addresses_exclude_container_bridges(host: str) -> None:
     link("eth0", 1500, "192.0.2.1/24")
     link("wg0", 1420, "100.64.0.1/24")
     ip("link", "add", "docker0", "up", "type", "bridge")
@@ -77,7 +77,7 @@ def test_a_host_is_known_by_the_addresses_that_lead_to_other_machines(host: str)
     assert run_in(path, lambda: read_underlay(("192.0.2.2", "100.64.0.2", "203.0.113.1"), "weave"))[1] == 1420
 
 
-def test_the_wide_routes_of_a_vpn_are_in_nobodys_way(host: str) -> None:
+def test_wide_vpn_routes_do_not_count_as_overlapping_the_ip_range(host: str) -> None:
     link("tun0", 1400, "10.8.0.2/24")
     for wide in ("0.0.0.0/1", "10.0.0.0/8"):
         ip("route", "add", wide, "via", "10.8.0.1")
@@ -93,7 +93,7 @@ def overlapping_route(subnet: str) -> str:
     return subprocess.run(words, stdout=subprocess.PIPE, check=True, text=True).stdout.strip()
 
 
-def test_a_range_that_runs_into_a_route_is_told_in_either_family(host: str) -> None:
+def test_route_that_overlaps_the_ip_range_is_found_for_ipv4_and_ipv6(host: str) -> None:
     link("lan", 1500, "10.40.0.1/16")
     ip("-6", "addr", "add", "fd00:10::1/48", "dev", "lan", "nodad")
     ip("route", "add", "default", "via", "10.40.0.254")

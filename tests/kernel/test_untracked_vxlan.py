@@ -107,7 +107,7 @@ def test_rules_of_iptables_that_need_tracking_are_recognised(
     assert namespace.run(lambda: stateful_rules.needs_tracking(PORT)) == expected
 
 
-def test_flows_leave_no_entries_over_ipv4_and_ipv6(world: World) -> None:
+def test_vxlan_flows_leave_no_conntrack_entries_over_ipv4_and_ipv6(world: World) -> None:
     a, b, _ = world
     assert entries_for_flows(a, b) >= FLOWS
     eventually(lambda: is_untracked(a))
@@ -124,7 +124,7 @@ def test_flows_leave_no_entries_over_ipv4_and_ipv6(world: World) -> None:
     ],
     ids=["firewall", "nat"],
 )
-def test_tracking_returns_while_a_rule_needs_it(world: World, chain: str) -> None:
+def test_vxlan_is_tracked_again_while_a_rule_needs_conntrack(world: World, chain: str) -> None:
     a, _, _ = world
     eventually(lambda: is_untracked(a))
     run(a, "nft", f"table inet theirs {{ chain base {{ {chain}; }}; }}")
@@ -135,7 +135,7 @@ def test_tracking_returns_while_a_rule_needs_it(world: World, chain: str) -> Non
     assert "weave" not in a.sh("nft", "list", "tables").stdout
 
 
-def test_the_doctor_warns_before_the_table_is_full(
+def test_doctor_warns_before_the_conntrack_table_is_full(
     world: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     a, b, _ = world

@@ -49,7 +49,7 @@ def reaches(world: World) -> bool:
 
 
 def kill_agent(disk: Path) -> None:
-    """The journal's write-ahead log is left behind."""
+    """Kill the agent, which leaves the journal's write-ahead log behind."""
     pid = int((disk / "journal.db.lock").read_text())
     os.kill(pid, signal.SIGKILL)
     eventually(lambda: not Path(f"/proc/{pid}/fd/0").exists())
@@ -61,13 +61,15 @@ def fill(disk: Path) -> None:
 
 
 def remount(disk: Path, mode: str) -> None:
-    """The mount is busy until the last thread of a killed agent has closed its files."""
+    """Remount the disk, retrying because it is busy until the last thread of a killed agent has closed its files."""
     eventually(lambda: subprocess.run(("mount", "-o", f"remount,{mode}", disk)).returncode == 0)
 
 
 @pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])
 @pytest.mark.parametrize("fault", [errno.ENOSPC, errno.EROFS], ids=["full", "read-only"])
-def test_the_agent_starts_and_saves_again_once_it_can(world: World, disk: Path, fault: int, is_killed: bool) -> None:
+def test_agent_starts_on_an_unwritable_disk_and_saves_once_it_is_writable(
+    world: World, disk: Path, fault: int, is_killed: bool
+) -> None:
     kill_agent(disk) if is_killed else world.weave("B", "stop")
     fill(disk) if fault == errno.ENOSPC else remount(disk, "ro")
     launch(world, disk)

@@ -41,7 +41,7 @@ for port in (6782, 6784):
     asking = call(port, "GET /status HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n")
     print(asking.recv(100).split()[1].decode())
 """
-"""What a user does who means no good."""
+"""A script in which a malicious local user holds idle HTTP connections and requests an expensive template."""
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +71,7 @@ def path_of(lab: Lab, host: str, container: str) -> str:
     return str(lab.namespace(host, container).path)
 
 
-def test_attach_is_idempotent_and_detach_takes_all_away(lab: Lab) -> None:
+def test_attach_is_idempotent_and_detach_removes_the_interface(lab: Lab) -> None:
     path = path_of(lab, "A", "a1")
     address = good(lab, "attach", path).strip()
     assert re.fullmatch(r"10\.\d+\.\d+\.\d+", address)
@@ -115,14 +115,14 @@ def test_containers_on_two_hosts_reach_each_other(lab: Lab) -> None:
         (("run", "x"), "has been removed"),
     ],
 )
-def test_a_mistake_is_explained_and_changes_nothing(lab: Lab, words: tuple[str, ...], message: str) -> None:
+def test_invalid_command_prints_an_error_and_changes_nothing(lab: Lab, words: tuple[str, ...], message: str) -> None:
     before = good(lab, "ps"), good(lab, "status", "targets")
     path = path_of(lab, "A", "a1")
     assert message in bad(lab, *(path if word == "PATH" else word for word in words))
     assert (good(lab, "ps"), good(lab, "status", "targets")) == before
 
 
-def test_status_speaks_in_the_formats_that_scripts_know(lab: Lab) -> None:
+def test_status_and_report_keep_the_formats_that_scripts_parse(lab: Lab) -> None:
     eventually(lambda: "established" in good(lab, "status", "connections"))
     text = good(lab, "status")
     assert text.startswith("\n        Version: ")
@@ -136,7 +136,7 @@ def test_status_speaks_in_the_formats_that_scripts_know(lab: Lab) -> None:
     assert json.loads(good(lab, "report"))["IPAM"]["Range"] == "10.32.0.0/12"
 
 
-def test_reading_is_open_on_loopback_and_changing_is_not(lab: Lab) -> None:
+def test_loopback_http_api_allows_reads_and_forbids_changes(lab: Lab) -> None:
     host = lab.namespace("A")
 
     def fetch(method: str, path: str, port: int = 6784) -> str:
@@ -173,7 +173,7 @@ def test_garbage_on_the_control_port_closes_that_connection_only(lab: Lab) -> No
     assert good(lab, "status", "peers") == before
 
 
-def test_a_local_user_cannot_keep_the_agent_from_its_work(lab: Lab) -> None:
+def test_unprivileged_local_user_cannot_exhaust_the_http_api(lab: Lab) -> None:
     done = lab.run("A", sys.executable, "-c", GREEDY, timeout_s=TIMEOUT_S)
     assert done.stdout.split() == ["200", "200"], done.stderr
     assert "Service: router" in good(lab, "status")
@@ -182,14 +182,14 @@ def test_a_local_user_cannot_keep_the_agent_from_its_work(lab: Lab) -> None:
     assert len(os.listdir(f"/proc/{pid}/fd")) < 500
 
 
-def test_a_second_launch_is_told_so(lab: Lab) -> None:
+def test_second_launch_fails_with_already_running(lab: Lab) -> None:
     with pytest.raises(LabError, match="already running"):
         lab.launch("A")
     done = weave(lab, "launch")
     assert done.returncode == 3
 
 
-def test_a_killed_agent_comes_back_with_all_it_had(lab: Lab) -> None:
+def test_killed_agent_restores_attachments_and_connections_on_relaunch(lab: Lab) -> None:
     before = good(lab, "ps")
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "A") / "run")
     assert pid is not None
@@ -201,7 +201,7 @@ def test_a_killed_agent_comes_back_with_all_it_had(lab: Lab) -> None:
     eventually(lambda: "established" in good(lab, "status", "connections"))
 
 
-def test_who_was_forgotten_is_not_called_once_the_connection_has_ended(lab: Lab) -> None:
+def test_forget_keeps_the_connection_but_stops_reconnecting(lab: Lab) -> None:
     there = lab.address("A", "B")
     eventually(lambda: "established" in good(lab, "status", "connections", host="B"))
     good(lab, "forget", there, host="B")
@@ -212,7 +212,7 @@ def test_who_was_forgotten_is_not_called_once_the_connection_has_ended(lab: Lab)
     assert f"-> {there}:6783 " in good(lab, "status", "connections", host="B")
 
 
-def test_a_port_in_use_is_an_error_before_anything_is_changed(lab: Lab) -> None:
+def test_launch_fails_while_the_control_port_is_in_use(lab: Lab) -> None:
     good(lab, "stop")
     host = lab.namespace("A")
     holder = subprocess.Popen(
@@ -251,12 +251,12 @@ def test_a_range_that_overlaps_a_route_is_refused_at_the_first_launch_only(lab: 
 
 def test_stopping_leaves_the_kernel_forwarding_and_reset_removes_everything(lab: Lab) -> None:
     address = good(lab, "ps", host="B").splitlines()[-1].split()[-1].split("/")[0]
-    # What goes on is what there was: the agent has only just been launched.
+    # The agent has only just been launched, so wait for connectivity before checking that it outlasts `stop`.
     eventually(lambda: "1 received" in lab.run("A.a2", "ping", "-c1", "-W1", "-q", address).stdout)
     good(lab, "stop")
     assert "3 received" in lab.run("A.a2", "ping", "-c3", "-i0.2", "-W2", "-q", address).stdout
     lab.launch("A")
-    # It hands over nothing before it has caught up with the other.
+    # The agent hands over its blocks only after it has synchronised with the other host.
     good(lab, "prime")
     data = lab_kernel.directory(NAME, "A") / "data"
     (data / "journal.db.corrupt-1").write_bytes(b"set aside")

@@ -37,9 +37,9 @@ def request(host: str, method: str, path: str) -> str:
     return ask(Path(f"/run/weavenet-lab/{NAME}/{host}/run/control.sock"), method, path)
 
 
-def test_a_third_host_tells_now_and_then_how_an_address_came_to_its_holder(lab: Lab) -> None:
+def test_why_and_at_explain_the_current_and_past_holder_of_an_address(lab: Lab) -> None:
     eventually_contains(lambda: weave(lab, "C", "status", "peers"), "(A)")
-    # Half of the range is B's: the last ones come by a gift.
+    # B owns half of the range, so the last addresses come from a grant.
     address = [request("A", "POST", f"/ip/c{index}") for index in range(9)][-1].partition("/")[0]
     now = eventually_contains(lambda: weave(lab, "C", "why", address), f"{address} is held by c8 on A")
     assert any("A claimed" in line and "given by B to A on its request" in line for line in now.splitlines())
