@@ -37,9 +37,9 @@ T = TypeVar("T")
 MTU = 1376
 PORT = 6784
 AGAIN_MAX = 20
-"""Tries: a kernel may have no memory at hand for an element of a map, and take it from the next millisecond on."""
+"""Retries: the kernel may have no free memory for a map element, and succeed a millisecond later."""
 INSIDE = Membership(("10.32.0.0/12",), is_open=True)
-"""Of all containers."""
+"""The subnet membership of every container."""
 _numbers = itertools.count(1)
 
 
@@ -50,7 +50,7 @@ def sh(*words: str) -> str:
 
 
 class Namespace:
-    """A network namespace with a thread that lives in it."""
+    """A network namespace, with a thread that runs inside it."""
 
     def __init__(self) -> None:
         self.name = f"wnt{os.getpid()}-{next(_numbers)}"
@@ -65,11 +65,11 @@ class Namespace:
         os.close(fd)
 
     def run(self, action: Callable[[], T]) -> T:
-        """Run something inside, on the thread."""
+        """Call a function on the namespace's thread."""
         return self._thread.submit(action).result()
 
     def sh(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a command inside."""
+        """Run a command in the namespace."""
         return subprocess.run(("nsenter", f"--net={self.path}", *words), capture_output=True, text=True, check=False)
 
     def remove(self) -> None:
@@ -78,7 +78,7 @@ class Namespace:
 
 
 class Host(Namespace):
-    """A host with a driver."""
+    """A host namespace with a kernel driver."""
 
     def __init__(self, number: int) -> None:
         super().__init__()
@@ -105,12 +105,12 @@ class Host(Namespace):
         return self.run(self.driver.observe)
 
     def restart(self) -> None:
-        """Lose the driver without a farewell, and start another."""
+        """Abandon the driver without closing it, as in a crash, and start a new one."""
         self.driver = self.run(lambda: KernelDriver("weave", PORT, secret_of=self.secrets.get))
         self._drivers.append(self.driver)
 
     def stop(self) -> None:
-        """Let the driver say farewell."""
+        """Close the driver cleanly."""
         self._drivers.remove(self.driver)
         self.run(self.driver.close)
 
@@ -118,13 +118,13 @@ class Host(Namespace):
         for container in self.containers:
             container.remove()
         while self._drivers:
-            # Each holds some ten descriptors, and one process runs all tests.
+            # Each driver holds about ten file descriptors, and one process runs all tests.
             self.run(self._drivers.pop().close)
         super().remove()
 
 
 def devices(number: int) -> tuple[KernelObject, ...]:
-    """Return a host's own objects."""
+    """Return a host's bridge, VXLAN device and short ID."""
     return (
         Bridge("weave", f"02:00:00:00:01:{number:02x}", MTU),
         VxlanPort(f"vxlan-{PORT}", PORT, MTU, "weave"),
@@ -133,7 +133,7 @@ def devices(number: int) -> tuple[KernelObject, ...]:
 
 
 def endpoint(container: Namespace, number: int, address: str) -> tuple[KernelObject, ...]:
-    """Return what attaches a container."""
+    """Return the kernel objects that attach a container."""
     name, path = container.name, container.path
     return (
         ContainerVeth(
@@ -146,7 +146,7 @@ def endpoint(container: Namespace, number: int, address: str) -> tuple[KernelObj
 
 
 def cable(one: Host, other: Host, subnet: int, *, is_ipv6: bool = False) -> tuple[str, str]:
-    """Join two hosts by IPv4 or IPv6; return their addresses on the cable."""
+    """Connect two hosts with an IPv4 or IPv6 veth pair, and return their addresses on it."""
     start, length = (f"fd00:6783:{subnet}::", "64") if is_ipv6 else (f"198.18.{subnet}.", "30")
     addresses = (f"{start}1", f"{start}2")
     near, far = f"to{other.number}", f"to{one.number}"
@@ -158,7 +158,7 @@ def cable(one: Host, other: Host, subnet: int, *, is_ipv6: bool = False) -> tupl
 
 
 def pair() -> tuple[Host, Host, tuple[str, str]]:
-    """Return A–B with one container each, 10.32.0.1 and 10.32.0.2, and their addresses on the cable."""
+    """Return hosts A and B with one container each (10.32.0.1 and 10.32.0.2), and their underlay addresses."""
     a, b = Host(1), Host(2)
     addresses = cable(a, b, 1)
     for host in (a, b):
@@ -172,7 +172,7 @@ def pair() -> tuple[Host, Host, tuple[str, str]]:
 
 
 def join(a: Host, b: Host, addresses: tuple[str, str]) -> None:
-    """Let two hosts send to each other by VXLAN, at these addresses."""
+    """Set up VXLAN forwarding between two hosts at the given underlay addresses."""
     for host, other, address in ((a, b, addresses[1]), (b, a, addresses[0])):
         host.create(NextHop(other.number, other.number, address, PORT))
         host.create(
@@ -182,7 +182,7 @@ def join(a: Host, b: Host, addresses: tuple[str, str]) -> None:
 
 @contextmanager
 def joined_by_ipv6(a: Host, b: Host, addresses: tuple[str, str]) -> Iterator[tuple[Host, Host, tuple[str, str]]]:
-    """Let the two hosts of `pair` send to each other by IPv6 for a while."""
+    """Temporarily switch the two hosts of `pair` to an IPv6 underlay."""
     of_a, of_b = "fd00:6783::1", "fd00:6783::2"
     for host, device, address in ((a, f"to{b.number}", of_a), (b, f"to{a.number}", of_b)):
         host.sh("ip", "addr", "add", f"{address}/64", "dev", device, "nodad")
@@ -192,8 +192,10 @@ def joined_by_ipv6(a: Host, b: Host, addresses: tuple[str, str]) -> Iterator[tup
 
 
 def line_of_three(*, is_mixed: bool = True) -> tuple[Host, Host, Host]:
-    """Return A–B–C with one container each, 10.32.0.1 to 10.32.0.3; A and C have no path but through B. If
-    `is_mixed`, B and C are joined by IPv6."""
+    """Return hosts A–B–C in a line, with one container each: 10.32.0.1 to 10.32.0.3.
+
+    A and C reach each other only through B. If `is_mixed`, the link between B and C uses IPv6.
+    """
     a, b, c = Host(1), Host(2), Host(3)
     a_b, b_a = cable(a, b, 1)
     b_c, c_b = cable(b, c, 2, is_ipv6=is_mixed)

@@ -12,7 +12,7 @@ from tests.support.labs import NO_AGENT, consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S
 
 QUIET_S = 0.6
-"""After this long nobody answers any more: what passes takes a millisecond."""
+"""How long to wait for a response. Traffic that is allowed takes about a millisecond."""
 
 
 def text(name: str) -> str:
@@ -32,23 +32,23 @@ def text(name: str) -> str:
 
 
 class World:
-    """The lab and what is said in it."""
+    """A lab, with helpers that run commands and test connectivity in it."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
 
     def run(self, place: str, *words: str) -> str:
-        """Return what a command prints; it must succeed."""
+        """Run a command that must succeed, and return its stdout."""
         done = self.try_to(place, *words)
         assert done.returncode == 0, f"{place}: {' '.join(words)}: {done.stderr}{done.stdout}"
         return done.stdout
 
     def try_to(self, place: str, *words: str) -> subprocess.CompletedProcess[str]:
-        """Return what comes of a command."""
+        """Run a command that may fail, and return its result."""
         return self.lab.run(place, *words, timeout_s=TIMEOUT_S)
 
     def weave(self, host: str, *words: str) -> str:
-        """Return what weave prints; it must succeed."""
+        """Run a `weave` command that must succeed, and return its stdout."""
         return self.run(host, "weave", *words).strip()
 
     def address(self, place: str, device: str = "ethwe") -> str:
@@ -61,7 +61,7 @@ class World:
         return str(self.lab.namespace(host, container or None).path)
 
     def seen(self, client: str, server: str, address: str, *, via: str = "") -> str:
-        """Connect to an address that somebody has; return as whom the server sees the client, empty if not at all."""
+        """Connect to a server, and return the source address that it sees, or "" if the connection fails."""
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         listener = run_in(self.path(server), lambda: socket.create_server((via or address, 0), family=family))
         with listener:
@@ -79,7 +79,7 @@ class World:
         return str(peer[0])
 
     def has_edge(self, host: str) -> bool:
-        """Say whether a host has the rules."""
+        """Return whether a host has the `weave-edge` NAT table."""
         return "table inet weave-edge" in self.run(host, "nft", "list", "tables")
 
     def route(self, place: str, *words: str) -> contextlib.ExitStack:

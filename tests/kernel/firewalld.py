@@ -14,9 +14,9 @@ from pathlib import Path
 from tests.kernel.edge_world import World
 
 ARCHIVES = Path(__file__).parents[2] / "build" / "firewalld"
-"""Downloaded and unpacked once."""
+"""The cache directory for the packages, which are downloaded and unpacked once."""
 PYTHON = "/usr/bin/python3"
-"""Debian's own: its modules fit no other."""
+"""Debian's interpreter, because firewalld's modules work with no other."""
 START_S = 30.0
 LIBRARIES = "usr/lib/*-linux-gnu"
 BUS = """<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN"
@@ -28,14 +28,14 @@ BUS = """<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration
 
 
 class Missing(Exception):
-    """It cannot be had here; the text says why."""
+    """firewalld is unavailable on this machine; the message gives the reason."""
 
 
 class Firewalld:
-    """A running firewall."""
+    """A firewalld instance for one test host."""
 
     def __init__(self, place: Path, enter: Sequence[str]) -> None:
-        """`enter` are the words that run a command on the host."""
+        """`enter` is the command prefix that runs a program on the host."""
         self._root = _unpacked()
         self._place = place
         self._enter = enter
@@ -50,14 +50,14 @@ class Firewalld:
         }
 
     def command(self, *words: str) -> str:
-        """Say something to it by `firewall-cmd`; return what it answers."""
+        """Run `firewall-cmd`, and return its stdout."""
         words = (PYTHON, str(self._root / "usr/bin/firewall-cmd"), *words)
         done = subprocess.run(words, env=self._environment, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
         return done.stdout.strip()
 
     def asked(self, world: World, host: str, *words: str) -> str:
-        """Return what a command says that finds `firewall-cmd`, whatever it thinks of the host."""
+        """Run a command on a host with `firewall-cmd` on its PATH, and return its stdout whatever its exit status."""
         before = world.lab.environment(host)
         own = {name: self._environment[name] for name in ("DBUS_SYSTEM_BUS_ADDRESS", "GI_TYPELIB_PATH")}
         own["PATH"] = f"{before['PATH']}:{self._root}/usr/bin"
@@ -66,7 +66,7 @@ class Firewalld:
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
-        """Let it guard the host."""
+        """Run firewalld on the host for the duration of the block."""
         (self._place / "bus.conf").write_text(BUS.format(self._place / "bus"))
         settings = self._place / "settings"
         shutil.copytree(self._root / "etc/firewalld", settings)
@@ -95,7 +95,7 @@ class Firewalld:
 
 
 def _unpacked() -> Path:
-    """Return the root of its files and of what it needs that is not here. Raises: Missing."""
+    """Return the directory in which firewalld and its missing dependencies are unpacked. Raises: Missing."""
     root = ARCHIVES / "root"
     if (root / "usr/sbin/firewalld").exists():
         return root

@@ -20,7 +20,7 @@ DOCKER = (
     "-A DOCKER-ISOLATION-STAGE-2 -j RETURN",
     "-A DOCKER-USER -j RETURN",
 )
-"""What dockerd 20.10 puts into the table `filter`, as `iptables-save` shows it."""
+"""The rules that dockerd 20.10 adds to the `filter` table, as `iptables-save` prints them."""
 DOCKER_NAT = ("-A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE",)
 KUBE = (
     "-N KUBE-FORWARD",

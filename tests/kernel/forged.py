@@ -15,12 +15,12 @@ EVERYBODY = "ff:ff:ff:ff:ff:ff"
 IPV4, ARP, IPV6, TAG, STRANGE = 0x0800, 0x0806, 0x86DD, 0x8100, 0x88B6
 UDP, ICMPV6 = 17, 58
 GRACE_S = 0.3
-"""For what must not come, or must: all of it happens in the kernel."""
+"""How long to wait for frames, expected or not. All forwarding happens in the kernel."""
 INJECTED = b"weave-forged"
-"""By which a frame is known again; the number of the frame follows."""
+"""The marker that identifies an injected frame. The frame's number follows it."""
 MARK_SIZE = len(INJECTED) + 2
 OUTGOING, OTHERHOST = 4, 3
-"""Packets that an interface sees and does not take in."""
+"""The packet types that an interface captures but does not deliver to its IP stack."""
 
 
 def mac_bytes(mac: str) -> bytes:
@@ -32,9 +32,9 @@ def ethernet(source: str, target: str, ethertype: int, body: bytes) -> bytes:
 
 
 def packet(source: str, target: str) -> bytes:
-    """Return a UDP packet of either family up to its payload, which is what it is known by.
+    """Return the headers of an IPv4 or IPv6 UDP packet, whose payload will be the marker.
 
-    Bridges look at the length, and at the sum over the head.
+    Bridges validate the length and the header checksum.
     """
     one, other = ipaddress.ip_address(source), ipaddress.ip_address(target)
     datagram = struct.pack("!HHHH", 999, 999, 8 + MARK_SIZE, 0)
@@ -46,13 +46,13 @@ def packet(source: str, target: str) -> bytes:
 
 
 def question(source: str, mac: str, target: str) -> bytes:
-    """Return who-has of ARP."""
+    """Return an ARP request (who-has)."""
     one, other = socket.inet_aton(source), socket.inet_aton(target)
     return struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1) + mac_bytes(mac) + one + bytes(6) + other
 
 
 def claim(address: str, mac: str) -> tuple[int, bytes]:
-    """Return ethertype and body of an announcement that an address is at a MAC address."""
+    """Return the EtherType and body of a gratuitous ARP or an unsolicited neighbour advertisement."""
     frame = announcement(mac_bytes(mac), ipaddress.ip_address(address))
     ethertype, body = int.from_bytes(frame[12:14], "big"), bytearray(frame[14:])
     if ethertype == IPV6:
@@ -61,7 +61,7 @@ def claim(address: str, mac: str) -> tuple[int, bytes]:
 
 
 def heard(sender: str, frames: Sequence[bytes], places: Iterable[str]) -> dict[int, list[str]]:
-    """Send frames from one namespace; return by number which of the others got each, on `ethwe`."""
+    """Send frames from one namespace, and return for each frame number the namespaces that received it on `ethwe`."""
 
     def listen() -> socket.socket:
         ear = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0003))

@@ -29,18 +29,18 @@ SLEEVE_PORT, VXLAN_PORT = 6783, 6784
 IP_TRANSPARENT = 19
 SOL_UDP, UDP_SEGMENT = 17, 103
 SEGMENTS = 44
-"""Datagrams in one call; the kernel takes 64 and 64 KiB."""
+"""Datagrams per `sendmsg` call. The kernel's limits are 64 segments and 64 KiB."""
 ETHERNET, IPV4, UDP = 14, 20, 8
-"""Bytes of headers."""
+"""Header sizes in bytes."""
 OUTGOING = 4
 QUIET = "sysctl -qw net.ipv6.conf.all.disable_ipv6=1 net.ipv6.conf.default.disable_ipv6=1"
-"""IPv6 says a lot of itself, to everybody."""
+"""Disables IPv6, whose autoconfiguration sends a lot of multicast traffic."""
 SO_RCVBUFFORCE = 33
 BUFFER_SIZE = 16 << 20
 
 
 class Member:
-    """Somewhere in a lab, with a thread that lives there."""
+    """A lab host or container, with a thread that runs in its network namespace."""
 
     def __init__(self, lab: Lab, place: str) -> None:
         host, _, container = place.partition(".")
@@ -53,11 +53,11 @@ class Member:
         os.close(fd)
 
     def run(self, action: Callable[[], T]) -> T:
-        """Run something inside, on the thread."""
+        """Call a function on the namespace's thread."""
         return self._thread.submit(action).result()
 
     def ear(self, device: str) -> Ear:
-        """Listen to a device."""
+        """Start a packet capture on a device."""
         made = self.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
         made.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_SIZE)
         made.bind((device, 0))
@@ -65,7 +65,7 @@ class Member:
         return Ear(made)
 
     def mouth(self, source: str | None = None, port: int = 0) -> socket.socket:
-        """Return a socket that sends from any address, ours or not."""
+        """Return a UDP socket that can send from any source address, local or not."""
 
         def make() -> socket.socket:
             made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -76,18 +76,18 @@ class Member:
         return self.run(make)
 
     def close(self) -> None:
-        """End the thread."""
+        """Stop the thread."""
         self._thread.shutdown()
 
 
 class Ear:
-    """Hears all frames of a device."""
+    """Captures all frames on a device."""
 
     def __init__(self, heard: socket.socket) -> None:
         self._socket = heard
 
     def frames(self, *, outgoing: bool = False) -> Iterator[bytes]:
-        """Yield what has been heard since the last time: what the device has taken in, or has sent as well."""
+        """Yield the frames received since the last call, and with `outgoing` also the frames sent."""
         while True:
             try:
                 data, address = self._socket.recvfrom(1 << 16)
@@ -97,7 +97,7 @@ class Ear:
                 yield data
 
     def close(self) -> None:
-        """Stop listening."""
+        """Stop the capture."""
         self._socket.close()
 
 
@@ -114,7 +114,7 @@ def datagrams(frames: list[bytes], port: int, source: str) -> list[bytes]:
 
 
 class World:
-    """Agents on A and B, a container on each, nothing but ill will on C."""
+    """Hosts A and B with an agent and a container each, and the attacker C without an agent."""
 
     def __init__(self, name: str, *options: str, setup: tuple[str, ...] = ()) -> None:
         self.lab = Lab(parse(_text(name, options, setup)), say=lambda _: None)
@@ -127,14 +127,14 @@ class World:
             self.lab.attach(host, container, f"{self.addresses[container]}/24")
         self.a, self.b, self.c = self.lab.address("A", "B"), self.lab.address("B", "A"), self.lab.address("C", "A")
         self.target = self.lab.address("A", "C")
-        """Where C reaches A."""
+        """The address at which C reaches A."""
         self.evil, self.inside, self.wire = Member(self.lab, "C"), Member(self.lab, "A.a"), Member(self.lab, "A")
         self.is_up()
         self.numbers = tuple(int(self.report(host)["Weavenet"]["ShortID"]) for host in "AB")
-        """Of A and B."""
+        """The short IDs of A and B."""
 
     def close(self) -> None:
-        """Take all down."""
+        """Tear down the lab."""
         for member in (self.evil, self.inside, self.wire):
             member.close()
         self.lab.down()
@@ -151,11 +151,11 @@ class World:
         return done.stdout
 
     def report(self, host: str = "A") -> dict[str, Any]:
-        """Return what an agent knows."""
+        """Return the parsed output of `weave report`."""
         return dict(json.loads(self.weave(host, "report")))
 
     def dropped(self, host: str = "A") -> Counter[str]:
-        """Return what was dropped, by who and why."""
+        """Return the drop counters, keyed by component and reason."""
         told = self.report(host)["Weavenet"]["Dropped"]
         assert told["Trouble"] == ""
         return Counter(
@@ -163,17 +163,17 @@ class World:
         )
 
     def agent(self, host: str = "A") -> int:
-        """Return the process of an agent."""
+        """Return the PID of a host's agent."""
         found = agent_process.running_pid(lab_kernel.directory(self.lab.file.name, host) / "run")
         assert found is not None, "no agent"
         return found
 
     def worker(self, host: str = "A") -> int | None:
-        """Return the process of an agent's sleeve."""
+        """Return the PID of a host's sleeve process."""
         return worker_of(self.agent(host))
 
     def guard_is_there(self) -> bool:
-        """Say whether A's guard is whole."""
+        """Return whether A's overlay firewall is intact."""
         table = self.wire.run(overlay_firewall.observe)
         return table is not None and table.is_whole
 
@@ -183,7 +183,7 @@ class World:
         return self.lab.run(source, *words).stdout
 
     def pings_within(self, seconds: float) -> None:
-        """Wait until pings pass, so long at most."""
+        """Wait up to `seconds` until pings succeed."""
         eventually(lambda: " 0% packet loss" in self.ping(count=2), timeout_s=seconds)
 
 
@@ -199,7 +199,7 @@ def _text(name: str, options: tuple[str, ...], setup: tuple[str, ...]) -> str:
 
 
 def worker_of(agent: int) -> int | None:
-    """Return the sleeve's process of an agent."""
+    """Return the PID of an agent's sleeve process."""
     for child in Path(f"/proc/{agent}/task").glob("*/children"):
         for pid in child.read_text().split():
             if b"datapath.sleeve" in Path(f"/proc/{pid}/cmdline").read_bytes():
@@ -208,18 +208,18 @@ def worker_of(agent: int) -> int | None:
 
 
 def resident_kb(pid: int) -> int:
-    """Return the memory of a process."""
+    """Return the resident set size of a process in kB."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return int(next(line for line in lines if line.startswith("VmRSS")).split()[1])
 
 
 def chunk(datagrams: list[bytes]) -> tuple[bytes, int]:
-    """Return datagrams of one size as one piece, and that size."""
+    """Concatenate datagrams of equal size for UDP GSO, and return the buffer and the segment size."""
     return b"".join(datagrams), len(datagrams[0])
 
 
 def flood(mouth: socket.socket, where: tuple[str, int], chunks: Iterator[tuple[bytes, int]], pace: int) -> int:
-    """Send pieces, `pace` datagrams a second at most; return how many datagrams that were."""
+    """Send GSO buffers at up to `pace` datagrams per second, and return the number of datagrams sent."""
     begin, sent = time.monotonic(), 0
     for data, size in chunks:
         mouth.sendmsg([data], [(SOL_UDP, UDP_SEGMENT, struct.pack("H", size))], 0, where)
@@ -231,11 +231,11 @@ def flood(mouth: socket.socket, where: tuple[str, int], chunks: Iterator[tuple[b
 
 
 def by_size(datagrams: list[bytes], rng: random.Random) -> list[bytes]:
-    """Return datagrams of one size, of some size; the sizes as likely as they are frequent."""
+    """Return all datagrams of one random size. Sizes are weighted by their frequency."""
     size = len(rng.choice(datagrams))
     return [one for one in datagrams if len(one) == size]
 
 
 def vxlan(frame: bytes, *, source: int, target: int) -> bytes:
-    """Return a datagram of VXLAN as a host of ours would send it."""
+    """Return a VXLAN datagram as a weavenet host would send it."""
     return b"\x08\0\0\0" + (source | target << 12).to_bytes(3, "big") + b"\0" + frame

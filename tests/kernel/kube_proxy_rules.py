@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 PORT = 80
-"""Of each service; endpoints have 8000."""
+"""The port of every service. Endpoints listen on port 8000."""
 ENDPOINT_PORT = 8000
 PROTOCOLS = ("tcp", "udp")
 MASQUERADE = 0x4000
@@ -14,7 +14,7 @@ MASQUERADE = 0x4000
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """A service with an address and a port of the node."""
+    """A service with a cluster IP and a node port."""
 
     number: int
     endpoint: str
@@ -37,7 +37,7 @@ class Service:
 
 
 def by_iptables(services: Iterable[Service]) -> str:
-    """Return what `iptables-restore` or `ip6tables-restore` loads; the services are all of one family."""
+    """Return input for `iptables-restore` or `ip6tables-restore`. The services must share an address family."""
     chains, rules = [], []
     for service in services:
         name, host = f"KUBE-SVC-{service.number}", f"{service.endpoint}/{128 if service.is_ipv6 else 32}"
@@ -72,7 +72,7 @@ HOOKS = ("PREROUTING", "OUTPUT", "POSTROUTING")
 
 
 def by_nftables(services: Iterable[Service]) -> str:
-    """Return what `nft -f` loads; the services are all of one family."""
+    """Return input for `nft -f`. The services must share an address family."""
     chains, addresses, ports, family = "", [], [], "ip"
     for service in services:
         family, name = "ip6" if service.is_ipv6 else "ip", f"service-{service.number}"

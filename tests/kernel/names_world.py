@@ -12,7 +12,7 @@ from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually_contains
 
 SERVERS = {"A": "10.47.255.1", "B": "10.47.255.2"}
-"""What the bridges get for addresses, far from those that are given to containers."""
+"""The bridges' addresses, far from those that are allocated to containers."""
 MANY = tuple(f"10.46.0.{number}" for number in range(1, 51))
 MUSL_CLIENT = r"""
 #include <netdb.h>
@@ -49,7 +49,7 @@ while True:
     head = query[:2] + b"\\x81\\x80\\0\\1" + len(addresses).to_bytes(2) + b"\\0\\0\\0\\0"
     servers[1].sendto(head + query[12:end] + records, source)
 """
-"""One server that never says anything, and one without TCP that sends forty addresses however little room there is."""
+"""Two upstream servers: one never responds, and one has no TCP and returns 40 addresses, ignoring the size limit."""
 
 
 def text(name: str, resolv_conf: str) -> str:
@@ -58,7 +58,7 @@ def text(name: str, resolv_conf: str) -> str:
 
 
 def give_addresses(lab: Lab) -> None:
-    """Give the bridges addresses, and wait until names are served there."""
+    """Assign addresses to the bridges, and wait until the DNS servers listen on them."""
     for host, address in SERVERS.items():
         assert lab.run(host, "ip", "addr", "add", f"{address}/12", "dev", "weave").returncode == 0
     for host, address in SERVERS.items():
@@ -66,7 +66,7 @@ def give_addresses(lab: Lab) -> None:
 
 
 def weave(lab: Lab, host: str, *words: str) -> str:
-    """Return what a command said."""
+    """Return the stdout and stderr of a `weave` command."""
     done = lab.run(host, "weave", *words, timeout_s=TIMEOUT_S)
     return done.stdout + done.stderr
 
@@ -79,7 +79,7 @@ def dig(lab: Lab, place: str, *words: str) -> list[str]:
 
 
 class Resolvers:
-    """Programs of containers, each of which reads a `resolv.conf` of its own."""
+    """Runs resolver programs in containers, each with a private `resolv.conf`."""
 
     def __init__(self, lab: Lab, folder: Path) -> None:
         self._lab = lab
@@ -90,7 +90,7 @@ class Resolvers:
         subprocess.run(("musl-gcc", "-static", "-o", self.musl, str(folder / "client.c")), check=True)
 
     def run(self, place: str, *words: str, options: str = "", server: str = NAME_SERVER) -> str:
-        """Return what a program prints where the name server of that host is the first one."""
+        """Run a program with `server` as its first nameserver, and return its output."""
         conf = self._folder / "resolv.conf"
         conf.write_text(f"nameserver {server}\nsearch weave.local\n{options}\n")
         mounts = " && ".join(

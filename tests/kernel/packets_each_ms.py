@@ -16,18 +16,18 @@ from datapath.netns import run_in
 
 INTERVAL_S = 0.001
 LINGER_S = 2.0
-"""How long the last answers are waited for."""
+"""How long to wait for the last replies."""
 BUFFER_SIZE = 64 << 20
-"""Bytes; answers of a minute."""
+"""The receive buffer size in bytes, enough for a minute of replies."""
 SO_RCVBUFFORCE = 33
-"""Of <asm-generic/socket.h>: Python has no name for it."""
+"""From <asm-generic/socket.h>; Python does not define it."""
 ECHO, REPLY = 8, 0
 HEADER = struct.Struct("!BBHHI")
 IP_HEADER_SIZE = 20
 
 
 class Pings:
-    """Flows from `begin` to `end`."""
+    """A stream of pings that runs from `begin` until `end`."""
 
     def __init__(self, namespace: str, target: str) -> None:
         self._target = target
@@ -38,13 +38,13 @@ class Pings:
         self._thread = threading.Thread(target=self._run)
         self.sent = 0
         self.unanswered: set[int] = set()
-        """Numbers of packets."""
+        """The sequence numbers of the requests that have no reply yet."""
 
     def begin(self) -> None:
         self._thread.start()
 
     def end(self, linger_s: float = LINGER_S) -> None:
-        """Stop sending; wait for the answers that are on the way."""
+        """Stop sending, and wait for the replies that are still in flight."""
         self._is_over.set()
         self._thread.join()
         deadline = time.monotonic() + linger_s
@@ -59,13 +59,13 @@ class Pings:
 
     @property
     def lost_s(self) -> float:
-        """How long nothing got through, in seconds, were it in one piece."""
+        """The length of the outage in seconds, if all lost packets were consecutive."""
         return self.lost * INTERVAL_S
 
     def _run(self) -> None:
         while not self._is_over.wait(INTERVAL_S):
             self.unanswered.add(self.sent)
-            # When there is no way out of the container, that is as lost as any other.
+            # A packet that cannot be sent from the container counts as lost too.
             with contextlib.suppress(OSError):
                 self._socket.sendto(_echo(self.sent), (self._target, 0))
             self.sent += 1

@@ -42,7 +42,7 @@ from tests.kernel.services_world import GATE, GATE_SIX, RANGE, WAIT_S, World, sa
 T = TypeVar("T")
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
 FAR = "198.18.3.2"
-"""The machine `far`, outside."""
+"""The address of the external machine `far`."""
 SERVICES = {address: Service(n, address) for n, address in enumerate((ONE, TWO, THREE, FAR), 1)}
 RANGE_SIX = "fd00:32::/64"
 GATE_OF_B = "10.32.0.8"
@@ -51,9 +51,9 @@ TCP, UDP = 6, 17
 PROTOCOLS = ("tcp", "udp")
 BROADCAST_PORT = 8100
 NOBODY = SetId(7)
-"""A set without rules: it lets nobody pass."""
+"""A policy set without rules, which denies all traffic."""
 Call = tuple[Namespace, str, int, str]
-"""Who calls, and the address, port and protocol that he calls."""
+"""A connection attempt: the client's namespace, and the destination address, port and protocol."""
 
 
 def six(address: str) -> str:
@@ -62,23 +62,23 @@ def six(address: str) -> str:
 
 
 SERVICES |= {six(each): Service(SERVICES[each].number, six(each)) for each in (ONE, TWO, THREE)}
-"""Of host A, by endpoint."""
+"""The services on host A, keyed by endpoint address."""
 
 
 def rule(set_id: int, class_id: int, protocol: int = ANY_PROTOCOL, port: int = 0, bits: int = 0) -> PolicyRule:
-    """Return a rule that lets a class pass; without a protocol, it may do everything."""
+    """Return a rule that allows traffic for a class. Without a protocol, it allows all traffic."""
     return PolicyRule(SetId(set_id), ClassId(class_id), protocol, port, bits, is_allowed=True)
 
 
 def at_once(actions: Iterable[Callable[[], T]]) -> list[T]:
-    """Do everything at the same time, because who is denied waits long."""
+    """Run the actions concurrently, because each denied connection waits for a timeout."""
     each = list(actions)
     with ThreadPoolExecutor(max(len(each), 1)) as pool:
         return [done.result() for done in [pool.submit(action) for action in each]]
 
 
 class PolicyWorld(World):
-    """Containers that answer on `PORTS`, and policies for them."""
+    """Containers with servers on `PORTS`, and helpers that apply policies to them."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -112,7 +112,7 @@ class PolicyWorld(World):
                     self.serve(place, address, port, protocol)
 
     def service(self, endpoint: str) -> tuple[str, int]:
-        """Return address and port of the service that leads to an endpoint."""
+        """Return the address and port of the service that forwards to an endpoint."""
         return SERVICES[endpoint].address, SERVICE_PORT
 
     def host_of(self, address: str) -> Host:
@@ -125,8 +125,11 @@ class PolicyWorld(World):
         *entries: PolicyEntry,
         outside: Mapping[int, tuple[EgressRule, ...]] | None = None,
     ) -> None:
-        """Put policies into force in place of those before: for each container the sets for what it receives and
-        sends. Containers that are not named have none. `outside` has the rules of sets for addresses outside."""
+        """Replace the current policies.
+
+        `sets` maps a container to its ingress and egress policy sets; containers that it omits have no policy.
+        `outside` maps a set to its egress rules for external addresses.
+        """
         known = tuple(
             AddressClass(form(each), ClassId(int(each[-1]))) for each in self.containers for form in (str, six)
         )
@@ -154,7 +157,7 @@ class PolicyWorld(World):
             host.execute(Verb.REMOVE, gate)
 
     def port(self, address: str, into: int = NO_SET, out_of: int = NO_SET) -> PolicyPort:
-        """Return the policies of a container."""
+        """Return the kernel object that binds policy sets to a container's interface."""
         container, outer = self.containers[address].name, f"vethwepl{int(address[-1]):07x}"
         return PolicyPort(container, "ethwe", outer, SetId(into), SetId(out_of), (address, six(address)))
 
@@ -165,7 +168,7 @@ class PolicyWorld(World):
             self.host_of(address).execute(Verb.REMOVE, self.port(address))
 
     def upgrade(self, host: Host) -> None:
-        """Replace the driver of a host by another one, which repairs everything."""
+        """Replace a host's driver with a new one, which reapplies the devices and veth pairs."""
         host.restart()
         own = [each for each in self.containers if self.host_of(each) is host]
         pairs = (endpoint(self.containers[each], int(each[-1]), f"{each}/12")[0] for each in own)
@@ -176,11 +179,11 @@ class PolicyWorld(World):
         assert host.execute(Verb.CHANGE, item) in (Done(), Unchanged()), item
 
     def answered(self, calls: Iterable[Call]) -> list[str]:
-        """Make calls at the same time; return whom the called ones see, nobody where there is no answer."""
+        """Connect concurrently, and return the source address that each server sees, or "" for no response."""
         return at_once((lambda call=call: self.ask(*call)[1]) for call in calls)
 
     def send_big(self, place: Namespace, address: str, size: int) -> int:
-        """Send a datagram in fragments; return the size of the answer."""
+        """Send a datagram that needs fragmentation, and return the size of the response."""
         with self.open(place, address, PORTS[0], "udp") as call:
             call.send(b"x" * size)
             try:
@@ -189,11 +192,11 @@ class PolicyWorld(World):
                 return 0
 
     def pings(self, place: Namespace, address: str, *options: str) -> bool:
-        """Say whether an address answers to a ping."""
+        """Return whether an address responds to a ping."""
         return place.sh("ping", "-c1", "-W1", *options, address).returncode == 0
 
     def is_refused(self, place: Namespace, address: str) -> bool:
-        """Say whether a container hears that nobody listens on a port of UDP."""
+        """Return whether a container receives ICMP port unreachable for a closed UDP port."""
         with self.open(place, address, 9, "udp") as call:
             call.send(b"x")
             try:
@@ -205,7 +208,7 @@ class PolicyWorld(World):
         return False
 
     def broadcast_from(self, address: str) -> dict[str, bool]:
-        """Send a broadcast; say who of the others gets it."""
+        """Send a broadcast, and return for each other container whether it received it."""
         others = {each: place for each, place in self.containers.items() if each != address}
         ears = {each: run_in(place.path, _listen) for each, place in others.items()}
         with run_in(self.containers[address].path, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as call:
@@ -215,7 +218,7 @@ class PolicyWorld(World):
 
 
 def is_answered(call: socket.socket) -> bool:
-    """Say whether the other end of a connection answers."""
+    """Return whether the other end of a connection responds."""
     try:
         return bool(said(call)[0])
     except OSError:

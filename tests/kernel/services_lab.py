@@ -18,9 +18,9 @@ from tests.support.labs import NO_AGENT, HostTable, consensus, lab_file
 from tests.support.waiting import eventually_equal
 
 WAIT_S = 1.0
-"""Who is let through answers within a millisecond."""
+"""How long to wait for a response. An allowed connection gets one within a millisecond."""
 CONNECTIONS = 24
-"""Of so many, one of two endpoints gets none once in eight million runs."""
+"""With this many connections, one of two endpoints gets none in about one of eight million runs."""
 
 
 def text(name: str) -> str:
@@ -40,10 +40,10 @@ def text(name: str) -> str:
 
 
 class World(Edges):
-    """The lab, its servers, and who reaches them."""
+    """The lab, with helpers that run servers and connect to them."""
 
     def serve(self, place: str, port: int, address: str = "") -> contextlib.ExitStack:
-        """Let a place answer each line with its name until the stack is closed; then connections end, too."""
+        """Run a server that responds to each line with the name of `place`, until the returned stack is closed."""
         server = run_in(self.path(place), lambda: _Server((address, port), _Answer))
         server.place = place
         threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.02}, daemon=True).start()
@@ -57,7 +57,7 @@ class World(Edges):
         return run_in(self.path(place), lambda: socket.create_connection((address, port), WAIT_S))
 
     def ask(self, place: str, address: str, port: int) -> str:
-        """Return who answers at an address; empty when nobody does."""
+        """Return the name of the server that responds at an address, or "" if none does."""
         try:
             with self.open(place, address, port) as talk:
                 return said(talk)
@@ -65,7 +65,7 @@ class World(Edges):
             return ""
 
     def is_served_by(self, places: tuple[str, ...], place: str, address: str, port: int) -> bool:
-        """Say whether each of these answers to some of `CONNECTIONS` connections, and nobody else to any."""
+        """Return whether `CONNECTIONS` connections all succeed, and reach each of `places` and no other server."""
         found = {}
         for _ in range(CONNECTIONS):
             answer = self.ask(place, address, port)
@@ -75,18 +75,18 @@ class World(Edges):
         return len(found) == len(places)
 
     def seconds_until(self, places: tuple[str, ...], place: str, address: str, port: int) -> float:
-        """Return how long it takes until it is served so."""
+        """Wait until `is_served_by` holds, and return how many seconds that took."""
         begin = time.monotonic()
         eventually_equal(lambda: self.is_served_by(places, place, address, port), True)
         return time.monotonic() - begin
 
 
 class Asking:
-    """Asks a hundred times a second who answers, for as long as the block lasts."""
+    """Connects 100 times per second for the duration of the block, and counts which server responds."""
 
     def __init__(self, world: World, place: str, address: str, port: int) -> None:
         self.answers: Counter[str] = Counter()
-        """How often who has answered; nobody is empty."""
+        """The number of responses per server. Failures are counted under ""."""
         self._ask = lambda: world.ask(place, address, port)
         self._is_over = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -105,7 +105,7 @@ class Asking:
 
 
 def said(talk: socket.socket) -> str:
-    """Ask on a connection who answers. Raises: OSError."""
+    """Send a request on a connection, and return the name of the server. Raises: OSError."""
     talk.sendall(b"who?\n")
     return talk.recv(100).decode().strip()
 

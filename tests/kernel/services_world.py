@@ -17,13 +17,13 @@ from tests.kernel.datapath_world import Host, Namespace, cable, endpoint, pair, 
 
 RANGE = "10.32.0.0/12"
 GATE, GATE_SIX = "10.32.0.9", "fd00:32::9"
-"""The first host's addresses in the network."""
+"""Host A's overlay addresses."""
 WAIT_S = 1.0
-"""Who is let through answers within a millisecond."""
+"""How long to wait for a response. An allowed connection gets one within a millisecond."""
 
 
 class World:
-    """A has containers 10.32.0.1 and 10.32.0.3, B has 10.32.0.2; `out` and `far` have no route but to their cable."""
+    """A has the containers 10.32.0.1 and 10.32.0.3, and B has 10.32.0.2. `out` and `far` have only on-link routes."""
 
     def __init__(self) -> None:
         self._stack = contextlib.ExitStack()
@@ -44,17 +44,17 @@ class World:
         self.a.create(self.edge, BridgeAddress("weave", f"{GATE}/12"), BridgeAddress("weave", f"{GATE_SIX}/64"))
 
     def remove(self) -> None:
-        """Take all away."""
+        """Remove all namespaces and servers."""
         self._stack.close()
 
     def lead(self, *listeners: Listener) -> None:
-        """Let the first host's ports lead where they shall, and nowhere else."""
+        """Replace host A's port forwards with `listeners`."""
         order = sorted(listeners, key=lambda item: (item.protocol, item.address, item.port))
         self.services = Services(tuple(order))
         assert self.a.execute(Verb.CHANGE, self.services) in (Done(), Unchanged())
 
     def repair(self) -> None:
-        """Do what an agent does that finds its rules changed."""
+        """Reconcile the NAT and service rules, as an agent does when it finds them modified."""
         wanted: dict[tuple[str, ...], KernelObject] = {item.key: item for item in (self.edge, self.services)}
         observed = (item for item in self.a.observe() if item.key in wanted)
         for op in plan(wanted.values(), observed, may_remove=True):
@@ -62,7 +62,7 @@ class World:
 
     @contextlib.contextmanager
     def foreign(self, backend: str, *rules: str) -> Iterator[None]:
-        """Let somebody else have rules of his on the first host, in a backend of iptables."""
+        """Add third-party rules to an iptables backend on host A for the duration of the block."""
         tool = f"iptables-{backend}"
         try:
             for words in rules:
@@ -77,7 +77,7 @@ class World:
 
     @contextlib.contextmanager
     def docker_container(self) -> Iterator[Namespace]:
-        """Yield a place that has only a way to the first host, by what is called Docker's bridge there."""
+        """Yield a namespace whose only route is to host A, through a device named `docker0` there."""
         place = Namespace()
         try:
             words = f"link add docker0 netns {self.a.name} type veth peer name eth0 netns {place.name}"
@@ -91,7 +91,7 @@ class World:
             place.remove()
 
     def serve(self, place: Namespace, address: str, port: int, protocol: str = "tcp") -> None:
-        """Let somebody answer each line with his address and that of who asks."""
+        """Run a server that responds to each line with its own address and the client's."""
         kind = {"tcp": _Streams, "udp": _Datagrams}[protocol]
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         made = run_in(place.path, lambda: type("Server", (kind,), {"address_family": family})((address, port), _Answer))
@@ -100,7 +100,7 @@ class World:
         self._stack.callback(made.shutdown)
 
     def open(self, place: Namespace, address: str, port: int, protocol: str = "tcp") -> socket.socket:
-        """Return a connection, or a socket that sends there. Raises: OSError."""
+        """Return a connected TCP or UDP socket. Raises: OSError."""
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         made = run_in(place.path, lambda: socket.socket(family, _KINDS[protocol]))
         made.settimeout(WAIT_S)
@@ -112,7 +112,7 @@ class World:
         return made
 
     def ask(self, place: Namespace, address: str, port: int, protocol: str = "tcp") -> tuple[str, str]:
-        """Return who answers, and whom he sees; nobody when there is none."""
+        """Return the server's address and the source address that it sees, or empty strings for no response."""
         try:
             with self.open(place, address, port, protocol) as talk:
                 return said(talk)
@@ -124,14 +124,14 @@ _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
 
 def said(talk: socket.socket, question: bytes = b"who?\n") -> tuple[str, str]:
-    """Ask on a connection. Raises: OSError."""
+    """Send a request on a connection, and return the server and client addresses in the response. Raises: OSError."""
     talk.sendall(question)
     answer = talk.recv(200).decode().split()
     return (answer[0], answer[1]) if answer else ("", "")
 
 
 def half_open(place: Namespace, address: str, port: int, count: int) -> None:
-    """Begin connections in the name of machines that do not answer, 198.19.0.0/16. Source: RFC 9293 §3.1, RFC 791."""
+    """Send SYNs with spoofed sources in 198.19.0.0/16, which never respond. Source: RFC 9293 §3.1, RFC 791."""
     target = socket.inet_aton(address)
     with run_in(place.path, lambda: socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)) as sender:
         for number in range(count):
@@ -146,7 +146,7 @@ def half_open(place: Namespace, address: str, port: int, count: int) -> None:
 
 
 class _Answer(socketserver.StreamRequestHandler):
-    """Answers lines; a datagram by one of at least its size."""
+    """Responds to each TCP line or UDP datagram. A UDP response is at least as large as the request."""
 
     def setup(self) -> None:
         if isinstance(self.request, socket.socket):

@@ -22,12 +22,12 @@ from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devic
 
 TUNSETOFFLOAD = 0x400454D0
 OFFLOADS = (0x01 | 0x02 | 0x04 | 0x20 | 0x40, 0x01 | 0x02 | 0x04)
-"""Checksums and segmentation of TCP and UDP; before Linux 6.2 of TCP only."""
+"""Checksum offload with TCP and UDP segmentation, or with TCP segmentation only before Linux 6.2."""
 VNET_HEADER = struct.Struct("<BBHHHH")
 TAG = 0x88A8
 ETHERNET_SIZE, TAGGED_SIZE = 14, 26
 ETHERTYPE = 0x88B6
-"""For experiments (IEEE 802); its neighbour is that of probes."""
+"""An IEEE 802 experimental EtherType. Probes use the adjacent one."""
 PROBE_ETHERTYPE = 0x88B5
 FRAME_SIZE_MAX = 70_000
 ICMP_UNREACHABLE, ICMP_TOO_BIG = 3, 4
@@ -35,19 +35,19 @@ PATIENCE_COUNT, PATIENCE_S = 100, 0.05
 EVERYBODY = "ff:ff:ff:ff:ff:ff"
 PUMP_TAP = Tap(tap.NAME, MTU, PORT - 1)
 B_C, C_B = "198.18.2.1", "198.18.2.2"
-"""Addresses that B and C have for each other, to which no path leads."""
+"""The underlay addresses that B and C have for each other. They are unroutable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tagged:
-    """A frame between kernel and sleeve."""
+    """A tagged frame, as exchanged between the kernel and the sleeve."""
 
     via: int
-    """Neighbour."""
+    """The short ID of the neighbour."""
     source: int
-    """Number of the host where it entered."""
+    """The short ID of the ingress host."""
     target: int
-    """Number of the host where it leaves; 0 for the tree of the source."""
+    """The short ID of the egress host, or 0 for the source's broadcast tree."""
     ttl: int
     """0 to 63."""
     frame: bytes
@@ -61,7 +61,7 @@ class Tagged:
 
 
 def parse(data: bytes) -> Tagged | None:
-    """Take a frame's tags off; None when there are not three."""
+    """Parse and strip a frame's tags. Return None unless it has three."""
     if len(data) < TAGGED_SIZE:
         return None
     one, outer, two, middle, three, inner = struct.unpack_from("!6H", data, 12)
@@ -94,7 +94,7 @@ def open_tap(host: Host) -> int:
 
 
 def await_carrier(host: Host, device: str) -> None:
-    """Wait until the kernel has noticed that a device's other end is there: until then it drops what is sent."""
+    """Wait until the kernel has detected a device's carrier. Until then, it drops outgoing frames."""
     for _ in range(PATIENCE_COUNT):
         shown = host.sh("ip", "-o", "link", "show", "dev", device).stdout
         if "state UP" in shown and "qdisc noop " not in shown:
@@ -104,13 +104,13 @@ def await_carrier(host: Host, device: str) -> None:
 
 
 def without_ipv6(place: Namespace) -> None:
-    """Keep IPv6 from sending what no test has asked for."""
+    """Disable IPv6, so that its autoconfiguration traffic does not disturb the tests."""
     for name in ("all", "default"):
         place.sh("sh", "-c", f"echo 1 > /proc/sys/net/ipv6/conf/{name}/disable_ipv6")
 
 
 def write(fd: int, data: bytes, header: bytes = bytes(10)) -> None:
-    """Give a frame to the kernel, as the sleeve does."""
+    """Write a frame to the TAP device, as the sleeve does."""
     os.write(fd, header + data)
 
 
@@ -125,7 +125,7 @@ def read(fd: int, timeout_s: float = 1.0) -> tuple[bytes, bytes] | None:
 
 
 def ear(place: Namespace, device: str, ethertype: int = ETHERTYPE) -> socket.socket:
-    """Return a socket that hears frames of a type on a device."""
+    """Return a socket that captures frames of one EtherType on a device."""
 
     def listen() -> socket.socket:
         made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ethertype))
@@ -138,23 +138,23 @@ def ear(place: Namespace, device: str, ethertype: int = ETHERTYPE) -> socket.soc
 
 @dataclass
 class Pump:
-    """Carries frames between the TAPs of two hosts, on a thread."""
+    """Copies frames between the TAP devices of two hosts, on a thread."""
 
     ends: dict[int, int]
-    """Descriptor of each host's TAP, by the host's number."""
+    """The file descriptor of each host's TAP device, by short ID."""
     size_max: int = 0
-    """Answer larger packets that are one datagram with "too big"; 0 for never."""
+    """Larger non-GSO packets get ICMP "fragmentation needed" in response. 0 disables the limit."""
     largest: dict[int, int] = field(default_factory=dict)
-    """Bytes of the largest frame from each host."""
+    """The size in bytes of the largest frame from each host."""
     strays: list[bytes] = field(default_factory=list)
-    """Frames without tags, or for a neighbour that is none."""
+    """Frames that had no tags, or were addressed to an unknown neighbour."""
 
     def __post_init__(self) -> None:
         self._stop_reading, self._stop_writing = os.pipe()
         self.start()
 
     def start(self) -> None:
-        """Begin, or go on."""
+        """Start or resume copying."""
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
 
@@ -190,7 +190,7 @@ class Pump:
 
 
 def too_big(about: bytes, mtu: int) -> bytes:
-    """Return the frame that says so to the sender of an IPv4 frame (RFC 792, RFC 1191)."""
+    """Return the ICMP "fragmentation needed" response to an IPv4 frame (RFC 792, RFC 1191)."""
     packet = about[ETHERNET_SIZE:]
     quoted = packet[: 20 + 8]
     body = struct.pack("!BBHHH", ICMP_UNREACHABLE, ICMP_TOO_BIG, 0, 0, mtu) + quoted
@@ -229,7 +229,7 @@ class SleeveLine:
         self.pump = Pump({number: fd for number, fd in self.taps.items() if number != 1})
 
     def route(self) -> None:
-        """Write all hops and trees."""
+        """Install all next hops and broadcast trees."""
         one, two, three = ShortId(1), ShortId(2), ShortId(3)
         self.a.create(NextHop(two, two, self.b_a, PORT), NextHop(three, two, self.b_a, PORT))
         self.b.create(NextHop(one, one, self.a_b, PORT), NextHop(three, three, C_B, PORT, SLEEVE))
@@ -256,7 +256,7 @@ class SleeveLine:
         return self.a.containers[0], self.b.containers[0], self.c.containers[0]
 
     def remove(self) -> None:
-        """Take everything down."""
+        """Stop the pump and remove the hosts."""
         self.pump.stop()
         for fd in self.taps.values():
             os.close(fd)

@@ -13,29 +13,29 @@ from datapath.sleeve.tap import open_tap
 from tests.kernel.datapath_world import Host
 
 NUMBER_MASK = 0xFFF
-"""Of a tag; the rest is priority."""
+"""The bits of a VLAN tag that hold the short ID. The rest is the priority."""
 
 
 class TapRelay:
-    """Carries frames between TAP devices, by the numbers in their outermost tags; host `i` has number `i + 1`."""
+    """Copies frames between TAP devices by the short ID in the outermost tag. Host `i` has the short ID `i + 1`."""
 
     def __init__(self, hosts: list[Host]) -> None:
         self._taps = [host.run(lambda: open_tap(TAP_NAME)) for host in hosts]
         self._wake, self._stop = os.pipe()
         self.count = 0
-        """Frames carried so far."""
+        """The number of frames relayed so far."""
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
 
     def close(self) -> None:
-        """Carry no more."""
+        """Stop relaying."""
         os.close(self._stop)
         self._thread.join()
         for fd in (*self._taps, self._wake):
             os.close(fd)
 
     def end(self, host: int, number: int) -> tuple[int, int] | None:
-        """Return who gets what a host sends to a number, and by which number it comes; for `sim.world.packets`."""
+        """Return the receiver of a frame sent to a short ID, and the sender's short ID, for `sim.world.packets`."""
         other = number - 1
         return (other, host + 1) if 0 <= other < len(self._taps) and other != host else None
 
@@ -56,6 +56,6 @@ class TapRelay:
         other, via = end
         frame.set_via(view, via)
         with contextlib.suppress(OSError):
-            # A device that is down takes nothing.
+            # Writing to a device that is down fails.
             os.write(self._taps[other], data)
         self.count += 1

@@ -40,38 +40,38 @@ from tests.kernel.tap_relay import TapRelay
 
 HOSTS = 4
 CONTAINERS = (2, 1, 1, 1)
-"""On each host."""
+"""The number of containers on each host."""
 ETHERTYPE = 0x88B5
-"""For experiments (IEEE 802)."""
+"""An IEEE 802 experimental EtherType."""
 ALL_TYPES, ARP = 0x0003, 0x0806
 PATIENCE_S = 2.0
-"""For what must come."""
+"""The time limit for expected frames."""
 GRACE_S = 0.01
-"""For what must not come; all of it happens in the kernel, within microseconds."""
+"""How long to wait for unexpected frames. The kernel forwards them within microseconds."""
 OUTGOING, OTHERHOST = 4, 3
-"""Packets that an interface sees and does not take in."""
+"""The packet types that an interface captures but does not deliver to its IP stack."""
 
 Edges = tuple[tuple[int, int], ...]
 
 
 @dataclass(slots=True)
 class Ear:
-    """Hears what a container's interface takes in."""
+    """Captures the frames that a container's interface receives."""
 
     where: tuple[int, tuple[str, str]]
-    """Host and endpoint."""
+    """The host's index, and the container and interface names."""
     socket: socket.socket
-    """Raw, in the container's namespace."""
+    """A raw socket in the container's namespace."""
 
 
 class Twins:
-    """The hosts, real and fake."""
+    """The real hosts and their fake counterparts."""
 
     def __init__(self) -> None:
         self.hosts = [Host(number + 1) for number in range(HOSTS)]
         self.fakes = [FakeKernel() for _ in range(HOSTS)]
         self.addresses: dict[tuple[int, int], str] = {}
-        """Address of the second host on its cable with the first."""
+        """The address of the second host on its link to the first."""
         for subnet, (one, other) in enumerate(itertools.combinations(range(HOSTS), 2)):
             near, far = cable(self.hosts[one], self.hosts[other], subnet + 1)
             self.addresses[other, one], self.addresses[one, other] = near, far
@@ -89,7 +89,7 @@ class Twins:
                 host.containers.append(container)
 
     def remove(self) -> None:
-        """Take all down."""
+        """Close all sockets and remove the hosts."""
         for ear in self._ears.values():
             ear.socket.close()
         if self._relay is not None:
@@ -97,10 +97,10 @@ class Twins:
         for host in self.hosts:
             host.remove()
 
-    # What is done to both.
+    # Changes that are applied to both kernels.
 
     def settle(self, edges: Edges, sleeved: Edges = ()) -> None:
-        """Let all hosts have what they want when these links are established, some of them by the sleeve."""
+        """Reconcile all hosts to a topology with the links `edges`, of which `sleeved` use the sleeve."""
         for one, other in tuple(self._cut):
             self.mend(one, other)
         for host, wanted in enumerate(self.desired(edges, sleeved)):
@@ -115,7 +115,7 @@ class Twins:
                     self._announce(host, item)
 
     def desired(self, edges: Edges, sleeved: Edges) -> list[tuple[KernelObject, ...]]:
-        """Return what each host wants when these links are established, some of them by the sleeve."""
+        """Return each host's desired kernel objects for the links `edges`, of which `sleeved` use the sleeve."""
         names = [PeerName(f"02:00:00:00:01:{number + 1:02x}") for number in range(HOSTS)]
         ids = {name: ShortId(number + 1) for number, name in enumerate(names)}
         graph = Graph.of(names, [(names[one], names[other]) for one, other in edges])
@@ -148,7 +148,7 @@ class Twins:
         return wanted
 
     def execute(self, host: int, op: Op) -> None:
-        """Carry out an operation on both; it works for both or for none."""
+        """Execute an operation on both kernels, and assert that it succeeds on both or fails on both."""
         real, fake = self.hosts[host].execute(op.verb, op.object), self.fakes[host].execute(op)
         failures = [isinstance(result, RetryLater | Refused) for result in (real, fake)]
         assert failures[0] == failures[1], f"{op} on host {host}: really {real}, symbolically {fake}"
@@ -163,17 +163,17 @@ class Twins:
         self.fakes[host].lose(item)
 
     def unplug(self, host: int, pair: ContainerVeth) -> None:
-        """Take a pair out of the bridge."""
+        """Remove a veth pair from the bridge."""
         assert self.hosts[host].sh("ip", "link", "set", pair.host_ifname, "nomaster").returncode == 0
         self.fakes[host].unplug(pair)
 
     def cut(self, one: int, other: int) -> None:
-        """Take a cable out of both its sockets."""
+        """Take both ends of a link down."""
         self._cut[one, other] = None
         self._set_cable(one, other, "down")
 
     def mend(self, one: int, other: int) -> None:
-        """Plug a cable in again."""
+        """Bring a link up again."""
         self._cut.pop((one, other), None)
         self._set_cable(one, other, "up")
 
@@ -189,7 +189,7 @@ class Twins:
         ]
 
     def send(self, host: int, pair: ContainerVeth | None, target: str, arp: Arp | None = None) -> PacketTrace:
-        """Send a frame through both, from an endpoint or with None from a host itself; they must agree."""
+        """Send a frame from a container, or from the host if `pair` is None, and assert that both kernels agree."""
         source = mac_of(host, 99) if pair is None else pair.mac
         frame = Frame(source, target, arp)
         before = [self._drops(index) for index in range(HOSTS)]
@@ -248,7 +248,7 @@ class Twins:
                 return
             for found in ready:
                 with contextlib.suppress(OSError):
-                    # An interface that went down says so once.
+                    # A socket reports an error once after its interface went down.
                     data, place = found.recvfrom(256)
                     if place[2] not in (OUTGOING, OTHERHOST) and data[60:] == self._serial.to_bytes(4, "big"):
                         where = by_socket[found].where
@@ -261,12 +261,12 @@ class Twins:
         return end[1], self.addresses[end[1], host]
 
     def _sleeves(self, host: int, number: int) -> tuple[int, int] | None:
-        # While the first hosts are being made there is nobody to carry.
+        # The relay does not exist yet while the hosts are first set up.
         end = None if self._relay is None else self._relay.end(host, number)
         self._crossings += end is not None
         return end
 
-    # How.
+    # Internals.
 
     def _listen(self, host: int, item: ContainerLinkUp) -> None:
         where = (host, (item.container, item.ifname))
@@ -282,7 +282,7 @@ class Twins:
         self._ears[where] = Ear(where, container.run(open_ear))
 
     def _announce(self, host: int, item: ContainerLinkUp) -> None:
-        """Announce an endpoint on both, once the bridge lets frames pass."""
+        """Announce a container's MAC address in both kernels, once its bridge port is forwarding."""
         fake = self.fakes[host]
         pair = next(p for h, p in self.pairs() if h == host and p.container == item.container)
         end = time.monotonic() + PATIENCE_S
@@ -306,7 +306,7 @@ class Twins:
         return self.hosts[host].run(self.hosts[host].driver.drops)
 
     def _learnt(self, host: int) -> dict[str, str]:
-        """Return where a host's programs think that MAC addresses are."""
+        """Return the MAC table that a host's eBPF programs have learned."""
         real = self.hosts[host]
         names = {
             int(line.split(":")[0]): line.split(":")[1].split("@")[0].strip()
@@ -341,7 +341,7 @@ def _place_text(place: Place, tables: Tables, outer: dict[tuple[str, ...], str])
 
 
 def _content(frame: Frame) -> bytes:
-    """Return what follows the addresses of a frame."""
+    """Return the EtherType and payload of a frame."""
     if frame.arp is None:
         return ETHERTYPE.to_bytes(2, "big")
     head = struct.pack("!HHHBBH", ARP, 1, 0x0800, 6, 4, 1 if frame.arp.wanted else 2)
@@ -353,7 +353,7 @@ def _emit(device: str, raw: bytes) -> None:
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
         sender.bind((device, 0))
         with contextlib.suppress(OSError):
-            # An interface that is down takes nothing.
+            # Sending on an interface that is down fails.
             sender.send(raw)
 
 

@@ -28,7 +28,7 @@ UDP_PORT = 6783
 SESSION = "0123456789abcdef"
 SECRET = bytes(range(32))
 INNER_ID = 5
-"""Source and destination in the tags; the sleeve only copies them."""
+"""The source and destination short ID in the tags. The sleeve only copies them."""
 PROGRAMS = """
 #include <linux/bpf.h>
 #include <bpf/bpf_endian.h>
@@ -51,13 +51,13 @@ char _license[] SEC("license") = "GPL";
 
 
 class SleeveHost(Namespace):
-    """A namespace with a TAP and a worker."""
+    """A namespace with a TAP device and a sleeve process."""
 
     def __init__(self, number: int, directory: Path | None = None) -> None:
         super().__init__()
         self.number = number
         self.directory = directory or Path(tempfile.mkdtemp())
-        """Where its worker is found by the next one."""
+        """The directory in which a new sleeve process finds the old one for the handover."""
         self.run(lambda: sh("ip", "tuntap", "add", TAP, "mode", "tap", "vnet_hdr"))
         self.run(lambda: sh("ip", "link", "set", TAP, "mtu", "1388", "up"))
         self.events: list[PathUp | PathDown] = []
@@ -68,7 +68,7 @@ class SleeveHost(Namespace):
         self.run(lambda: self.sleeve.start(TAP, UDP_PORT))
 
     def stack(self, via: int, mtu: int = 1376) -> None:
-        """Make an interface `inner`, 10.9.0.NUMBER, whose frames go to a neighbour."""
+        """Create an interface `inner` with the address 10.9.0.NUMBER, whose frames go to the neighbour `via`."""
         self.tool("link", "add", "inner", "type", "veth", "peer", "name", "outer")
         for name in ("inner", "outer"):
             self.tool("link", "set", name, "mtu", str(mtu), "up")
@@ -92,12 +92,12 @@ class SleeveHost(Namespace):
         sh("ip", "-n", self.name, *words)
 
     def wait(self, wish: Callable[[], bool], seconds: float = 8.0) -> None:
-        """Read events until something is so."""
+        """Read events until a condition holds."""
         end = time.monotonic() + seconds
         while not wish():
             assert time.monotonic() < end, f"{self.number}: {self.events[-8:]} {self.sleeve.counters}"
             if select.select([self.sleeve], [], [], 0.05)[0]:
-                # Inside, for a worker that died is started again where it is read of.
+                # Read inside the namespace, because reading restarts a dead sleeve process there.
                 self.events.extend(self.run(self.sleeve.read))
 
     def wait_for(self, seconds: float) -> None:
@@ -117,19 +117,19 @@ class SleeveHost(Namespace):
         return last.mtu if isinstance(last, PathUp) else 0
 
     def replace_agent(self) -> None:
-        """Let the agent go, and another one come."""
+        """Stop the agent and start a new one."""
         self.run(self.sleeve.close)
         self.replace_agent_after_close()
 
     def replace_agent_after_close(self) -> None:
-        """Let another agent come."""
+        """Start a new agent."""
         self.sleeve = Sleeve(ChildProcess(SLEEVE), self.directory)
         self.start()
 
     def remove(self) -> None:
         self.sleeve.is_over = True
         self.run(self.sleeve.close)
-        # The worker of an earlier agent goes on if the next one has been ended before it could take over.
+        # An earlier agent's sleeve process keeps running if its successor was stopped before it took over.
         stop_processes(self.directory)
         shutil.rmtree(self.directory)
         super().remove()
@@ -154,7 +154,7 @@ def tunnel(
 
 
 def wire(one: SleeveHost, other: SleeveHost) -> None:
-    """Join two hosts: 198.18.0.1 and 198.18.0.2, device `wire`."""
+    """Connect two hosts with the veth pair `wire`, at 198.18.0.1 and 198.18.0.2."""
     sh("ip", "link", "add", "wire", "netns", one.name, "type", "veth", "peer", "name", "wire", "netns", other.name)
     for host in (one, other):
         host.tool("addr", "add", f"198.18.0.{host.number}/24", "dev", "wire")
@@ -162,7 +162,7 @@ def wire(one: SleeveHost, other: SleeveHost) -> None:
 
 
 def pair(*, is_sealed: bool = True, mtu: int = 1376, directory: Path | None = None) -> tuple[SleeveHost, SleeveHost]:
-    """Return two hosts with a tunnel; the first has dialled, and its workers meet in the directory."""
+    """Return two hosts with a tunnel that the first has dialled. `directory` is the first host's handover directory."""
     one, two = SleeveHost(1, directory), SleeveHost(2)
     try:
         join(one, two, is_sealed=is_sealed, mtu=mtu)
@@ -174,7 +174,7 @@ def pair(*, is_sealed: bool = True, mtu: int = 1376, directory: Path | None = No
 
 
 def join(one: SleeveHost, two: SleeveHost, *, is_sealed: bool, mtu: int) -> None:
-    """Make the tunnel between two hosts, and wait until it is up."""
+    """Create the tunnel between two hosts, and wait until it is up."""
     wire(one, two)
     one.stack(2, mtu)
     two.stack(1, mtu)
