@@ -15,7 +15,7 @@ MAC = bytes.fromhex("02aabbccddee")
 FOUR, SIX = ipaddress.IPv4Address("10.32.0.1"), ipaddress.IPv6Address("fd00::abcd:1234")
 
 
-def test_a_question_has_no_sender_and_changes_no_cache() -> None:
+def test_arp_and_ndp_probes_use_the_unspecified_source_address() -> None:
     four = probe(MAC, FOUR)
     assert four[:12] == b"\xff" * 6 + MAC
     assert four[20:22] == b"\x00\x01"
@@ -25,7 +25,7 @@ def test_a_question_has_no_sender_and_changes_no_cache() -> None:
     assert (six[22:38], six[62:78]) == (bytes(16), SIX.packed)
 
 
-def test_the_checksum_of_a_solicitation_is_right() -> None:
+def test_neighbour_solicitation_has_a_valid_checksum() -> None:
     six = probe(MAC, SIX)
     message = six[54:]
     whole = six[22:54] + struct.pack("!II", len(message), 58) + message
@@ -33,7 +33,7 @@ def test_the_checksum_of_a_solicitation_is_right() -> None:
     assert (total & 0xFFFF) + (total >> 16) == 0xFFFF
 
 
-def test_answers_are_parsed_and_requests_are_ignored() -> None:
+def test_arp_and_ndp_replies_are_parsed_and_requests_are_ignored() -> None:
     reply = bytearray(gratuitous_arp(MAC, FOUR))
     assert parse(ETHERTYPE_ARP, bytes(reply)) is None
     reply[21] = 2
@@ -44,6 +44,6 @@ def test_answers_are_parsed_and_requests_are_ignored() -> None:
 
 
 @given(st.sampled_from((ETHERTYPE_ARP, ETHERTYPE_IPV6)), st.binary(max_size=256))
-def test_any_bytes_can_be_parsed(kind: int, frame: bytes) -> None:
+def test_parsing_arbitrary_bytes_never_raises(kind: int, frame: bytes) -> None:
     found = parse(kind, frame)
     assert found is None or len(frame) >= 42

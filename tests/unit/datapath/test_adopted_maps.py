@@ -28,7 +28,7 @@ def refuse(*_: object) -> int:
     raise OSError(errno.ENOMEM, "no memory")
 
 
-def test_no_descriptor_stays_open_when_a_map_cannot_be_created(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_file_descriptor_leaks_when_a_map_cannot_be_created(monkeypatch: pytest.MonkeyPatch) -> None:
     left = {"self": opened(), "hops": opened(), "of another release": opened()}
     monkeypatch.setattr(tc_filters, "attached_maps", lambda _: dict(left))
     monkeypatch.setattr(syscall, "raise_memory_limit", lambda: None)
@@ -40,7 +40,7 @@ def test_no_descriptor_stays_open_when_a_map_cannot_be_created(monkeypatch: pyte
     assert [name for name, fd in left.items() if is_open(fd)] == []
 
 
-def test_no_descriptor_stays_open_when_attached_maps_cannot_be_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_file_descriptor_leaks_when_attached_maps_cannot_be_read(monkeypatch: pytest.MonkeyPatch) -> None:
     first, program = opened(), opened()
     monkeypatch.setattr(tc_filters, "attached", lambda *_: tc_filters.Filter("vxlan_in", 1))
     monkeypatch.setattr(syscall, "prog_by_id", lambda _: program)
@@ -52,7 +52,7 @@ def test_no_descriptor_stays_open_when_attached_maps_cannot_be_read(monkeypatch:
     assert (is_open(first), is_open(program)) == (False, False)
 
 
-def test_a_container_without_programs_does_not_hide_the_policies_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_search_for_policy_maps_skips_containers_without_programs(monkeypatch: pytest.MonkeyPatch) -> None:
     links = [SimpleNamespace(kind="veth", alias="weave:c", index=index) for index in (1, 2)]
     maps = {1: {}, 2: {policy_maps.NAMES[0]: 7}}
     monkeypatch.setattr(interfaces, "interfaces", lambda: links)
@@ -60,7 +60,9 @@ def test_a_container_without_programs_does_not_hide_the_policies_of_others(monke
     assert programs._maps_of_containers(policy_maps.NAMES) == maps[2]
 
 
-def test_an_overlay_port_without_programs_does_not_hide_them_either(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_policy_maps_are_taken_from_containers_if_the_overlay_port_has_no_programs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     left = {"doors": opened()}
     monkeypatch.setattr(tc_filters, "attached_maps", lambda _: {})
     monkeypatch.setattr(programs, "_maps_of_containers", lambda names: left if "doors" in names else {})

@@ -28,7 +28,9 @@ class Kernel:
 
 
 @pytest.mark.parametrize(("known", "served"), [("2001:db8::1", "2001:db8::1"), ("", "2001:db8::2")])
-def test_it_is_the_one_that_the_neighbour_knows(monkeypatch: pytest.MonkeyPatch, known: str, served: str) -> None:
+def test_inbound_sa_uses_the_local_address_known_to_the_neighbour_or_the_route_source(
+    monkeypatch: pytest.MonkeyPatch, known: str, served: str
+) -> None:
     monkeypatch.setattr(interfaces, "route_to", lambda _: (1, "2001:db8::2"))
     kernel = Kernel()
     monkeypatch.setattr(xfrm, "add_association", kernel.add_association)

@@ -42,7 +42,7 @@ def result_of(error: Exception, item: KernelObject = BRIDGE, verb: Verb = Verb.C
 
 @pytest.mark.parametrize("verb", Verb)
 @pytest.mark.parametrize("number", sorted(errno.errorcode))
-def test_every_error_of_the_kernel_is_the_result_of_one_operation(number: int, verb: Verb) -> None:
+def test_every_errno_becomes_a_retry_or_a_refusal_of_that_operation(number: int, verb: Verb) -> None:
     result = result_of(OSError(number, "said"), verb=verb)
     if number in TRANSIENT:
         assert isinstance(result, RetryLater)
@@ -54,19 +54,19 @@ def test_every_error_of_the_kernel_is_the_result_of_one_operation(number: int, v
 
 
 @pytest.mark.parametrize("error", STRANGE, ids=lambda error: type(error).__name__)
-def test_every_error_caused_by_a_strange_answer_is_the_result_of_one_operation(error: Exception) -> None:
+def test_parse_timeout_and_thread_errors_fail_only_that_operation(error: Exception) -> None:
     result = result_of(error)
     assert isinstance(result, RetryLater | Refused)
     assert str(error).strip("'") in result.why
 
 
 @pytest.mark.parametrize("error", [AssertionError("a bug"), TypeError("a bug"), AttributeError("a bug")])
-def test_bugs_are_not_caught(error: Exception) -> None:
+def test_programming_errors_propagate_out_of_the_driver(error: Exception) -> None:
     with pytest.raises(type(error)):
         result_of(error)
 
 
-def test_a_container_that_has_ended_is_not_an_error() -> None:
+def test_enoent_means_that_the_container_has_exited_only_for_container_objects() -> None:
     pair = ContainerVeth("c1", "ethwe", "vethwepl0000001", "/no/such/netns", "02:00:00:00:02:01", 1376)
     result = result_of(FileNotFoundError(errno.ENOENT, "no such file"), pair)
     assert isinstance(result, Refused)

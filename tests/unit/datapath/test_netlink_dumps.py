@@ -39,14 +39,14 @@ def link(index: int, name: str) -> bytes:
     return interfaces.IFINFOMSG.pack(socket.AF_UNSPEC, 0, index, 1, 0) + attribute
 
 
-def test_a_list_that_changes_is_read_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_dump_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"),), (link(1, "lo"), link(7, "late")))
     monkeypatch.setattr(client, "_answers", kernel.answers)
     assert [item.name for item in interfaces.interfaces()] == ["lo", "late"]
     assert kernel.asked == 2
 
 
-def test_a_list_that_keeps_changing_has_the_entries_of_all_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dump_that_is_always_interrupted_returns_the_union_of_all_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"), link(2, "missed later")), (link(1, "lo"),), is_consistent_at_last=False)
     monkeypatch.setattr(client, "_answers", kernel.answers)
     found = client.dump(socket.NETLINK_ROUTE, RTM_GETLINK, b"")
@@ -57,7 +57,7 @@ def test_a_list_that_keeps_changing_has_the_entries_of_all_attempts(monkeypatch:
     assert [item.name for item in interfaces.interfaces()] == ["lo", "missed later"]
 
 
-def test_deleted_interfaces_are_left_out_of_a_list_that_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deleted_interfaces_are_omitted_from_an_inconsistent_dump(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"), link(2, "gone")), (link(1, "lo"),), is_consistent_at_last=False)
     monkeypatch.setattr(client, "_answers", kernel.answers)
     monkeypatch.setattr(interfaces, "is_there", lambda index: index == 1)
@@ -65,7 +65,7 @@ def test_deleted_interfaces_are_left_out_of_a_list_that_has_changed(monkeypatch:
 
 
 @pytest.mark.parametrize("number", [errno.EPERM, errno.ENOBUFS])
-def test_an_error_at_the_end_of_a_list_is_raised(number: int) -> None:
+def test_error_code_in_nlmsg_done_is_raised(number: int) -> None:
     with pytest.raises(OSError, match=os.strerror(number)):
         client._raise_error(DONE, struct.pack("=i", -number))
     client._raise_error(DONE, struct.pack("=i", 0))
@@ -73,7 +73,7 @@ def test_an_error_at_the_end_of_a_list_is_raised(number: int) -> None:
 
 
 @pytest.mark.parametrize(("kind", "repeated"), [(ERROR, bytes(client.HEADER_SIZE)), (DONE, b"")])
-def test_an_error_has_the_text_of_the_kernel(kind: int, repeated: bytes) -> None:
+def test_error_includes_the_extended_ack_message_of_the_kernel(kind: int, repeated: bytes) -> None:
     text = client.attribute(client.ERROR_TEXT, b"Requested AEAD algorithm not found\0")
     with pytest.raises(OSError, match="Requested AEAD algorithm not found") as caught:
         client._raise_error(kind, struct.pack("=i", -errno.ENOSYS) + repeated + text)
@@ -82,7 +82,7 @@ def test_an_error_has_the_text_of_the_kernel(kind: int, repeated: bytes) -> None
         client._raise_error(kind, struct.pack("=i", -errno.ENOENT) + repeated)
 
 
-def test_a_real_kernel_lists_loopback() -> None:
+def test_loopback_interface_is_found_in_the_real_kernel() -> None:
     found = interfaces.find("lo")
     assert found is not None
     assert found in interfaces.interfaces()

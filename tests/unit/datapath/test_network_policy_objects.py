@@ -20,7 +20,7 @@ class Maps:
         return False
 
 
-def test_the_routing_rule_goes_with_a_table_that_nobody_has_used(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_routing_rule_is_removed_with_an_egress_table_that_was_never_used(monkeypatch: pytest.MonkeyPatch) -> None:
     """The container for which the table was made has ended before it got its policies."""
     rules: list[str] = []
     monkeypatch.setattr(egress_policy, "ensure", lambda *_: rules.append("rule"))

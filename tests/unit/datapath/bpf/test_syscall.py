@@ -24,13 +24,13 @@ class Interrupted:
         return 7
 
 
-def test_a_program_is_loaded_again_when_a_signal_came_between(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_program_load_is_retried_when_a_signal_interrupts_it(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = Interrupted(syscall.LOADS_MAX - 1)
     monkeypatch.setattr(syscall, "call", kernel)
     assert syscall.prog_load(bytes(8), "trial") == 7
 
 
-def test_a_program_is_not_loaded_again_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_program_load_gives_up_after_the_retry_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = Interrupted(1_000)
     monkeypatch.setattr(syscall, "call", kernel)
     with pytest.raises(BlockingIOError):
@@ -45,9 +45,7 @@ def test_a_program_is_not_loaded_again_for_ever(monkeypatch: pytest.MonkeyPatch)
         *(("6.1.0", False), ("10.0.1", False), ("unknown", False)),
     ],
 )
-def test_older_kernels_count_maps_against_the_limit_of_locked_memory(
-    release: str, maps_count_as_locked_memory: bool
-) -> None:
+def test_kernels_before_5_11_charge_maps_to_rlimit_memlock(release: str, maps_count_as_locked_memory: bool) -> None:
     assert syscall.maps_count_as_locked_memory(release) is maps_count_as_locked_memory
 
 
@@ -68,7 +66,7 @@ class Limits:
 
 
 @pytest.mark.parametrize(("may_raise", "expected"), [(True, resource.RLIM_INFINITY), (False, 1 << 26)])
-def test_the_limit_of_locked_memory_is_raised_as_far_as_permitted(
+def test_rlimit_memlock_is_raised_as_far_as_permitted(
     monkeypatch: pytest.MonkeyPatch, may_raise: bool, expected: int
 ) -> None:
     limits = Limits(may_raise=may_raise)

@@ -21,14 +21,14 @@ def kernel(monkeypatch: pytest.MonkeyPatch) -> dict[int, dict[bytes, bytes]]:
     return maps
 
 
-def test_an_ipv4_address_is_its_own_number(kernel: dict[int, dict[bytes, bytes]]) -> None:
+def test_ipv4_address_is_its_own_id_and_needs_no_map_entry(kernel: dict[int, dict[bytes, bytes]]) -> None:
     addresses = UnderlayAddresses(MAPS, ())
     assert addresses.number("192.0.2.1") == 0xC0000201
     assert addresses.text(0xC0000201) == "192.0.2.1"
     assert kernel == {NUMBERS: {}, ADDRESSES: {}}
 
 
-def test_a_later_agent_finds_the_same_numbers(kernel: dict[int, dict[bytes, bytes]]) -> None:
+def test_restarted_agent_recovers_ipv6_address_ids_from_the_maps(kernel: dict[int, dict[bytes, bytes]]) -> None:
     number = UnderlayAddresses(MAPS, ()).number("2001:db8::1")
     later = UnderlayAddresses(MAPS, kernel[ADDRESSES].items())
     assert later.text(number) == "2001:db8::1"
@@ -36,7 +36,9 @@ def test_a_later_agent_finds_the_same_numbers(kernel: dict[int, dict[bytes, byte
     assert kernel[NUMBERS] == {socket.inet_pton(socket.AF_INET6, "2001:db8::1"): number.to_bytes(4, "little")}
 
 
-def test_a_forgotten_address_is_in_no_map_and_gets_its_number_again(kernel: dict[int, dict[bytes, bytes]]) -> None:
+def test_forgotten_address_is_deleted_from_the_maps_and_later_gets_the_same_id(
+    kernel: dict[int, dict[bytes, bytes]],
+) -> None:
     addresses = UnderlayAddresses(MAPS, ())
     number = addresses.number("2001:db8::1")
     addresses.forget("2001:db8::1")
@@ -44,7 +46,7 @@ def test_a_forgotten_address_is_in_no_map_and_gets_its_number_again(kernel: dict
     assert addresses.number("2001:db8::1") == number
 
 
-def test_addresses_with_the_same_hash_get_different_numbers(
+def test_addresses_with_colliding_hashes_get_different_ids(
     kernel: dict[int, dict[bytes, bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(underlay_addresses, "HASH_MASK", 3)

@@ -20,11 +20,11 @@ NO_RANGE = (
 
 
 @pytest.mark.parametrize("rule", [OLD, IPTABLES, IPVS, NFTABLES, NEWEST])
-def test_the_range_of_pods_is_in_the_rules_of_every_mode(rule: str) -> None:
+def test_cluster_cidr_is_parsed_from_the_rules_of_every_proxy_mode(rule: str) -> None:
     assert kube_proxy.cluster_cidrs([*NO_RANGE, rule, rule]) == ("10.244.0.0/16",)
 
 
-def test_another_range_than_that_of_the_network_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_cidr_that_does_not_cover_the_ip_range_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kube_proxy, "_rules", lambda: iter([IPTABLES]))
     (wrong,) = kube_proxy.kube_proxy_findings(["10.32.0.0/12", "fd00::/64"])
     assert (wrong.verdict, "--cluster-cidr=10.32.0.0/12" in wrong.advice) == (WRONG, True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datapath.devices.bandwidth_limits import device_name
 
 
-def test_interfaces_with_long_names_have_devices_of_their_own() -> None:
+def test_long_interface_names_get_unique_device_names_from_their_index() -> None:
     assert device_name("eth0", 2) == "in-eth0"
     names = [
         device_name(ifname, index) for index, ifname in enumerate(("storage-network", "storage-netwo-2", "é" * 7), 2)

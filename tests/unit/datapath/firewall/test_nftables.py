@@ -39,14 +39,14 @@ def test_nft_without_json_counts_as_missing_and_the_error_says_what_to_install(t
 
 
 @pytest.mark.parametrize("answer", ["", "{", "[]", "{}", "null", "7"])
-def test_an_answer_that_is_not_understood_is_an_error_of_one_request(tools: Path, answer: str) -> None:
+def test_unparsable_nft_output_raises_eproto(tools: Path, answer: str) -> None:
     install(tools, f"#!/bin/sh\necho '{answer}'\n")
     with pytest.raises(OSError, match="cannot parse") as caught:
         nftables.list_table("inet", "weave-guard")
     assert caught.value.errno == errno.EPROTO
 
 
-def test_rules_of_others_may_be_in_another_encoding(tools: Path) -> None:
+def test_non_utf8_bytes_in_third_party_rules_are_tolerated(tools: Path) -> None:
     install(tools, '#!/bin/sh\nprintf \'{"nftables": [{"rule": {"comment": "caf\\351"}}]}\'\n')
     assert nftables.list_table("inet", "weave-guard") == [{"rule": {"comment": "caf\ufffd"}}]
 

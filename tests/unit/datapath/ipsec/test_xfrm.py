@@ -25,7 +25,7 @@ INBOUND = SecurityAssociation(Selector("10.1.2.3", None, 6784), "10.1.2.3", "10.
 KEY = bytes(range(36))
 
 
-def test_an_association_is_encoded_as_the_kernel_wants_it() -> None:
+def test_security_association_is_encoded_in_the_kernel_layout() -> None:
     body = xfrm.encode_association(INBOUND, KEY)
     info = TO_US
     info += bytes([10, 9, 9, 9]) + bytes(12) + bytes.fromhex("12345678 32 000000")
@@ -38,7 +38,7 @@ def test_an_association_is_encoded_as_the_kernel_wants_it() -> None:
     assert body[224:] == struct.pack("<HH", 112, 18) + aead + struct.pack("<HH", 156, 23) + replay
 
 
-def test_an_association_is_removed_by_address_and_spi() -> None:
+def test_security_association_id_consists_of_destination_and_spi() -> None:
     expected = bytes([10, 9, 9, 9]) + bytes(12) + bytes.fromhex("12345678 0200 32 00")
     assert xfrm.encode_association_id(INBOUND) == expected
 
@@ -50,7 +50,7 @@ def test_an_association_is_removed_by_address_and_spi() -> None:
         (Policy(Selector(None, "10.1.2.3", 6784), OUT, 0x77651A80, 0x1001), TO_THEM, "01"),
     ],
 )
-def test_a_policy_demands_esp(policy: Policy, selector: bytes, direction: str) -> None:
+def test_policy_is_encoded_with_an_esp_template(policy: Policy, selector: bytes, direction: str) -> None:
     body = xfrm.encode_policy(policy)
     # Priority, index, direction, allow, flags, share.
     info = selector + LIFETIME + bytes(32) + bytes.fromhex(f"00000000 00000000 {direction} 00 00 00 00000000")
@@ -60,7 +60,7 @@ def test_a_policy_demands_esp(policy: Policy, selector: bytes, direction: str) -
     assert xfrm.encode_policy_id(policy) == selector + bytes.fromhex(f"00000000 {direction} 000000")
 
 
-def test_a_filter_policy_is_a_policy_without_esp() -> None:
+def test_filter_policy_has_no_esp_template_and_round_trips() -> None:
     closed = FilterPolicy(Selector(None, None, 6784), IN, 0x7765_0002, is_open=False, family=socket.AF_INET6)
     selector = NOBODY + NOBODY + bytes.fromhex("1a80ffff 00000000 0a00 00 00 11 000000 00000000 00000000")
     # Priority, index, direction, block, flags, share.
@@ -80,7 +80,7 @@ def test_a_filter_policy_is_a_policy_without_esp() -> None:
     assert xfrm.decode_filter_policy(xfrm.encode_policy(Policy(INBOUND.selector, IN, 7))) is None
 
 
-def test_an_association_by_ipv6_says_so_in_selector_and_addresses() -> None:
+def test_ipv6_security_association_uses_af_inet6_in_selector_and_addresses() -> None:
     neighbour = socket.inet_pton(socket.AF_INET6, "2001:db8::3")
     state = SecurityAssociation(Selector("2001:db8::3", None, 6784), "2001:db8::3", "2001:db8::9", 0x12345678, 7)
     body = xfrm.encode_association(state, KEY)
@@ -90,7 +90,7 @@ def test_an_association_by_ipv6_says_so_in_selector_and_addresses() -> None:
 
 
 @pytest.mark.parametrize(("far", "near"), [("10.1.2.3", "10.9.9.9"), ("2001:db8::3", "2001:db8::9")])
-def test_objects_are_decoded_as_they_were_encoded(far: str, near: str) -> None:
+def test_security_associations_and_policies_round_trip(far: str, near: str) -> None:
     for state in (
         SecurityAssociation(Selector(far, None, 6784), far, near, 0x12345678, 0x77651A80),
         SecurityAssociation(Selector(None, far, 6784), None, far, 0x12345678, 0x77651A80),
@@ -113,14 +113,14 @@ def test_objects_are_decoded_as_they_were_encoded(far: str, near: str) -> None:
         (214, 1),  # tunnel mode
     ],
 )
-def test_associations_with_other_properties_are_ignored(at: int, value: int) -> None:
+def test_security_associations_with_unexpected_properties_are_ignored(at: int, value: int) -> None:
     body = bytearray(xfrm.encode_association(INBOUND, KEY))
     assert body[at] != value
     body[at] = value
     assert xfrm.decode_association(bytes(body)) is None
 
 
-def test_any_bytes_are_read_without_harm() -> None:
+def test_decoding_corrupted_or_truncated_messages_never_raises() -> None:
     dice = random.Random(4)
     policy = FilterPolicy(INBOUND.selector, IN, 7, is_open=True, mark=1 << 28)
     good = [
@@ -140,7 +140,7 @@ def test_any_bytes_are_read_without_harm() -> None:
         assert len(client.attributes(cut)) <= len(cut) // 4
 
 
-def test_keys_differ_by_use_direction_and_epoch() -> None:
+def test_derived_keys_differ_by_purpose_direction_and_epoch() -> None:
     secret = bytes(32)
     made = [
         key_derivation.derive(secret, label, direction, epoch)

@@ -51,7 +51,7 @@ def everything(_: int, __: int) -> bool:
     return True
 
 
-def test_it_is_up_at_once_the_first_time() -> None:
+def test_new_path_comes_up_at_both_ends_within_a_second() -> None:
     two = Two()
     two.run(1_000, nothing)
     assert [end.is_up for end in two.ends] == [True, True]
@@ -59,7 +59,7 @@ def test_it_is_up_at_once_the_first_time() -> None:
 
 
 @pytest.mark.parametrize("deaf", [0, 1, None])
-def test_it_is_down_at_both_within_three_seconds_and_up_within_five(deaf: int | None) -> None:
+def test_both_ends_detect_failure_within_three_seconds_and_recovery_within_five(deaf: int | None) -> None:
     two = Two()
     two.run(10_000, nothing)
     two.run(3_000, everything if deaf is None else lambda sender, _: sender == 1 - deaf)
@@ -71,7 +71,7 @@ def test_it_is_down_at_both_within_three_seconds_and_up_within_five(deaf: int | 
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_thirty_percent_loss_never_flaps(seed: int) -> None:
+def test_path_does_not_flap_at_thirty_percent_loss(seed: int) -> None:
     rng = random.Random(seed)
     two = Two()
     two.run(20_000, nothing)
@@ -92,7 +92,7 @@ def test_a_transport_recovers_within_five_seconds_at_thirty_percent_loss(seed: i
     assert len(two.changes) == 2
 
 
-def test_a_path_that_works_for_a_second_now_and_then_stays_down() -> None:
+def test_path_that_works_only_for_a_second_at_a_time_stays_down() -> None:
     two = Two()
     two.run(10_000, nothing)
     two.run(10_000, everything)
@@ -118,14 +118,14 @@ def resting(pace: Pace, *old: int) -> Two:
 
 
 @pytest.mark.parametrize(("pace", "most"), [(RESTING, 13), (STANDBY, 7)])
-def test_a_path_that_nobody_needs_is_probed_seldom(pace: Pace, most: int) -> None:
+def test_idle_or_standby_path_is_probed_at_a_low_rate(pace: Pace, most: int) -> None:
     two = resting(pace)
     two.run(60_000, nothing)
     assert max(two.sent) <= most
     assert two.changes == []
 
 
-def test_a_path_that_nobody_needs_is_down_soon_after_a_probe_is_missing() -> None:
+def test_idle_path_goes_down_soon_after_a_missed_probe() -> None:
     two = resting(RESTING)
     two.run(2_500, everything)
     assert [end.is_up for end in two.ends] == [True, True]
@@ -135,9 +135,7 @@ def test_a_path_that_nobody_needs_is_down_soon_after_a_probe_is_missing() -> Non
 
 @pytest.mark.parametrize("pace", [RESTING, STANDBY])
 @pytest.mark.parametrize("users", [(0,), (1,), (0, 1)])
-def test_an_end_that_begins_to_need_a_dead_path_notices_within_three_seconds(
-    users: tuple[int, ...], pace: Pace
-) -> None:
+def test_dead_idle_path_is_detected_within_three_seconds_of_first_use(users: tuple[int, ...], pace: Pace) -> None:
     two = resting(pace)
     two.run(1_000, everything)
     for user in users:
@@ -147,7 +145,7 @@ def test_an_end_that_begins_to_need_a_dead_path_notices_within_three_seconds(
 
 
 @pytest.mark.parametrize("deaf", [0, 1, None])
-def test_one_end_alone_can_watch_a_path(deaf: int | None) -> None:
+def test_path_watched_by_only_one_end_gets_replies_and_fast_failure_detection(deaf: int | None) -> None:
     two = resting(RESTING)
     two.ends[0].set_pace(WATCHED, two.now_ms)
     two.run(60_000, nothing)
@@ -159,7 +157,7 @@ def test_one_end_alone_can_watch_a_path(deaf: int | None) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("watching", [(), (0,)])
-def test_thirty_percent_loss_never_flaps_where_probes_are_rare(seed: int, watching: tuple[int, ...]) -> None:
+def test_idle_path_does_not_flap_at_thirty_percent_loss(seed: int, watching: tuple[int, ...]) -> None:
     rng = random.Random(seed)
     two = resting(RESTING)
     for number in watching:
@@ -184,7 +182,7 @@ def test_a_neighbour_of_version_0_1_0_gets_one_probe_a_second_on_a_standby_trans
     assert [end.is_up for end in two.ends] == [False, False]
 
 
-def test_nobody_makes_us_send_more_than_ten_answers_a_second() -> None:
+def test_probe_replies_are_rate_limited_to_ten_per_second() -> None:
     end, sent = Liveness(0), 0
     for now_ms in range(0, 10_000, 5):
         end.heard(now_ms, hears_us=True, asks=True)
@@ -195,7 +193,7 @@ def test_nobody_makes_us_send_more_than_ten_answers_a_second() -> None:
     assert sent <= 101
 
 
-def test_traffic_keeps_up_what_is_up_and_raises_nothing() -> None:
+def test_data_traffic_keeps_a_path_up_but_cannot_bring_it_up() -> None:
     end = Liveness(0)
     for now_ms in range(0, 5_000, 100):
         end.note_traffic(now_ms)
@@ -209,7 +207,7 @@ def test_traffic_keeps_up_what_is_up_and_raises_nothing() -> None:
     assert end.is_up
 
 
-def test_an_end_that_misses_probes_asks_for_answers_at_twice_the_pace() -> None:
+def test_end_that_misses_probes_requests_replies_at_twice_the_rate() -> None:
     two = Two()
     two.run(10_000, nothing)
     two.sent = [0, 0]

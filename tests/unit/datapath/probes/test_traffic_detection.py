@@ -57,13 +57,13 @@ def world() -> World:
 
 
 @pytest.mark.parametrize("neighbour", [1, 2])
-def test_the_first_frame_is_noticed_at_the_next_check(world: World, neighbour: int) -> None:
+def test_first_frame_marks_a_path_as_used_at_the_next_check(world: World, neighbour: int) -> None:
     world.kernel.send(neighbour)
     assert world.run(LOOK_MS) == [neighbour]
     assert world.run(LOOK_MS) == []
 
 
-def test_frames_that_come_again_and_again_are_expected_to_go_on(world: World) -> None:
+def test_recurring_traffic_keeps_a_path_marked_as_used_for_a_hold_time(world: World) -> None:
     for _ in range(STEADY_LOOKS - 1):
         world.kernel.send(1)
         assert world.run(2 * LOOK_MS) == []

@@ -19,7 +19,9 @@ SHAPES = [(4, frame.TCP), (6, frame.TCP), (4, frame.UDP), (6, frame.UDP)]
 @pytest.mark.parametrize("cipher", CIPHERS)
 @pytest.mark.parametrize(("version", "protocol"), SHAPES)
 @pytest.mark.parametrize("capacity", [544, 1472, 8976])
-def test_a_super_frame_arrives_as_it_was_sent(cipher: int, version: int, protocol: int, capacity: int) -> None:
+def test_super_frame_round_trips_in_datagrams_that_fit_the_path_mtu(
+    cipher: int, version: int, protocol: int, capacity: int
+) -> None:
     pair = Pair(cipher, capacity)
     rng = random.Random(1)
     for size in (1, 400, 1324, 18_000, 63_000 if capacity > 544 else 19_000):
@@ -33,7 +35,7 @@ def test_a_super_frame_arrives_as_it_was_sent(cipher: int, version: int, protoco
 
 
 @pytest.mark.parametrize("cipher", CIPHERS)
-def test_a_super_frame_of_more_datagrams_than_one_call_takes_loses_nothing_between_calls(cipher: int) -> None:
+def test_super_frame_that_needs_several_send_calls_loses_no_payload(cipher: int) -> None:
     pair = Pair(cipher, 544)
     payload = random.Random(6).randbytes(40_000)
     datagrams = pair.seal(super_frame(payload, 300))
@@ -46,7 +48,7 @@ def test_a_super_frame_of_more_datagrams_than_one_call_takes_loses_nothing_betwe
 
 @pytest.mark.parametrize("cipher", CIPHERS)
 @pytest.mark.parametrize(("version", "protocol"), SHAPES)
-def test_the_loss_of_some_datagrams_costs_only_their_payload(cipher: int, version: int, protocol: int) -> None:
+def test_lost_or_corrupted_datagrams_lose_only_their_own_payload(cipher: int, version: int, protocol: int) -> None:
     rng = random.Random(2)
     for trial in range(60):
         pair = Pair(cipher)
@@ -108,7 +110,7 @@ def test_small_frames_share_datagrams_and_keep_their_order(cipher: int) -> None:
     assert pair.frames == sent
 
 
-def test_padding_shows_nothing_of_earlier_frames() -> None:
+def test_padding_does_not_leak_data_from_earlier_frames() -> None:
     pair = Pair(aead.PLAIN)
     rng = random.Random(4)
     marked = frame.NO_OFFLOAD + small_frame(rng, 0)[10:] + b"secret" * 200
@@ -123,7 +125,7 @@ def test_padding_shows_nothing_of_earlier_frames() -> None:
 
 
 @pytest.mark.parametrize("cipher", CIPHERS)
-def test_a_large_frame_crosses_in_pieces_in_any_order(cipher: int) -> None:
+def test_fragmented_frame_is_reassembled_despite_reordering_and_duplicates(cipher: int) -> None:
     pair = Pair(cipher, 544)
     rng = random.Random(5)
     data = small_frame(rng, 10_028)
@@ -135,7 +137,7 @@ def test_a_large_frame_crosses_in_pieces_in_any_order(cipher: int) -> None:
     assert pair.decoder.drops[Drop.REPLAYED] == len(datagrams)
 
 
-def test_incomplete_frames_are_dropped() -> None:
+def test_incomplete_frames_use_bounded_memory_and_expire() -> None:
     pair = Pair(aead.AEGIS, 544)
     rng = random.Random(6)
     for _ in range(700):
@@ -149,7 +151,7 @@ def test_incomplete_frames_are_dropped() -> None:
 
 
 @pytest.mark.parametrize("cipher", CIPHERS)
-def test_messages_arrive_and_may_be_padded(cipher: int) -> None:
+def test_control_message_is_padded_to_the_requested_size_and_delivered(cipher: int) -> None:
     pair = Pair(cipher)
     size = pair.encoder.seal_control(pair.sending, b"hello", 1000)
     assert size == 1000
@@ -157,14 +159,14 @@ def test_messages_arrive_and_may_be_padded(cipher: int) -> None:
     assert pair.messages[0].rstrip(b"\0") == b"hello"
 
 
-def test_via_is_overwritten_and_nothing_else() -> None:
+def test_receiver_rewrites_only_the_via_tag() -> None:
     pair = Pair(aead.AEGIS)
     data = small_frame(random.Random(7), 64)
     pair.hear(pair.seal(data))
     assert frame.tags(memoryview(pair.frames[0])) == (0x5000 | NUMBER, 0x2456, 0x0789)
 
 
-def test_invalid_bundles_of_a_neighbour_are_counted() -> None:
+def test_malformed_bundles_are_dropped_and_counted() -> None:
     pair = Pair(aead.AEGIS)
     for body in (b"\xff\xff\1", b"\5\0hello", b"\x40\0" + bytes(64), b"\1"):
         pair.encoder.frame.view[: len(body)] = body
@@ -175,7 +177,7 @@ def test_invalid_bundles_of_a_neighbour_are_counted() -> None:
     assert pair.decoder.drops[Drop.MALFORMED] == 3
 
 
-def test_headers_that_are_not_successive_are_not_one_run() -> None:
+def test_only_consecutive_headers_are_grouped_into_one_run() -> None:
     step = 1 << 48
     assert list(runs([5, 5 + step, 5 + 2 * step], [9, 10, 11])) == [Run(5, 9, 3)]
     assert [run.length for run in runs([5, 5 + step, 5 + 2 * step, 5 + 3 * step], [9, 11, 10, 12])] == [1, 1, 1, 1]

@@ -11,7 +11,7 @@ KEY = bytes(range(32))
 ONE = FastProbe(packet_format.HEARS | packet_format.IS_FULL, b"12345678", 1 << 50, 1376)
 
 
-def test_a_probe_is_decoded_as_it_was_encoded() -> None:
+def test_probe_round_trips_through_encoding_and_decoding() -> None:
     data = packet_format.frame_to(bytes((10, 1, 2, 3)), packet_format.encode(ONE, KEY))
     assert len(data) == 10 + 14 + 1376
     assert data[10:24] == bytes.fromhex("02000a010203 020100000000 88b5")
@@ -22,7 +22,7 @@ def test_a_probe_is_decoded_as_it_was_encoded() -> None:
     assert packet_format.decode(found[1], KEY) == ONE
 
 
-def test_a_probe_by_ipv6_contains_the_address() -> None:
+def test_ipv6_probe_frame_carries_the_underlay_address() -> None:
     address = bytes(range(16))
     data = packet_format.frame_to(address, packet_format.encode(ONE, KEY))
     assert data[10:40] == bytes.fromhex("020000000000 020100000000 88b6") + address
@@ -44,7 +44,7 @@ def test_a_probe_with_any_changed_bit_is_rejected() -> None:
     assert packet_format.decode(memoryview(data + b"\0"), KEY) is None
 
 
-def test_random_bytes_are_never_taken_for_a_probe() -> None:
+def test_random_bytes_are_never_accepted_as_a_probe() -> None:
     rng = random.Random(1)
     for _ in range(5_000):
         view = memoryview(bytearray(b"\1" + rng.randbytes(rng.randint(0, 100))))

@@ -49,7 +49,7 @@ def ends() -> Iterator[tuple[End, End]]:
     two.close()
 
 
-def test_every_frame_arrives_once_and_in_order_whatever_comes_together(ends: tuple[End, End]) -> None:
+def test_single_and_batched_frames_arrive_exactly_once_and_in_order(ends: tuple[End, End]) -> None:
     one, two = ends
     host, drops = Host(), list[str]()
     sender = FrameSender(one.tap.fileno(), one.encoder, one.tunnels, one.streams, host, drops.append)
@@ -73,7 +73,7 @@ def test_every_frame_arrives_once_and_in_order_whatever_comes_together(ends: tup
     assert (drops, host.connected) == ([], [])
 
 
-def test_a_frame_without_tags_and_a_large_one_may_come_between(ends: tuple[End, End]) -> None:
+def test_untagged_frames_and_super_frames_can_be_interleaved_with_small_frames(ends: tuple[End, End]) -> None:
     one, two = ends
     host = Host()
     sender = FrameSender(one.tap.fileno(), one.encoder, one.tunnels, one.streams, host, lambda what: None)
@@ -90,7 +90,7 @@ def test_a_frame_without_tags_and_a_large_one_may_come_between(ends: tuple[End, 
     assert one.neighbour.sending.counter == 4 + 2 * 3
 
 
-def test_the_payload_of_super_frames_is_put_together_from_single_datagrams(ends: tuple[End, End]) -> None:
+def test_super_frames_received_as_single_datagrams_are_delivered_without_drops(ends: tuple[End, End]) -> None:
     one, two = ends
     host, drops = Host(), list[str]()
     receiver = FrameReceiver(two.tap.fileno(), two.tunnels, host, drops.append)
@@ -114,7 +114,7 @@ def test_the_payload_of_super_frames_is_put_together_from_single_datagrams(ends:
     assert drops == []
 
 
-def test_a_datagram_from_another_address_shows_that_the_neighbour_has_moved(ends: tuple[End, End]) -> None:
+def test_datagram_from_a_new_source_address_updates_the_neighbour_endpoint(ends: tuple[End, End]) -> None:
     one, two = ends
     host = Host()
     receiver = FrameReceiver(two.tap.fileno(), two.tunnels, host, lambda what: None)

@@ -68,7 +68,7 @@ def serve(listener: socket.socket, act: Callable[[], None]) -> threading.Thread:
     return made
 
 
-def test_everything_is_handed_over_and_no_counter_is_used_twice(tmp_path: Path) -> None:
+def test_handover_transfers_all_tunnel_state_and_increments_incarnations(tmp_path: Path) -> None:
     listener = handover.open_listener(str(tmp_path))
     left = state(listener)
 
@@ -95,7 +95,7 @@ def test_everything_is_handed_over_and_no_counter_is_used_twice(tmp_path: Path) 
     found.close()
 
 
-def test_an_invalid_or_missing_request_gets_no_state(tmp_path: Path) -> None:
+def test_invalid_or_missing_handover_request_is_rejected(tmp_path: Path) -> None:
     listener = handover.open_listener(str(tmp_path))
     for data in (b"nonsense" * 9, encode(Succeed("of another time")), b""):
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
@@ -107,7 +107,7 @@ def test_an_invalid_or_missing_request_gets_no_state(tmp_path: Path) -> None:
     listener.close()
 
 
-def test_without_a_worker_there_is_nothing_to_take_over(tmp_path: Path) -> None:
+def test_handover_finds_nothing_without_a_running_worker_and_its_socket_is_private(tmp_path: Path) -> None:
     assert handover.take_over(str(tmp_path)) is None
     handover.open_listener(str(tmp_path)).close()
     assert handover.take_over(str(tmp_path)) is None

@@ -46,7 +46,7 @@ def dropped(pair: Pair) -> int:
 
 
 @pytest.mark.parametrize("cipher", [aead.AEGIS, aead.PLAIN])
-def test_random_ones(cipher: int) -> None:
+def test_random_datagrams_are_dropped_and_counted(cipher: int) -> None:
     pair, rng = Pair(cipher), random.Random(1)
     tag = pair.receiving.receiver.to_bytes(4, "little")
 
@@ -66,7 +66,7 @@ def test_random_ones(cipher: int) -> None:
     assert pair.decoder.drops[Drop.KEY] > COUNT // 100
 
 
-def test_truncated_ones() -> None:
+def test_truncated_datagrams_are_dropped_and_counted() -> None:
     pair, rng = Pair(aead.AEGIS), random.Random(2)
 
     def trains() -> Iterator[list[bytes]]:
@@ -82,7 +82,7 @@ def test_truncated_ones() -> None:
 
 
 @pytest.mark.parametrize("cipher", [aead.AEGIS, aead.PLAIN])
-def test_replayed_ones(cipher: int) -> None:
+def test_replayed_datagrams_are_dropped_and_counted(cipher: int) -> None:
     pair, rng = Pair(cipher), random.Random(3)
     known = [pair.seal(small_frame(rng, 60))[0] for _ in range(1_000)]
     pair.hear(known)
@@ -96,7 +96,7 @@ def test_replayed_ones(cipher: int) -> None:
     assert pair.frames == []
 
 
-def test_reordered_ones_are_all_delivered_once() -> None:
+def test_reordered_datagrams_are_all_delivered_exactly_once() -> None:
     pair, rng = Pair(aead.AEGIS), random.Random(4)
     seen = 0
 
@@ -118,7 +118,7 @@ def test_reordered_ones_are_all_delivered_once() -> None:
 
 
 @pytest.mark.parametrize("cipher", [aead.AEGIS, aead.CHACHA])
-def test_forged_ones(cipher: int) -> None:
+def test_forged_datagrams_are_dropped_and_counted(cipher: int) -> None:
     pair, rng = Pair(cipher), random.Random(5)
 
     def trains() -> Iterator[list[bytes]]:
@@ -135,7 +135,7 @@ def test_forged_ones(cipher: int) -> None:
     assert pair.decoder.drops[Drop.FORGED] > COUNT * 9 // 10
 
 
-def test_forged_datagrams_do_not_move_the_window() -> None:
+def test_forged_datagrams_do_not_advance_the_replay_window() -> None:
     pair, rng = Pair(aead.AEGIS), random.Random(6)
     good = pair.seal(small_frame(rng, 60))
     far = bytearray(good[0])
@@ -145,7 +145,7 @@ def test_forged_datagrams_do_not_move_the_window() -> None:
     assert len(pair.frames) == 1
 
 
-def test_packets_between_agent_and_worker_are_typed() -> None:
+def test_corrupted_control_messages_are_rejected_or_decode_to_the_right_types() -> None:
     rng = random.Random(7)
     told = SetTunnel("p", "s", True, 5, "198.18.0.1", 6783, True, False, 1376, 7, 0, 0, 9)
     packet = encode(told, bytes(range(32)))

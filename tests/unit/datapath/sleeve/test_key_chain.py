@@ -18,7 +18,7 @@ def key_of(chain: keys.Chain) -> bytes:
     return bytes(aead.ffi.buffer(out))
 
 
-def test_directions_and_epochs_have_keys_of_their_own() -> None:
+def test_each_direction_and_epoch_has_a_distinct_key() -> None:
     chains = [keys.Chain(SECRET, way, epoch, is_sealed=True) for way in (b"o", b"i") for epoch in range(5)]
     assert len({key_of(chain) for chain in chains}) == 10
     chain = keys.Chain(SECRET, b"o", 0, is_sealed=True)
@@ -28,7 +28,7 @@ def test_directions_and_epochs_have_keys_of_their_own() -> None:
     assert keys.tag(SESSION, b"o") != keys.tag(SESSION, b"i")
 
 
-def test_a_receiver_follows_ten_rotations_and_loses_nothing_of_what_was_under_way() -> None:
+def test_receiver_follows_ten_key_rotations_without_losing_datagrams_in_flight() -> None:
     pair, rng = Pair(aead.AEGIS), random.Random(1)
     late: list[bytes] = []
     for epoch in range(10):
@@ -58,14 +58,14 @@ def test_datagrams_that_are_two_epochs_old_are_rejected() -> None:
     (keys.ROTATION_MS_MIN, keys.ROTATION_DATAGRAMS, True),
     (keys.ROTATION_MS_MIN - 1, keys.ROTATION_DATAGRAMS, False),
 ])  # fmt: skip
-def test_an_epoch_ends_by_time_or_volume(age_ms: int, count: int, due: bool) -> None:
+def test_key_rotation_is_due_after_a_time_or_datagram_limit(age_ms: int, count: int, due: bool) -> None:
     sealed = keys.SendKeys(keys.Chain(SECRET, b"o", 0, is_sealed=True), aead.AEGIS, 0)
     plain = keys.SendKeys(keys.Chain(SECRET, b"o", 0, is_sealed=False), aead.PLAIN, 0)
     assert sealed.is_rotation_due(age_ms, count) is due
     assert plain.is_rotation_due(age_ms, count) is False
 
 
-def test_the_cipher_may_change_at_any_moment() -> None:
+def test_receiver_accepts_a_cipher_change_within_an_epoch() -> None:
     pair, rng = Pair(aead.CHACHA), random.Random(1)
     pair.hear(pair.seal(small_frame(rng, 50)))
     pair.sending.keys.use(aead.AEGIS)

@@ -161,7 +161,7 @@ def test_both_transports_come_up_at_both_ends(addresses: tuple[str, str], monkey
 
 
 @pytest.mark.parametrize("was_up", [False, True])
-def test_why_vxlan_does_not_get_through(was_up: bool) -> None:
+def test_fastdp_down_reason_distinguishes_blocked_one_way_and_mtu_failures(was_up: bool) -> None:
     cases: list[tuple[Passes, str, str]] = [
         (lambda _, by, __: by == SLEEVE, "no VXLAN arrives", "no VXLAN arrives"),
         (lambda number, by, _: by == SLEEVE or number == 0, "no VXLAN arrives", "VXLAN arrives one way only"),
@@ -182,14 +182,14 @@ def test_why_vxlan_does_not_get_through(was_up: bool) -> None:
 @pytest.mark.parametrize(
     ("is_sealed", "what"), [(True, "ESP, IP protocol 50, blocked?"), (False, "UDP port 7784 blocked?")]
 )
-def test_why_vxlan_does_not_get_through_names_what_is_on_the_wire(is_sealed: bool, what: str) -> None:
+def test_fastdp_down_reason_names_esp_or_the_vxlan_port(is_sealed: bool, what: str) -> None:
     world = World(is_sealed=is_sealed)
     world.run(20_000, lambda number, by, _: by == SLEEVE or number == 0)
     assert world.why(0) == f"no VXLAN arrives from 198.18.0.2 ({what})"
     assert world.why(1).endswith(f"198.18.0.1 does not receive ours ({what.replace('7784', '6784')})")
 
 
-def test_why_the_sleeve_does_not_get_through_names_the_port_that_datagrams_come_to() -> None:
+def test_sleeve_down_reason_names_the_destination_udp_port() -> None:
     world = World()
     world.run(20_000, lambda number, _, __: number == 0)
     assert world.why(0, SLEEVE) == "nothing arrives from 198.18.0.2 (UDP port 6783 blocked?)"
@@ -198,7 +198,7 @@ def test_why_the_sleeve_does_not_get_through_names_the_port_that_datagrams_come_
     )
 
 
-def test_a_failure_of_fastdp_is_reported_within_three_seconds_and_the_sleeve_stays() -> None:
+def test_fastdp_failure_is_reported_within_three_seconds_and_the_sleeve_stays_up() -> None:
     world = World()
     world.run(10_000)
     for end in world.ends:
@@ -211,7 +211,7 @@ def test_a_failure_of_fastdp_is_reported_within_three_seconds_and_the_sleeve_sta
         assert end.path(SLEEVE) is None
 
 
-def test_a_nat_is_named_as_the_reason() -> None:
+def test_fastdp_down_reason_names_a_nat_and_its_address() -> None:
     world = World()
     world.sources[0] = "203.0.113.9"
     world.run(5_000)
@@ -243,9 +243,7 @@ def test_a_report_that_the_agent_does_not_accept_is_repeated() -> None:
 
 @pytest.mark.parametrize("silent", [(0,), (1,), (0, 1)])
 @pytest.mark.parametrize("is_fast_up", [False, True])
-def test_large_datagrams_are_back_soon_after_a_break_of_one_way_or_both(
-    silent: tuple[int, ...], is_fast_up: bool
-) -> None:
+def test_path_mtu_recovers_soon_after_a_one_way_or_two_way_outage(silent: tuple[int, ...], is_fast_up: bool) -> None:
     world = World()
     for end in world.ends:
         end.me._pmtu.limit(1472, 0)
@@ -257,7 +255,7 @@ def test_large_datagrams_are_back_soon_after_a_break_of_one_way_or_both(
 
 
 @pytest.mark.parametrize(("age_ms", "count"), [(keys.ROTATION_MS, 0), (keys.ROTATION_MS_MIN, keys.ROTATION_DATAGRAMS)])
-def test_keys_rotate_by_the_hour_and_by_volume_only_while_both_hear_each_other(age_ms: int, count: int) -> None:
+def test_keys_rotate_by_age_or_volume_only_while_the_tunnel_is_up(age_ms: int, count: int) -> None:
     world = World()
     world.run(1_000)
     one = world.ends[0]
@@ -276,7 +274,7 @@ def test_keys_rotate_by_the_hour_and_by_volume_only_while_both_hear_each_other(a
     assert one.me.sending.keys.epoch == 1
 
 
-def test_the_better_cipher_is_used_where_both_have_it() -> None:
+def test_aegis_is_negotiated_only_if_both_ends_have_aes_support() -> None:
     for has_aes, cipher in ((True, aead.AEGIS), (False, aead.CHACHA)):
         world = World()
         world.ends[0].me._has_aes = True
@@ -292,7 +290,7 @@ def only_tcp(_: int, by: str, __: int) -> bool:
     return by == STREAM
 
 
-def test_only_the_dialler_opens_a_stream_and_only_if_no_udp_gets_through() -> None:
+def test_only_the_dialler_opens_a_tcp_stream_and_only_if_udp_is_blocked() -> None:
     world = World()
     world.run(60_000, lambda _, by, __: by == SLEEVE)
     world.run(60_000, lambda _, by, __: by == FASTDP)
@@ -306,7 +304,7 @@ def test_only_the_dialler_opens_a_stream_and_only_if_no_udp_gets_through() -> No
     assert others == [], "who was dialled could perhaps not call"
 
 
-def test_frames_go_by_a_stream_only_while_no_datagrams_pass() -> None:
+def test_frames_use_the_tcp_stream_only_while_udp_is_blocked() -> None:
     world = World()
     world.run(4_000, only_tcp)
     world.join()
@@ -328,7 +326,7 @@ def test_frames_go_by_a_stream_only_while_no_datagrams_pass() -> None:
     assert len(world.ends[0].asks) == 1
 
 
-def test_a_stream_stays_while_udp_works_only_now_and_then() -> None:
+def test_tcp_stream_stays_open_while_udp_is_intermittent() -> None:
     world = World()
     world.run(4_000, only_tcp)
     world.join()
@@ -340,7 +338,7 @@ def test_a_stream_stays_while_udp_works_only_now_and_then() -> None:
     assert [path.is_up for path in paths] == [True]
 
 
-def test_a_silent_stream_is_closed_and_opened_again() -> None:
+def test_unresponsive_tcp_stream_is_closed_and_requested_again() -> None:
     for was_up in (False, True):
         world = World()
         world.run(4_000, only_tcp)
@@ -354,7 +352,7 @@ def test_a_silent_stream_is_closed_and_opened_again() -> None:
         assert len(world.ends[0].asks) >= 2
 
 
-def test_a_stream_that_was_never_in_use_does_not_change_the_state_of_the_path() -> None:
+def test_closing_an_unused_tcp_stream_does_not_change_the_path_state() -> None:
     world = World()
     world.run(4_000, only_tcp)
     world.join()
@@ -375,7 +373,7 @@ def no_vxlan(_: int, by: str, __: int) -> bool:
     return by == SLEEVE
 
 
-def test_neighbours_without_frames_cost_next_to_nothing() -> None:
+def test_probe_traffic_to_an_idle_neighbour_stays_within_its_budget() -> None:
     """Twenty hosts may send 10 kB/s each; around these bytes are headers of some 60."""
     cases: list[tuple[Passes, int]] = [(lambda *_: True, 350), (no_vxlan, 500), (lambda _, by, __: by == FASTDP, 400)]
     for passes, most in cases:
@@ -391,7 +389,7 @@ def test_neighbours_without_frames_cost_next_to_nothing() -> None:
         assert [one for end in world.ends for one in end.said if isinstance(one, Path)] == []
 
 
-def test_a_neighbour_says_when_its_next_tick_is_due() -> None:
+def test_ticking_only_when_due_detects_a_failure_with_few_wakeups() -> None:
     """Calling `tick` earlier makes no difference."""
     world = World()
     world.run(10_000)
@@ -411,7 +409,7 @@ def test_a_neighbour_says_when_its_next_tick_is_due() -> None:
     assert turns < 600
 
 
-def test_a_single_frame_makes_the_path_checked_and_a_failure_is_noticed_within_three_seconds() -> None:
+def test_one_frame_on_an_idle_path_triggers_failure_detection_within_three_seconds() -> None:
     for passes in (lambda *_: True, no_vxlan, lambda number, by, _: by == SLEEVE or number == 1):
         world = World()
         world.run(10_000)
@@ -431,7 +429,7 @@ def test_a_single_frame_makes_the_path_checked_and_a_failure_is_noticed_within_t
 
 
 @pytest.mark.parametrize("dead_ms", [10_000, 120_000])
-def test_a_path_that_opens_again_is_up_within_five_seconds_with_frames_or_without(dead_ms: int) -> None:
+def test_unblocked_path_comes_up_within_five_seconds_whether_idle_or_in_use(dead_ms: int) -> None:
     for is_resting in (False, True):
         world = World()
         world.run(10_000)
@@ -443,7 +441,7 @@ def test_a_path_that_opens_again_is_up_within_five_seconds_with_frames_or_withou
 
 
 @pytest.mark.parametrize("is_resting", [False, True])
-def test_a_restarted_worker_finds_both_transports_within_a_second(is_resting: bool) -> None:
+def test_restarted_worker_brings_up_both_transports_within_a_second(is_resting: bool) -> None:
     world = World()
     world.run(10_000)
     if is_resting:
@@ -455,7 +453,7 @@ def test_a_restarted_worker_finds_both_transports_within_a_second(is_resting: bo
             assert end.path(transport).is_up  # type: ignore[union-attr]
 
 
-def test_the_size_of_datagrams_is_checked_again_once_frames_take_the_sleeve() -> None:
+def test_path_mtu_is_probed_again_once_traffic_uses_the_sleeve() -> None:
     world = World()
     for end in world.ends:
         end.me._pmtu.limit(1472, 0)
@@ -485,7 +483,7 @@ def test_the_sleeve_of_a_silent_neighbour_is_reported_down_before_fastdp(is_rest
 
 
 @pytest.mark.parametrize("is_resting", [False, True])
-def test_a_stall_of_both_ends_changes_no_path(is_resting: bool) -> None:
+def test_stall_of_both_ends_causes_no_path_state_change(is_resting: bool) -> None:
     world = World()
     world.run(10_000)
     if is_resting:

@@ -37,7 +37,7 @@ def ends(request: pytest.FixtureRequest) -> Iterator[tuple[End, End]]:
     two.close()
 
 
-def test_frames_are_sent_and_no_counter_is_used_twice(ends: tuple[End, End]) -> None:
+def test_c_and_python_senders_share_one_counter_without_reuse(ends: tuple[End, End]) -> None:
     one, two = ends
     rng = random.Random(1)
     datagrams, sent, counters = super_frame(bytes(9000), 1300, protocol=frame.UDP), [], []
@@ -59,7 +59,7 @@ def test_frames_are_sent_and_no_counter_is_used_twice(ends: tuple[End, End]) -> 
     assert [data[:24] + data[26:] for data in two.frames] == [data[:24] + data[26:] for data in sent]
 
 
-def test_frames_are_received_and_everything_unusual_is_for_python(ends: tuple[End, End]) -> None:
+def test_c_receiver_passes_replayed_forged_and_reordered_datagrams_to_python(ends: tuple[End, End]) -> None:
     one, two = ends
     rng = random.Random(2)
     frames = [small_frame(rng, rng.randint(1, 400)) for _ in range(8)]
@@ -90,7 +90,7 @@ def test_frames_are_received_and_everything_unusual_is_for_python(ends: tuple[En
     assert two.neighbour.receiving.bytes == sum(map(len, datagrams))
 
 
-def test_invalid_frames_and_those_that_the_kernel_refuses_are_counted(ends: tuple[End, End]) -> None:
+def test_malformed_frames_and_failed_tap_writes_are_counted(ends: tuple[End, End]) -> None:
     one, two = ends
     good = small_frame(random.Random(3), 60)
     two.open(one.seal(good))
@@ -104,7 +104,7 @@ def test_invalid_frames_and_those_that_the_kernel_refuses_are_counted(ends: tupl
     assert two.counts == {NOT_TAKEN: 1}
 
 
-def test_empty_datagrams_and_refusals_are_counted(ends: tuple[End, End]) -> None:
+def test_empty_datagrams_and_connection_refused_errors_are_counted(ends: tuple[End, End]) -> None:
     one, two = ends
     two.open(one.seal(small_frame(random.Random(4), 60)))
     one.udp.send(b"")
@@ -118,7 +118,7 @@ def test_empty_datagrams_and_refusals_are_counted(ends: tuple[End, End]) -> None
     assert two.counts == {EMPTY: 1, REFUSED: 1}
 
 
-def test_after_a_change_of_keys_only_the_new_ones_are_lent(ends: tuple[End, End]) -> None:
+def test_c_receiver_uses_the_new_key_after_a_key_rotation(ends: tuple[End, End]) -> None:
     one, two = ends
     frames = [small_frame(random.Random(seed), 60) for seed in range(3)]
     two.open(one.seal(frames[0]))
@@ -159,7 +159,9 @@ def by_connection(frames: list[bytes]) -> list[Packet]:
 
 @pytest.mark.parametrize("version", [4, 6])
 @pytest.mark.parametrize("is_by_python", [False, True])
-def test_joined_packets_can_be_cut_again(ends: tuple[End, End], version: int, *, is_by_python: bool) -> None:
+def test_coalesced_tcp_packets_segment_back_into_the_originals(
+    ends: tuple[End, End], version: int, *, is_by_python: bool
+) -> None:
     one, two = ends
     two.udp.setsockopt(socket.IPPROTO_UDP, UDP_GRO, 1)
     two.open(one.seal(small_frame(random.Random(1), 60)))
@@ -187,7 +189,7 @@ def test_joined_packets_can_be_cut_again(ends: tuple[End, End], version: int, *,
     assert sum(two.decoder.drops.values()) == 0
 
 
-def test_a_packet_with_a_wrong_checksum_is_not_joined(ends: tuple[End, End]) -> None:
+def test_packet_with_a_bad_checksum_is_not_coalesced(ends: tuple[End, End]) -> None:
     one, two = ends
     two.open(one.seal(small_frame(random.Random(1), 60)))
     frames = [Packet(1, 1300 * index, bytes(1300)).frame(has_checksum=True) for index in range(3)]
@@ -202,7 +204,7 @@ def test_a_packet_with_a_wrong_checksum_is_not_joined(ends: tuple[End, End]) -> 
 
 @pytest.mark.parametrize("version", [4, 6])
 @pytest.mark.parametrize("capacity", [544, 1472, 8976])
-def test_super_frames_arrive_as_they_were_sent(ends: tuple[End, End], version: int, capacity: int) -> None:
+def test_super_frames_pass_through_the_c_code_unchanged(ends: tuple[End, End], version: int, capacity: int) -> None:
     one, two = ends
     two.udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
     two.open(one.seal(small_frame(random.Random(1), 60)))
@@ -218,7 +220,7 @@ def test_super_frames_arrive_as_they_were_sent(ends: tuple[End, End], version: i
         assert two.written() == [data]
 
 
-def test_the_loss_of_a_datagram_costs_only_its_payload(ends: tuple[End, End]) -> None:
+def test_lost_datagram_of_a_super_frame_loses_only_its_own_payload(ends: tuple[End, End]) -> None:
     one, two = ends
     two.udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
     two.open(one.seal(small_frame(random.Random(1), 60)))
@@ -250,7 +252,7 @@ def test_the_loss_of_a_datagram_costs_only_its_payload(ends: tuple[End, End]) ->
     assert [each for each in got if each.flags & FIN] == [got[-1]]
 
 
-def test_authentic_nonsense_does_no_harm(ends: tuple[End, End]) -> None:
+def test_authenticated_but_malformed_datagrams_do_not_crash_the_receiver(ends: tuple[End, End]) -> None:
     one, two = ends
     two.open(one.seal(small_frame(random.Random(1), 60)))
     rng, sending = random.Random(8), one.neighbour.sending

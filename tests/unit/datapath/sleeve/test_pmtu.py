@@ -36,18 +36,18 @@ class Path:
 
 
 @pytest.mark.parametrize("mtu", [576, 700, 1000, 1280, 1400, 1452, 1492, 1500, 8980, 9000, 65_535])
-def test_it_finds_the_size_of_the_path(mtu: int) -> None:
+def test_search_finds_the_path_mtu_within_ten_seconds(mtu: int) -> None:
     path = Path(mtu, first=max(1500, mtu + 100))
     assert path.run(10_000) == max(CAPACITY_MIN, min(65_504, (mtu - 28) & ~7))
 
 
-def test_the_size_of_the_first_link_is_tried_first() -> None:
+def test_local_link_mtu_is_probed_first() -> None:
     path = Path(1500)
     assert path.run(100) == 1472
     assert path.sent == [1472]
 
 
-def test_a_path_that_shrinks_is_followed_within_six_seconds_and_one_that_grows_within_a_minute() -> None:
+def test_mtu_decrease_is_detected_within_six_seconds_and_increase_within_a_minute() -> None:
     path = Path(1500)
     path.run(20_000)
     path.mtu = 700
@@ -57,25 +57,25 @@ def test_a_path_that_shrinks_is_followed_within_six_seconds_and_one_that_grows_w
     assert path.run(60_000) == 1472
 
 
-def test_the_path_mtu_is_found_on_a_slow_path() -> None:
+def test_path_mtu_is_found_on_a_high_latency_path() -> None:
     path = Path(1000, delay_ms=600)
     assert path.run(90_000) == 968
 
 
-def test_loss_is_not_mistaken_for_size_for_long() -> None:
+def test_random_loss_lowers_the_path_mtu_estimate_only_briefly() -> None:
     path = Path(1500, loss=0.3)
     sizes = [path.run(1_000) for _ in range(1_800)]
     assert sizes.count(1472) > 1_700
 
 
-def test_a_smaller_mtu_of_the_first_link_counts_at_once() -> None:
+def test_lower_local_link_mtu_takes_effect_immediately() -> None:
     path = Path(1500)
     path.run(5_000)
     path.search.limit(1372, path.now_ms)
     assert path.search.size == 1368
 
 
-def test_after_a_break_the_largest_size_is_tried_first() -> None:
+def test_largest_size_is_probed_first_after_an_outage() -> None:
     path = Path(1500)
     path.run(5_000)
     path.mtu = 0
@@ -87,7 +87,7 @@ def test_after_a_break_the_largest_size_is_tried_first() -> None:
     assert path.sent == [1472]
 
 
-def test_acknowledgements_of_impossible_sizes_change_nothing() -> None:
+def test_acknowledgements_of_impossible_sizes_are_ignored() -> None:
     search = PathMtu(0)
     search.limit(1472, 0)
     for size in (0, 7, 543, 1001, 1480, 65_535):

@@ -47,7 +47,7 @@ def goes(tunnels: Tunnels, session: str, *, is_up: bool = True) -> None:
     tunnels.note_path(Path(session, SLEEVE, is_up, 1376 * is_up, "", ""))
 
 
-def test_a_new_tunnel_takes_over_once_it_is_proved_and_the_old_one_lingers() -> None:
+def test_new_tunnel_takes_over_once_confirmed_and_the_old_one_lingers() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
     goes(tunnels, OLD)
@@ -65,7 +65,7 @@ def test_a_new_tunnel_takes_over_once_it_is_proved_and_the_old_one_lingers() -> 
     assert tunnels.settle(NOW_MS + LINGER_MS) == (old,)
 
 
-def test_a_tunnel_that_does_not_work_is_replaced_at_once() -> None:
+def test_tunnel_that_is_down_is_replaced_immediately() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
     new, gone = add(tunnels, NEW)
@@ -106,7 +106,7 @@ def test_a_neighbour_that_keeps_reconnecting_has_a_limited_number_of_tunnels() -
     assert tunnels.by_number == {NUMBER: old}
 
 
-def test_small_datagrams_are_not_taken_in_place_of_large_ones_before_it_was_tried() -> None:
+def test_switch_to_a_new_tunnel_waits_for_its_path_mtu_discovery() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
     old.sending.capacity = 1472
@@ -119,7 +119,7 @@ def test_small_datagrams_are_not_taken_in_place_of_large_ones_before_it_was_trie
     assert tunnels.by_number[NUMBER] is new
 
 
-def test_a_tunnel_of_an_earlier_worker_is_kept_for_a_while_and_then_its_secret_is_wiped() -> None:
+def test_inherited_tunnel_expires_after_the_hold_time_and_its_secret_is_wiped() -> None:
     tunnels, secret = Tunnels(), bytearray(b"x" * 32)
     old = neighbour(OLD)
     tunnels.add_inherited(old, secret, NOW_MS)
@@ -133,7 +133,7 @@ def test_a_tunnel_of_an_earlier_worker_is_kept_for_a_while_and_then_its_secret_i
     assert not tunnels.by_number
 
 
-def test_of_two_tunnels_of_an_earlier_worker_the_last_one_carries_frames_and_both_expire() -> None:
+def test_last_of_two_inherited_tunnels_carries_frames_and_both_expire() -> None:
     tunnels = Tunnels()
     spare, used = neighbour(NEW), neighbour(OLD)
     for each in (spare, used):
@@ -154,7 +154,7 @@ def test_the_tunnel_in_use_is_handed_over_last() -> None:
     assert tunnels.in_order_of_use() == (old, new)
 
 
-def test_new_settings_do_not_bring_back_the_former_tunnel() -> None:
+def test_short_id_change_does_not_reactivate_the_previous_tunnel() -> None:
     tunnels = Tunnels()
     add(tunnels, OLD)
     goes(tunnels, OLD)
@@ -165,7 +165,7 @@ def test_new_settings_do_not_bring_back_the_former_tunnel() -> None:
     assert tunnels.by_number == {NUMBER + 1: new}
 
 
-def test_a_neighbour_is_found_by_its_new_short_id() -> None:
+def test_tunnel_in_use_is_found_by_the_new_short_id_of_its_neighbour() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
     goes(tunnels, OLD)
@@ -193,7 +193,7 @@ def test_all_inherited_tunnels_expire_soon_after_a_new_one_takes_over() -> None:
     assert set(tunnels.settle(NOW_MS + 1_000 + LINGER_MS)) == {spare, used}
 
 
-def test_a_silent_tunnel_gets_no_new_socket_while_another_one_to_that_peer_works() -> None:
+def test_dead_tunnel_gets_no_new_socket_while_another_one_to_that_peer_is_up() -> None:
     tunnels = Tunnels()
     spare, used = neighbour(OLD), neighbour(NEW)
     for each in (spare, used):

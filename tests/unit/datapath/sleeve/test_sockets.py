@@ -72,7 +72,7 @@ def test_ipv4_and_ipv6_have_separate_sockets_and_report_plain_addresses(loopback
         each.close()
 
 
-def test_a_worker_that_listens_on_one_address_receives_only_its_ip_version_but_sends_to_both() -> None:
+def test_worker_bound_to_an_ipv4_address_can_still_connect_over_ipv6() -> None:
     port = free_port()
     (only,) = open_unconnected("127.0.0.1", port)
     assert only.family == socket.AF_INET
@@ -82,7 +82,7 @@ def test_a_worker_that_listens_on_one_address_receives_only_its_ip_version_but_s
     only.close()
 
 
-def test_the_address_to_listen_on_may_be_a_name() -> None:
+def test_listen_address_may_be_a_hostname() -> None:
     (only,) = open_unconnected("localhost", free_port())
     assert only.getsockname()[0] == "127.0.0.1"
     only.close()
@@ -102,6 +102,6 @@ def test_without_ipv6_there_is_only_an_ipv4_socket(monkeypatch: pytest.MonkeyPat
     only.close()
 
 
-def test_addresses_are_written_in_the_usual_form() -> None:
+def test_addresses_are_formatted_as_host_and_port_with_brackets_for_ipv6() -> None:
     assert text_of(("10.0.0.1", 6783)) == "10.0.0.1:6783"
     assert text_of(("fe80::1%2", 6783)) == "[fe80::1%2]:6783"

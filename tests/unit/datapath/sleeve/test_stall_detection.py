@@ -34,7 +34,7 @@ def release(pipe: Path) -> None:
 
 
 @pytest.mark.parametrize(("code", "deaths"), [(HELD_UP, 0), ("while True: pass", 1), ("os.read(0, 1)", 1)])
-def test_only_a_worker_that_hangs_is_killed(
+def test_hung_worker_is_killed_but_one_in_uninterruptible_sleep_is_not(
     code: str, deaths: int, pipe: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(process, "CHECK_MS", 20)
@@ -61,7 +61,7 @@ def test_only_a_worker_that_hangs_is_killed(
         ("proxy-1.sock", socket.SOCK_STREAM, children.find_processes),
     ],
 )
-def test_the_next_agent_waits_for_a_process_that_is_held_up(
+def test_new_agent_waits_for_a_helper_process_in_uninterruptible_sleep(
     name: str, kind: int, take_over: Callable[[Path], object], pipe: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(handover, "ANSWER_S", 0.05)

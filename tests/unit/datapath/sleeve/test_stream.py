@@ -70,7 +70,7 @@ def wire() -> Iterator[Wire]:
 @pytest.mark.parametrize("cipher", [aead.AEGIS, aead.CHACHA, aead.PLAIN])
 @settings(max_examples=20)
 @given(seed=st.integers(0, 1 << 32))
-def test_frames_arrive_as_they_were_in_order(cipher: int, seed: int) -> None:
+def test_frames_arrive_intact_and_in_order(cipher: int, seed: int) -> None:
     rng, wire = random.Random(seed), Wire(cipher)
     sent = []
     for _ in range(20):
@@ -91,7 +91,7 @@ def test_frames_arrive_as_they_were_in_order(cipher: int, seed: int) -> None:
     wire.close()
 
 
-def test_records_may_come_byte_by_byte(wire: Wire) -> None:
+def test_record_received_one_byte_at_a_time_is_reassembled(wire: Wire) -> None:
     rng = random.Random(1)
     data = small_frame(rng, 100)
     wire.send(data)
@@ -103,7 +103,7 @@ def test_records_may_come_byte_by_byte(wire: Wire) -> None:
     assert wire.pair.frames == [as_received(data)]
 
 
-def test_frames_are_dropped_when_the_queue_is_full_and_messages_are_sent_first(wire: Wire) -> None:
+def test_full_queue_drops_frames_and_sends_control_messages_first(wire: Wire) -> None:
     rng = random.Random(2)
     sent = 0
     while wire.send(small_frame(rng, 30_000)):
@@ -127,7 +127,7 @@ def test_frames_are_dropped_when_the_queue_is_full_and_messages_are_sent_first(w
     assert before < len(wire.pair.frames) == sent
 
 
-def test_an_unproved_stream_may_send_only_a_small_record(wire: Wire) -> None:
+def test_unauthenticated_stream_may_send_only_a_small_record(wire: Wire) -> None:
     wire.far.is_proved = False
     rng = random.Random(3)
     wire.send(small_frame(rng, FIRST_MAX))
@@ -135,7 +135,7 @@ def test_an_unproved_stream_may_send_only_a_small_record(wire: Wire) -> None:
         wire.hear()
 
 
-def test_the_end_of_a_connection_is_an_error(wire: Wire) -> None:
+def test_connection_closed_by_the_peer_raises_a_protocol_error(wire: Wire) -> None:
     wire.near.close()
     with pytest.raises(StreamProtocolError, match="closed by the other end"):
         wire.hear()
@@ -163,7 +163,7 @@ def test_random_bytes_on_a_stream_deliver_nothing(is_proved: bool) -> None:
     assert faults > JUNK // 200, "most heads that are random cannot be"
 
 
-def test_a_repeated_datagram_is_delivered_only_once(wire: Wire) -> None:
+def test_replayed_datagram_is_delivered_only_once(wire: Wire) -> None:
     data = small_frame(random.Random(5), 100)
     wire.send(data)
     whole = wire.far.connection.recv(1 << 16)

@@ -14,7 +14,7 @@ def packet(version: int, size: int, protocol: int = 17, payload: bytes = b"") ->
     return bytearray(frame.NO_OFFLOAD + ethernet_header(kind) + ip_header(version, size, protocol) + body)
 
 
-def test_the_answer_to_ipv4_contains_the_size_that_fits() -> None:
+def test_icmp_fragmentation_needed_has_the_mtu_and_valid_headers() -> None:
     asked = packet(4, 2000)
     assert icmp.must_not_fragment(memoryview(asked), 1386)
     told = icmp.answer(memoryview(asked), 1386, 0x99)
@@ -31,7 +31,7 @@ def test_the_answer_to_ipv4_contains_the_size_that_fits() -> None:
     assert told[frame.L3_AT + 28 :] == asked[frame.L3_AT : frame.L3_AT + 548]
 
 
-def test_the_answer_to_ipv6_contains_the_size_unless_it_is_below_the_minimum() -> None:
+def test_icmpv6_packet_too_big_has_the_mtu_and_is_not_required_below_1280() -> None:
     asked = packet(6, 2000)
     assert icmp.must_not_fragment(memoryview(asked), 1386)
     assert not icmp.must_not_fragment(memoryview(asked), 1279)
@@ -44,7 +44,7 @@ def test_the_answer_to_ipv6_contains_the_size_unless_it_is_below_the_minimum() -
     assert len(told) - frame.L3_AT <= 1280
 
 
-def test_packets_that_may_be_fragmented_need_no_answer() -> None:
+def test_packets_without_df_multicast_and_non_ip_frames_may_be_fragmented() -> None:
     free = packet(4, 2000)
     free[frame.L3_AT + 6] = 0
     assert not icmp.must_not_fragment(memoryview(free), 1386)
@@ -55,7 +55,7 @@ def test_packets_that_may_be_fragmented_need_no_answer() -> None:
     assert not icmp.must_not_fragment(other, 1386)
 
 
-def test_icmp_errors_fragments_and_multicast_are_not_answered() -> None:
+def test_no_icmp_error_is_sent_for_icmp_errors_fragments_or_multicast() -> None:
     assert icmp.answer(memoryview(packet(4, 2000, 1, b"\x03\x04")), 1386, 1) is None
     assert icmp.answer(memoryview(packet(4, 2000, 1, b"\x08\x00")), 1386, 1) is not None
     assert icmp.answer(memoryview(packet(6, 2000, 58, b"\x02\x00")), 1386, 1) is None

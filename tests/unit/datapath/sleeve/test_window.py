@@ -27,7 +27,7 @@ class Model:
                 self.top = max(self.top, first + index + 1)
 
 
-def test_the_window_accepts_the_same_as_a_list_of_all_counters() -> None:
+def test_replay_window_matches_a_model_that_stores_every_counter() -> None:
     rng = random.Random(1)
     for _ in range(30):
         window, model, at = Replay(), Model(), rng.choice([0, 5, 1 << 44])
@@ -52,13 +52,13 @@ def test_a_large_jump_of_the_counter_is_cheap_and_clears_the_window() -> None:
     assert window.fresh(1 << 63, 1) == 0
 
 
-def test_a_datagram_may_be_8192_counters_late() -> None:
+def test_datagram_reordered_by_8192_counters_is_accepted() -> None:
     window = Replay()
     window.accept(10_000, 1, 1)
     assert window.fresh(10_000 - 8192, 1) == 1
 
 
-def test_a_window_accepts_no_counter_below_its_start() -> None:
+def test_replay_window_rejects_counters_below_its_initial_value() -> None:
     window = Replay(1_000)
     assert window.fresh(900, 200) == ((1 << 100) - 1) << 100
     window.accept(1_005, 1, 1)
