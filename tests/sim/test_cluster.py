@@ -83,7 +83,7 @@ def cluster() -> Iterator[str]:
 
 
 @needs_dask
-def test_a_campaign_on_a_cluster_finds_what_is_found_here(
+def test_dask_campaign_resumes_and_yields_the_same_trace_hashes_as_local_runs(
     cluster: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     out = tmp_path / "c.jsonl"
@@ -98,7 +98,7 @@ def test_a_campaign_on_a_cluster_finds_what_is_found_here(
 
 
 @needs_dask
-def test_a_seed_that_no_worker_survives_is_told_and_the_others_go_on(cluster: str) -> None:
+def test_seed_that_kills_its_worker_is_reported_lost_and_other_seeds_complete(cluster: str) -> None:
     found = list(Cluster(cluster, PROFILE, deadly).run(range(8)))
     assert sorted(one.result.seed for one in found if isinstance(one, Finding)) == [
         seed for seed in range(8) if seed != DEADLY
@@ -109,14 +109,14 @@ def test_a_seed_that_no_worker_survives_is_told_and_the_others_go_on(cluster: st
 
 
 @needs_dask
-def test_machines_with_other_code_do_not_take_part(cluster: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_workers_with_a_different_code_version_are_rejected(cluster: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dask_cluster, "code_id", lambda: "0123")
     with pytest.raises(EngineError, match=r"cannot run seeds: its code .* differs from the client's \(0123\)"):
         list(Cluster(cluster, PROFILE).run(range(2)))
 
 
 @needs_dask
-def test_a_cluster_that_goes_away_ends_the_campaign(machines: Machines) -> None:
+def test_losing_the_scheduler_aborts_the_campaign_and_suggests_resume(machines: Machines) -> None:
     machines.add_worker()
     running = Cluster(machines.address, PROFILE).run(range(1_000_000))
     next(running)
@@ -126,7 +126,9 @@ def test_a_cluster_that_goes_away_ends_the_campaign(machines: Machines) -> None:
 
 
 @needs_dask
-def test_a_cluster_that_cannot_be_used_is_named(machines: Machines, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreachable_scheduler_or_one_without_workers_is_reported(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(dask_cluster, "WORKERS_S", 1)
     monkeypatch.setattr(dask_cluster, "CONNECT_S", 1)
     with pytest.raises(EngineError, match=r"the scheduler at tcp://.* has no workers: start some with 'dask worker"):
@@ -137,13 +139,13 @@ def test_a_cluster_that_cannot_be_used_is_named(machines: Machines, monkeypatch:
         list(Cluster(machines.address, PROFILE).run(range(2)))
 
 
-def test_without_the_package_it_is_said_how_to_get_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_dask_package_is_reported_with_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "distributed", None)
     with pytest.raises(EngineError, match=r"pip install '\.\[dask\]'"):
         list(Cluster("tcp://127.0.0.1:1", PROFILE).run(range(2)))
 
 
-def test_a_shard_is_run_in_order() -> None:
+def test_shard_runs_its_seeds_in_the_given_order() -> None:
     code = find(0, PROFILE).result.code
     texts = run_shard((3, 1), PROFILE, code)
     seeds = [json.loads(text)["result"]["seed"] for text in texts]

@@ -10,7 +10,7 @@ from sim.world.names import address_of
 from tests.sim.rare import A, B, C, hosts
 
 
-def test_kernels_follow_containers_through_a_split_and_a_restart() -> None:
+def test_anti_spoofing_tables_converge_after_a_partition_and_a_restart() -> None:
     actions = (
         Attach(A, "a"),
         Attach(B, "b"),

@@ -7,7 +7,7 @@ from sim.large_network import LargeNetwork
 SIZE, JOINS = 20, 4
 
 
-def test_hosts_that_join_one_after_the_other_cause_few_announcements() -> None:
+def test_sequential_joins_cause_a_bounded_number_of_gossip_messages() -> None:
     network = LargeNetwork(SIZE)
     for host in network.world.hosts:
         if host.index == SIZE - JOINS:

@@ -37,7 +37,7 @@ WORKERS = os.cpu_count() or 1
 
 
 @pytest.mark.parametrize("host", [A, B])
-def test_no_crash_between_two_effects_breaks_a_promise(host: HostIndex) -> None:
+def test_no_crash_between_two_effects_violates_an_invariant(host: HostIndex) -> None:
     cases = list(crash_points(STORY, host))
     assert len(cases) > 200
     del cases[host::2]  # half of them in each run of the tests; the other host has the other half
@@ -50,7 +50,7 @@ def test_no_crash_between_two_effects_breaks_a_promise(host: HostIndex) -> None:
     assert sum(crashes) > 0.8 * len(cases), "what crashes near the end of faults is started by its end"
 
 
-def test_every_gap_is_a_case_of_its_own() -> None:
+def test_every_crash_point_yields_two_distinct_scenarios() -> None:
     counts = effect_counts(STORY, A)
     assert counts[0] > 3, "an agent that starts has much to do"
     cases = list(crash_points(STORY, A))
@@ -58,13 +58,13 @@ def test_every_gap_is_a_case_of_its_own() -> None:
     assert len({case.title for case in cases}) == len(cases)
 
 
-def test_a_case_is_a_scenario_that_replays() -> None:
+def test_crash_point_scenario_replays_with_the_same_trace_hash() -> None:
     case = list(crash_points(STORY, B))[40]
     report = play(case)
     assert play(report.scenario).proof == report.proof
 
 
-def test_an_answer_that_does_not_wait_for_the_disk_is_found() -> None:
+def test_crash_points_detect_a_response_sent_before_its_write_is_durable() -> None:
     def hasty(self: PendingWrites) -> None:
         while self._waiting:
             self._context.emit(self._waiting.popleft()[1])

@@ -41,7 +41,7 @@ def after_reset() -> Watched:
     return network
 
 
-def test_a_reset_host_is_departed_also_after_a_restart_until_it_is_forgotten() -> None:
+def test_reset_host_is_shown_as_departed_across_restarts_until_weave_forget() -> None:
     network = after_reset()
     (target,) = status_of_b(network).mesh.targets
     for _ in range(2):

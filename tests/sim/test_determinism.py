@@ -42,13 +42,13 @@ def started(hash_seed: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True)
 
 
-def test_two_processes_agree_on_every_event(outputs: tuple[list[str], list[str]]) -> None:
+def test_trace_hashes_are_identical_across_processes(outputs: tuple[list[str], list[str]]) -> None:
     first, second = (lines[-1].split() for lines in outputs)
     assert len(set(first)) == len(SEEDS), "different seeds, different runs"
     assert first == second
 
 
-def test_the_same_scenario_gives_the_same_bytes_in_every_process(outputs: tuple[list[str], list[str]]) -> None:
+def test_text_html_and_svg_timelines_are_identical_across_processes(outputs: tuple[list[str], list[str]]) -> None:
     first, second = (lines[:-1] for lines in outputs)
     assert [int(line.split()[0]) > 0 for line in first] == [True] * 3, "text, page and drawing"
     assert first == second

@@ -13,7 +13,7 @@ SOON_MS = 2_000
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_claim_at_the_very_beginning_is_answered_at_once(seed: int) -> None:
+def test_address_claims_at_cluster_startup_complete_within_two_seconds(seed: int) -> None:
     scenario = Scenario(
         seed=str(seed),
         hosts=(HostSpec("a"), HostSpec("b", (HostIndex(0),))),

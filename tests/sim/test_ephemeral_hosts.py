@@ -40,7 +40,7 @@ def test_instances_get_a_small_block_within_three_seconds(kind: str) -> None:
     assert network.owners()["h0"] == SIZE - 30 * 256
 
 
-def test_a_vanished_owner_of_most_addresses_costs_a_newcomer_little_time() -> None:
+def test_new_host_gets_an_address_in_three_seconds_although_the_main_owner_is_down() -> None:
     network = with_containers("ppP")
     network.do(CutPower(H0), then_s=0)
     network.run.world.hosts[H2].config = replace(network.run.world.hosts[H2].config, targets=("10.0.0.2",))
@@ -48,7 +48,7 @@ def test_a_vanished_owner_of_most_addresses_costs_a_newcomer_little_time() -> No
     assert network.address(H2, "web")
 
 
-def test_a_host_that_asks_again_gets_more() -> None:
+def test_granted_blocks_grow_with_each_further_request() -> None:
     network = with_containers("pp", "10.32.0.0/24")
     assert network.owners()["h1"] == 4
     network.do(Take(H1, tuple(f"web{number}" for number in range(12))))
@@ -61,7 +61,7 @@ def test_an_ephemeral_host_gets_no_share_of_the_first_division() -> None:
     assert network.owners() == {"h0": SIZE - 256, "h1": 256}
 
 
-def test_a_shutdown_hands_back_what_is_free_and_a_restart_nothing() -> None:
+def test_shutdown_returns_free_addresses_but_an_agent_restart_does_not() -> None:
     network = with_containers("pee")
     network.do(Kill(H1), Start(H1))
     assert network.owners()["h1"] == 256
@@ -89,7 +89,7 @@ def test_a_host_that_vanishes_as_it_gets_its_first_block_is_removed() -> None:
     assert network.owners() == {"h0": SIZE}
 
 
-def test_a_host_that_has_vanished_later_keeps_its_whole_timeout() -> None:
+def test_host_that_vanishes_later_gets_its_full_removal_timeout() -> None:
     network = with_containers("pee")
     network.do(CutPower(H1), then_s=200)
     network.do(CutPower(H2), then_s=TIMEOUT_S - 10)
@@ -100,14 +100,14 @@ def test_a_host_that_has_vanished_later_keeps_its_whole_timeout() -> None:
     assert network.owners() == {"h0": SIZE - 256, "h2": 256}
 
 
-def test_removals_keep_up_with_hosts_that_never_stop_vanishing() -> None:
+def test_continuous_host_loss_does_not_postpone_the_first_removal() -> None:
     network = with_containers("p" + "e" * 6)
     for index in map(HostIndex, range(1, 7)):
         network.do(CutPower(index), then_s=120)
     assert not {"h1"} & network.owners().keys()
 
 
-def test_a_permanent_host_is_waited_for_and_never_removed() -> None:
+def test_unreachable_permanent_host_blocks_automatic_removal_and_is_never_removed() -> None:
     network = with_containers("ppe")
     network.do(CutPower(H1), CutPower(H2), then_s=3 * TIMEOUT_S)
     assert len(network.owners()) == 3
@@ -118,7 +118,7 @@ def test_a_permanent_host_is_waited_for_and_never_removed() -> None:
     assert network.owners() == {"h0": SIZE - 256, "h1": 256}
 
 
-def test_an_ephemeral_host_beside_an_absent_permanent_one_keeps_its_addresses() -> None:
+def test_ephemeral_host_keeps_allocating_while_one_permanent_host_is_reachable() -> None:
     network = with_containers("ppe")
     network.do(Split((H0,)), then_s=2 * TIMEOUT_S)
     network.do(Take(H2, ("web",)))
@@ -127,7 +127,7 @@ def test_an_ephemeral_host_beside_an_absent_permanent_one_keeps_its_addresses() 
     assert network.owners()["h2"] == 256
 
 
-def test_a_host_that_is_cut_off_stops_allocating_also_after_a_restart_and_rejoins() -> None:
+def test_partitioned_ephemeral_host_stops_allocating_across_restarts_until_it_rejoins() -> None:
     network = with_containers("pee")
     network.do(Split((H1, H2)), then_s=60)
     network.do(Take(H1, ("early",)), then_s=TIMEOUT_S - 70)
@@ -144,7 +144,7 @@ def test_a_host_that_is_cut_off_stops_allocating_also_after_a_restart_and_rejoin
     assert not network.run.simulation.expected.shared
 
 
-def test_a_machine_that_was_frozen_learns_of_its_removal_before_it_allocates() -> None:
+def test_paused_machine_learns_of_its_removal_before_it_allocates() -> None:
     network = with_containers("pe")
     network.run.world.pause(network.run.world.hosts[H1], 2 * TIMEOUT_S * 1_000_000)
     network.do(Split((H1,)), Take(H1, ("web",)), then_s=2 * TIMEOUT_S + 5)
@@ -154,7 +154,7 @@ def test_a_machine_that_was_frozen_learns_of_its_removal_before_it_allocates() -
     assert network.address(H1, "web")
 
 
-def test_the_claims_of_the_permanent_host_do_not_grow_with_each_instance(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ring_claims_of_the_permanent_host_stay_bounded_under_host_churn(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 1)
     network = with_containers("p" + "E" * 16)
     for index in map(HostIndex, range(1, 17)):
@@ -166,7 +166,7 @@ def test_the_claims_of_the_permanent_host_do_not_grow_with_each_instance(monkeyp
     assert len(replica.facts.of(replica.config.peer, RingClaim)) <= 8
 
 
-def test_without_permanent_hosts_the_majority_goes_on_and_newcomers_do_not_make_one() -> None:
+def test_without_permanent_hosts_only_the_majority_continues_and_new_hosts_do_not_count() -> None:
     network = with_containers("eeeEEE")
     network.do(Split((H1, H2)), Start(H3), Start(H4), Start(H5), then_s=TIMEOUT_S + 2 * NOTICE_S)
     assert not network.replica(H0).facts.has(RetiredRecord)
@@ -174,7 +174,7 @@ def test_without_permanent_hosts_the_majority_goes_on_and_newcomers_do_not_make_
     assert network.owners(H1).keys() == {"h1", "h2"}
 
 
-def test_a_majority_that_cannot_prove_it_waits_for_the_operator() -> None:
+def test_majority_that_cannot_be_proven_suspends_allocation_until_rmpeer() -> None:
     """Of the three remaining hosts, only h2 was connected to the two that vanish."""
     walls = tuple((one, other) for one in range(5) for other in range(5) if abs(one - other) > 1)
     network = Network("eeeee", walls=walls)
@@ -187,7 +187,7 @@ def test_a_majority_that_cannot_prove_it_waits_for_the_operator() -> None:
     assert network.owners().keys() <= {"h0", "h1", "h2"}
 
 
-def test_addresses_that_a_removed_host_had_in_use_come_last() -> None:
+def test_addresses_in_use_on_a_removed_host_are_reallocated_last() -> None:
     network = with_containers("peP", "10.32.0.0/28")
     doubtful = network.address(H1, "c1")
     network.do(CutPower(H1), then_s=TIMEOUT_S + NOTICE_S)
@@ -200,7 +200,7 @@ def test_addresses_that_a_removed_host_had_in_use_come_last() -> None:
     assert all(given)
 
 
-def test_a_host_that_is_launched_without_the_option_is_permanent_again() -> None:
+def test_relaunch_without_the_ephemeral_option_makes_a_host_permanent() -> None:
     network = with_containers("pe")
     host = network.run.world.hosts[H1]
     host.config = replace(host.config, ephemeral_ms=0)
@@ -210,14 +210,14 @@ def test_a_host_that_is_launched_without_the_option_is_permanent_again() -> None
     assert "h1" in network.owners()
 
 
-def test_the_operator_need_not_wait_for_the_timeout() -> None:
+def test_rmpeer_removes_an_ephemeral_host_before_its_timeout() -> None:
     network = with_containers("pe")
     network.do(CutPower(H1), then_s=NOTICE_S)
     network.do(RemovePeers(H0, (H1,), force=False))
     assert network.owners() == {"h0": SIZE}
 
 
-def test_there_is_a_warning_when_unreachable_hosts_own_most_of_the_range() -> None:
+def test_status_warns_when_unreachable_hosts_own_most_of_the_range() -> None:
     network = with_containers("pp")
     assert network.shows(H1, "warnings") == ()
     network.do(CutPower(H0), then_s=300)
@@ -228,7 +228,7 @@ def test_there_is_a_warning_when_unreachable_hosts_own_most_of_the_range() -> No
     assert network.shows(H1, "warnings") == (advice,)
 
 
-def test_instances_come_and_vanish_under_partitions_and_all_space_returns() -> None:
+def test_autoscaling_under_partitions_returns_all_addresses_to_permanent_hosts() -> None:
     """With `WEAVE_TEST_INSTANCES=500` this takes about seven minutes."""
     count = int(os.environ.get("WEAVE_TEST_INSTANCES", "20"))
     run = Run(autoscaling("many", count), profile="autoscaling")

@@ -8,7 +8,7 @@ from tests.sim.turnover import Network
 H0, H1, H2 = map(HostIndex, range(3))
 
 
-def test_hosts_that_wait_for_ipv4_do_not_pass_the_last_ipv6_address_around() -> None:
+def test_hosts_waiting_for_ipv4_do_not_keep_transferring_the_last_ipv6_address() -> None:
     network = Network("ppp", "10.32.0.0/29,fd00::/125")
     network.do(ClaimAddress(H0, "ipv4-only", "10.32.0.6"))
     for number in range(5):

@@ -29,7 +29,7 @@ def test_a_change_costs_one_payload_and_a_few_announcements_per_host(network: La
     assert metrics.size / WRITES / SIZE <= 320, "bytes, payload and rest together"
 
 
-def test_nobody_hears_twice_in_a_burst_either(network: LargeNetwork) -> None:
+def test_burst_of_changes_reaches_each_host_exactly_once_within_a_second(network: LargeNetwork) -> None:
     metrics = network.observe()
     network.write(metrics, WRITES, seconds=1)
     network.converge(1)
@@ -38,7 +38,7 @@ def test_nobody_hears_twice_in_a_burst_either(network: LargeNetwork) -> None:
     assert metrics.delay_ms(99) <= 1_000
 
 
-def test_nearly_nothing_is_said_when_there_is_nothing_to_say(network: LargeNetwork) -> None:
+def test_idle_network_sends_only_digests_and_heartbeats_at_a_low_rate(network: LargeNetwork) -> None:
     network.wait(5)
     metrics = network.observe()
     network.wait(60)
@@ -47,7 +47,7 @@ def test_nearly_nothing_is_said_when_there_is_nothing_to_say(network: LargeNetwo
 
 
 @pytest.mark.parametrize("cut_s", [10, 60, 600])
-def test_two_halves_that_lived_apart_agree_soon_after_the_cut(network: LargeNetwork, cut_s: int) -> None:
+def test_partitioned_halves_converge_within_two_seconds_of_healing(network: LargeNetwork, cut_s: int) -> None:
     metrics = network.observe()
     network.split()
     network.write(metrics, WRITES, seconds=5)

@@ -14,7 +14,7 @@ COMMANDS = 900
 """Each with an address, a port and a text, of some 600 bytes: half as much again as a stream may hold."""
 
 
-def test_commands_beyond_the_limits_while_nothing_can_be_saved_end_no_host() -> None:
+def test_exceeding_the_fact_stream_limit_on_a_full_disk_does_not_crash_the_agent() -> None:
     names = [
         {"do": "add-name", "at_ms": 30_000 + number, "host": 0, "container": "web", "name": f"a{number}.{LABELS}"}
         for number in range(COMMANDS)
@@ -39,7 +39,7 @@ def test_commands_beyond_the_limits_while_nothing_can_be_saved_end_no_host() -> 
     assert not report.violation
 
 
-def test_broadcasts_of_a_host_that_joins_reach_a_host_with_a_full_disk() -> None:
+def test_broadcasts_pass_between_a_joining_host_and_a_host_with_a_full_disk() -> None:
     """The link between them cannot be published, so both must use the route through the third host."""
     run = Run(
         story(

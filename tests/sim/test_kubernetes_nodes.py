@@ -38,7 +38,7 @@ def removed(run: Run, host: int) -> list[str]:
     return sorted(read_retired_key(key) for _, key, _ in replica.facts.all(RetiredRecord))
 
 
-def test_one_node_takes_over_what_a_deleted_one_had() -> None:
+def test_deleted_node_is_taken_over_after_a_grace_period() -> None:
     run = Run(
         cluster(
             4, 200, (5_000, Take(D, ("c1",))), (10_000, CutPower(D)), (15_000, DeleteNode(D)), (160_000, CutPower(A))
@@ -50,7 +50,7 @@ def test_one_node_takes_over_what_a_deleted_one_had() -> None:
     assert removed(run, B) == [peer_name(D)]
 
 
-def test_another_one_does_it_when_the_first_has_died_and_was_deleted_too() -> None:
+def test_another_node_completes_the_takeover_if_the_first_is_deleted_too() -> None:
     run = Run(
         cluster(
             4,
@@ -69,7 +69,7 @@ def test_another_one_does_it_when_the_first_has_died_and_was_deleted_too() -> No
     assert removed(run, C) == [peer_name(A), peer_name(D)]
 
 
-def test_pods_come_and_go_without_the_api_server() -> None:
+def test_pods_are_attached_while_the_api_server_is_down() -> None:
     report = play(
         cluster(
             3,
@@ -88,14 +88,14 @@ def test_pods_come_and_go_without_the_api_server() -> None:
 
 
 @pytest.mark.parametrize("away", [A, B, C], ids=["A", "B", "C"])
-def test_pods_get_addresses_while_the_oldest_node_is_away(away: HostIndex) -> None:
+def test_pods_get_addresses_while_any_one_node_is_down(away: HostIndex) -> None:
     asking = next(host for host in (A, B, C) if host != away)
     run = Run(cluster(3, 120, (6_000, CutPower(away)), (10_000, Take(asking, ("c1",)))))
     run.until(90_000)
     assert run.simulation.expected.users[asking]["c1"].addresses
 
 
-def test_two_clusters_and_a_host_outside_keep_their_policies_apart() -> None:
+def test_policies_of_two_clusters_and_a_standalone_host_do_not_interfere() -> None:
     """A and B are nodes of one cluster, C is one of another, and D is none. Both have a policy of the same name."""
     scenario = cluster(
         4,

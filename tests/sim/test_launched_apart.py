@@ -11,7 +11,7 @@ SEEDS = range(12)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_rings_never_mix_and_all_is_told(seed: int) -> None:
+def test_relaunches_with_conflicting_rings_violate_no_invariant(seed: int) -> None:
     report = play(draw(seed, "rings"), profile="rings")
     assert not report.violation, f"see: weave sim timeline {seed} --profile rings"
     assert report.actions["relaunch"] > 1

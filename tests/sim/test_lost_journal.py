@@ -46,7 +46,7 @@ def run_with(case: str, seed: int) -> Run:
 
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.parametrize("seed", range(3))
-def test_a_host_without_its_journal_keeps_its_number(case: str, seed: int) -> None:
+def test_host_keeps_its_short_id_after_its_journal_is_lost_or_rolled_back(case: str, seed: int) -> None:
     run = run_with(case, seed)
     run.until(LOST_MS - 1)
     before = number_of(run, 0)
@@ -60,7 +60,7 @@ def test_a_host_without_its_journal_keeps_its_number(case: str, seed: int) -> No
 
 @pytest.mark.parametrize("case", ["lost", "an old copy"])
 @pytest.mark.parametrize("seed", range(3))
-def test_frames_go_on_to_and_from_a_host_without_its_journal(case: str, seed: int) -> None:
+def test_next_hops_stay_installed_while_a_host_restarts_without_its_journal(case: str, seed: int) -> None:
     run = run_with(case, seed)
     run.until(LOST_MS - 1)
     reached = [destinations(run, host) for host in range(3)]

@@ -12,12 +12,12 @@ from sim.expected.state import Violation
 from sim.migration import UNIVERSE, migrate
 
 
-def test_no_address_changes_or_is_used_twice() -> None:
+def test_migration_neither_changes_nor_duplicates_an_address() -> None:
     steps = sum((Counter(migrate(seed)) for seed in range(8)), Counter())
     assert len(steps) == 7, "every kind of step took place"
 
 
-def test_a_host_that_claims_more_than_it_owned_is_found_out() -> None:
+def test_host_that_inherits_more_addresses_than_it_owned_is_a_violation() -> None:
     def greedy(config, *rest):
         everything = tuple((part.lo, part.hi) for part in UNIVERSE.parts)
         return Replica(replace(config, seed=replace(config.seed, inherited=everything)), *rest)

@@ -23,7 +23,7 @@ RELAUNCHED = Scenario(
 )
 
 
-def test_a_request_that_waits_for_a_reported_split_is_no_violation() -> None:
+def test_request_blocked_by_a_reported_ipam_split_is_not_a_violation() -> None:
     run = Run(RELAUNCHED)
     assert not run.play().violation
     replica = run.world.hosts[H2].replica

@@ -51,7 +51,7 @@ def troubles(entropy: random.Random) -> Iterator[Step]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_whoever_is_given_an_address_and_whatever_happens_it_ends_up_in_one_place(seed: int) -> None:
+def test_address_assigned_on_several_hosts_ends_up_on_one_despite_faults(seed: int) -> None:
     everybody = range(HOSTS)
     hosts = tuple(HostSpec(f"h{index}", tuple(HostIndex(o) for o in everybody if o != index)) for index in everybody)
     steps = tuple(troubles(random.Random(seed)))
@@ -61,7 +61,7 @@ def test_whoever_is_given_an_address_and_whatever_happens_it_ends_up_in_one_plac
 
 
 @pytest.mark.parametrize(("name", "silenced"), [(MOVES, "ops_done"), (UNHEARD, "_plan_round")])
-def test_nobody_finds_an_address_that_moves_if_it_is_not_announced(
+def test_moved_address_without_gratuitous_arp_violates_i14(
     name: str, silenced: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scenario = load((Path(__file__).parent / "scenarios" / f"{name}.json").read_text("utf-8"))
@@ -71,7 +71,7 @@ def test_nobody_finds_an_address_that_moves_if_it_is_not_announced(
 
 
 @pytest.mark.parametrize("new_host", [A, B])
-def test_policies_go_by_the_container_that_has_taken_an_address_from_another(new_host: HostIndex) -> None:
+def test_policies_follow_a_moved_address_to_its_new_container(new_host: HostIndex) -> None:
     scenario = story(
         2,
         100,

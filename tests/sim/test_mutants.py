@@ -24,13 +24,13 @@ def control(tmp_path_factory: pytest.TempPathFactory) -> Control:
 
 
 @pytest.mark.parametrize("name", QUICK)
-def test_a_planted_bug_is_found(name: str, control: Control) -> None:
+def test_mutant_is_caught_by_one_of_its_expected_invariants(name: str, control: Control) -> None:
     mutant = next(mutant for mutant in mutants() if mutant.name == name)
     verdict = attempt(mutant, control, SEEDS_MAX)
     assert verdict.kind in mutant.by, verdict
 
 
-def test_a_seed_that_the_code_itself_fails_says_nothing_about_a_mutant(control: Control) -> None:
+def test_seed_that_also_fails_without_the_mutant_does_not_count_as_catching_it(control: Control) -> None:
     mutant = next(mutant for mutant in mutants() if mutant.name == QUICK[0])
     before = attempt(mutant, control, SEEDS_MAX)
     control.found[mutant.profile, before.seed] = "I8: it is like this anyway", 0.0
@@ -41,7 +41,7 @@ def test_a_seed_that_the_code_itself_fails_says_nothing_about_a_mutant(control: 
     assert (survivor.seed, survivor.violation, survivor.count) == (-1, "", before.seed + 1)
 
 
-def test_a_mutant_that_does_not_start_is_named(control: Control) -> None:
+def test_mutant_that_fails_to_start_is_reported_by_name(control: Control) -> None:
     nonsense = Edit("core/types.py", "from __future__ import annotations", "import nothing")
     with pytest.raises(Broken, match=r"mutant nonsense: ended with status 1:(?s:.*)No module named 'nothing'"):
         attempt(Mutant("nonsense", "No such module.", (nonsense,), "none"), control, 1)

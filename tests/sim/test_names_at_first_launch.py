@@ -13,7 +13,7 @@ H0, H1 = map(HostIndex, range(2))
 
 
 @pytest.mark.parametrize("delay_ms", [0, 300, 1_500])
-def test_the_zone_is_partial_until_the_neighbour_has_confirmed_the_link(
+def test_dns_zone_of_a_joining_host_is_partial_until_it_has_the_remote_records(
     delay_ms: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The neighbour publishes its end of the link only after writing it to disk, which can be after its records."""

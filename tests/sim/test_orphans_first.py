@@ -19,7 +19,7 @@ FOUND = {"a": "10.32.0.10/24", "b": "10.32.0.20/24", "c": "10.32.0.30/24"}
 
 @pytest.mark.parametrize("ring", ["seed", "consensus"])
 @pytest.mark.parametrize("seed", range(3))
-def test_a_request_waits_for_the_claim_of_an_orphan(ring: str, seed: int) -> None:
+def test_attach_request_waits_for_an_orphan_to_reclaim_its_address(ring: str, seed: int) -> None:
     hosts = (HostSpec("owner"), HostSpec("finder", (HostIndex(0),)))
     world = World(str(seed), Scenario(str(seed), hosts, "10.32.0.0/24", ring, 0).configs(), Replica)
     finder = world.hosts[1]

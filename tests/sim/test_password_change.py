@@ -28,7 +28,7 @@ def set_everywhere(network: Lossless, *passwords: str, every_ms: int = 4_000) ->
 
 @pytest.mark.parametrize(("old", "new"), CHANGES)
 @pytest.mark.parametrize("seed", "12345" if IS_LONG else "1")
-def test_no_frame_is_lost_on_any_transport(old: str, new: str, seed: str) -> None:
+def test_password_change_loses_no_frame_on_fastdp_or_sleeve(old: str, new: str, seed: str) -> None:
     hosts = (*(replace(host, esp=host.nickname != "c") for host in THREE), HostSpec("d", (A,), behind_nat=True))
     network = Lossless(hosts, password=old != "none", seed=seed)
     how = "unencrypted" if new == "none" else "encrypted"
@@ -39,7 +39,7 @@ def test_no_frame_is_lost_on_any_transport(old: str, new: str, seed: str) -> Non
 
 
 @pytest.mark.parametrize("old", ["none", "first"])
-def test_many_hosts_change_one_after_the_other(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rolling_password_change_in_a_tree_topology_loses_no_frame(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """They form a tree, so no link has a substitute."""
     configs = Scenario.configs
     monkeypatch.setattr(Scenario, "configs", lambda self: tuple(replace(one, discovery=False) for one in configs(self)))
@@ -54,7 +54,7 @@ def test_many_hosts_change_one_after_the_other(old: str, monkeypatch: pytest.Mon
         assert network.connections() == {"established encrypted fastdp", "established encrypted sleeve"}
 
 
-def test_no_frame_is_lost_where_the_sleeve_ends_with_its_agent_as_in_a_pod() -> None:
+def test_enabling_a_password_loses_no_frame_if_the_sleeve_exits_with_the_agent() -> None:
     network = Lossless(tuple(replace(host, esp=True) for host in TWO))
     for passwords in (("new", "none"), ("new",)):
         for host in (A, B):
@@ -63,7 +63,7 @@ def test_no_frame_is_lost_where_the_sleeve_ends_with_its_agent_as_in_a_pod() -> 
     assert network.connections() == {"established encrypted fastdp"}
 
 
-def test_a_blocked_sleeve_does_not_keep_frames_unencrypted() -> None:
+def test_fastdp_becomes_encrypted_even_if_the_sleeve_is_blocked() -> None:
     network = Lossless(tuple(replace(host, esp=True) for host in TWO))
     del network.run.checks.operated
     network.perform(Block(A, B, SLEEVE), Block(A, B, STREAM))
@@ -74,7 +74,7 @@ def test_a_blocked_sleeve_does_not_keep_frames_unencrypted() -> None:
 @pytest.mark.parametrize(
     ("old", "who"), [("none", "without a password are still accepted"), ("first", "the old password is still accepted")]
 )
-def test_an_alarm_says_who_gets_in_until_the_old_password_is_refused(old: str, who: str) -> None:
+def test_alarm_is_raised_until_the_old_password_is_no_longer_accepted(old: str, who: str) -> None:
     network = Lossless(TWO, password=old != "none")
     for host, state in ((A, "not changed yet: b"), (B, "all neighbours use the new password")):
         network.perform(SetPassword(host, "new", old))

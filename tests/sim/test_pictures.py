@@ -20,7 +20,7 @@ def first_failure() -> RunLog:
     return next(story for story in stories if story.report.violation.startswith("I1: "))
 
 
-def test_a_planted_bug_is_seen() -> None:
+def test_timeline_shows_the_invariant_that_an_injected_bug_violates() -> None:
     with planted.publish_before_durable():
         story = first_failure()
     sentence = story.report.violation.removeprefix("I1: ")

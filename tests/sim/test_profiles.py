@@ -12,6 +12,6 @@ SEEDS = range(100, 103)
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_sample_of_the_profile_keeps_all_invariants(profile: str) -> None:
+def test_sample_seeds_of_each_profile_violate_no_invariant(profile: str) -> None:
     campaign = explore(SEEDS, profile=profile, jobs=0)
     assert campaign.is_clean, str(campaign)

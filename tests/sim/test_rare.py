@@ -15,7 +15,7 @@ TESTS = Path(__file__).parents[1] / "unit"
 
 
 @pytest.mark.parametrize("mark", RARE)
-def test_a_story_passes_its_mark(mark: str) -> None:
+def test_scenario_reaches_its_coverage_mark_without_a_violation(mark: str) -> None:
     for seed in SEEDS:
         report = play(replace(RARE[mark], seed=seed))
         assert not report.violation
@@ -26,9 +26,9 @@ def test_a_story_passes_its_mark(mark: str) -> None:
 
 
 @pytest.mark.parametrize(("mark", "path"), UNIT.items())
-def test_what_no_story_passes_is_passed_in_a_test_of_its_own(mark: str, path: str) -> None:
+def test_coverage_mark_without_a_scenario_is_asserted_in_a_unit_test(mark: str, path: str) -> None:
     assert f'marks["{mark}"] == 1' in (TESTS / path).read_text("utf-8")
 
 
-def test_what_campaigns_do_not_miss_is_tested_elsewhere() -> None:
+def test_every_forbidden_coverage_mark_has_a_unit_test() -> None:
     assert set(FORBIDDEN_MARKS) <= set(UNIT)

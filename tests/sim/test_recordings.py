@@ -40,7 +40,9 @@ class Recorded(Replica):
 
 
 @pytest.mark.parametrize("seed", [2, 5, 11])
-def test_every_life_of_a_cluster_in_trouble_replays(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_agent_recording_from_a_run_with_faults_replays_identically(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(Recorded, "lives", [], raising=False)
     assert not run_seed(seed, Recorded).violation
     assert len(Recorded.lives) > 1

@@ -13,7 +13,7 @@ FILES = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
-def test_no_invariant_is_violated(path: Path) -> None:
+def test_regression_scenario_violates_no_invariant(path: Path) -> None:
     scenario = load(path.read_text("utf-8"))
     report = play(scenario)
     assert not report.violation, f"see: weave sim timeline {path}"

@@ -60,13 +60,13 @@ def assert_given_way(network: Network) -> None:
 
 
 @BOTH_NAMES
-def test_it_gives_way_and_renumbers_only_what_is_in_use(renamed: bool) -> None:
+def test_reinstalled_host_joins_the_older_ring_and_renumbers_only_conflicts(renamed: bool) -> None:
     network = reinstalled(renamed=renamed)
     meet(network)
     assert_given_way(network)
 
 
-def test_a_restart_before_they_meet_changes_nothing() -> None:
+def test_reinstalled_host_joins_the_older_ring_even_after_an_agent_restart() -> None:
     network = reinstalled()
     network.do(Kill(H0), Start(H0))
     meet(network)
@@ -74,14 +74,14 @@ def test_a_restart_before_they_meet_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("spared", range(3, 30, 6))
-def test_a_crash_while_it_gives_way_changes_nothing(spared: int) -> None:
+def test_reinstalled_host_finishes_joining_the_older_ring_after_a_crash(spared: int) -> None:
     network = reinstalled()
     network.do(Heal(), Doom(H0, gap=1, power=False, spared=spared), ConnectTo(H0, H1), then_s=10)
     network.do(Start(H0), ConnectTo(H0, H1), then_s=90)
     assert_given_way(network)
 
 
-def test_an_exposed_host_is_renumbered_too() -> None:
+def test_conflicting_exposed_address_of_a_reinstalled_host_is_renumbered() -> None:
     network = reinstalled()
     network.do(EndContainer(H0, "yields"), then_s=40)
     network.do(Expose(H0))
@@ -91,7 +91,7 @@ def test_an_exposed_host_is_renumbered_too() -> None:
     assert item.cidr == f"{network.address(H0, 'weave:expose')}/12" != "10.32.0.2/12"
 
 
-def test_an_address_is_kept_until_the_host_that_uses_it_is_back() -> None:
+def test_renumbering_waits_until_the_other_holder_of_the_address_is_back() -> None:
     network = reinstalled()
     network.do(Kill(H1), then_s=120)
     network.do(Heal(), ConnectTo(H0, H2), then_s=30)
@@ -101,7 +101,7 @@ def test_an_address_is_kept_until_the_host_that_uses_it_is_back() -> None:
     assert_given_way(network)
 
 
-def test_an_old_ring_stays_and_the_alarm_names_the_likely_cause() -> None:
+def test_ring_older_than_the_window_is_kept_and_the_alarm_names_the_likely_cause() -> None:
     network = reinstalled()
     network.wait(WINDOW_MS / 1000)
     meet(network)
@@ -112,13 +112,13 @@ def test_an_old_ring_stays_and_the_alarm_names_the_likely_cause() -> None:
         assert "--ipalloc-init" not in alarm
 
 
-def test_a_ring_that_was_asked_for_stays() -> None:
+def test_ring_configured_with_ipalloc_init_is_kept_and_raises_an_alarm() -> None:
     network = reinstalled(seed=SeedMode("consensus", count=1))
     meet(network)
     assert "launched with different --ipalloc-init" in network.shows(H1, "alarms")[0]
 
 
-def test_a_ring_that_was_shared_stays() -> None:
+def test_ring_that_another_host_has_joined_is_kept_and_raises_an_alarm() -> None:
     network = reinstalled()
     network.do(CutPower(H2), then_s=0)
     newcomer = network.run.world.hosts[H2]
@@ -129,7 +129,7 @@ def test_a_ring_that_was_shared_stays() -> None:
     assert "IP allocation is split" in network.shows(H0, "alarms")[0]
 
 
-def test_two_hosts_that_each_began_alone_both_stay() -> None:
+def test_two_hosts_launched_without_peers_raise_an_alarm_when_they_connect() -> None:
     network = Network("p", allow=("two-rings",), hosts=tuple(HostSpec(name) for name in ("h0", "h1")))
     network.do(Take(H0, ("a",)), Take(H1, ("b",)))
     meet(network)

@@ -75,7 +75,7 @@ LATE_HEAL = six(
 
 
 @pytest.mark.parametrize("is_mixed", [False, True])
-def test_a_host_that_is_cut_off_for_long_keeps_what_the_dead_one_gave_it(*, is_mixed: bool) -> None:
+def test_takeover_waits_for_a_partitioned_host_that_has_a_grant_from_the_dead_host(*, is_mixed: bool) -> None:
     run = Run(LATE_HEAL, mixed if is_mixed else large)
     assert removed(run, 800_000) == []
     assert removed(run, 900_000) == [peer_name(F)], "B is away, but has answered"
@@ -83,7 +83,7 @@ def test_a_host_that_is_cut_off_for_long_keeps_what_the_dead_one_gave_it(*, is_m
     assert not at_a(run).facts.has(FenceRecord)
 
 
-def test_a_majority_would_take_addresses_that_are_in_use() -> None:
+def test_takeover_by_simple_majority_would_reassign_addresses_in_use() -> None:
     def by_majority(context: object, record: TakeoverRecord, voters: list[str], held: list[str]) -> tuple[str, ...]:
         return takeover_votes.removable(context, record, voters[:3], held)
 
@@ -106,17 +106,17 @@ def test_a_deleted_node_is_removed_although_some_node_is_always_down() -> None:
     assert not run.play().violation
 
 
-def test_a_node_that_is_waited_for_joins_the_removal_when_it_is_deleted() -> None:
+def test_deleting_a_node_that_blocks_a_takeover_removes_both_nodes() -> None:
     run = nodes((200_000, DeleteNode(E)))
     assert removed(run, 300_000) == [peer_name(E), peer_name(F)]
 
 
-def test_a_node_begins_its_removal_again_after_a_restart() -> None:
+def test_node_restarts_its_pending_takeover_after_a_reboot() -> None:
     run = nodes((200_000, CutPower(A)), (205_000, Start(A)), (400_000, CutPower(C)), (450_000, Start(E)))
     assert removed(run, 550_000) == [peer_name(F)]
 
 
-def test_a_node_that_registers_again_where_we_cannot_hear_it_is_not_removed() -> None:
+def test_node_that_registers_again_behind_a_partition_is_not_removed() -> None:
     run = nodes((200_000, Split((F,))), (201_000, Start(F)), (300_000, Start(E)))
     assert removed(run, 400_000) == []
     assert not at_a(run).facts.has(TakeoverRecord)
@@ -124,5 +124,5 @@ def test_a_node_that_registers_again_where_we_cannot_hear_it_is_not_removed() ->
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("profile", ["takeover", "cluster"])
-def test_no_promise_is_broken_whatever_happens_around_removals(profile: str, seed: int) -> None:
+def test_random_faults_during_takeovers_violate_no_invariant(profile: str, seed: int) -> None:
     assert not run_seed(seed, mixed if seed % 2 else large, profile=profile).violation

@@ -27,7 +27,7 @@ def secrets(network: Lossless, host: int) -> set[str]:
     return {item.session for item in held if isinstance(item, EspAssociation | Tunnel)}
 
 
-def test_no_secret_gets_older_than_some_hours_in_a_day() -> None:
+def test_session_keys_are_replaced_within_five_hours_throughout_a_day() -> None:
     network = Lossless(MIXED, password=True)
     by_hour = []
     for _ in range(24):
@@ -40,7 +40,7 @@ def test_no_secret_gets_older_than_some_hours_in_a_day() -> None:
 
 
 @pytest.mark.parametrize(("host", "by_ms"), [(A, 5_000), (B, -HOUR_MS), (C, HOUR_MS)])
-def test_a_jump_of_the_clock_replaces_all_keys_of_that_host(host: HostIndex, by_ms: int) -> None:
+def test_clock_jump_replaces_all_session_keys_of_that_host(host: HostIndex, by_ms: int) -> None:
     network = Lossless(MIXED, password=True)
     before = secrets(network, host)
     network.perform(StepClock(host, by_ms))
@@ -49,7 +49,7 @@ def test_a_jump_of_the_clock_replaces_all_keys_of_that_host(host: HostIndex, by_
     assert not secrets(network, host) & before
 
 
-def test_hosts_at_their_limit_of_connections_renew_too() -> None:
+def test_hosts_at_their_connection_limit_can_still_rekey() -> None:
     network = Lossless(TWO, password=True)
     for index in (A, B):
         host = network.world.hosts[index]
@@ -62,7 +62,7 @@ def test_hosts_at_their_limit_of_connections_renew_too() -> None:
     assert secrets(network, A) - before
 
 
-def test_a_session_stays_while_no_new_connection_can_be_made(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_session_is_kept_while_the_connection_for_rekeying_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     network = Lossless(TWO, password=True)
     before, world = secrets(network, A), network.world
     monkeypatch.setattr(world._dials, "dial", lambda host, target: world.later(host, 1, DialFailed(target, "refused")))
@@ -75,7 +75,9 @@ def test_a_session_stays_while_no_new_connection_can_be_made(monkeypatch: pytest
 
 
 @pytest.mark.parametrize("host", [A, B])
-def test_a_jump_also_replaces_the_keys_with_an_older_version(host: HostIndex, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clock_jump_also_rekeys_sessions_with_an_older_version(
+    host: HostIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("core.mesh.sessions.addresses_of", lambda _: "")
     monkeypatch.delattr("core.mesh.reauthentication.Renew")
     network = Lossless(TWO, password=True)
@@ -89,7 +91,7 @@ def test_a_jump_also_replaces_the_keys_with_an_older_version(host: HostIndex, mo
     ("behind_nat", "is_older", "shown"),
     [(False, False, "unencrypted fastdp"), (True, False, "encrypted sleeve"), (True, True, "unencrypted sleeve")],
 )
-def test_trust_needs_both_ends_to_see_the_same_addresses(
+def test_trusted_subnet_does_not_disable_encryption_through_a_nat_except_with_older_peers(
     behind_nat: bool, is_older: bool, shown: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if is_older:

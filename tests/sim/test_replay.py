@@ -10,7 +10,7 @@ from sim.scenario_file import dump, load
 
 
 @pytest.mark.parametrize("seed", [1, 5, 6, 8])
-def test_a_recorded_run_plays_again(seed: int) -> None:
+def test_run_saved_as_a_scenario_file_replays_with_the_same_trace_hash(seed: int) -> None:
     report = run_seed(seed)
     assert report.scenario.steps
     again = play(load(dump(report.scenario)))

@@ -89,7 +89,7 @@ def deeds(report: Report) -> tuple[object, ...]:
 
 @pytest.mark.usefixtures("clean_cache")
 @pytest.mark.parametrize(("profile", "seed"), [("all", 3), ("takeover", 2), ("rings", 1)])
-def test_a_network_does_the_same_whatever_its_messages_say(profile: str, seed: int) -> None:
+def test_rewording_all_messages_does_not_change_the_outcome_of_a_run(profile: str, seed: int) -> None:
     before = deeds(run_seed(seed, profile=profile))
     with pytest.MonkeyPatch.context() as patch:
         reword_all(patch)

@@ -20,7 +20,7 @@ NUMBER = re.compile(r"weave-(t?\d+)-")
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_a_known_failure_does_no_harm_and_is_told(name: str) -> None:
+def test_known_weave_net_failure_violates_no_invariant_and_is_reported(name: str) -> None:
     story = STORIES[name]
     report = play(story)
     assert not report.violation, f"see: python -m sim timeline tests/sim/scenarios/{name}.json"
@@ -28,7 +28,7 @@ def test_a_known_failure_does_no_harm_and_is_told(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_a_story_says_which_failure_it_is_about_and_what_must_be_seen(name: str) -> None:
+def test_scenario_has_its_issue_number_in_the_title_and_has_expectations(name: str) -> None:
     story = STORIES[name]
     number = NUMBER.match(name)
     assert number is not None
@@ -46,6 +46,6 @@ def test_a_story_says_which_failure_it_is_about_and_what_must_be_seen(name: str)
         ("addresses are given twice", "1949 3003 3793"),
     ],
 )
-def test_no_known_failure_is_left_out(trouble: str, numbers: str) -> None:
+def test_every_listed_weave_net_issue_has_a_scenario(trouble: str, numbers: str) -> None:
     for number in numbers.split():
         assert any(re.search(rf"#{number}\b", story.title) for story in STORIES.values()), f"{trouble}: #{number}"

@@ -62,36 +62,36 @@ def tally(campaign: Campaign) -> Tally:
     return campaign.tally
 
 
-def test_no_seed_breaks_a_promise(campaign: Campaign) -> None:
+def test_default_profile_violates_no_invariant(campaign: Campaign) -> None:
     assert campaign.is_clean, str(campaign)
 
 
-def test_no_removal_of_dead_hosts_breaks_a_promise(takeovers: Campaign) -> None:
+def test_takeover_profile_violates_no_invariant(takeovers: Campaign) -> None:
     assert takeovers.is_clean, str(takeovers)
 
 
-def test_no_kernel_lets_pass_what_policies_deny(policies: Campaign) -> None:
+def test_network_policy_profile_violates_no_invariant(policies: Campaign) -> None:
     assert policies.is_clean, str(policies)
 
 
-def test_no_exposed_host_breaks_a_promise(edges: Campaign) -> None:
+def test_exposed_hosts_in_the_edge_profile_violate_no_invariant(edges: Campaign) -> None:
     assert edges.is_clean, str(edges)
 
 
-def test_no_service_breaks_a_promise(services: Campaign) -> None:
+def test_services_profile_violates_no_invariant(services: Campaign) -> None:
     assert services.is_clean, str(services)
 
 
-def test_no_node_of_a_cluster_breaks_a_promise(clusters: Campaign) -> None:
+def test_kubernetes_cluster_profile_violates_no_invariant(clusters: Campaign) -> None:
     assert clusters.is_clean, str(clusters)
 
 
-def test_no_ephemeral_or_reinstalled_host_breaks_a_promise(turnover: tuple[Campaign, Campaign]) -> None:
+def test_ephemeral_and_reinstall_profiles_violate_no_invariant(turnover: tuple[Campaign, Campaign]) -> None:
     for one in turnover:
         assert one.is_clean, str(one)
 
 
-def test_every_kind_of_action_takes_place(
+def test_every_kind_of_action_is_applied_by_some_seed(
     tally: Tally,
     edges: Campaign,
     services: Campaign,
@@ -103,12 +103,14 @@ def test_every_kind_of_action_takes_place(
     assert [kind for kind in tally.undone if all(kind in other.tally.undone for other in others)] == []
 
 
-def test_every_mark_is_passed_by_seeds_or_has_a_story(tally: Tally, takeovers: Campaign, clusters: Campaign) -> None:
+def test_every_coverage_mark_is_reached_by_a_seed_or_has_a_dedicated_test(
+    tally: Tally, takeovers: Campaign, clusters: Campaign
+) -> None:
     missed = [mark for mark in tally.unmarked if mark in takeovers.tally.unmarked and mark in clusters.tally.unmarked]
     assert sorted(MARKS & {*RARE, *UNIT}) == sorted({*RARE, *UNIT}), "stories lead to marks that there are"
     assert [mark for mark in missed if mark not in RARE and mark not in UNIT] == [], "give it a story in rare.py"
 
 
-def test_the_workload_gets_work_done(tally: Tally) -> None:
+def test_workload_completes_enough_requests_per_seed(tally: Tally) -> None:
     answers = sum(count for name, count in tally.outcomes.items() if not name.startswith("no "))
     assert answers > ANSWERS_LEAST * len(SEEDS)

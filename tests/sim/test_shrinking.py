@@ -16,7 +16,7 @@ def violation(scenario: Scenario) -> str:
     return play(scenario).violation
 
 
-def test_a_planted_bug_is_brought_down_to_a_few_steps() -> None:
+def test_scenario_that_exposes_an_injected_bug_shrinks_to_a_few_steps() -> None:
     with planted.publish_before_durable():
         found = next(report for seed in range(SEEDS_MAX) if (report := run_seed(seed)).violation)
         scenario = found.scenario

@@ -29,7 +29,7 @@ def test_every_profile_runs_at_least_one_seed_however_short_the_time(
     assert lines == ["agreement", "edge"]
 
 
-def test_a_failing_seed_fails_the_soak_and_leaves_its_scenario(
+def test_failing_seed_fails_the_soak_and_saves_its_scenario(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(soak, "PROFILES", ("all",))

@@ -65,7 +65,7 @@ class Talk:
 
 
 @pytest.mark.parametrize("password", [False, True])
-def test_a_direct_path_opens_outlasts_an_agent_and_closes_without_a_lost_frame_or_a_fact(password: bool) -> None:
+def test_direct_path_opens_survives_a_restart_and_closes_without_frame_loss_or_link_facts(password: bool) -> None:
     run = settled(password=password)
     talk, before = Talk(run), links(run)
     assert len(before) == 2 * COUNT
@@ -83,7 +83,7 @@ def test_a_direct_path_opens_outlasts_an_agent_and_closes_without_a_lost_frame_o
     assert [part.count(0) for part in (opening, away, back, closing)] == [0] * 4
 
 
-def test_both_ends_of_a_direct_path_get_a_password_without_a_lost_frame() -> None:
+def test_setting_a_password_on_both_ends_of_a_direct_path_loses_no_frame() -> None:
     run = settled()
     talk = Talk(run)
     hops = talk.hops(10)
@@ -96,7 +96,7 @@ def test_both_ends_of_a_direct_path_get_a_password_without_a_lost_frame() -> Non
     assert (hops.count(0), hops[-1]) == (0, 1)
 
 
-def test_frames_take_the_graph_when_their_direct_path_fails() -> None:
+def test_frames_fall_back_to_relays_when_their_direct_path_fails() -> None:
     talk = Talk(settled())
     assert talk.hops(10)[-1] == 1
     for source, target in permutations((talk.one.index, talk.other.index)):
@@ -107,7 +107,7 @@ def test_frames_take_the_graph_when_their_direct_path_fails() -> None:
 
 
 @pytest.mark.parametrize("gateway", range(3, COUNT))
-def test_the_only_link_between_two_sites_stays(gateway: int) -> None:
+def test_only_link_between_two_sites_is_kept_and_does_not_flap(gateway: int) -> None:
     across = [pair for pair in product(range(3), range(3, COUNT)) if pair != (0, gateway)]
     run = settled(walls=(*across, *(pair[::-1] for pair in across)))
     replica = run.world.hosts[0].replica
@@ -117,7 +117,7 @@ def test_the_only_link_between_two_sites_stays(gateway: int) -> None:
     assert replica.facts.version(LinkRecord) == before, "nothing flaps"
 
 
-def test_an_arp_request_goes_to_one_host_and_finds_an_address_that_was_last_seen_elsewhere() -> None:
+def test_directed_arp_goes_to_one_host_and_recovers_from_a_stale_location() -> None:
     world = settled().world
     traffic, (asker, holder, other) = world.traffic, world.hosts[:3]
     own, wanted = (host.kernel.addresses_of(("c", "ethwe"))[0].partition("/")[0] for host in (asker, holder))
@@ -128,19 +128,19 @@ def test_an_arp_request_goes_to_one_host_and_finds_an_address_that_was_last_seen
     assert traffic.neighbours.ask(asker, plug, wanted) == mac
 
 
-def test_links_that_are_never_withdrawn_break_a_promise(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_never_withdrawing_unneeded_links_violates_an_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(OwnLinks, "withdraw", lambda *_: None)
     monkeypatch.setattr("sim.run.SETTLE_US", 100_000_000)
     report = play(Scenario("sparse", hosts(COUNT), "10.32.0.0/24", "seed", 6_000, sparse=True))
     assert "that neither end needs" in report.violation
 
 
-def test_no_seed_breaks_a_promise() -> None:
+def test_sparse_profile_violates_no_invariant() -> None:
     campaign = explore(range(6), profile="sparse")
     assert campaign.is_clean, str(campaign)
 
 
-def test_more_hosts_join_than_one_may_have_connections_and_live_through_adversities() -> None:
+def test_network_larger_than_the_connection_limit_survives_restarts_and_partitions() -> None:
     network = LargeNetwork(40)
     for host in network.world.hosts:
         host.config = replace(host.config, connection_limit=20)
@@ -153,7 +153,7 @@ def test_more_hosts_join_than_one_may_have_connections_and_live_through_adversit
 
 
 @pytest.mark.parametrize("owners", [1, 6])
-def test_many_hosts_that_ask_for_addresses_at_once_each_get_a_useful_part(owners: int) -> None:
+def test_hosts_that_request_addresses_concurrently_each_get_a_full_block(owners: int) -> None:
     network = LargeNetwork(24)
     seed = SeedMode("seed", tuple(host.config.peer for host in network.world.hosts[:owners]))
     for host in network.world.hosts:
@@ -167,7 +167,7 @@ def test_many_hosts_that_ask_for_addresses_at_once_each_get_a_useful_part(owners
     assert len(donors) > owners // 2, "they did not all ask the same one"
 
 
-def test_hosts_that_all_name_each_other_keep_few_connections_and_show_no_failures() -> None:
+def test_hosts_that_all_target_each_other_keep_few_connections_and_show_no_failures() -> None:
     network = LargeNetwork(40, names_all=True)
     network.start()
     assert sum(1 for _ in network.running[0][1].facts.all(TargetRecord)) == 40 * SINGLE_MAX
@@ -178,7 +178,7 @@ def test_hosts_that_all_name_each_other_keep_few_connections_and_show_no_failure
         assert {line.state for line in lines} == {"established"}
 
 
-def test_hosts_of_an_older_release_are_upgraded_one_after_the_other() -> None:
+def test_rolling_upgrade_from_an_older_release_turns_a_full_mesh_sparse() -> None:
     try:
         older = Release(OLDER)
     except subprocess.CalledProcessError:

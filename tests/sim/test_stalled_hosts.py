@@ -61,7 +61,7 @@ def test_no_frame_is_lost_while_one_host_is_stalled(count: int, options: dict, w
     assert all(len(host.replica.mesh.next_hops) == count - 1 for host in run.world.hosts)
 
 
-def test_a_stall_of_all_hosts_changes_nothing() -> None:
+def test_stall_of_all_hosts_loses_no_frame_link_or_session() -> None:
     run = settled(4)
     replicas = [host.replica for host in run.world.hosts]
     before = [(replica.facts.version(LinkRecord), replica.mesh.sessions.terminations) for replica in replicas]
@@ -71,7 +71,7 @@ def test_a_stall_of_all_hosts_changes_nothing() -> None:
     assert [(replica.facts.version(LinkRecord), replica.mesh.sessions.terminations) for replica in replicas] == before
 
 
-def test_a_stalled_host_does_not_count_as_alive_and_loses_its_path_within_a_minute() -> None:
+def test_stalled_host_counts_as_unreachable_and_loses_its_path_within_a_minute() -> None:
     run = settled(3)
     observer, stalled, _ = run.world.hosts
     mesh, peer = observer.replica.mesh, stalled.config.peer
@@ -87,7 +87,9 @@ def test_a_stalled_host_does_not_count_as_alive_and_loses_its_path_within_a_minu
 
 @pytest.mark.parametrize("count", [3, 8])
 @pytest.mark.parametrize("cuts", [((0, 1), (1, 0)), ((0, 1),), ((1, 0),)])
-def test_a_failed_link_between_running_hosts_is_avoided_at_once(count: int, cuts: tuple[tuple[int, int], ...]) -> None:
+def test_failed_link_between_running_hosts_is_routed_around_within_four_seconds(
+    count: int, cuts: tuple[tuple[int, int], ...]
+) -> None:
     run = settled(count)
     for source, target in cuts:
         run.world.network.cut(source, target)

@@ -86,7 +86,7 @@ class Cluster(GossipMetrics):
 
 
 @pytest.mark.parametrize("gap", GAPS)
-def test_what_people_gave_a_container_outlasts_its_end_and_the_agent_s_death(gap: int) -> None:
+def test_manual_addresses_and_dns_names_survive_container_exit_and_agent_crash(gap: int) -> None:
     spared, is_over = 0, False
     while not is_over:
         cluster = Cluster()

@@ -22,7 +22,9 @@ def pattern(text: str) -> str:
     return ".*".join(re.escape(part) for part in text.strip().split("…"))
 
 
-def test_every_block_runs_and_prints_what_it_should(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_tutorial_code_block_prints_the_documented_output(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     text = (TUTORIAL / "simulator.md").read_text("utf-8")
     blocks = BLOCK.findall(text)
@@ -39,7 +41,7 @@ def test_every_block_runs_and_prints_what_it_should(tmp_path: Path, monkeypatch:
         assert (tmp_path / name).read_text("utf-8").startswith("<!DOCTYPE html>")
 
 
-def test_the_picture_in_the_tutorial_is_that_of_its_scenario() -> None:
+def test_tutorial_timeline_shows_the_violation_that_its_scenario_produces() -> None:
     scenario = load((TUTORIAL / "nobody-is-asked.json").read_text("utf-8"))
     assert len(scenario.steps) <= 6
     assert not play(scenario).violation

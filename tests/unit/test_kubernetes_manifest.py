@@ -15,5 +15,5 @@ def test_the_manifest_runs_the_image_of_this_version() -> None:
     assert set(re.findall(r"image: (\S+)", MANIFEST)) == {image({})}
 
 
-def test_the_manifest_names_the_default_range() -> None:
+def test_manifest_sets_the_default_ip_range() -> None:
     assert f"value: {DEFAULT_RANGE}\n" in MANIFEST

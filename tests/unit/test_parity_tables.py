@@ -27,7 +27,7 @@ def rows(title: str) -> Iterator[tuple[tuple[str, ...], str]]:
             yield tuple(re.findall("`([^`]+)`", cells[0])), cells[1]
 
 
-def test_every_command_is_there_or_gone_as_the_table_says() -> None:
+def test_command_table_matches_the_implemented_and_removed_commands() -> None:
     listed = {name: word for names, word in rows("Commands") for name in names}
     assert set(cli.REMOVED) <= set(listed)
     for name, word in listed.items():
@@ -39,7 +39,7 @@ def test_every_command_is_there_or_gone_as_the_table_says() -> None:
     assert set(cli._VERBS) - set(listed) == named, "parity.md has to say of each command what it does"
 
 
-def test_options_of_commands_are_taken_where_the_table_says_so() -> None:
+def test_command_options_in_the_table_are_accepted_and_appear_in_the_usage() -> None:
     listed = [name.split() for names, _ in rows("Options of commands") for name in names]
     flags = [words[1] for words in listed if words[0] == "attach"]
     for flag in flags:
@@ -48,7 +48,7 @@ def test_options_of_commands_are_taken_where_the_table_says_so() -> None:
         assert f"[{option}" in usage_of(verb), (verb, option)
 
 
-def test_every_option_of_launch_works_or_is_refused_as_the_table_says() -> None:
+def test_launch_options_are_recognised_or_refused_as_the_table_states() -> None:
     listed = {name: word for names, word in rows("Options of `launch`") for name in names}
     refused = {f"--{name}" for name in (*REFUSED_FLAGS, *REFUSED_VALUES)}
     assert {name for name, word in listed.items() if word == "refused"} == refused

@@ -29,7 +29,7 @@ int main(int count, char **words) { begin((long *)words - 1); }
 pytestmark = pytest.mark.skipif(shutil.which("gcc") is None, reason="THE C CODE IS NOT SANITIZED: there is no gcc")
 
 
-def test_the_library_of_the_sleeve(tmp_path: Path) -> None:
+def test_sleeve_library_passes_its_tests_under_asan_and_ubsan(tmp_path: Path) -> None:
     library = tmp_path / "library"
     subprocess.run((*GCC, "-shared", "-fPIC", "-o", library, ROOT / "datapath/sleeve/ordinary_frames.c"), check=True)
     runtime = subprocess.check_output(("gcc", "-print-file-name=libasan.so"), text=True).strip()
@@ -42,7 +42,7 @@ def test_the_shipped_library_has_a_stack_protector(machine: str) -> None:
     assert b"__stack_chk_fail" in (ROOT / f"datapath/sleeve/ordinary_frames-{machine}").read_bytes()
 
 
-def test_the_cni_binary(tmp_path: Path) -> None:
+def test_cni_binary_handles_truncated_and_oversized_input_under_asan_and_ubsan(tmp_path: Path) -> None:
     program = built(CNI_SOURCE, tmp_path / f"weave-net-{platform.machine()}")
     run_again("adapters/agent/runtimes/test_cni_binary.py", "passes or answers or podman", program, {})
     whole, room = b'{"\\"": [], "cniVersion" : "1.0.0"}', 240 * 1024
@@ -56,7 +56,7 @@ def test_the_cni_binary(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
-def test_the_shim(tmp_path: Path) -> None:
+def test_shim_runs_commands_and_handles_long_paths_under_asan_and_ubsan(tmp_path: Path) -> None:
     program = built(ROOT / "adapters/shared/docker/shim/shim.c", tmp_path / "shim")
     script = """
         "$0" echo attached &

@@ -27,14 +27,14 @@ def document(*records: str) -> str:
         (NATIVE, "netbase%406.4", {"Name": "netbase", "Version": "6.4"}),
     ],
 )
-def test_a_debian_component_names_its_source(record: str, upstream: str, source: dict[str, str]) -> None:
+def test_debian_component_names_its_source_package(record: str, upstream: str, source: dict[str, str]) -> None:
     _, component, _ = json.loads(document(record))["components"]
     assert component["purl"].endswith(f"&distro=debian-12&upstream={upstream}")
     properties = {each["name"]: each["value"] for each in component["properties"]}
     assert properties == {f"aquasecurity:trivy:Src{key}": value for key, value in source.items()}
 
 
-def test_the_serial_number_changes_with_the_content_and_with_nothing_else() -> None:
+def test_serial_number_depends_only_on_the_content() -> None:
     assert document(LIBSSL) == document(LIBSSL)
     one, other = (json.loads(document(record))["serialNumber"] for record in (LIBSSL, NFTABLES))
     assert one != other

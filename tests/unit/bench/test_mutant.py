@@ -15,13 +15,13 @@ INVARIANTS = ("I1", "I2", "I3", "I4", "I5", "I6", "I7", "I8", "I9", "I10", "I11"
 
 
 @pytest.mark.parametrize("mutant", mutants(), ids=lambda mutant: mutant.name)
-def test_a_mutant_still_fits_the_code_and_is_python(mutant: Mutant) -> None:
+def test_mutant_still_applies_to_the_source_and_yields_valid_python(mutant: Mutant) -> None:
     for path, text in changed(mutant):
         assert path.startswith(("core/", "crdt/"))
         ast.parse(text, path)
 
 
-def test_the_lists_are_long_and_say_what_can_be() -> None:
+def test_mutant_lists_have_enough_entries_with_known_profiles_and_invariants() -> None:
     found = mutants()
     assert sum(not mutant.survives for mutant in found) >= COUNT_MIN
     for mutant in found:
@@ -30,7 +30,9 @@ def test_the_lists_are_long_and_say_what_can_be() -> None:
 
 
 @pytest.mark.parametrize(("old", "count"), [("quorum", 0), ("x = 1\n", 2)])
-def test_text_that_does_not_occur_once_is_named_with_its_place(tmp_path: Path, old: str, count: int) -> None:
+def test_edit_that_does_not_match_exactly_once_is_reported_with_its_location(
+    tmp_path: Path, old: str, count: int
+) -> None:
     (tmp_path / "core").mkdir()
     (tmp_path / "core" / "a.py").write_text("x = 1\nx = 1\n")
     mutant = Mutant("off-by-one", "One too many.", (Edit("core/a.py", old, ""),), "ring")
@@ -48,13 +50,13 @@ def test_text_that_does_not_occur_once_is_named_with_its_place(tmp_path: Path, o
         ('name = "a"\nmistake = "Oh."\n[[mutant.edit]]\nfile = "f"\n', "missing 2 required"),
     ],
 )
-def test_an_entry_that_is_none_is_refused(tmp_path: Path, entry: str, complaint: str) -> None:
+def test_malformed_mutant_entry_is_rejected_with_the_reason(tmp_path: Path, entry: str, complaint: str) -> None:
     (tmp_path / "odd.toml").write_text("[[mutant]]\n" + entry)
     with pytest.raises(Outdated, match=f"odd.toml: .*{complaint}"):
         mutants(tmp_path)
 
 
-def test_two_mutants_of_one_name_are_refused(tmp_path: Path) -> None:
+def test_duplicate_mutant_names_are_rejected(tmp_path: Path) -> None:
     entry = '[[mutant]]\nname = "a"\nmistake = "Oh."\nby = ["I1"]\n[[mutant.edit]]\nfile = "f"\nold = "o"\nnew = "n"\n'
     (tmp_path / "one.toml").write_text(entry)
     (tmp_path / "two.toml").write_text(entry)
@@ -62,7 +64,7 @@ def test_two_mutants_of_one_name_are_refused(tmp_path: Path) -> None:
         mutants(tmp_path)
 
 
-def test_a_planted_copy_differs_in_the_mutant_alone(tmp_path: Path) -> None:
+def test_mutated_copy_differs_only_in_the_edited_files(tmp_path: Path) -> None:
     mutant = mutants()[0]
     plant(None, tmp_path / "as-is")
     plant(mutant, tmp_path / "mutated")

@@ -24,11 +24,13 @@ CRASH = "crash: Traceback (most recent call last):\n  File\nAssertionError: two 
         (Verdict(SURVIVOR, 7, "I2: two of them", 8, 1.0), "I2: two of them (its entry says that it survives)", False),
     ],
 )
-def test_a_row_says_what_came_of_a_mutant(verdict: Verdict, shown: str, is_as_listed: bool) -> None:
+def test_table_row_shows_the_verdict_and_whether_it_was_expected(
+    verdict: Verdict, shown: str, is_as_listed: bool
+) -> None:
     assert (command._found(verdict), verdict.is_as_listed) == (shown, is_as_listed)
 
 
-def test_the_last_line_counts() -> None:
+def test_summary_line_counts_caught_and_surviving_mutants() -> None:
     verdicts = [
         Verdict(MUTANT, 7, "I2: two of them", 8, 1.2),
         Verdict(MUTANT, 1200, "I2: two of them", 1201, 100.0),
@@ -41,6 +43,6 @@ def test_the_last_line_counts() -> None:
     assert command._summary(verdicts) == text
 
 
-def test_a_name_that_is_in_no_list_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_mutant_name_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["--only", "of-by-one"]) == 1
     assert "no mutant is called of-by-one; there are: " in capsys.readouterr().err

@@ -64,35 +64,35 @@ def test_every_action_has_a_caption_of_a_few_words(kind: type[Any]) -> None:
         (Take(A, ("a", "b", "c", "d")), "allocate a, b and 2 more", ActionCategory.USE),
     ],
 )
-def test_captions_read_well(action: Any, text: str, tone: ActionCategory) -> None:
+def test_actions_have_the_expected_caption_and_category(action: Any, text: str, tone: ActionCategory) -> None:
     assert (action.caption(NAMES), action.tone) == (text, tone)
 
 
-def test_a_split_of_many_names_the_smaller_side() -> None:
+def test_partition_caption_lists_only_the_smaller_side_of_a_large_network() -> None:
     names = tuple(f"h{index}" for index in range(6))
     assert Split(tuple(map(HostIndex, (0, 1, 2, 3, 5)))).caption(names) == "split h4 | the others"
 
 
-def test_an_action_without_a_caption_is_spelled_out() -> None:
+def test_default_caption_lists_the_fields_of_the_action() -> None:
     caption = Novelty(A, B, (B, C), ("x",), 3).caption(NAMES)
     assert caption == "novelty target birch others birch cedar words x count 3"
 
 
-def test_a_scenario_is_a_sentence() -> None:
+def test_scenario_is_summarised_in_one_sentence() -> None:
     assert summary(PARTED, 6_100) == (
         "Three hosts; within 4.3 s two containers are attached, 40 addresses are allocated, the network is "
         "partitioned, a container is detached, a machine loses power, an agent starts and one other action follows."
     )
 
 
-def test_a_scenario_without_steps_is_one_too() -> None:
+def test_summary_covers_scenarios_with_no_steps_or_a_partial_mesh() -> None:
     quiet = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "consensus", 0)
     assert summary(quiet, 2_500) == "One host; no actions for 2.5 s."
     walled = replace(quiet, hosts=quiet.hosts * 2, walls=((A, B),), steps=(Step(7, Kill(A)),))
     assert summary(walled, 9) == "Two hosts, not fully connected; an agent is killed."
 
 
-def test_all_actions_have_captions_of_their_own() -> None:
+def test_no_action_caption_starts_with_a_raw_host_field() -> None:
     unknown = [name for name, kind in ACTIONS.items() if any_of(kind).caption(NAMES).startswith(f"{name} host")]
     assert unknown == []
     assert actions.Kill in ACTIONS.values()

@@ -54,7 +54,7 @@ def failing() -> Scenario:
     return replace(QUIET, steps=steps)
 
 
-def test_seeds_are_explored_and_written(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_explore_runs_the_seeds_and_writes_their_results(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["explore", "--seeds", "0:2", "--jobs", "1", "--out", "c.jsonl"]) == 0
     told = capsys.readouterr()
     assert told.out.startswith("2 of 2 seeds run, 0 failed, 0 lost; ")
@@ -64,7 +64,9 @@ def test_seeds_are_explored_and_written(folder: Path, capsys: pytest.CaptureFixt
     assert lines[1]["proof"] == run_seed(1).proof
 
 
-def test_a_campaign_is_gone_on_with(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_explore_continues_an_existing_results_file_only_with_resume(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert cli.main(["explore", "--seeds", "0:1", "--jobs", "1", "--out", "c.jsonl"]) == 0
     before = (folder / "c.jsonl").read_bytes()
     (folder / "c.jsonl").write_bytes(before + b'{"seed":1')
@@ -77,7 +79,7 @@ def test_a_campaign_is_gone_on_with(folder: Path, capsys: pytest.CaptureFixture[
     assert after.count(b"\n") == 2
 
 
-def test_ctrl_c_ends_a_campaign_with_what_was_done(folder: Path) -> None:
+def test_sigint_stops_explore_with_a_summary_and_resumable_results(folder: Path) -> None:
     words = ["-m", "sim", "explore", "--seeds", "0:100000", "--jobs", "1", "--out", "c.jsonl"]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     # Whoever runs these tests in the background may have told their children to ignore it.
@@ -109,7 +111,7 @@ def test_a_seed_is_recorded_and_replayed(folder: Path, capsys: pytest.CaptureFix
     assert "seven.json already exists: remove it, or choose another name" in capsys.readouterr().err
 
 
-def test_a_replay_can_be_stopped_and_looked_at(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_replay_until_stops_early_and_prints_the_host_states(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "q.json").write_text(dump(QUIET))
     assert cli.main(["replay", "q.json", "--until", "2.5"]) == 0
     told = capsys.readouterr().out
@@ -119,7 +121,7 @@ def test_a_replay_can_be_stopped_and_looked_at(folder: Path, capsys: pytest.Capt
     assert "q.json: faults end at 3.0 s; omit --until" in capsys.readouterr().err
 
 
-def test_a_trace_has_every_line(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_replay_with_trace_prints_one_line_per_event(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "q.json").write_text(dump(QUIET))
     assert cli.main(["replay", "q.json"]) == 0
     events = capsys.readouterr().out.split(" events")[0].split()[-1]
@@ -128,7 +130,7 @@ def test_a_trace_has_every_line(folder: Path, capsys: pytest.CaptureFixture[str]
     assert len([line for line in lines if line.startswith("   ")]) == int(events)
 
 
-def test_what_fails_is_told_and_shrunk(
+def test_failing_scenario_is_reported_by_replay_and_reduced_by_shrink(
     folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     planted(monkeypatch)
@@ -150,7 +152,9 @@ def test_what_fails_is_told_and_shrunk(
     assert (folder / "g.json").exists()
 
 
-def test_the_shortest_way_to_a_mark_is_found(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_shrink_with_mark_finds_a_minimal_scenario_that_reaches_it(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     steps = (Step(100, Take(HostIndex(1), ("c1",))), Step(2_000, Kill(HostIndex(0))), Step(2_500, Start(HostIndex(0))))
     (folder / "s.json").write_text(dump(replace(QUIET, steps=steps)))
     assert cli.main(["shrink", "s.json", "--mark", "sessions.held-link-resumed"]) == 0
@@ -162,7 +166,7 @@ def test_the_shortest_way_to_a_mark_is_found(folder: Path, capsys: pytest.Captur
     assert "s.json: the run does not reach the coverage mark gossip.equivocation" in capsys.readouterr().err
 
 
-def test_what_is_well_cannot_be_shrunk(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_shrink_rejects_a_scenario_without_a_violation(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "q.json").write_text(dump(QUIET))
     assert cli.main(["shrink", "q.json"]) == 1
     assert "weave sim: q.json: no invariant is violated; nothing to shrink" in capsys.readouterr().err
@@ -183,7 +187,7 @@ def test_what_is_well_cannot_be_shrunk(folder: Path, capsys: pytest.CaptureFixtu
         (dump(QUIET).replace('"until_ms": 3000', '"until_ms": -1').encode(), "field 'until_ms': expected"),
     ],
 )
-def test_files_that_cannot_be_read_are_named(
+def test_unreadable_or_invalid_input_file_is_reported_with_the_reason(
     folder: Path, capsys: pytest.CaptureFixture[str], content: bytes | None, message: str
 ) -> None:
     if content is not None:
@@ -192,7 +196,7 @@ def test_files_that_cannot_be_read_are_named(
     assert message in capsys.readouterr().err
 
 
-def test_a_scenario_that_was_saved_on_windows_is_played(folder: Path) -> None:
+def test_scenario_file_in_utf16_with_crlf_is_replayed(folder: Path) -> None:
     (folder / "x.json").write_bytes(dump(QUIET).replace("\n", "\r\n").encode("utf-16"))
     assert cli.main(["replay", "x.json"]) == 0
 
@@ -232,14 +236,14 @@ def test_mistakes_are_named(capsys: pytest.CaptureFixture[str], words: list[str]
     assert message in capsys.readouterr().err
 
 
-def test_a_recording_is_for_replays(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_timeline_and_shrink_reject_an_agent_recording(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "r").write_bytes(b"weave recording 1\n")
     for verb in ("timeline", "shrink"):
         assert cli.main([verb, "r"]) == 1
         assert "r is a recording of one agent, not a scenario: use 'weave sim replay'" in capsys.readouterr().err
 
 
-def test_names_that_cannot_be_written_are_written_as_json_has_them(
+def test_title_with_a_lone_surrogate_is_printed_safely_and_survives_shrinking(
     folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     planted(monkeypatch)
@@ -251,7 +255,7 @@ def test_names_that_cannot_be_written_are_written_as_json_has_them(
     assert load((folder / "f-small.json").read_text()).title == odd.title
 
 
-def test_help_is_no_mistake(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_prints_the_usage_and_exits_with_status_zero(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["explore", "--help"]) == 0
     assert "--seeds A:B" in capsys.readouterr().out
     assert "weave sim shrink" in cli.help_text()

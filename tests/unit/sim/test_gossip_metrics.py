@@ -33,7 +33,7 @@ def test_messages_and_their_bytes_are_counted() -> None:
     assert metrics.size == 0
 
 
-def test_a_write_is_followed_to_every_host_and_every_copy_counted() -> None:
+def test_write_is_tracked_until_each_host_stores_it_and_every_copy_is_counted() -> None:
     network = LargeNetwork(3, static_links=3)
     network.start_in_turn()
     one, two, _ = network.world.hosts

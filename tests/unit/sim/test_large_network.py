@@ -13,7 +13,7 @@ from sim.world.names import peer_name
 
 
 @pytest.mark.parametrize("size", [2, 3, 7, 50])
-def test_either_half_of_a_mesh_is_connected(size: int) -> None:
+def test_each_half_of_the_static_mesh_is_connected_on_its_own(size: int) -> None:
     for number in range(20):
         dials = static_mesh(size, 2, random.Random(number))
         assert all(len(targets) <= 2 and all(other < index for other in targets) for index, targets in enumerate(dials))
@@ -26,7 +26,7 @@ def test_either_half_of_a_mesh_is_connected(size: int) -> None:
             assert len(Graph.of(names, links).reachable(names[0])) == len(members)
 
 
-def test_a_network_has_converged_when_all_run_hold_the_same_and_reach_each_other() -> None:
+def test_convergence_requires_all_hosts_running_reachable_and_in_sync() -> None:
     network = LargeNetwork(4, static_links=3)
     assert not network.is_converged(), "nobody runs"
     network.start_in_turn()
@@ -41,7 +41,7 @@ def test_a_network_has_converged_when_all_run_hold_the_same_and_reach_each_other
     network.converge()
 
 
-def test_a_seed_fixes_a_network() -> None:
+def test_large_network_run_is_determined_by_its_seed() -> None:
     def outcome(seed: str) -> tuple[object, ...]:
         network = LargeNetwork(6, static_links=3, seed=seed)
         network.start_in_turn()

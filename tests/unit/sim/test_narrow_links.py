@@ -11,7 +11,7 @@ from sim.actions import Attach, Kill, Start
 from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 
-def test_all_hosts_follow_the_narrowest_link() -> None:
+def test_container_mtu_follows_the_lowest_link_mtu_and_rises_after_a_delay() -> None:
     watched = Watched(THREE)
     hosts = watched.world.hosts
 

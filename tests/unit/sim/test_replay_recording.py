@@ -112,7 +112,7 @@ def lived(make: type[Replica] = Replica, events: tuple[Event, ...] = EVENTS, **c
     return data
 
 
-def test_a_life_replays_to_the_same_decisions() -> None:
+def test_recording_replays_with_the_same_events_and_effects() -> None:
     replay = Replay(lived())
     steps = list(replay.steps())
     assert [step.event for step in steps] == list(EVENTS)
@@ -126,7 +126,7 @@ def test_a_life_replays_to_the_same_decisions() -> None:
 
 
 @pytest.mark.parametrize("make", [Replica, TimedReplica])
-def test_a_life_replays_whether_a_timer_or_the_end_of_apply_started_the_reconciler(make: type[Replica]) -> None:
+def test_recording_replays_whether_a_timer_or_the_end_of_apply_started_the_reconciler(make: type[Replica]) -> None:
     replay = Replay(lived(make, ATTACHED, datapath=True))
     steps = list(replay.steps())
     assert [step.event for step in steps] == list(ATTACHED)
@@ -135,7 +135,7 @@ def test_a_life_replays_whether_a_timer_or_the_end_of_apply_started_the_reconcil
     assert isinstance(ATTACHED[last], TimerFired) == (make is TimedReplica)
 
 
-def test_asking_the_replica_on_the_way_changes_nothing() -> None:
+def test_querying_the_replica_during_a_replay_causes_no_divergence() -> None:
     replay = Replay(lived())
     for step in replay.steps():
         replay.replica.describe(step.at)
@@ -143,7 +143,7 @@ def test_asking_the_replica_on_the_way_changes_nothing() -> None:
     assert replay.outcome.difference == ""
 
 
-def test_a_replay_may_stop_at_a_moment() -> None:
+def test_replay_can_stop_at_a_given_time() -> None:
     replay = Replay(lived())
     assert [step.event for step in replay.steps(200)] == list(EVENTS[:3])
     assert replay.outcome.ended == "more follows after 0.200 s"
@@ -151,7 +151,7 @@ def test_a_replay_may_stop_at_a_moment() -> None:
     assert len(list(replay.steps(199))) == 2
 
 
-def test_other_values_are_a_difference_and_the_end() -> None:
+def test_effect_with_different_values_is_a_divergence_and_stops_the_replay() -> None:
     replay = Replay(lived(), Hasty)
     steps = list(replay.steps())
     assert [step.event for step in steps] == list(EVENTS[:5])
@@ -165,7 +165,7 @@ def test_other_values_are_a_difference_and_the_end() -> None:
 
 
 @pytest.mark.parametrize(("then", "now"), [(Replica, Eager), (Eager, Replica)])
-def test_more_or_less_is_a_difference(then: type[Replica], now: type[Replica]) -> None:
+def test_additional_or_missing_effect_is_a_divergence(then: type[Replica], now: type[Replica]) -> None:
     last = list(Replay(lived(then), now).steps())[-1]
     assert isinstance(last.event, LinkUp)
     more = "the recording has no further effect; the replay has DumpKernel()"
@@ -174,7 +174,7 @@ def test_more_or_less_is_a_difference(then: type[Replica], now: type[Replica]) -
 
 
 @pytest.mark.parametrize("unknown", [None, b"LinkUp", b"nickname"])
-def test_a_recording_of_another_version_is_shown_to_its_end(tmp_path: Path, unknown: bytes | None) -> None:
+def test_diverging_recording_of_another_version_is_printed_to_its_end(tmp_path: Path, unknown: bytes | None) -> None:
     data, out = MAGIC, io.StringIO()
     for _, body in _bodies(lived(Eager, version="0.3.0")):
         new = body.replace(unknown, unknown.upper()) if unknown else body
@@ -186,7 +186,7 @@ def test_a_recording_of_another_version_is_shown_to_its_end(tmp_path: Path, unkn
     assert out.getvalue().count(" s  Started()") == 1
 
 
-def test_other_words_in_the_log_are_no_difference() -> None:
+def test_different_log_messages_are_not_a_divergence() -> None:
     replay = Replay(lived(), Talkative)
     assert len(list(replay.steps())) == len(EVENTS)
     assert replay.outcome.difference == ""
@@ -201,14 +201,14 @@ class Reworded(Replica):
 
 
 @pytest.mark.parametrize(("version", "differs"), [("0.6.0", False), (VERSION, True)])
-def test_a_reworded_refusal_is_a_difference_only_within_one_version(version: str, differs: bool) -> None:
+def test_reworded_refusal_is_a_divergence_only_within_one_version(version: str, differs: bool) -> None:
     events = (Started(), Persisted(Ticket(1)), CommandReceived(RequestId(1), Lookup("c", "not a subnet")))
     replay = Replay(lived(Reworded, events, version=version))
     assert len(list(replay.steps())) == len(events)
     assert bool(replay.outcome.difference) == differs
 
 
-def test_a_failure_comes_back() -> None:
+def test_recorded_crash_is_reproduced_by_the_replay() -> None:
     replay = Replay(lived(Buggy), Buggy)
     last = list(replay.steps())[-1]
     assert last.event == EVENTS[2]
@@ -217,13 +217,13 @@ def test_a_failure_comes_back() -> None:
     assert replay.outcome.ended == "the replica failed: RuntimeError('a planted bug')"
 
 
-def test_a_new_failure_is_a_difference() -> None:
+def test_crash_that_was_not_recorded_is_a_divergence() -> None:
     last = list(Replay(lived(), Buggy).steps())[-1]
     assert last.event == EVENTS[2]
     assert last.difference.endswith("now the replica fails: RuntimeError('a planted bug')")
 
 
-def test_a_failure_that_stays_away_is_a_difference() -> None:
+def test_recorded_crash_that_does_not_recur_is_a_divergence() -> None:
     last = list(Replay(lived(Buggy)).steps())[-1]
     assert last.failure == ""
     assert last.difference.startswith("recorded: the replica failed: RuntimeError('a planted bug')\nnow: ")
@@ -235,7 +235,7 @@ def file_of(directory: Path, data: bytes) -> Path:
     return file
 
 
-def test_the_story_is_told(tmp_path: Path) -> None:
+def test_replay_prints_a_header_each_event_and_a_summary(tmp_path: Path) -> None:
     out = io.StringIO()
     assert replay_recording(file_of(tmp_path, lived() + encode(Ended("the agent was stopped"))), None, out) == 0
     first, second, third, *lines = out.getvalue().splitlines()
@@ -248,7 +248,7 @@ def test_the_story_is_told(tmp_path: Path) -> None:
     assert lines[-1] == "identical: 7 events in 0.600 s; the end: the agent was stopped"
 
 
-def test_a_torn_end_is_told(tmp_path: Path) -> None:
+def test_truncated_last_record_is_reported_without_failing_the_replay(tmp_path: Path) -> None:
     out = io.StringIO()
     assert replay_recording(file_of(tmp_path, lived()[:-1]), None, out) == 0
     last = out.getvalue().splitlines()[-1]
@@ -256,7 +256,7 @@ def test_a_torn_end_is_told(tmp_path: Path) -> None:
     assert last.endswith(" bytes of an incomplete record")
 
 
-def test_a_difference_is_told_and_is_a_failure(tmp_path: Path) -> None:
+def test_divergence_is_reported_with_exit_status_one(tmp_path: Path) -> None:
     out = io.StringIO()
     assert replay_recording(file_of(tmp_path, lived(Eager)), None, out) == 1
     story = out.getvalue()
@@ -265,7 +265,9 @@ def test_a_difference_is_told_and_is_a_failure(tmp_path: Path) -> None:
     assert f"recorded by weave {VERSION} on Python 3.0; replayed by weave " in story.splitlines()[-1]
 
 
-def test_what_cannot_be_read_is_explained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_missing_or_corrupt_recording_is_reported_with_the_reason(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     broken = bytearray(lived())
     broken[-1] ^= 1
     foreign = encode(Begun(config(), Origin(ME, 1), 2, 1, "3")) + 2 * encode(Found(STREAM))
@@ -280,6 +282,6 @@ def test_what_cannot_be_read_is_explained(tmp_path: Path, capsys: pytest.Capture
     assert capsys.readouterr().err == f"{tmp_path / 'none'}: No such file or directory\n"
 
 
-def test_the_command_takes_a_moment(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_until_option_stops_the_replay_at_the_given_time(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([str(file_of(tmp_path, lived())), "--until", "0.25"]) == 0
     assert capsys.readouterr().out.endswith("identical: 3 events in 0.200 s; the end: more follows after 0.250 s\n")

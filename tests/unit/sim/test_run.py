@@ -15,20 +15,20 @@ from sim.scenario import HostSpec, Scenario, Step
 REPORT = play(Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 1_000))
 
 
-def test_a_report_says_how_it_went() -> None:
+def test_report_shows_the_run_size_trace_hash_and_convergence_time() -> None:
     lines = str(REPORT).splitlines()
     assert lines[0].startswith("hosts: 1, steps: 0, ")
     assert lines[1:] == [f"proof {REPORT.proof}", "all invariants hold; converged 0.1 s after faults ended"]
 
 
-def test_a_report_says_what_was_violated_also_to_a_notebook() -> None:
+def test_report_shows_the_violation_as_text_and_as_escaped_html() -> None:
     broken = replace(REPORT, violation="I2: <twice>")
     assert str(broken).endswith("\nVIOLATED: I2: <twice>")
     assert broken._repr_html_().startswith("<pre>hosts: 1")
     assert broken._repr_html_().endswith("VIOLATED: I2: &lt;twice&gt;</pre>")
 
 
-def test_a_step_that_breaks_a_promise_at_once_is_recorded_too() -> None:
+def test_step_that_immediately_violates_an_invariant_is_recorded_for_replay() -> None:
     def answered_at_once(self: Context, request: RequestId, text: str = "") -> None:
         self.emit(Answer(request, Ok(text)))
 

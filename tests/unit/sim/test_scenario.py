@@ -34,11 +34,11 @@ SCENARIO = Scenario(
 )
 
 
-def test_what_is_written_is_read() -> None:
+def test_scenario_round_trips_through_its_file_format() -> None:
     assert load(dump(SCENARIO)) == SCENARIO
 
 
-def test_a_scenario_without_steps_is_written_and_read() -> None:
+def test_scenario_without_steps_round_trips() -> None:
     quiet = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "consensus", 0)
     assert load(dump(quiet)) == quiet
 
@@ -107,12 +107,12 @@ def expecting(*more: dict[str, Any], **changes: Any) -> str:
         ),
     ],
 )
-def test_what_is_wrong_is_named(text: str, message: str) -> None:
+def test_invalid_scenario_is_rejected_with_the_field_and_reason(text: str, message: str) -> None:
     with pytest.raises(ScenarioError, match=message):
         load(text)
 
 
-def test_hosts_may_be_told_different_things() -> None:
+def test_hosts_can_override_the_ip_range_and_seed_mode() -> None:
     hosts = (
         HostSpec("a"),
         HostSpec("b", universe="10.9.0.0/24", ring="seed", among=(B,)),

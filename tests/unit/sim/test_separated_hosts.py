@@ -17,7 +17,7 @@ def reached(watched: Watched, host: int) -> int:
     ("hosts", "forgets", "stops", "left"),
     [(TWO, B, A, 0), (TWO, B, B, 0), ((*TWO, HostSpec("c", (A,))), C, C, 1), (THREE, C, C, 2), (THREE, C, A, 2)],
 )
-def test_a_link_is_held_only_while_targets_join_its_ends(
+def test_link_is_held_only_while_connection_targets_still_join_its_ends(
     hosts: tuple[HostSpec, ...], forgets: HostIndex, stops: HostIndex, left: int
 ) -> None:
     watched = Watched(hosts)
@@ -30,7 +30,7 @@ def test_a_link_is_held_only_while_targets_join_its_ends(
     assert [reached(watched, host) for host in others] == [left] * len(others)
 
 
-def test_the_forgotten_host_holds_no_link_after_its_start() -> None:
+def test_forgotten_host_holds_no_link_after_it_restarts() -> None:
     watched = Watched()
     for action in (ForgetTarget(B, A), Kill(A), Start(A)):
         watched.wait(40_000)

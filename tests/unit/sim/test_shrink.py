@@ -56,7 +56,7 @@ class Oracle:
         return "I8: something else" if not killed else ""
 
 
-def test_only_what_matters_is_left() -> None:
+def test_shrinking_leaves_only_the_essential_hosts_and_steps() -> None:
     oracle = Oracle()
     small = shrink(SCENARIO, oracle)
     assert small.is_smallest
@@ -74,7 +74,7 @@ def test_only_what_matters_is_left() -> None:
     )
 
 
-def test_what_people_should_see_meanwhile_is_left_out_first() -> None:
+def test_expectations_are_removed_before_anything_else() -> None:
     seen = (Expectation(1, (HostIndex(0),), "state", "ready"),)
     asked: list[Scenario] = []
 
@@ -87,17 +87,17 @@ def test_what_people_should_see_meanwhile_is_left_out_first() -> None:
     assert small.steps == ()
 
 
-def test_a_story_that_does_not_show_what_it_should_is_not_made_smaller() -> None:
+def test_scenario_that_fails_only_an_expectation_is_not_shrunk() -> None:
     with pytest.raises(NoViolationError, match="no invariant is violated; only an entry of its 'expect' list fails"):
         shrink(SCENARIO, lambda _: "story: at 7 ms a should show 'x'")
 
 
-def test_a_smallest_scenario_stays_as_it_is() -> None:
+def test_shrinking_a_minimal_scenario_changes_nothing() -> None:
     small = shrink(SCENARIO, Oracle()).scenario
     assert shrink(small, Oracle()).scenario == small
 
 
-def test_steps_stay_in_order_and_the_times_between_them_count() -> None:
+def test_shrinking_preserves_step_order_and_required_delays() -> None:
     def is_slow(scenario: Scenario) -> str:
         times_ms = [step.at_ms for step in scenario.steps if isinstance(step.action, Kill)]
         return "I1: slow" if len(times_ms) == 2 and times_ms[1] - times_ms[0] >= 1_500 else ""
@@ -109,18 +109,18 @@ def test_steps_stay_in_order_and_the_times_between_them_count() -> None:
     assert 1_500 <= small.steps[1].at_ms <= 1_600, "near enough"
 
 
-def test_what_fails_in_another_way_does_not_count() -> None:
+def test_candidate_that_violates_a_different_invariant_is_rejected() -> None:
     small = shrink(SCENARIO, Oracle())
     assert kind_of(small.violation) == "I2", "though I8 would be smaller"
 
 
-def test_what_does_not_fail_cannot_be_shrunk() -> None:
+def test_shrinking_a_passing_scenario_raises_an_error() -> None:
     with pytest.raises(NoViolationError):
         shrink(SCENARIO, lambda _: "")
 
 
 @pytest.mark.parametrize("runs_max", [1, 2, 20])
-def test_it_stops_when_there_are_no_runs_left(runs_max: int) -> None:
+def test_shrinking_stops_at_the_run_limit(runs_max: int) -> None:
     oracle = Oracle()
     small = shrink(SCENARIO, oracle, runs_max=runs_max)
     assert small.runs == len(oracle.asked) == runs_max
@@ -128,7 +128,7 @@ def test_it_stops_when_there_are_no_runs_left(runs_max: int) -> None:
     assert oracle(small.scenario) == "I2: twice"
 
 
-def test_it_ends_when_interrupted_with_what_it_has() -> None:
+def test_interrupted_shrinking_returns_the_best_scenario_so_far() -> None:
     seen: list[Shrunk] = []
 
     def enough(small: Shrunk) -> None:
@@ -142,14 +142,14 @@ def test_it_ends_when_interrupted_with_what_it_has() -> None:
     assert Oracle()(small.scenario)
 
 
-def test_watchers_see_it_get_smaller() -> None:
+def test_progress_callback_sees_the_step_count_decrease() -> None:
     counts: list[int] = []
     shrink(SCENARIO, Oracle(), watch=lambda small: counts.append(len(small.scenario.steps)))
     assert counts == sorted(counts, reverse=True)
     assert counts[-1] == 3
 
 
-def test_hosts_that_must_meet_can_always_meet() -> None:
+def test_shrinking_never_disconnects_hosts_that_must_converge() -> None:
     def is_split(scenario: Scenario) -> str:
         """Violated by what nobody could satisfy, too."""
         return "" if is_consistent(scenario) and len(scenario.hosts) < 3 else "I8: they do not meet"
@@ -173,11 +173,13 @@ def crash(place: str, error: str) -> str:
         (crash("f", "KeyError: 7"), crash("f", "AssertionError: 7"), False),
     ],
 )
-def test_violations_are_the_same_by_invariant_and_crashes_by_place(one: str, other: str, are_same: bool) -> None:
+def test_violations_are_compared_by_invariant_and_crashes_by_location_and_type(
+    one: str, other: str, are_same: bool
+) -> None:
     assert (kind_of(one) == kind_of(other)) is are_same
 
 
-def test_power_cuts_are_steps_like_any_other() -> None:
+def test_power_failure_steps_are_shrunk_like_other_steps() -> None:
     def is_powered_off(scenario: Scenario) -> str:
         return "I1: dark" if any(isinstance(step.action, CutPower) for step in scenario.steps) else ""
 

@@ -53,7 +53,7 @@ SCENARIO = Scenario(
 )
 
 
-def test_a_host_is_left_out_wherever_it_is_named_and_the_others_are_renumbered() -> None:
+def test_removing_a_host_drops_its_references_and_renumbers_the_others() -> None:
     found = without_host(SCENARIO, B)
     check(found)
     assert found == replace(
@@ -71,12 +71,12 @@ def test_a_host_is_left_out_wherever_it_is_named_and_the_others_are_renumbered()
 
 
 @pytest.mark.parametrize("index", range(3))
-def test_a_scenario_without_a_host_can_be_written_and_read(index: int) -> None:
+def test_scenario_with_a_host_removed_round_trips(index: int) -> None:
     found = without_host(SCENARIO, index)
     assert load(dump(found)) == found
 
 
-def test_one_host_can_do_what_two_did() -> None:
+def test_merging_two_hosts_redirects_all_references_to_the_remaining_one() -> None:
     found = with_one_host_for_two(SCENARIO, C, A)
     check(found)
     assert found == replace(
@@ -110,7 +110,7 @@ def test_one_host_can_do_what_two_did() -> None:
         ({"walls": (), "hosts": (HostSpec("a"), HostSpec("b", (C,), behind_nat=True), HostSpec("c"))}, True),
     ],
 )
-def test_members_hang_together_when_calls_among_them_join_them(changes: dict[str, Any], expected: bool) -> None:
+def test_scenario_is_consistent_only_if_its_core_hosts_can_connect(changes: dict[str, Any], expected: bool) -> None:
     assert is_consistent(replace(SCENARIO, **changes)) is expected
 
 
@@ -124,18 +124,18 @@ STEPS = (
 )
 
 
-def test_containers_are_found_in_all_texts() -> None:
+def test_container_names_are_collected_from_the_steps() -> None:
     assert containers_of(replace(SCENARIO, steps=STEPS)) == ("c7", "c8", "c9")
 
 
-def test_containers_are_left_out_with_all_that_is_done_to_them() -> None:
+def test_removing_a_container_removes_it_from_all_steps() -> None:
     scenario = replace(SCENARIO, steps=STEPS)
     assert without_containers(scenario, ["c7"]).steps == (STEPS[1], STEPS[4], STEPS[5])
     assert without_containers(scenario, ["c9"]).steps == (*STEPS[:1], Step(2, Take(A, ("c8",))), *STEPS[2:4], STEPS[5])
     assert without_containers(scenario, ["c7", "c8", "c9"]).steps == (STEPS[5],)
 
 
-def test_containers_get_other_names_in_all_texts() -> None:
+def test_renaming_a_container_updates_every_string_field() -> None:
     names = {"c7": "c1", "c9": "c2"}
     assert renamed(Take(A, ("c8", "c9")), names) == Take(A, ("c8", "c2"))
     assert renamed(LoseObject(A, "endpoint c7 ethwe"), names) == LoseObject(A, "endpoint c1 ethwe")
@@ -155,5 +155,7 @@ def test_containers_get_other_names_in_all_texts() -> None:
         (HostSpec("a", (B,), "none", False), ("nickname", "targets", "universe"), [{"starts": True}]),
     ],
 )
-def test_single_fields_get_simpler(record: Any, skipped: tuple[str, ...], expected: list[dict[str, Any]]) -> None:
+def test_each_field_yields_its_simpler_candidate_values(
+    record: Any, skipped: tuple[str, ...], expected: list[dict[str, Any]]
+) -> None:
     assert list(simpler(record, skipped)) == expected

@@ -7,7 +7,7 @@ from sim.faults.injection import end_faults
 from tests.unit.sim.watched import ONE, THREE, A, B, C, Watched
 
 
-def test_two_hosts_do_not_forget_at_once() -> None:
+def test_only_one_host_at_a_time_may_lose_its_journal() -> None:
     watched = Watched(THREE)
     assert watched.perform(ResetHost(B)) == [True]
     assert watched.perform(Wipe(C), ResetHost(C)) == [False, False], "the first is about to forget"
@@ -18,7 +18,7 @@ def test_two_hosts_do_not_forget_at_once() -> None:
     assert watched.perform(Wipe(C)) == [True]
 
 
-def test_what_makes_no_sense_does_not_take_place() -> None:
+def test_inapplicable_actions_are_skipped_and_not_counted() -> None:
     watched = Watched(ONE)
     assert watched.perform(Start(A)) == [False], "it runs"
     assert watched.perform(Detach(A, "nobody")) == [False]
@@ -29,7 +29,7 @@ def test_what_makes_no_sense_does_not_take_place() -> None:
     assert watched.simulation.done == {"attach": 1, "kill": 1}
 
 
-def test_all_hosts_run_when_faults_have_ended() -> None:
+def test_stopped_hosts_are_started_when_the_fault_phase_ends() -> None:
     watched = Watched(ONE)
     watched.perform(Kill(A))
     end_faults(watched.simulation)

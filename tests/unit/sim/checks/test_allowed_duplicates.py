@@ -8,7 +8,7 @@ from tests.unit.sim.watched import THREE, A, C, Watched
 SLOW_MS = 60_000
 
 
-def test_what_was_decided_in_ignorance_is_excused_though_it_is_said_later() -> None:
+def test_duplicate_is_tolerated_only_if_allocated_before_the_host_learned_of_its_removal() -> None:
     watched = Watched(THREE, kernels=False)
     expected, duplicates = watched.simulation.expected, watched.run.checks._duplicates
     watched.perform(CutPower(C))

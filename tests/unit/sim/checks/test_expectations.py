@@ -27,12 +27,14 @@ STORY = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 9_000, (Step(2_0
         ("", ("anything",), False),
     ],
 )
-def test_a_line_matches_a_pattern(pattern: str, lines: tuple[str, ...], is_met: bool) -> None:
+def test_expectation_matches_whole_lines_with_ellipsis_as_a_wildcard(
+    pattern: str, lines: tuple[str, ...], is_met: bool
+) -> None:
     assert Expectation(0, (A,), "state", pattern).is_met_by(lines) is is_met
     assert Expectation(0, (A,), "state", pattern, never=True).is_met_by(lines) is not is_met
 
 
-def test_every_part_can_be_looked_at() -> None:
+def test_every_status_section_can_be_read_by_an_expectation() -> None:
     watched = Watched()
     watched.perform(Take(A, ("web",)))
     watched.wait(1_000)
@@ -49,7 +51,7 @@ def test_every_part_can_be_looked_at() -> None:
     assert lines_of(watched.simulation, host, "answers") == ("take web: 10.32.0.1/24",)
 
 
-def test_what_is_missing_is_told_with_what_is_there() -> None:
+def test_unmet_expectation_reports_the_expected_and_actual_output() -> None:
     watched = Watched()
     check_expectation(watched.simulation, Expectation(0, (A, B), "state", "ready"))
     with pytest.raises(Violation, match="a should show 'idle' among its state, and shows 'ready'"):
@@ -59,7 +61,7 @@ def test_what_is_missing_is_told_with_what_is_there() -> None:
 
 
 @pytest.mark.parametrize(("at_ms", "shown"), [(2_000, ""), (8_000, "web …"), (9_000, "web …")])
-def test_a_story_is_looked_at_on_the_way_and_at_the_end(at_ms: int, shown: str) -> None:
+def test_expectations_are_checked_during_a_scenario_and_at_its_end(at_ms: int, shown: str) -> None:
     seen, unseen = Expectation(at_ms, (A,), "held", shown), Expectation(at_ms, (A,), "held", shown, never=True)
     assert play(with_expectation(seen)).violation == ""
     assert play(with_expectation(unseen)).violation.startswith("story: ")

@@ -11,12 +11,12 @@ from sim.checks.former_wording import former_wordings
 TABLE = json.loads(Path(former_wording.__file__).with_suffix(".json").read_text("utf-8"))
 
 
-def test_values_are_carried_over() -> None:
+def test_placeholder_values_are_carried_over_into_the_former_wording() -> None:
     line = "too many hosts: 70 (limit 64); use 'all'"
     assert former_wordings(line)[0] == "70 hosts are more than the 64 that can be named; say 'all'"
 
 
-def test_a_message_within_another_one_is_translated() -> None:
+def test_message_nested_in_another_message_is_translated() -> None:
     assert former_wordings("bob established (fastdp: disabled on the peer)")[0].endswith("(fastdp: switched off there)")
 
 

@@ -20,7 +20,7 @@ def replica(watched: Watched, host: int) -> Replica:
     return found
 
 
-def test_routes_to_who_is_long_without_power_are_missed_until_they_are_gone() -> None:
+def test_routes_to_a_powered_off_host_block_convergence_until_withdrawn() -> None:
     watched = Watched(THREE, core=(A, B))
     watched.wait(5_000)
     watched.perform(CutPower(C))
@@ -33,7 +33,7 @@ def test_routes_to_who_is_long_without_power_are_missed_until_they_are_gone() ->
     assert watched.run.checks.unfinished() == []
 
 
-def test_a_gift_is_missed_until_its_owner_says_that_it_has_it() -> None:
+def test_grant_blocks_convergence_until_its_recipient_claims_it() -> None:
     watched = Watched(TWO, universe="10.32.0.0/25", kernels=False)
     watched.perform(Take(A, NAMES))
     seen: list[str] = []
@@ -51,7 +51,7 @@ def test_a_gift_is_missed_until_its_owner_says_that_it_has_it() -> None:
         ("gossip.corrupt-replaced", "I4: a received a stream that does not match its fingerprint"),
     ],
 )
-def test_who_is_told_a_contradiction_has_been_told_it_by_a_bug(mark: str, text: str) -> None:
+def test_contradictory_gossip_violates_i4_unless_fsync_may_lie(mark: str, text: str) -> None:
     watched = Watched(TWO)
     replica(watched, A).marks[mark] = 1
     with pytest.raises(Violation, match=text):
@@ -61,7 +61,7 @@ def test_who_is_told_a_contradiction_has_been_told_it_by_a_bug(mark: str, text: 
     trusted.run.checks.snapshot()
 
 
-def test_connections_that_wait_for_who_stands_still_are_not_its_own() -> None:
+def test_connection_limit_check_skips_a_paused_agent() -> None:
     watched = Watched(TWO, kernels=False)
     host = watched.world.hosts[A]
     watched.wait(1_000)

@@ -30,7 +30,7 @@ def replica(host: Host) -> Replica:
     return host.replica
 
 
-def test_names_are_added_once_for_attached_containers_and_removed_when_they_are_there() -> None:
+def test_dns_name_actions_apply_only_once_and_only_to_attached_containers() -> None:
     watched, host = named()
     add, remove = AddName(A, "c1", "N1", has_port=True, has_text=True), RemoveName(A, "N1")
     assert watched.perform(remove, AddName(A, "c2", "N2"), add, add) == [False, False, True, False]
@@ -43,7 +43,7 @@ def test_names_are_added_once_for_attached_containers_and_removed_when_they_are_
     assert watched.run.checks.unfinished() == []
 
 
-def test_a_name_that_comes_back_is_missed_in_the_end() -> None:
+def test_removed_dns_name_that_reappears_blocks_convergence() -> None:
     watched, host = named()
     watched.perform(AddName(A, "c1", "N1"))
     watched.wait(1_000)
@@ -55,7 +55,7 @@ def test_a_name_that_comes_back_is_missed_in_the_end() -> None:
     assert problem.endswith("resolves n1.weave.local. to 10.32.0.1, which no reachable host publishes")
 
 
-def test_a_name_server_that_restarts_answers_nothing_and_then_everything() -> None:
+def test_restarted_dns_server_serves_nothing_and_then_all_records_again() -> None:
     watched, host = named()
     served = dict(host.served)
     watched.perform(RestartNames(A, 500))
@@ -66,7 +66,7 @@ def test_a_name_server_that_restarts_answers_nothing_and_then_everything() -> No
     assert host.served == served != {}
 
 
-def test_names_out_of_reach_may_be_answered_for_a_moment_only() -> None:
+def test_serving_names_of_unreachable_hosts_after_the_hold_down_violates_i6() -> None:
     watched, host = named()
     replica(host).zone.timer = lambda name: None  # type: ignore[method-assign]  # it forgets to withhold
     watched.perform(Split((A,)))
@@ -79,7 +79,7 @@ def test_names_out_of_reach_may_be_answered_for_a_moment_only() -> None:
         watched.wait(20 * SLACK_MS)
 
 
-def test_an_agent_that_stands_still_withholds_nothing_meanwhile() -> None:
+def test_paused_agent_need_not_withhold_names_until_it_resumes() -> None:
     watched, host = named()
     watched.perform(Split((A,)))
     frames = replica(host).zone.reached
@@ -93,7 +93,7 @@ def test_an_agent_that_stands_still_withholds_nothing_meanwhile() -> None:
     assert "c2.weave.local." not in host.served
 
 
-def test_others_addresses_before_our_own_are_missed() -> None:
+def test_remote_addresses_listed_before_local_ones_are_a_violation() -> None:
     watched, host = named()
     snapshot(watched)
     together = host.served["all.weave.local."]

@@ -23,7 +23,7 @@ def transports(watched: Watched) -> list[str]:
     ]
 
 
-def test_frames_go_on_by_vxlan_however_long_a_prober_is_away() -> None:
+def test_fastdp_stays_selected_during_a_long_prober_outage() -> None:
     watched = made()
     watched.perform(KernelTrouble(A, 100, "busy"), EndSleeve(A))
     for _ in range(LOOKS):
@@ -35,7 +35,7 @@ def test_frames_go_on_by_vxlan_however_long_a_prober_is_away() -> None:
         assert transports(watched) == [FASTDP, FASTDP]
 
 
-def test_a_path_that_fails_while_probers_are_there_is_left_in_three_seconds() -> None:
+def test_failed_path_is_abandoned_in_about_three_seconds_while_probers_run() -> None:
     watched = made()
     watched.perform(Block(A, B, FASTDP))
     watched.wait(3_500)
@@ -48,7 +48,7 @@ def test_a_path_that_fails_while_probers_are_there_is_left_in_three_seconds() ->
     assert transports(watched) == [SLEEVE, SLEEVE]
 
 
-def test_the_sleeve_carries_on_while_an_agent_is_away_and_gets_new_keys() -> None:
+def test_sleeve_keeps_forwarding_through_an_agent_outage_and_restart() -> None:
     watched = made()
     watched.perform(Block(A, B, FASTDP), Block(B, A, FASTDP))
     watched.wait(5_000)

@@ -45,7 +45,7 @@ def number(watched: Watched, host: HostIndex) -> int:
     return watched.world.hosts[host].kernel.tables().number
 
 
-def test_a_missing_hop_is_named_with_the_host_that_lacks_it(line: Watched) -> None:
+def test_missing_next_hop_is_reported_with_the_host_that_lacks_it(line: Watched) -> None:
     relay = line.world.hosts[B]
     relay.kernel.lose(own(relay, NextHop, destination=number(line, C)))
     reason = f"db/ethwe on c: dropped at b, no_hop: to number {number(line, C)}"
@@ -55,14 +55,14 @@ def test_a_missing_hop_is_named_with_the_host_that_lacks_it(line: Watched) -> No
     ]
 
 
-def test_a_wrong_tree_is_named_with_who_is_missed(line: Watched) -> None:
+def test_broken_broadcast_tree_is_reported_with_the_unreached_host(line: Watched) -> None:
     relay = line.world.hosts[B]
     tree = own(relay, BroadcastTree, source=number(line, A))
     relay.kernel.execute(Op(Verb.CHANGE, replace(tree, children=())))
     assert unreachable(line)[0].startswith("I9: a broadcast from a does not reach c, db/ethwe on c")
 
 
-def test_copies_that_nobody_takes_are_waste(line: Watched) -> None:
+def test_broadcast_copy_that_its_receiver_drops_is_reported(line: Watched) -> None:
     relay = line.world.hosts[B]
     tree = own(relay, BroadcastTree, source=number(line, A))
     back = (*tree.children, (number(line, A), tree.parent))
@@ -70,12 +70,12 @@ def test_copies_that_nobody_takes_are_waste(line: Watched) -> None:
     assert "sent to a host that drops it: dropped at a, loop" in unreachable(line)[0]
 
 
-def test_a_cut_is_a_reason(line: Watched) -> None:
+def test_link_failure_is_reported_as_the_drop_reason(line: Watched) -> None:
     line.world.network.cut(B, C)
     assert any("dropped at b, cut: to 10.0.0.3" in problem for problem in unreachable(line))
 
 
-def test_what_a_nat_keeps_out_is_excused() -> None:
+def test_host_behind_a_nat_causes_no_reachability_violation() -> None:
     watched = Watched(HIDDEN)
     watched.perform(Attach(A, "web"), Attach(B, "db"))
     watched.wait(3_000)
@@ -83,7 +83,7 @@ def test_what_a_nat_keeps_out_is_excused() -> None:
     assert unreachable(watched) == []
 
 
-def test_a_frame_that_comes_twice_is_a_violation(line: Watched) -> None:
+def test_frame_delivered_twice_violates_i5(line: Watched) -> None:
     relay, far = line.world.hosts[B], line.world.hosts[C]
     tree = own(relay, BroadcastTree, source=number(line, A))
     relay.kernel.execute(Op(Verb.CHANGE, replace(tree, children=(*tree.children, *tree.children))))
@@ -100,12 +100,12 @@ def open_up(watched: Watched, verb: Verb, kind: type) -> None:
     watched.run.checks.operated(host, op, result)
 
 
-def test_an_endpoint_that_is_up_without_an_address_is_a_violation(line: Watched) -> None:
+def test_interface_that_is_up_without_an_address_violates_i5(line: Watched) -> None:
     with pytest.raises(Violation, match="I5: web/ethwe on a is up without an address"):
         open_up(line, Verb.REMOVE, ContainerAddress)
 
 
-def test_an_address_that_was_not_granted_is_a_violation(line: Watched) -> None:
+def test_interface_with_an_address_that_was_not_allocated_is_a_violation(line: Watched) -> None:
     host = line.world.hosts[A]
     pair = own(host, ContainerVeth)
     op = Op(Verb.CREATE, ContainerAddress("web", "ethwe", pair.netns, "10.32.0.200/24"))
@@ -113,7 +113,7 @@ def test_an_address_that_was_not_granted_is_a_violation(line: Watched) -> None:
         line.run.checks.operated(host, op, host.kernel.execute(op))
 
 
-def test_what_others_do_is_excused_until_the_agent_has_seen_it_and_makes_something(line: Watched) -> None:
+def test_external_damage_is_tolerated_until_the_agent_has_seen_it_and_acts(line: Watched) -> None:
     host = line.world.hosts[A]
     host.kernel.lose(own(host, ContainerAddress))
     line.run.checks.snapshot()
@@ -123,14 +123,18 @@ def test_what_others_do_is_excused_until_the_agent_has_seen_it_and_makes_somethi
         open_up(line, Verb.CREATE, ContainerLinkUp)
 
 
-def test_a_usurper_that_status_does_not_name_is_a_violation(line: Watched, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_conflicting_foreign_device_missing_from_status_is_a_violation(
+    line: Watched, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("core.kernel.reconciler.Reconciler.failures", ())
     line.perform(Squat(A, "vxlan vxlan-6784"))
     with pytest.raises(Violation, match="a foreign object is named vxlan vxlan-6784 on a"):
         line.wait(20_000)
 
 
-def test_a_kernel_that_stays_as_it_is_not_wanted_is_a_violation(line: Watched, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kernel_that_never_reaches_the_desired_state_violates_i8(
+    line: Watched, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("core.kernel.reconciler.SWEEP_MS", 10**9)
     for host in line.world.hosts:
         host.replica.reconciler._is_busy = True  # type: ignore[union-attr]  # an agent that has lost an answer
@@ -139,5 +143,5 @@ def test_a_kernel_that_stays_as_it_is_not_wanted_is_a_violation(line: Watched, m
         line.settle()
 
 
-def test_hosts_without_kernels_are_asked_for_no_frames() -> None:
+def test_reachability_check_skips_hosts_without_simulated_kernels() -> None:
     assert unreachable(Watched(THREE, kernels=False)) == []

@@ -27,7 +27,7 @@ def written(watched: Watched, *changes: Change) -> Delta:
     return own.append(changes).delta(own.head.seq)
 
 
-def test_what_everybody_holds_is_not_lost() -> None:
+def test_facts_that_all_hosts_hold_are_not_reported_as_lost() -> None:
     watched = Watched(MIXED)
     replica = watched.world.hosts[A].replica
     assert replica is not None
@@ -36,7 +36,7 @@ def test_what_everybody_holds_is_not_lost() -> None:
     assert relayed.loss(replicas(watched)) == ""
 
 
-def test_what_somebody_lacks_is_lost() -> None:
+def test_fact_that_a_host_lacks_is_reported_as_lost() -> None:
     watched, relayed = Watched(MIXED), RelayedFacts()
     relayed.observe(watched.world.hosts[A], written(watched, Change("mood/99", "mood.7", b"blue")))
     loss = relayed.loss(replicas(watched))
@@ -44,7 +44,7 @@ def test_what_somebody_lacks_is_lost() -> None:
     assert "mood/99" in loss
 
 
-def test_what_was_taken_back_or_is_understood_need_not_be_there() -> None:
+def test_deleted_facts_are_not_reported_as_lost() -> None:
     watched, relayed = Watched(MIXED), RelayedFacts()
     relayed.observe(watched.world.hosts[A], written(watched, Change("mood/99", "mood.7", b"blue")))
     relayed.observe(
@@ -54,7 +54,7 @@ def test_what_was_taken_back_or_is_understood_need_not_be_there() -> None:
     assert relayed.loss(replicas(watched)) == ""
 
 
-def test_nobody_looks_at_hosts_that_never_ran_a_later_version() -> None:
+def test_facts_of_hosts_that_never_ran_a_newer_version_are_not_tracked() -> None:
     watched, relayed = Watched(MIXED), RelayedFacts()
     relayed.observe(watched.world.hosts[B], written(watched, Change("mood/99", "mood.7", b"blue")))
     assert relayed.loss(replicas(watched)) == ""

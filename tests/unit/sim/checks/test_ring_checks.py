@@ -20,13 +20,13 @@ from tests.unit.sim.watched import A, B, Watched
 APART = (HostSpec("a", (B,)), HostSpec("b", (A,), ring="seed", among=(B,)))
 
 
-def test_several_rings_are_a_violation_unless_hosts_were_told_so() -> None:
+def test_several_rings_violate_i3_unless_the_scenario_allows_them() -> None:
     with pytest.raises(Violation, match="I3: there are several rings"):
         Watched(APART)
     Watched(APART, allow=("two-rings",)).settle()
 
 
-def test_an_address_in_use_in_two_rings_is_double_use_that_must_be_shown() -> None:
+def test_address_allocated_in_two_rings_is_tracked_as_a_conflict() -> None:
     watched = Watched(APART, allow=("two-rings",))
     watched.perform(Take(A, ("web",)), Take(B, ("db",)))
     watched.wait(1_000)
@@ -34,7 +34,7 @@ def test_an_address_in_use_in_two_rings_is_double_use_that_must_be_shown() -> No
     watched.settle()
 
 
-def test_what_passes_from_one_ring_to_another_is_a_violation() -> None:
+def test_grant_to_a_host_of_another_ring_violates_i3() -> None:
     watched = Watched(APART, allow=("two-rings",))
     host, other = watched.world.hosts[A], watched.world.hosts[B]
     ring = ring_of(host)
@@ -47,7 +47,7 @@ def test_what_passes_from_one_ring_to_another_is_a_violation() -> None:
         watched.wait(20_000)
 
 
-def test_rings_that_are_not_told_of_are_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ring_conflict_without_an_alarm_violates_i3(monkeypatch: pytest.MonkeyPatch) -> None:
     watched = Watched(APART, allow=("two-rings",))
     watched.wait(20_000)
     monkeypatch.setattr("core.ipam.ring_membership.RingMembership.alarm", lambda self: "")

@@ -13,7 +13,7 @@ def added() -> ExpectedNames:
     return book
 
 
-def test_a_name_is_relied_on_from_the_answer_to_the_removal_and_then_on_its_absence() -> None:
+def test_name_is_expected_present_or_absent_only_after_the_request_is_confirmed() -> None:
     book = added()
     assert book.promised(0) == ()
     assert not book.remove(0, "n1"), "nobody knows yet whether it is there"
@@ -26,7 +26,7 @@ def test_a_name_is_relied_on_from_the_answer_to_the_removal_and_then_on_its_abse
     assert not book.add(1, "n1", "c2", SAID), "a name is added once"
 
 
-def test_what_was_refused_or_not_answered_is_not_relied_on() -> None:
+def test_refused_or_unanswered_request_creates_no_expectation() -> None:
     refused, cut_off = added(), added()
     refused.answered(0, "n1", is_done=False)
     cut_off.crashed(0)
@@ -35,14 +35,14 @@ def test_what_was_refused_or_not_answered_is_not_relied_on() -> None:
         assert (book.promised(0), book.removed(0)) == ((), ())
 
 
-def test_a_crash_after_the_answer_takes_nothing_back() -> None:
+def test_confirmed_name_is_still_expected_after_a_crash() -> None:
     book = added()
     book.answered(0, "n1", is_done=True)
     book.crashed(0)
     assert book.promised(0) == SAID
 
 
-def test_names_go_with_their_container_and_with_their_host_s_memory() -> None:
+def test_name_is_no_longer_expected_after_container_exit_or_journal_loss() -> None:
     ended, forgotten = added(), added()
     for book in (ended, forgotten):
         book.answered(0, "n1", is_done=True)

@@ -67,7 +67,7 @@ def test_a_campaign_without_failures_is_clean() -> None:
     assert (log.steps, log.texts, log.ended) == ([0, 1, 2, 3], [], True)
 
 
-def test_what_fails_is_written_with_a_title_and_told_with_commands(tmp_path: Path) -> None:
+def test_failing_seed_is_saved_as_a_scenario_and_reported_with_commands_to_debug_it(tmp_path: Path) -> None:
     log = Log()
     campaign = explore(range(5), engine=Oracle(failing=[3]), folder=tmp_path, watcher=log)
     path = tmp_path / "i2-3.json"
@@ -79,7 +79,7 @@ def test_what_fails_is_written_with_a_title_and_told_with_commands(tmp_path: Pat
         assert f"    weave sim timeline {path} --html {tmp_path / 'i2-3.html'}" in text
 
 
-def test_of_very_many_failures_only_the_first_are_written(tmp_path: Path) -> None:
+def test_number_of_saved_and_printed_failures_is_capped(tmp_path: Path) -> None:
     log = Log()
     count = FAILURES_SHOWN_MAX + 5
     campaign = explore(range(count), engine=Oracle(failing=range(count)), folder=tmp_path, watcher=log)
@@ -88,7 +88,7 @@ def test_of_very_many_failures_only_the_first_are_written(tmp_path: Path) -> Non
     assert "and 5 more seeds failed" in str(campaign)
 
 
-def test_a_seed_whose_worker_died_is_told_and_not_written(tmp_path: Path) -> None:
+def test_seed_whose_worker_died_is_reported_as_lost_and_rerun_on_resume(tmp_path: Path) -> None:
     log = Log()
     path = tmp_path / "c.jsonl"
     ledger = Ledger(path, profile="all", is_resumed=False)
@@ -104,7 +104,7 @@ def test_a_seed_whose_worker_died_is_told_and_not_written(tmp_path: Path) -> Non
     assert again.asked == [1]
 
 
-def test_a_campaign_that_was_ended_goes_on_where_it_was(tmp_path: Path) -> None:
+def test_interrupted_campaign_resumes_with_the_remaining_seeds(tmp_path: Path) -> None:
     path = tmp_path / "c.jsonl"
     first = Ledger(path, profile="all", is_resumed=False)
     campaign = explore(range(10), engine=Oracle(failing=[2], interrupted_at=6), ledger=first)
@@ -123,7 +123,7 @@ def test_a_campaign_that_was_ended_goes_on_where_it_was(tmp_path: Path) -> None:
     assert log.texts == [], "what was told once is not told again"
 
 
-def test_seeds_beyond_the_asked_range_do_not_count(tmp_path: Path) -> None:
+def test_saved_results_outside_the_requested_seed_range_are_ignored(tmp_path: Path) -> None:
     path = tmp_path / "c.jsonl"
     ledger = Ledger(path, profile="all", is_resumed=False)
     explore(range(10), engine=Oracle(failing=[9]), ledger=ledger)
@@ -139,7 +139,7 @@ def results(campaign: Campaign, found: list[Result]) -> list[Result]:
 
 
 @pytest.mark.parametrize("jobs", [0, 2])
-def test_seeds_run_here_or_elsewhere_with_the_same_results(tmp_path: Path, jobs: int) -> None:
+def test_in_process_and_worker_runs_give_the_same_results(tmp_path: Path, jobs: int) -> None:
     ledger = Ledger(tmp_path / "c.jsonl", profile="all", is_resumed=False)
     campaign = explore(range(2), jobs=jobs, ledger=ledger)
     ledger.close()

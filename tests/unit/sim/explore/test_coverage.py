@@ -8,7 +8,7 @@ from sim.explore.coverage import FORBIDDEN_MARKS, SCRIPTED, Tally
 from tests.unit.sim.explore.results import bad, good
 
 
-def test_sums_are_over_seeds() -> None:
+def test_tally_sums_results_and_counts_marks_once_per_seed() -> None:
     tally = Tally()
     for result in (good(1), good(2), bad(3)):
         tally.add(result)
@@ -18,7 +18,7 @@ def test_sums_are_over_seeds() -> None:
     assert tally.speed == 600.0
 
 
-def test_what_never_happened_is_listed() -> None:
+def test_unreached_marks_and_unapplied_actions_are_listed() -> None:
     tally = Tally()
     tally.add(good(1))
     assert set(tally.unmarked) == MARKS - {"gossip.asked-again", *FORBIDDEN_MARKS}
@@ -28,12 +28,12 @@ def test_what_never_happened_is_listed() -> None:
     assert f"Actions: 1 of {len(ACTIONS) - len(SCRIPTED)} kinds applied\n  NEVER APPLIED: " in text
 
 
-def test_nothing_is_said_to_be_missing_when_nothing_is() -> None:
+def test_full_coverage_lists_nothing_as_missing() -> None:
     tally = Tally()
     tally.marks.update(MARKS)
     tally.actions.update(tuple(ACTIONS))
     assert "NEVER" not in "\n".join(tally.lines())
 
 
-def test_a_campaign_without_seeds_has_no_speed() -> None:
+def test_speed_of_an_empty_campaign_is_zero() -> None:
     assert Tally().speed == 0

@@ -43,11 +43,11 @@ def test_every_seed_is_run_once(jobs: int) -> None:
     assert engine.pids == (), "nobody is left"
 
 
-def test_no_seeds_need_no_workers() -> None:
+def test_no_worker_is_started_for_an_empty_seed_range() -> None:
     assert list(Workers(2, "all", ("/does/not/exist",)).run(())) == []
 
 
-def test_a_worker_that_is_killed_is_told_with_its_seed_and_the_others_go_on() -> None:
+def test_killed_worker_is_reported_with_its_seed_and_other_seeds_complete() -> None:
     body = "seed in (3, 9) and os.kill(os.getpid(), signal.SIGKILL)"
     results, lost = split(list(Workers(2, "all", fake(body)).run(range(10))))
     assert results == [0, 1, 2, 4, 5, 6, 7, 8]
@@ -55,21 +55,21 @@ def test_a_worker_that_is_killed_is_told_with_its_seed_and_the_others_go_on() ->
     assert {one.why for one in lost} == {"SIGKILL: killed, or out of memory"}
 
 
-def test_the_last_words_of_a_worker_are_told() -> None:
+def test_exit_status_and_stderr_of_a_failed_worker_are_reported() -> None:
     body = "if seed == 1: sys.exit('no more memory')"
     results, lost = split(list(Workers(1, "all", fake(body)).run(range(3))))
     assert results == [0, 2]
     assert lost == [Lost(1, "exit status 1: no more memory")]
 
 
-def test_workers_that_cannot_start_end_the_campaign() -> None:
+def test_workers_that_cannot_start_abort_the_campaign() -> None:
     engine = Workers(2, "all", (sys.executable, "-c", "raise SystemExit('no such module')"))
     with pytest.raises(EngineError, match=r"cannot start workers: .* exit status 1: no such module"):
         list(engine.run(range(1_000)))
     assert engine.pids == ()
 
 
-def test_whoever_stops_listening_leaves_no_process_behind() -> None:
+def test_closing_the_result_iterator_terminates_all_workers() -> None:
     engine = Workers(2, "all", fake("pass"))
     running = engine.run(range(1_000_000))
     next(running)
@@ -81,7 +81,7 @@ def test_whoever_stops_listening_leaves_no_process_behind() -> None:
             os.kill(pid, 0)
 
 
-def test_real_workers_find_what_is_found_here_and_survive_each_other() -> None:
+def test_killing_a_real_worker_loses_only_one_seed() -> None:
     engine, seeds = Workers(2, "all"), (3, 2, 8, 10, 4)
     running = engine.run(seeds)
     found = [next(running)]

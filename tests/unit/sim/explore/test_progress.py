@@ -38,7 +38,7 @@ def tally_of(count: int) -> Tally:
     return tally
 
 
-def test_a_log_gets_few_lines(clock: Watch) -> None:
+def test_progress_without_a_terminal_is_printed_as_occasional_lines(clock: Watch) -> None:
     stream, tally = StringIO(), Tally()
     progress = Progress(100, stream, clock)
     progress.begin(tally)
@@ -52,7 +52,7 @@ def test_a_log_gets_few_lines(clock: Watch) -> None:
     assert "\r" not in stream.getvalue()
 
 
-def test_a_terminal_has_a_bar_that_is_written_over(clock: Watch) -> None:
+def test_progress_bar_on_a_terminal_is_redrawn_in_place(clock: Watch) -> None:
     stream = Terminal()
     progress = Progress(4, stream, clock)
     progress.begin(Tally())
@@ -68,7 +68,7 @@ def test_a_terminal_has_a_bar_that_is_written_over(clock: Watch) -> None:
     assert stream.getvalue().endswith("\n")
 
 
-def test_a_line_says_how_fast_and_how_long(clock: Watch) -> None:
+def test_progress_line_shows_the_rate_and_the_remaining_time(clock: Watch) -> None:
     progress = Progress(1_000, StringIO(), clock)
     tally = Tally()
     progress.begin(tally)
@@ -80,7 +80,7 @@ def test_a_line_says_how_fast_and_how_long(clock: Watch) -> None:
     assert line == "51/1,000 seeds, 1 failed, 5.1 seeds/s, 600 virtual s per CPU s, 3 min left"
 
 
-def test_what_was_there_already_says_nothing_about_speed(clock: Watch) -> None:
+def test_resumed_results_do_not_count_towards_the_rate(clock: Watch) -> None:
     progress = Progress(1_000, StringIO(), clock)
     progress.begin(tally_of(900))
     assert "seeds/s" in progress.line(tally_of(900))
@@ -90,7 +90,7 @@ def test_what_was_there_already_says_nothing_about_speed(clock: Watch) -> None:
     assert "90 s left" in line
 
 
-def test_nothing_to_do_is_done(clock: Watch) -> None:
+def test_empty_campaign_shows_a_full_progress_bar(clock: Watch) -> None:
     stream = Terminal()
     progress = Progress(0, stream, clock)
     progress.begin(Tally())

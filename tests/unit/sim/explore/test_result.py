@@ -15,7 +15,7 @@ from tests.unit.sim.explore.results import GOOD, bad
 CRASH = 'crash: Traceback (most recent call last):\n  File "core/x.py", line 3, in f\n    g()\nKeyError: 7\n'
 
 
-def test_what_is_written_is_read() -> None:
+def test_result_round_trips_through_a_single_json_line() -> None:
     assert result_of(line_of(GOOD)) == GOOD
     assert "\n" not in line_of(bad(1, CRASH))
 
@@ -40,26 +40,26 @@ def spoil(**changes: Any) -> str:
         (spoil(colour="red"), "field 'colour': unknown"),
     ],
 )
-def test_what_is_wrong_is_named(line: str, message: str) -> None:
+def test_invalid_result_line_is_rejected_with_the_reason(line: str, message: str) -> None:
     with pytest.raises(ResultError, match=message):
         result_of(line)
 
 
-def test_a_violation_has_an_invariant_and_a_headline() -> None:
+def test_invariant_and_one_line_headline_are_extracted_from_a_violation() -> None:
     assert bad(1).invariant == "I2"
     assert bad(1, CRASH).invariant == "crash"
     assert bad(1, CRASH).headline == "crash: KeyError: 7"
     assert bad(1, "I8: a\n  b").headline == "I8: a b"
 
 
-def test_a_seed_is_found_out_here_and_its_scenario_is_kept_only_if_it_fails() -> None:
+def test_scenario_of_a_passing_seed_is_not_kept() -> None:
     finding = find(0, "all")
     assert finding.result.seed == 0
     assert finding.result.events
     assert finding.scenario == ""
 
 
-def test_the_scenario_of_a_seed_that_fails_is_kept() -> None:
+def test_scenario_of_a_failing_seed_is_kept() -> None:
     def broken(*_: object) -> Any:
         raise RuntimeError("planted")
 

@@ -27,22 +27,22 @@ def resumed(path: Path) -> Ledger:
     return ledger
 
 
-def test_what_was_done_is_there_again(path: Path) -> None:
+def test_resuming_loads_the_saved_results(path: Path) -> None:
     assert resumed(path).done == {1: good(1), 2: bad(2)}
 
 
-def test_a_file_is_gone_on_with_only_when_asked(path: Path) -> None:
+def test_existing_results_file_is_rejected_without_resume(path: Path) -> None:
     with pytest.raises(LedgerError, match=r"already exists: continue it with --resume"):
         Ledger(path, profile="all", is_resumed=False)
     assert resumed(path).done
 
 
-def test_nothing_is_there_yet_when_a_new_file_is_resumed(tmp_path: Path) -> None:
+def test_resuming_a_missing_file_starts_with_no_results(tmp_path: Path) -> None:
     assert resumed(tmp_path / "new.jsonl").done == {}
 
 
 @pytest.mark.parametrize("size", [1, 40, len(line_of(GOOD))])
-def test_half_a_line_at_the_end_is_cut_off(path: Path, size: int) -> None:
+def test_incomplete_last_line_is_truncated_on_resume(path: Path, size: int) -> None:
     whole = path.read_bytes()
     path.write_bytes(whole + line_of(good(3)).encode()[:size])
     ledger = Ledger(path, profile="all", is_resumed=True)
@@ -52,14 +52,14 @@ def test_half_a_line_at_the_end_is_cut_off(path: Path, size: int) -> None:
     assert path.read_bytes() == whole + line_of(good(3)).encode() + b"\n"
 
 
-def test_half_of_the_first_line_is_cut_off(path: Path) -> None:
+def test_incomplete_first_line_is_truncated_on_resume(path: Path) -> None:
     path.write_bytes(b'{"seed":')
     assert resumed(path).done == {}
     assert path.read_bytes() == b""
 
 
 @pytest.mark.parametrize("line", [b"", b"{}", b"\xff", b"nothing"])
-def test_a_damaged_line_is_named(path: Path, line: bytes) -> None:
+def test_corrupt_line_is_reported_with_its_line_number(path: Path, line: bytes) -> None:
     path.write_bytes(path.read_bytes() + line + b"\n" + line_of(good(3)).encode() + b"\n")
     with pytest.raises(LedgerError, match=r"campaign.jsonl, line 3: .*start a new file"):
         resumed(path)
@@ -72,12 +72,14 @@ def test_a_damaged_line_is_named(path: Path, line: bytes) -> None:
         ({"code": "0123456789ab"}, "line 1: field 'code': was '0123456789ab', is now '"),
     ],
 )
-def test_results_that_do_not_belong_together_are_kept_apart(path: Path, changes: dict[str, str], message: str) -> None:
+def test_results_of_another_profile_or_code_version_cannot_be_resumed(
+    path: Path, changes: dict[str, str], message: str
+) -> None:
     path.write_text(line_of(replace(GOOD, **changes)) + "\n")  # type: ignore[arg-type]  # both are texts
     with pytest.raises(LedgerError, match=message):
         resumed(path)
 
 
-def test_a_place_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_results_file_in_a_missing_directory_is_reported(tmp_path: Path) -> None:
     with pytest.raises(LedgerError, match=r"cannot write .*c.jsonl: No such file or directory"):
         Ledger(tmp_path / "nowhere" / "c.jsonl", profile="all", is_resumed=True)

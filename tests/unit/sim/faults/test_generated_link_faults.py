@@ -40,25 +40,25 @@ HIDDEN = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A, B), behind_nat=T
         ("half-open", Sever),
     ],
 )
-def test_a_kind_does_what_it_is_named_for(kind: str, action: type[Action]) -> None:
+def test_each_link_fault_generator_produces_only_its_own_action(kind: str, action: type[Action]) -> None:
     done = chosen(GENERATORS[kind])
     assert len(done) > 10
     assert {type(item) for item in done} == {action}
 
 
-def test_firewalls_block_any_transport_and_let_it_pass_again() -> None:
+def test_firewall_generator_blocks_every_transport_and_also_unblocks() -> None:
     done = chosen(GENERATORS["firewalls"])
     assert {type(item) for item in done} == {Block, Unblock}
     assert {item.transport for item in done if isinstance(item, Block)} == {"fastdp", "sleeve", "stream"}
 
 
-def test_nats_are_troubled_where_there_are_any() -> None:
+def test_nat_faults_are_generated_only_if_a_host_is_behind_a_nat() -> None:
     assert chosen(GENERATORS["nat"]) == []
     assert {type(item) for item in chosen(GENERATORS["nat"], HIDDEN)} == {ForgetIdle, RestartNat}
 
 
 @pytest.mark.parametrize("kind", ["noise", "slow-lines", "garbage", "black-holes"])
-def test_a_trouble_ends_by_itself(kind: str) -> None:
+def test_link_fault_generators_also_clear_their_faults(kind: str) -> None:
     ends = {
         "noise": lambda item: isinstance(item, Disturb) and not item.loss_percent + item.repeat_percent,
         "slow-lines": lambda item: isinstance(item, Throttle) and not item.bytes_per_s,
@@ -68,7 +68,7 @@ def test_a_trouble_ends_by_itself(kind: str) -> None:
     assert any(ends[kind](item) for item in chosen(GENERATORS[kind]))
 
 
-def test_every_direction_has_a_length_of_its_own() -> None:
+def test_each_link_direction_gets_a_different_initial_latency() -> None:
     watched = Watched(THREE)
     context = GeneratorContext(watched.simulation, Schedule(), random.Random(1))
     drawn = list(INITIAL_GENERATORS["distances"](context))

@@ -48,7 +48,9 @@ from tests.unit.sim.watched import THREE, Watched, chosen
         ("drift", (DriftClock,)),
     ],
 )
-def test_a_kind_does_what_it_is_named_for(kind: str, actions: tuple[type[Action], ...]) -> None:
+def test_each_machine_fault_generator_produces_only_its_own_actions(
+    kind: str, actions: tuple[type[Action], ...]
+) -> None:
     done = chosen(GENERATORS[kind])
     assert len(done) > 10
     assert {type(item) for item in done} <= set(actions)
@@ -60,35 +62,35 @@ def test_hosts_are_upgraded_and_downgraded() -> None:
     assert releases == {TODAY, NEXT}
 
 
-def test_a_slow_disk_is_fast_again() -> None:
+def test_slow_disk_generator_also_clears_the_fault() -> None:
     assert any(isinstance(item, SlowDisk) and not item.by_ms for item in chosen(GENERATORS["slow-disk"]))
 
 
-def test_pauses_are_shorter_and_longer_than_the_patience_of_others() -> None:
+def test_generated_pauses_are_both_shorter_and_longer_than_peer_timeouts() -> None:
     lengths = [item.for_ms for item in chosen(GENERATORS["pauses"]) if isinstance(item, Pause)]
     assert min(lengths) < 5_000
     assert max(lengths) > 30_000
 
 
-def test_clocks_jump_by_more_than_an_hour() -> None:
+def test_generated_clock_steps_exceed_an_hour_in_both_directions() -> None:
     steps = [item.by_ms for item in chosen(GENERATORS["clocks"]) if isinstance(item, StepClock)]
     assert min(steps) < -3_600_000
     assert max(steps) > 3_600_000
 
 
-def test_every_clock_has_a_speed_of_its_own() -> None:
+def test_each_host_gets_a_different_initial_clock_drift() -> None:
     watched = Watched(THREE)
     drawn = list(INITIAL_GENERATORS["drift"](GeneratorContext(watched.simulation, Schedule(), random.Random(1))))
     assert len({item.ppm for item in drawn if isinstance(item, DriftClock)}) == len(THREE)
 
 
-def test_there_are_copies_to_return_to() -> None:
+def test_rollback_generator_schedules_backups() -> None:
     watched, schedule = Watched(THREE), Schedule()
     assert list(INITIAL_GENERATORS["rollbacks"](GeneratorContext(watched.simulation, schedule, random.Random(1)))) == []
     assert any(isinstance(action, BackUp) for action in schedule.take())
 
 
-def test_a_disk_lies_until_the_power_goes() -> None:
+def test_lying_disk_generator_toggles_fake_fsync_and_cuts_the_power() -> None:
     done = chosen(lying_disks, allow=("lying-fsync",))
     assert {type(item) for item in done} >= {LieAboutSync, CutPower}
     assert {item.is_lying for item in done if isinstance(item, LieAboutSync)} == {True, False}

@@ -17,7 +17,7 @@ def context_of(watched: Watched, seed: int = 5) -> GeneratorContext:
     return GeneratorContext(watched.simulation, Schedule(), random.Random(seed))
 
 
-def test_a_giver_is_found_while_its_gift_is_on_its_way() -> None:
+def test_donor_is_found_only_while_its_grant_is_in_flight() -> None:
     watched = Watched(THREE, kernels=False, universe="10.32.0.0/25")
     assert find_donor(context_of(watched)) is None, "nobody has given anything"
     watched.perform(Take(A, NAMES))
@@ -30,7 +30,7 @@ def test_a_giver_is_found_while_its_gift_is_on_its_way() -> None:
     assert find_donor(context_of(watched)) is None, "it has been asserted"
 
 
-def test_a_giver_dies_with_its_gift_on_its_way() -> None:
+def test_removal_generator_cuts_the_power_of_a_donor_during_a_grant() -> None:
     watched = Watched(THREE, kernels=False, universe="10.32.0.0/25")
     context = context_of(watched, 1)
     done = list(removals(context))
@@ -42,7 +42,7 @@ def test_a_giver_dies_with_its_gift_on_its_way() -> None:
     assert next(action.host for action in done if isinstance(action, CutPower)) in (B, C)
 
 
-def test_a_removal_is_interrupted_only_while_it_is_under_way() -> None:
+def test_removal_is_interrupted_only_while_it_is_in_progress() -> None:
     kinds: dict[type[Action], None] = {}
     for seed in range(20):
         watched = Watched(THREE, kernels=False)

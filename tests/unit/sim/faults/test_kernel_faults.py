@@ -51,14 +51,14 @@ def is_well(watched: Watched, host: HostIndex) -> bool:
 
 
 @pytest.mark.parametrize("key", ["bridge weave", "vxlan vxlan-6784", "endpoint web ethwe", "up web ethwe"])
-def test_a_lost_link_is_news_and_back_soon(watched: Watched, key: str) -> None:
+def test_lost_link_triggers_a_notification_and_is_repaired_within_a_second(watched: Watched, key: str) -> None:
     assert watched.perform(LoseObject(A, key)) == [True]
     assert not is_well(watched, A)
     watched.wait(SOON_MS)
     assert is_well(watched, A)
 
 
-def test_what_there_is_no_news_of_is_found_by_the_sweep(watched: Watched) -> None:
+def test_lost_address_without_a_notification_is_repaired_by_the_periodic_sweep(watched: Watched) -> None:
     watched.perform(LoseObject(A, ADDRESS))
     watched.wait(SOON_MS)
     assert not has(watched, A, ADDRESS)
@@ -66,7 +66,7 @@ def test_what_there_is_no_news_of_is_found_by_the_sweep(watched: Watched) -> Non
     assert is_well(watched, A)
 
 
-def test_a_mute_kernel_loses_news_for_good(watched: Watched) -> None:
+def test_suppressed_netlink_notifications_delay_the_repair_until_the_sweep(watched: Watched) -> None:
     watched.perform(MuteKernel(A), LoseObject(A, "up web ethwe"), UnmuteKernel(A))
     watched.wait(SOON_MS)
     assert not is_well(watched, A)
@@ -74,7 +74,7 @@ def test_a_mute_kernel_loses_news_for_good(watched: Watched) -> None:
     assert is_well(watched, A)
 
 
-def test_an_interface_out_of_the_bridge_is_put_back_and_keeps_its_place(watched: Watched) -> None:
+def test_interface_removed_from_the_bridge_is_reattached_and_not_recreated(watched: Watched) -> None:
     kernel = watched.world.hosts[A].kernel
     (before,) = kernel.tables().plugs
     assert watched.perform(Unplug(A, "endpoint web ethwe"), Unplug(A, ADDRESS)) == [True, False]
@@ -83,7 +83,7 @@ def test_an_interface_out_of_the_bridge_is_put_back_and_keeps_its_place(watched:
     assert list(kernel.tables().plugs) == [before], "the same interface"
 
 
-def test_a_usurper_is_named_and_left_alone_until_it_goes(watched: Watched) -> None:
+def test_foreign_device_with_our_name_is_reported_and_left_alone_until_removed(watched: Watched) -> None:
     host = watched.world.hosts[A]
     assert watched.perform(Squat(A, "bridge weave"), Squat(A, "vxlan vxlan-6784")) == [True, False]
     watched.wait(SOON_MS)
@@ -96,7 +96,7 @@ def test_a_usurper_is_named_and_left_alone_until_it_goes(watched: Watched) -> No
     assert is_well(watched, A)
 
 
-def test_leftovers_stay_until_it_is_certain_that_nobody_needs_them(watched: Watched) -> None:
+def test_orphan_is_kept_during_a_partition_and_removed_after_it_heals(watched: Watched) -> None:
     number = watched.world.hosts[A].kernel.tables().number
     assert watched.perform(LeaveBehind(B, "old", number, False)) == [False], "the agent is there"
     watched.perform(Kill(B), Split((B,)))
@@ -111,7 +111,7 @@ def test_leftovers_stay_until_it_is_certain_that_nobody_needs_them(watched: Watc
 
 
 @pytest.mark.parametrize("kind", FAULTS)
-def test_containers_get_attached_through_every_kind_of_trouble(watched: Watched, kind: str) -> None:
+def test_containers_are_attached_despite_transient_kernel_faults(watched: Watched, kind: str) -> None:
     watched.perform(KernelTrouble(A, 40, kind))
     for index in range(5):
         watched.perform(Attach(A, f"c{index}"))
@@ -120,11 +120,11 @@ def test_containers_get_attached_through_every_kind_of_trouble(watched: Watched,
     assert len(pairs) == 6 or kind == "refused"
 
 
-def test_trouble_of_no_kind_does_not_take_place(watched: Watched) -> None:
+def test_unknown_kind_of_kernel_fault_is_skipped(watched: Watched) -> None:
     assert watched.perform(KernelTrouble(A, 40, "bad luck")) == [False]
 
 
-def test_all_trouble_ends() -> None:
+def test_all_kernel_faults_are_cleared_when_the_fault_phase_ends() -> None:
     watched = Watched(TWO)
     trouble: list[Action] = [KernelTrouble(A, 95, kind) for kind in FAULTS]
     watched.perform(*trouble, MuteKernel(A), Squat(B, "bridge weave"), Attach(A, "web"))
@@ -133,6 +133,6 @@ def test_all_trouble_ends() -> None:
     assert not watched.world.hosts[A].netlink.is_mute
 
 
-def test_nothing_is_left_behind_where_there_is_no_kernel() -> None:
+def test_orphan_fault_is_skipped_without_simulated_kernels() -> None:
     watched = Watched(kernels=False)
     assert watched.perform(Kill(B), LeaveBehind(B, "old", 7, False)) == [True, False]

@@ -39,7 +39,7 @@ def arrivals(watched: Watched, host: HostIndex) -> list[int]:
     ]
 
 
-def test_a_long_way_takes_long() -> None:
+def test_link_latency_delays_replication() -> None:
     watched = Watched()
     watched.perform(Delay(A, B, 400_000, 0, 0), Attach(A, "web"))
     watched.forget()
@@ -47,7 +47,7 @@ def test_a_long_way_takes_long() -> None:
     assert arrivals(watched, B)[0] >= 1_000 + 2 * 400, "announced, needed and sent"
 
 
-def test_a_slow_line_delays_what_is_large() -> None:
+def test_bandwidth_limit_delays_large_updates_without_closing_the_connection() -> None:
     watched = Watched()
     watched.perform(Throttle(A, B, 1_000, 60_000))
     watched.forget()
@@ -57,7 +57,7 @@ def test_a_slow_line_delays_what_is_large() -> None:
     assert not watched.events(B, LinkDown)
 
 
-def test_a_clog_holds_everything_and_nobody_hangs_up() -> None:
+def test_stalled_link_holds_all_messages_without_closing_the_connection() -> None:
     watched = Watched()
     watched.perform(Clog(A, B, 20_000), Attach(A, "web"))
     watched.forget()
@@ -69,7 +69,7 @@ def test_a_clog_holds_everything_and_nobody_hangs_up() -> None:
     assert watched.are_equal()
 
 
-def test_garbage_makes_an_agent_hang_up_and_call_again() -> None:
+def test_corrupted_data_makes_the_agent_disconnect_and_reconnect() -> None:
     watched = Watched()
     watched.perform(Corrupt(A, B, 95), Attach(A, "web"))
     watched.forget()
@@ -81,7 +81,7 @@ def test_garbage_makes_an_agent_hang_up_and_call_again() -> None:
     assert watched.are_equal()
 
 
-def test_a_black_hole_takes_what_is_large_and_so_the_connection() -> None:
+def test_mtu_black_hole_times_out_the_connection_on_a_large_message() -> None:
     watched = Watched()
     watched.perform(BlackHole(A, B, 100))
     watched.forget()
@@ -95,7 +95,7 @@ def test_a_black_hole_takes_what_is_large_and_so_the_connection() -> None:
     assert watched.are_equal()
 
 
-def test_a_severed_connection_is_found_out_by_the_other_when_it_speaks() -> None:
+def test_severed_connection_is_half_open_until_the_hosts_reconnect() -> None:
     watched = Watched()
     watched.perform(Cut(B, A))
     watched.wait(100)
@@ -109,7 +109,7 @@ def test_a_severed_connection_is_found_out_by_the_other_when_it_speaks() -> None
     assert watched.links(A) == watched.links(B) == 1
 
 
-def test_a_reset_ends_a_connection_for_both() -> None:
+def test_tcp_reset_closes_both_ends_and_the_hosts_reconnect() -> None:
     watched = Watched()
     watched.perform(Reset(A, B))
     assert watched.links(A) == watched.links(B) == 0
@@ -117,7 +117,7 @@ def test_a_reset_ends_a_connection_for_both() -> None:
     assert watched.links(A) == watched.links(B) == 1
 
 
-def test_nobody_gets_through_to_a_host_behind_a_nat_which_calls_itself() -> None:
+def test_host_behind_a_nat_connects_outbound_but_cannot_be_dialled() -> None:
     watched = Watched((HostSpec("a", (B,)), HIDDEN[1]))
     watched.wait(10_000)
     assert "connection timed out" in [event.reason for event in watched.events(A, DialFailed)]
@@ -125,7 +125,7 @@ def test_nobody_gets_through_to_a_host_behind_a_nat_which_calls_itself() -> None
     assert watched.links(A) == watched.links(B) == 1
 
 
-def test_heartbeats_keep_a_mapping_that_is_forgotten_after_15_seconds() -> None:
+def test_heartbeats_keep_a_nat_mapping_with_a_15_second_timeout_alive() -> None:
     watched = Watched(HIDDEN)
     watched.perform(ForgetIdle(B, 15_000))
     watched.forget()
@@ -133,7 +133,7 @@ def test_heartbeats_keep_a_mapping_that_is_forgotten_after_15_seconds() -> None:
     assert watched.events(B, LinkDown) == watched.events(A, LinkDown) == []
 
 
-def test_a_mapping_that_is_forgotten_between_heartbeats_costs_the_connection_which_is_made_anew() -> None:
+def test_nat_timeout_shorter_than_the_heartbeat_interval_causes_reconnects() -> None:
     watched = Watched(HIDDEN)
     watched.perform(ForgetIdle(B, 3_000))
     watched.forget()
@@ -143,7 +143,7 @@ def test_a_mapping_that_is_forgotten_between_heartbeats_costs_the_connection_whi
     watched.settle()
 
 
-def test_a_nat_that_restarts_costs_the_connection() -> None:
+def test_nat_restart_causes_a_reconnect() -> None:
     watched = Watched(HIDDEN)
     watched.perform(RestartNat(B))
     watched.forget()
@@ -152,7 +152,7 @@ def test_a_nat_that_restarts_costs_the_connection() -> None:
     assert watched.links(A) == watched.links(B) == 1
 
 
-def test_all_trouble_together_ends() -> None:
+def test_hosts_converge_after_all_link_faults_at_once() -> None:
     watched = Watched(THREE)
     for source, target in ((A, B), (B, C), (C, A)):
         watched.perform(
@@ -190,12 +190,12 @@ def test_all_trouble_together_ends() -> None:
         RestartNat(A),
     ],
 )
-def test_what_makes_no_sense_does_not_take_place(action: Action) -> None:
+def test_invalid_or_inapplicable_link_fault_is_skipped(action: Action) -> None:
     watched = Watched((*HIDDEN, HostSpec("c", (B,))), walls=((A, C), (C, A)))
     assert watched.perform(action) == [False]
 
 
-def test_chances_leave_a_way_through_and_clogs_end_before_tcp_does() -> None:
+def test_fault_probabilities_stay_below_100_percent_and_link_stalls_are_capped() -> None:
     watched = Watched()
     watched.perform(Disturb(A, B, 100, 100, 100), Corrupt(A, B, 1_000), Delay(A, B, 10, 10, 100))
     path = watched.world.network._link(A, B).path

@@ -48,7 +48,7 @@ def answers(watched: Watched, host: HostIndex) -> list[tuple[int, str]]:
     ]
 
 
-def test_a_paused_agent_learns_of_everything_at_once_and_in_order() -> None:
+def test_paused_agent_receives_its_queued_messages_and_timers_when_it_resumes() -> None:
     watched = Watched()
     watched.perform(Pause(B, 20_000), Attach(A, "web"), Take(B, ("x",)))
     watched.forget()
@@ -63,7 +63,7 @@ def test_a_paused_agent_learns_of_everything_at_once_and_in_order() -> None:
     assert not watched.events(A, LinkDown)
 
 
-def test_an_agent_that_is_paused_for_too_long_is_given_up_and_comes_back() -> None:
+def test_long_pause_times_out_the_session_and_the_agent_reconnects() -> None:
     watched = Watched()
     watched.perform(Pause(B, 50_000))
     watched.forget()
@@ -73,7 +73,7 @@ def test_an_agent_that_is_paused_for_too_long_is_given_up_and_comes_back() -> No
     assert watched.links(A) == watched.links(B) == 1
 
 
-def test_a_paused_agent_can_be_killed_and_what_it_missed_stays_missed() -> None:
+def test_killing_a_paused_agent_discards_its_queued_requests() -> None:
     watched = Watched()
     watched.perform(Pause(B, 5_000), Take(B, ("x",)))
     watched.wait(1_000)
@@ -84,7 +84,7 @@ def test_a_paused_agent_can_be_killed_and_what_it_missed_stays_missed() -> None:
     assert watched.events(B, TimerFired)
 
 
-def test_pauses_add_up_to_the_longest() -> None:
+def test_overlapping_pauses_end_when_the_longest_one_does() -> None:
     watched = Watched()
     watched.perform(Pause(B, 3_000), Pause(B, 1_000), Take(B, ("x",)))
     watched.forget()
@@ -94,7 +94,7 @@ def test_pauses_add_up_to_the_longest() -> None:
     assert any(index == B for _, index, _, _ in watched.told)
 
 
-def test_a_slow_disk_delays_answers_and_nothing_else() -> None:
+def test_slow_disk_delays_and_batches_responses_without_closing_connections() -> None:
     watched = Watched()
     watched.perform(SlowDisk(A, 4_000))
     watched.forget()
@@ -107,7 +107,7 @@ def test_a_slow_disk_delays_answers_and_nothing_else() -> None:
     assert not watched.events(A, LinkDown)
 
 
-def test_a_read_only_disk_refuses_commits_and_starts() -> None:
+def test_read_only_disk_fails_commits_and_prevents_agent_startup() -> None:
     watched = Watched()
     watched.perform(MountReadOnly(A), Take(A, ("x",)))
     watched.wait(1_000)
@@ -117,11 +117,11 @@ def test_a_read_only_disk_refuses_commits_and_starts() -> None:
     watched.settle()
 
 
-def test_a_disk_may_lie_only_where_that_is_allowed() -> None:
+def test_lying_fsync_fault_is_skipped_unless_the_scenario_allows_it() -> None:
     assert Watched().perform(LieAboutSync(A, True)) == [False]
 
 
-def test_a_host_whose_disk_has_lied_learns_from_others_that_it_has_forgotten() -> None:
+def test_host_that_lost_writes_to_a_lying_fsync_converges_with_its_peers() -> None:
     lost = 0
     for seed in range(8):
         watched = Watched(THREE, seed=str(seed), allow=("lying-fsync",))
@@ -141,7 +141,7 @@ def test_a_host_whose_disk_has_lied_learns_from_others_that_it_has_forgotten() -
     assert lost > 4
 
 
-def test_a_doomed_agent_carries_out_so_many_effects_of_its_event_and_no_more() -> None:
+def test_scheduled_crash_occurs_after_the_given_number_of_events_and_effects() -> None:
     watched = Watched()
     watched.perform(Doom(A, 1, False, 2))
     watched.forget()
@@ -151,14 +151,14 @@ def test_a_doomed_agent_carries_out_so_many_effects_of_its_event_and_no_more() -
     assert watched.world.hosts[A].replica is None
 
 
-def test_a_host_that_is_down_may_be_doomed_and_crashes_as_it_starts() -> None:
+def test_crash_scheduled_for_a_stopped_host_occurs_during_its_startup() -> None:
     watched = Watched()
     watched.perform(Kill(A), Doom(A, 0, True), Start(A))
     assert watched.world.hosts[A].replica is None
     assert watched.world.hosts[A].is_powered_off
 
 
-def test_timers_follow_a_clock_whose_speed_changes() -> None:
+def test_timer_frequency_follows_the_clock_drift() -> None:
     watched = Watched()
     watched.perform(DriftClock(A, 50_000), DriftClock(B, -50_000))
     watched.forget()
@@ -203,7 +203,7 @@ def events_of(steps: tuple[Step, ...]) -> list[str]:
     return [FINGERPRINT.sub("…", line) for line in lines if " stage " not in line]
 
 
-def test_the_wall_clock_decides_nothing() -> None:
+def test_wall_clock_steps_do_not_affect_events_or_effects() -> None:
     story = (
         Step(2_000, Attach(A, "web")),
         Step(5_000, Kill(B)),
@@ -239,19 +239,19 @@ def test_the_wall_clock_decides_nothing() -> None:
         Clone(B, A),
     ],
 )
-def test_what_makes_no_sense_does_not_take_place(action: Action) -> None:
+def test_invalid_or_inapplicable_machine_fault_is_skipped(action: Action) -> None:
     watched = Watched()
     watched.perform(Attach(A, "web"))
     assert watched.perform(action) == [False]
 
 
-def test_nothing_that_is_down_can_be_paused_and_no_pause_is_for_ever() -> None:
+def test_stopped_agent_cannot_be_paused_and_pause_length_is_capped() -> None:
     watched = Watched()
     assert watched.perform(Kill(A), Pause(A, 1_000), Pause(B, 10 * PAUSE_MAX_MS)) == [True, False, True]
     assert watched.world.hosts[B].paused_until_us == watched.world.now_us + PAUSE_MAX_MS * 1_000
 
 
-def test_all_trouble_ends() -> None:
+def test_all_machine_faults_are_cleared_when_the_fault_phase_ends() -> None:
     watched = Watched(THREE)
     for host in (A, B):
         watched.perform(SlowDisk(host, 4_000), DriftClock(host, 50_000), Doom(host, 2, True, 50), MountReadOnly(host))
@@ -262,7 +262,7 @@ def test_all_trouble_ends() -> None:
     assert watched.now_ms - begin_ms < 50_000, "no pause outlives the trouble"
 
 
-def test_a_copy_has_the_disk_and_the_name_of_another_and_its_own_place() -> None:
+def test_cloned_host_has_the_peer_name_and_a_copy_of_the_disk_of_the_original() -> None:
     watched = Watched((*THREE[:2], replace(THREE[2], starts=False)), core=(A, B))
     assert watched.perform(Clone(B, C), Clone(C, A), Clone(C, A)) == [False, True, False]
     one, copy = watched.world.hosts[A], watched.world.hosts[C]

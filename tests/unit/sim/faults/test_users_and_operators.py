@@ -28,7 +28,7 @@ from tests.unit.sim.watched import THREE, A, B, C, Watched
 OTHER = "10.9.0.0/24"
 
 
-def test_a_host_is_launched_with_another_range() -> None:
+def test_relaunch_changes_the_ip_range_and_can_restore_it() -> None:
     watched = Watched(allow=("two-rings",))
     host = watched.world.hosts[B]
     assert watched.perform(Relaunch(B, OTHER)) == [True]
@@ -38,7 +38,7 @@ def test_a_host_is_launched_with_another_range() -> None:
     assert host.config == watched.run.scenario.configs()[B]
 
 
-def test_a_host_is_launched_with_other_names() -> None:
+def test_relaunch_changes_the_seed_peers_of_the_ring() -> None:
     watched = Watched(allow=("two-rings",))
     host = watched.world.hosts[B]
     watched.perform(Kill(B), Relaunch(B, ring="seed", among=(B,)))
@@ -46,12 +46,12 @@ def test_a_host_is_launched_with_other_names() -> None:
     assert host.config.seed.names == (host.config.peer,)
 
 
-def test_other_settings_go_beyond_the_promises() -> None:
+def test_relaunch_with_another_range_is_skipped_unless_two_rings_are_allowed() -> None:
     watched = Watched()
     assert watched.perform(Relaunch(B, OTHER), Relaunch(B)) == [False, True]
 
 
-def test_a_container_ends_while_no_agent_looks() -> None:
+def test_container_exit_while_the_agent_is_down_is_reported_at_startup() -> None:
     watched = Watched()
     watched.perform(Attach(A, "web"))
     watched.wait(1_000)
@@ -61,7 +61,7 @@ def test_a_container_ends_while_no_agent_looks() -> None:
     assert [event.container for event in watched.events(A, ContainerGone)] == ["web"]
 
 
-def test_a_host_is_exposed_survives_a_loss_of_power_and_is_hidden() -> None:
+def test_exposed_address_is_restored_after_a_power_failure_and_removed_by_hide() -> None:
     watched = Watched()
     host = watched.world.hosts[A]
     assert watched.perform(Hide(A), Expose(A, "192.168.7.1/24", masquerade=False), Expose(A)) == [False, True, False]
@@ -78,7 +78,7 @@ def test_a_host_is_exposed_survives_a_loss_of_power_and_is_hidden() -> None:
     assert host.kernel.exposed() == ()
 
 
-def test_a_container_ends_before_it_is_attached() -> None:
+def test_container_exit_fails_its_pending_attach_request() -> None:
     watched = Watched()
     watched.perform(Attach(A, "web"))
     assert watched.perform(EndContainer(A, "web")) == [True]
@@ -87,7 +87,7 @@ def test_a_container_ends_before_it_is_attached() -> None:
     assert watched.perform(Attach(A, "web")) == [True], "the name is free"
 
 
-def test_operators_call_hosts_by_their_nicknames() -> None:
+def test_simulated_rmpeer_identifies_hosts_by_nickname() -> None:
     watched = Watched(THREE)
     watched.perform(CutPower(C))
     watched.wait(60_000)
@@ -96,7 +96,7 @@ def test_operators_call_hosts_by_their_nicknames() -> None:
     assert commands == [RemoveCommand(("c",), False)]
 
 
-def test_containers_that_outlive_a_reset_do_not_come_back_with_what_others_have_by_then() -> None:
+def test_containers_that_outlive_a_reset_lose_their_attachments_and_leases() -> None:
     watched = Watched()
     watched.perform(Attach(B, "db"), Take(B, ("name",)))
     watched.wait(3_000)
@@ -113,7 +113,7 @@ def test_containers_that_outlive_a_reset_do_not_come_back_with_what_others_have_
     assert host.replica.allocator.held("name") == ()  # type: ignore[union-attr]
 
 
-def test_an_address_of_somebody_else_is_claimed_and_refused_and_who_wanted_it_goes_away() -> None:
+def test_claim_of_an_address_in_use_is_refused_and_its_user_is_dropped() -> None:
     watched = Watched()
     assert watched.perform(Take(A, ("c1",)))
     watched.wait(1_000)
@@ -124,7 +124,7 @@ def test_an_address_of_somebody_else_is_claimed_and_refused_and_who_wanted_it_go
     assert "c2" not in watched.simulation.expected.users[B]
 
 
-def test_a_free_address_is_claimed_and_relied_on_wherever_it_was() -> None:
+def test_claimed_address_is_tracked_and_a_second_allocation_violates_i2() -> None:
     watched = Watched()
     assert watched.perform(ClaimAddress(B, "c1", "10.32.0.9")) == [True]
     watched.wait(2_000)
@@ -142,5 +142,5 @@ def give(watched: Watched, address: str) -> None:
 
 
 @pytest.mark.parametrize("address", ["10.33.0.1", "nonsense", ""])
-def test_what_is_no_address_of_the_range_is_not_claimed(address: str) -> None:
+def test_claim_of_an_invalid_or_out_of_range_address_is_skipped(address: str) -> None:
     assert Watched().perform(ClaimAddress(B, "c1", address)) == [False]

@@ -126,7 +126,7 @@ def said(change: Change) -> str:
         (Change(f"new/{BIRCH}", "new.9", b"\xc0"), "ash writes new/birch (new.9, which this version cannot read)"),
     ],
 )
-def test_a_fact_is_a_sentence(change: Change, words: str) -> None:
+def test_facts_are_described_in_readable_sentences(change: Change, words: str) -> None:
     assert said(change) == words
 
 
@@ -137,12 +137,12 @@ def body_of(kind: type[Any]) -> Any:
 
 
 @pytest.mark.parametrize("kind", types.KINDS.values())
-def test_every_kind_of_fact_is_a_sentence_about_its_host(kind: type[Any]) -> None:
+def test_description_of_every_fact_type_starts_with_its_host(kind: type[Any]) -> None:
     assert said(types.put("some/key/else", body_of(kind))).startswith("ash ")
     assert said(types.gone("some/key/else", kind)) == "ash deletes some/key/else"
 
 
-def test_messages_are_their_facts() -> None:
+def test_messages_are_described_by_the_facts_or_requests_that_they_carry() -> None:
     change = types.put("id/self", types.ShortIdRecord(17))
     facts = (Fact(1, change.key, change.kind, change.body),)
     assert DESCRIBER.facts_of(Deltas((Delta(ME, 0, StreamHead(1, 0, 0), facts),))) == ("ash has short id 17",)
@@ -166,11 +166,11 @@ def test_messages_are_their_facts() -> None:
         (Prime(), "prime"),
     ],
 )
-def test_a_command_is_what_was_typed(command: Any, words: str) -> None:
+def test_commands_are_described_in_terms_of_the_cli(command: Any, words: str) -> None:
     assert DESCRIBER.question(CommandReceived(RequestId(1), command)) == words
 
 
-def test_an_answer_tells_what_came_of_a_request() -> None:
+def test_response_is_described_with_its_request_and_outcome() -> None:
     question = AttachRequested(RequestId(1), "web", "ethwe", "/n", (), True)
     for reply, words in (
         (Ok("10.32.0.1/24"), "attach web: 10.32.0.1/24"),
@@ -181,7 +181,7 @@ def test_an_answer_tells_what_came_of_a_request() -> None:
         assert DESCRIBER.answer(Asked(0, 0, question, 1, reply)) == words
 
 
-def test_an_operation_is_its_key_and_what_went_wrong() -> None:
+def test_kernel_operation_is_described_by_verb_key_and_error() -> None:
     hop = NextHop(ShortId(5), ShortId(5), "10.0.0.2", 6784)
     assert [DESCRIBER.op(Op(verb, hop)) for verb in Verb] == ["+ hop 5", "~ hop 5", "− hop 5"]
     assert DESCRIBER.op_result(Done()) == ""
@@ -189,7 +189,7 @@ def test_an_operation_is_its_key_and_what_went_wrong() -> None:
     assert DESCRIBER.op_result(Refused("no", "help")) == "refused: no"
 
 
-def test_no_peer_name_shows_in_a_whole_run() -> None:
+def test_descriptions_of_a_whole_run_contain_no_raw_peer_names() -> None:
     for story in (parted(), stormy()):
         words = Describer(story.report.scenario)
         texts = [words.fact(item.origin, fact) for item in story.all(Wrote) for fact in item.facts]

@@ -31,23 +31,23 @@ def sizes(found: list[MessageGroup]) -> list[int]:
     return [len(flight.messages) for flight in found]
 
 
-def test_a_few_messages_are_shown_one_by_one_and_a_burst_as_one() -> None:
+def test_few_messages_are_shown_individually_and_a_burst_as_one_group() -> None:
     assert sizes(flights(sent(at * MS) for at in range(FEW))) == [1] * FEW
     assert sizes(flights(sent(at * MS) for at in range(FEW + 1))) == [FEW + 1]
 
 
-def test_a_burst_ends_with_a_silence() -> None:
+def test_idle_gap_ends_a_message_burst() -> None:
     times = [*range(0, 6 * MS, MS), *range(5 * MS + BURST_US + 1, 11 * MS + BURST_US + 1, MS)]
     assert sizes(flights(map(sent, times))) == [6, 6]
 
 
 @pytest.mark.parametrize("other", [{"target": 2}, {"fate": DeliveryStatus.LOST}, {"cut": True}])
-def test_only_what_shares_way_and_fate_is_folded(other: dict[str, object]) -> None:
+def test_only_messages_with_the_same_path_and_outcome_are_grouped(other: dict[str, object]) -> None:
     mixed = [sent(at * MS, **(other if at % 2 else {})) for at in range(10)]  # type: ignore[arg-type]
     assert sizes(flights(mixed)) == [1] * 10
 
 
-def test_chatter_is_left_out_but_where_it_tells_something() -> None:
+def test_routine_messages_are_omitted_unless_blocked_in_flight_or_requested() -> None:
     assert not has_news(CHATTER)
     assert not has_news(Deltas((Delta(Origin("a", 1), 0, StreamHead(0, 0, 0), ()),)))
     assert flights([sent(0, CHATTER), sent(MS, CHATTER, fate=DeliveryStatus.LOST)]) == []
@@ -57,13 +57,13 @@ def test_chatter_is_left_out_but_where_it_tells_something() -> None:
     assert sizes(flights([last])) == [1], "what was said in the last moment may be what went wrong"
 
 
-def test_messages_that_wait_at_a_cut_are_folded_over_a_longer_time() -> None:
+def test_messages_held_by_a_link_failure_are_grouped_over_a_longer_window() -> None:
     waiting = [sent(at * WAITING_US, cut=True) for at in range(6)]
     assert sizes(flights(waiting)) == [6]
     assert flights(waiting)[0].has_waited
 
 
-def test_flights_are_in_order_and_hold_all_news_of_a_run() -> None:
+def test_message_groups_are_ordered_and_include_every_message_with_new_facts() -> None:
     story = parted()
     found = flights(story.all(Sent))
     assert [flight.first.at_us for flight in found] == sorted(flight.first.at_us for flight in found)
@@ -75,7 +75,7 @@ def operated(at_us: int, host: int = 0, verb: Verb = Verb.CREATE, result: OpResu
     return Operated(at_us, host, Op(verb, Bridge("weave", "aa", 1)), result or Done())
 
 
-def test_operations_of_one_plan_are_a_batch() -> None:
+def test_kernel_operations_are_batched_by_host_and_time() -> None:
     found = batches([operated(0), operated(1, 1), operated(BATCH_US), operated(2 * BATCH_US + 1)])
     assert [(batch.host, batch.begin_us, batch.end_us) for batch in found] == [
         (0, 0, BATCH_US),
@@ -84,7 +84,7 @@ def test_operations_of_one_plan_are_a_batch() -> None:
     ]
 
 
-def test_a_batch_counts_what_worked_and_tells_what_did_not() -> None:
+def test_batch_counts_successful_operations_and_lists_failed_ones() -> None:
     failed = operated(3, result=RetryLater(1, "busy"))
     [batch] = batches([operated(0), operated(1), operated(2, verb=Verb.REMOVE), failed])
     assert batch.tally == "+2 −1"

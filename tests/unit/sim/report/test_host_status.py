@@ -17,7 +17,7 @@ def lines_at(until_ms: int, *steps: Step) -> list[str]:
     return list(summary(run.world))
 
 
-def test_every_host_says_how_it_stands() -> None:
+def test_summary_shows_state_digest_links_and_addresses_of_each_host() -> None:
     lines = lines_at(20_000, Step(5_000, Take(A, ("c1",))), Step(5_000, Attach(B, "c2")))
     text = "\n".join(lines)
     assert text.count("up, process 1") == 3
@@ -28,7 +28,7 @@ def test_every_host_says_how_it_stands() -> None:
     assert "allocated here: c1 10.32.0.1/24" in text
 
 
-def test_trouble_is_told() -> None:
+def test_summary_shows_outages_full_disks_and_alarms() -> None:
     text = "\n".join(
         lines_at(
             120_000,
@@ -45,14 +45,14 @@ def test_trouble_is_told() -> None:
     assert "ALARM: cannot write to the journal" in text
 
 
-def test_long_lists_are_cut() -> None:
+def test_long_lists_are_truncated_with_a_count_of_the_rest() -> None:
     idents = tuple(f"c{index:02}" for index in range(SHOWN_MAX + 3))
     text = "\n".join(lines_at(20_000, Step(5_000, Take(A, idents))))
     assert f"c{SHOWN_MAX - 1:02} " in text
     assert ", and 3 more" in text
 
 
-def test_who_waits_says_for_what() -> None:
+def test_summary_shows_pending_requests_and_what_blocks_them() -> None:
     idents = tuple(f"c{index}" for index in range(70))
     text = "\n".join(lines_at(60_000, Step(10_000, Split((C,))), Step(50_000, Take(C, idents))))
     assert "waiting: c" in text

@@ -27,12 +27,12 @@ def story_of(*steps: Step) -> RunLog:
     return tell(Scenario("5", HOSTS, "10.32.0.0/24", "seed", 6_000, steps))
 
 
-def test_looking_on_changes_nothing() -> None:
+def test_recording_a_run_does_not_change_its_result() -> None:
     for seed in (4, 17, 26):
         assert tell(draw(seed), profile="all").report == run_seed(seed)
 
 
-def test_happenings_come_in_order_with_their_hosts() -> None:
+def test_log_entries_are_in_time_order_and_identify_their_hosts() -> None:
     story = story_of(Step(500, Attach(A, "web")), Step(1_000, Detach(A, "web")))
     times = [happening.at_us for happening in story.entries]
     assert times == sorted(times)
@@ -46,7 +46,7 @@ def test_happenings_come_in_order_with_their_hosts() -> None:
     assert not story.left_out
 
 
-def test_a_request_is_remembered_with_its_answer_and_what_it_changed() -> None:
+def test_request_is_logged_with_its_response_writes_and_kernel_operations() -> None:
     story = story_of(Step(500, Attach(A, "web")))
     [asked] = [item for item in story.entries if isinstance(item, Asked) and item.at_us == 500_000]
     assert asked.reply is not None
@@ -59,7 +59,7 @@ def test_a_request_is_remembered_with_its_answer_and_what_it_changed() -> None:
     assert {fact.key.split("/")[0] for fact in wrote.facts} == {"att", "dns", "ip"}
 
 
-def test_what_is_sent_into_a_cut_waits_for_the_heal() -> None:
+def test_messages_sent_during_a_partition_arrive_after_it_heals() -> None:
     story = story_of(Step(1_000, Split((B,))), Step(1_500, Attach(A, "web")), Step(3_000, Heal()))
     cuts = [item for item in story.entries if isinstance(item, PathsCut)]
     assert cuts == [PathsCut(1_000_000, ((0, 1), (1, 0))), PathsCut(3_000_000, ())]
@@ -70,12 +70,12 @@ def test_what_is_sent_into_a_cut_waits_for_the_heal() -> None:
         assert item.at_us < 3_000_000 < item.done_us
 
 
-def test_a_cut_that_nobody_heals_ends_with_the_trouble() -> None:
+def test_unhealed_partition_ends_with_the_fault_phase() -> None:
     cuts = [item for item in story_of(Step(1_000, Split((B,)))).entries if isinstance(item, PathsCut)]
     assert cuts[-1] == PathsCut(6_000_000, ())
 
 
-def test_what_a_dead_host_had_begun_is_lost() -> None:
+def test_power_failure_loses_pending_writes_and_responses() -> None:
     story = story_of(
         Step(500, Attach(A, "web")), Step(WRITTEN_MS, CutPower(A)), Step(1_000, Kill(B)), Step(2_000, Start(A))
     )
@@ -90,14 +90,14 @@ def test_what_a_dead_host_had_begun_is_lost() -> None:
     assert asked.reply is None
 
 
-def test_effects_after_a_crash_are_not_told() -> None:
+def test_effects_after_a_crash_point_are_not_logged() -> None:
     whole = story_of(Step(500, Attach(A, "web")))
     cut_short = story_of(Step(499, Doom(A, 0, False)), Step(500, Attach(A, "web")))
     assert any(isinstance(item, Wrote) and item.at_us == WRITTEN_MS * 1000 for item in whole.entries)
     assert not any(isinstance(item, Wrote) and item.at_us == WRITTEN_MS * 1000 for item in cut_short.entries)
 
 
-def test_messages_find_their_arrival_in_all_trouble() -> None:
+def test_messages_under_mixed_faults_are_logged_as_arrived_or_lost() -> None:
     story = stormy()
     sent = [item for item in story.entries if isinstance(item, Sent)]
     assert all(item.at_us <= item.done_us for item in sent)
@@ -105,7 +105,7 @@ def test_messages_find_their_arrival_in_all_trouble() -> None:
     assert {DeliveryStatus.ARRIVED, DeliveryStatus.LOST} <= fates
 
 
-def test_the_oldest_of_too_many_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_over_its_limit_drops_old_entries_but_keeps_actions(monkeypatch: pytest.MonkeyPatch) -> None:
     scenario = Scenario("5", HOSTS, "10.32.0.0/24", "seed", 6_000, (Step(500, Attach(A, "web")),))
     before = tell(scenario)
     monkeypatch.setattr(narrator, "RECENT_MAX", 20)
@@ -115,7 +115,7 @@ def test_the_oldest_of_too_many_is_forgotten(monkeypatch: pytest.MonkeyPatch) ->
     assert play(scenario).proof == story.report.proof
 
 
-def test_what_a_later_message_has_overtaken_is_lost() -> None:
+def test_message_is_logged_as_lost_if_a_later_one_arrives_first() -> None:
     run = Run(Scenario("5", HOSTS, "10.32.0.0/24", "seed", 6_000))
     recorder = RunRecorder(run)
     run.until(1_000)

@@ -15,7 +15,7 @@ from sim.run import play
 from tests.unit.sim.stories import PARTED
 
 
-def test_a_notebook_shows_the_page_in_a_frame() -> None:
+def test_notebook_shows_the_html_timeline_in_an_iframe() -> None:
     picture = show(PARTED)
     shown = picture._repr_html_()
     found = re.fullmatch(r'<iframe srcdoc="([^"]*)" width="100%" height="\d+" frameborder="0"></iframe>', shown)
@@ -24,7 +24,7 @@ def test_a_notebook_shows_the_page_in_a_frame() -> None:
     assert picture.html.startswith("<!DOCTYPE html>")
 
 
-def test_text_page_and_drawing_are_saved_by_the_end_of_the_name(tmp_path: Path) -> None:
+def test_save_selects_text_html_or_svg_by_file_extension(tmp_path: Path) -> None:
     picture = show(PARTED, from_s=1.0, until_s=2.0)
     for name, content in (("a.txt", str(picture)), ("a.html", picture.html), ("a.svg", picture.svg)):
         picture.save(tmp_path / name)
@@ -33,17 +33,17 @@ def test_text_page_and_drawing_are_saved_by_the_end_of_the_name(tmp_path: Path) 
         picture.save(tmp_path / "a.png")
 
 
-def test_only_what_happens_between_two_times_is_shown() -> None:
+def test_time_range_shortens_the_timeline() -> None:
     assert len(str(show(PARTED, from_s=1.0, until_s=1.01))) < len(str(show(PARTED)))
 
 
-def test_a_report_a_scenario_and_a_seed_can_be_shown() -> None:
+def test_show_accepts_a_report_a_scenario_or_a_seed() -> None:
     report = play(PARTED)
     assert str(show(report)) == str(show(PARTED))
     assert show(3).story.report.scenario.seed == "3"
 
 
-def test_another_replica_can_be_shown() -> None:
+def test_show_accepts_a_custom_replica_factory() -> None:
     def broken(*_: object) -> Any:
         raise RuntimeError("planted")
 

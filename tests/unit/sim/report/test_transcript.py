@@ -25,7 +25,7 @@ REWRITE = "python -m sim timeline tests/unit/sim/report/golden/split.json > test
 VARYING = re.compile("proof [0-9a-f]+|runs version [0-9.]+")
 
 
-def test_a_small_story_reads_as_it_always_did() -> None:
+def test_transcript_of_a_small_scenario_matches_the_golden_file() -> None:
     text = transcript(tell(load((GOLDEN / "split.json").read_text("utf-8"))))
     golden = (GOLDEN / "split.txt").read_text("utf-8")
     assert VARYING.sub("", text) == VARYING.sub("", golden), f"if the change is meant: {REWRITE}"
@@ -39,7 +39,7 @@ def seconds(row: str) -> float:
     return float(row[:TIME_WIDTH].strip().rstrip("s"))
 
 
-def test_lines_are_in_order_and_a_part_is_what_happens_in_it() -> None:
+def test_lines_are_in_time_order_and_a_time_range_selects_a_subset() -> None:
     story = parted()
     times = [seconds(row) for row in rows(transcript(story))]
     assert times == sorted(times)
@@ -52,14 +52,14 @@ def test_a_burst_between_two_hosts_is_one_line() -> None:
     assert " messages, " in transcript(stormy())
 
 
-def test_of_too_many_lines_the_newest_are_kept_and_the_rest_is_counted() -> None:
+def test_line_limit_keeps_the_newest_lines_and_counts_the_omitted_ones() -> None:
     story = parted()
     whole, part = rows(transcript(story)), rows(transcript(story, lines_max=10))
     assert part[0].strip() == f"({len(whole) - 10} earlier lines are omitted)"
     assert part[1:] == whole[-10:]
 
 
-def test_columns_stand_under_their_hosts() -> None:
+def test_events_are_aligned_with_the_column_of_their_host() -> None:
     text = transcript(parted())
     [head] = [line for line in text.splitlines() if line.endswith("  event")]
     [attach] = [line for line in text.splitlines() if line.endswith("attach cache")]
@@ -68,7 +68,7 @@ def test_columns_stand_under_their_hosts() -> None:
     assert power.index("power") == head.index("birch")
 
 
-def test_the_heading_tells_the_end() -> None:
+def test_heading_reports_convergence_or_the_violated_invariant() -> None:
     story = parted()
     assert heading(story)[-1] == f"All invariants hold; converged in {story.report.converged_ms / 1000:.1f} s."
     broken = replace(story, report=replace(story.report, violation="I2: 10.32.0.1 is on two interfaces"))
@@ -78,5 +78,5 @@ def test_the_heading_tells_the_end() -> None:
     assert "I2 violated" in transcript(broken)
 
 
-def test_times_are_seconds_to_the_millisecond() -> None:
+def test_times_are_formatted_as_seconds_with_millisecond_precision() -> None:
     assert [time_text(at_us) for at_us in (0, 999, 1_000, 12_345_678)] == ["0.000 s", "0.000 s", "0.001 s", "12.345 s"]

@@ -60,25 +60,25 @@ def outcomes(*, power: bool, sync: bool, under_way: int = 0, lying: bool = False
     return found
 
 
-def test_what_is_synced_survives_everything() -> None:
+def test_synced_commits_survive_a_crash_and_a_power_failure() -> None:
     assert outcomes(power=True, sync=True) == {4: 400}
     assert outcomes(power=False, sync=True) == {4: 400}
 
 
-def test_what_is_not_synced_survives_the_process_and_not_the_machine() -> None:
+def test_unsynced_commits_survive_a_crash_but_not_always_a_power_failure() -> None:
     assert outcomes(power=False, sync=False) == {4: 400}
     assert sorted(outcomes(power=True, sync=False)) == [0, 1, 2, 3, 4]
 
 
-def test_a_transaction_under_way_is_there_whole_or_not_at_all() -> None:
+def test_transaction_in_progress_is_atomic_across_a_process_crash() -> None:
     assert sorted(outcomes(power=False, sync=True, under_way=3)) == [4, 7]
 
 
-def test_a_power_cut_may_keep_some_of_the_tail_and_never_a_gap() -> None:
+def test_power_failure_keeps_a_prefix_of_the_commits_in_progress() -> None:
     assert sorted(outcomes(power=True, sync=True, under_way=2)) == [4, 5, 6]
 
 
-def test_what_waits_is_gone() -> None:
+def test_queued_commit_is_lost_in_a_crash() -> None:
     disk = Disk("me")
     writer = Writer(disk)
     writer.begin()
@@ -86,7 +86,7 @@ def test_what_waits_is_gone() -> None:
     assert kept(disk) == 0
 
 
-def test_a_torn_record_is_dropped_and_what_was_before_it_is_not() -> None:
+def test_torn_record_is_dropped_and_earlier_records_are_kept() -> None:
     torn = 0
     for seed in range(200):
         disk = Disk("me")
@@ -105,12 +105,12 @@ def test_a_torn_record_is_dropped_and_what_was_before_it_is_not() -> None:
     assert torn > 20
 
 
-def test_a_lying_disk_loses_what_it_said_was_safe() -> None:
+def test_lying_fsync_loses_acknowledged_commits_only_in_a_power_failure() -> None:
     assert sorted(outcomes(power=True, sync=True, lying=True)) == [0, 1, 2, 3, 4]
     assert outcomes(power=False, sync=True, lying=True) == {4: 400}, "the machine's memory is still there"
 
 
-def test_a_disk_that_is_honest_again_has_written_everything() -> None:
+def test_clearing_the_lying_fsync_fault_flushes_all_commits() -> None:
     disk = Disk("me")
     disk.lie(True)
     Writer(disk).write(3)
@@ -120,7 +120,7 @@ def test_a_disk_that_is_honest_again_has_written_everything() -> None:
     assert not disk.has_forgotten
 
 
-def test_a_lie_shows_as_lost_memory() -> None:
+def test_power_failure_with_a_lying_fsync_recovers_fewer_facts_than_written() -> None:
     disk = Disk("me")
     disk.lie(True)
     Writer(disk).write(3)
@@ -128,7 +128,7 @@ def test_a_lie_shows_as_lost_memory() -> None:
     assert kept(disk) < 3
 
 
-def test_commits_that_wait_share_a_transaction_and_come_back_in_order() -> None:
+def test_queued_commits_share_a_transaction_and_complete_in_order() -> None:
     disk = Disk("me")
     writer = Writer(disk)
     writer.begin(sync=False)
@@ -145,7 +145,7 @@ def test_commits_that_wait_share_a_transaction_and_come_back_in_order() -> None:
 
 
 @pytest.mark.parametrize(("trouble", "why"), [("is_full", FULL), ("is_read_only", READ_ONLY)])
-def test_a_disk_that_takes_nothing_says_why_and_later_commits_do_not_fit(trouble: str, why: str) -> None:
+def test_full_or_read_only_disk_fails_commits_and_those_that_depend_on_them(trouble: str, why: str) -> None:
     disk = Disk("me")
     writer = Writer(disk)
     writer.write()
@@ -156,7 +156,7 @@ def test_a_disk_that_takes_nothing_says_why_and_later_commits_do_not_fit(trouble
     assert kept(disk) == 1
 
 
-def test_streams_do_not_hold_each_other_up() -> None:
+def test_failed_commit_of_one_fact_stream_does_not_affect_another() -> None:
     disk = Disk("me")
     mine, theirs = Writer(disk), Writer(disk, OTHER)
     disk.is_full = True
@@ -166,7 +166,7 @@ def test_streams_do_not_hold_each_other_up() -> None:
     assert (kept(disk), kept(disk, OTHER)) == (1, 0)
 
 
-def test_a_copy_brings_back_what_was_synced_then() -> None:
+def test_rollback_restores_the_state_of_the_backup() -> None:
     disk = Disk("me")
     writer = Writer(disk)
     writer.write(2)
@@ -178,7 +178,7 @@ def test_a_copy_brings_back_what_was_synced_then() -> None:
     assert not disk.has_forgotten, "the next life has begun"
 
 
-def test_an_empty_disk_names_the_next_life_after_the_clock_even_when_that_is_behind() -> None:
+def test_wiped_disk_derives_a_new_incarnation_from_the_clock_even_if_it_is_behind() -> None:
     disk = Disk("me")
     assert disk.recover(99).origin == ME, "the first life is the first"
     Writer(disk).write()

@@ -40,7 +40,7 @@ MESSAGES: tuple[Message, ...] = (
 )
 
 
-def test_an_estimate_is_near_the_truth() -> None:
+def test_estimated_message_size_is_close_to_the_encoded_size() -> None:
     for message in MESSAGES:
         size = len(encode(message)) + LENGTH_SIZE
         assert size * 0.8 - 60 <= message_size(message) <= size * 1.2 + 60, message

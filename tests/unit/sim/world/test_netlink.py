@@ -38,20 +38,20 @@ def create(kind: str, kernel: FakeKernel, item: Bridge | ContainerVeth) -> objec
     return netlink(kind).execute(kernel, Op(Verb.CREATE, item))
 
 
-def test_a_busy_kernel_has_done_nothing() -> None:
+def test_busy_fault_asks_for_a_retry_and_leaves_the_kernel_unchanged() -> None:
     kernel = FakeKernel()
     assert isinstance(create("busy", kernel, BRIDGE), RetryLater)
     assert kernel.observe() == ()
 
 
-def test_a_lost_answer_hides_what_was_done_and_doing_it_again_shows_so() -> None:
+def test_lost_response_applies_the_operation_and_a_retry_reports_unchanged() -> None:
     kernel = FakeKernel()
     assert isinstance(create("answer", kernel, BRIDGE), RetryLater)
     assert kernel.observe() == (BRIDGE,)
     assert kernel.execute(Op(Verb.CREATE, BRIDGE)) == Unchanged()
 
 
-def test_a_half_made_pair_carries_nothing_and_is_made_whole_by_trying_again() -> None:
+def test_partially_created_veth_pair_is_down_until_a_retry_completes_it() -> None:
     kernel = FakeKernel()
     kernel.execute(Op(Verb.CREATE, BRIDGE))
     assert isinstance(create("half", kernel, PAIR), RetryLater)
@@ -63,24 +63,24 @@ def test_a_half_made_pair_carries_nothing_and_is_made_whole_by_trying_again() ->
     assert PAIR in kernel.observe()
 
 
-def test_only_pairs_can_be_half_made() -> None:
+def test_partial_creation_fault_does_not_affect_a_bridge() -> None:
     kernel = FakeKernel()
     assert create("half", kernel, BRIDGE) == Done()
 
 
-def test_a_refusal_is_no_passing_fault() -> None:
+def test_refused_fault_is_not_retryable_and_leaves_the_kernel_unchanged() -> None:
     kernel = FakeKernel()
     assert isinstance(create("refused", kernel, BRIDGE), Refused)
     assert kernel.observe() == ()
 
 
-def test_a_slow_kernel_takes_its_time() -> None:
+def test_slow_fault_increases_the_netlink_latency() -> None:
     usual = (50, 1_000)
     assert netlink("slow").delay_us(usual) >= SLOW_US[0]
     assert netlink("busy").delay_us(usual) <= usual[1]
 
 
-def test_faults_end() -> None:
+def test_operations_succeed_again_after_faults_are_cleared() -> None:
     way = netlink("busy")
     way.set_fault("busy", 0)
     assert way.execute(FakeKernel(), Op(Verb.CREATE, BRIDGE)) == Done()
@@ -99,5 +99,5 @@ def test_faults_end() -> None:
         (NextHop(ShortId(1), ShortId(1), "10.0.0.1", 6784), False),
     ],
 )
-def test_the_kernel_tells_of_links_only(item: Bridge, is_told: bool) -> None:
+def test_only_link_changes_trigger_netlink_notifications(item: Bridge, is_told: bool) -> None:
     assert triggers_notification(item) is is_told

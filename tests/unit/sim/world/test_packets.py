@@ -75,7 +75,7 @@ def whys(journey: PacketTrace) -> list[tuple[int, str]]:
     return [(drop.host, drop.why) for drop in journey.drops]
 
 
-def test_a_broadcast_follows_the_tree_and_everybody_learns_its_source() -> None:
+def test_broadcast_follows_the_tree_and_every_host_learns_the_source_mac() -> None:
     journey = send(line(), A, 7, Frame(mac(A), EVERYBODY), wires)
     assert received(journey) == {B: 1, C: 1}
     assert journey.arrivals == {B: 1, C: 1}
@@ -83,20 +83,20 @@ def test_a_broadcast_follows_the_tree_and_everybody_learns_its_source() -> None:
     assert journey.learnt == ((A, mac(A), Place(0, 7)), (B, mac(A), Place(1, 0)), (C, mac(A), Place(1, 0)))
 
 
-def test_known_unicast_is_relayed_without_entering_hosts_between() -> None:
+def test_known_unicast_is_relayed_without_delivery_or_learning_on_the_relay() -> None:
     journey = send(knowing(line(), A, C=Place(3, 0)), A, 7, Frame(mac(A), mac(C)), wires)
     assert received(journey) == {C: 1}
     assert journey.hops == ((A, B), (B, C))
     assert {host for host, _, _ in journey.learnt} == {A, C}
 
 
-def test_unknown_unicast_floods_and_only_its_owner_takes_it() -> None:
+def test_unknown_unicast_is_flooded_and_delivered_only_to_its_destination() -> None:
     journey = send(line(), A, 7, Frame(mac(A), mac(C)), wires)
     assert received(journey) == {C: 1}
     assert journey.arrivals == {B: 1, C: 1}
 
 
-def test_a_triangle_of_trees_that_do_not_fit_loses_copies_and_doubles_none() -> None:
+def test_reverse_path_check_prevents_duplicates_with_inconsistent_trees() -> None:
     everywhere = {A: (None, (B, C)), B: (B, (C,)), C: (C, (B,))}
     tables = [
         table(A, {}, everywhere),
@@ -120,7 +120,7 @@ def circle_towards(nowhere: int) -> list[Tables]:
     ]
 
 
-def test_who_is_no_neighbour_is_not_heard() -> None:
+def test_frame_from_a_non_neighbour_is_dropped() -> None:
     tables = knowing(line(), A, C=Place(3, 0))
     tables[B] = replace(tables[B], hops={3: tables[B].hops[3]})
     assert whys(send(tables, A, 7, Frame(mac(A), mac(C)), wires)) == [(B, "stranger")]
@@ -128,7 +128,7 @@ def test_who_is_no_neighbour_is_not_heard() -> None:
     assert received(send(tables, A, 7, Frame(mac(A), mac(C)), wires)) == {C: 1}, "neighbours may send for anybody"
 
 
-def test_hosts_that_send_to_each_other_in_circles_end_it_by_counting() -> None:
+def test_routing_loop_ends_when_the_ttl_expires() -> None:
     nowhere = 9
     circle = circle_towards(nowhere)
     outside = replace(table(3, {}, {}), hops={nowhere: Exit(address(A))}, macs={mac(9): Place(nowhere, 0)})
@@ -137,20 +137,20 @@ def test_hosts_that_send_to_each_other_in_circles_end_it_by_counting() -> None:
     assert len(journey.hops) == TTL
 
 
-def test_what_comes_back_to_its_source_ends_there() -> None:
+def test_frame_that_returns_to_its_source_is_dropped() -> None:
     nowhere = 9
     circle = circle_towards(nowhere)
     circle[A] = replace(circle[A], macs={mac(9): Place(nowhere, 0)})
     assert whys(send(circle, A, 7, Frame(mac(A), mac(9)), wires)) == [(A, "loop")]
 
 
-def test_back_to_where_it_came_from_it_does_not_go() -> None:
+def test_frame_is_not_forwarded_back_to_the_previous_hop() -> None:
     tables = knowing(line(), A, C=Place(3, 0))
     tables[B] = replace(tables[B], hops={3: Exit(address(A))})
     assert whys(send(tables, A, 7, Frame(mac(A), mac(C)), wires)) == [(B, "loop")]
 
 
-def test_each_thing_that_is_missing_has_its_name() -> None:
+def test_each_missing_table_entry_or_device_has_its_drop_reason() -> None:
     tables, frame = line(), Frame(mac(A), EVERYBODY)
 
     def whys_with(host: int, **changes: object) -> list[tuple[int, str]]:
@@ -172,7 +172,7 @@ def test_each_thing_that_is_missing_has_its_name() -> None:
     assert whys(send(knowing(line(), A, C=Place(0, 8)), A, 0, Frame(mac(A), mac(C)), wires)) == [(A, "local")]
 
 
-def test_two_containers_of_a_host_meet_in_its_bridge_and_then_past_it() -> None:
+def test_local_frames_use_the_bridge_until_the_mac_is_learned_and_then_bypass_it() -> None:
     tables = line()
     other = Plug(("d", "ethwe"), mac(9), 8, True, True, True)
     tables[A] = replace(tables[A], plugs={**tables[A].plugs, 8: other})
@@ -183,7 +183,7 @@ def test_two_containers_of_a_host_meet_in_its_bridge_and_then_past_it() -> None:
     assert received(send(tables, A, 7, Frame(mac(A), mac(9)), wires)) == {A: 1}
 
 
-def test_without_the_reverse_path_check_frames_would_multiply_and_still_not_for_ever(
+def test_broadcast_storm_without_the_reverse_path_check_is_detected_and_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("sim.world.packets.is_from_parent", lambda tree, remote, via: True)
@@ -227,7 +227,7 @@ def sleeved(tables: list[Tables], *links: tuple[int, int]) -> list[Tables]:
 
 
 @pytest.mark.parametrize("links", [((A, B),), ((B, C),), ((A, B), (B, C))])
-def test_frames_pass_any_mix_of_transports(links: tuple[tuple[int, int], ...]) -> None:
+def test_frames_are_forwarded_over_any_mix_of_sleeve_and_vxlan_hops(links: tuple[tuple[int, int], ...]) -> None:
     tables = sleeved(line(), *links)
     journey = send(tables, A, 7, Frame(mac(A), EVERYBODY), wires, sleeves)
     assert (received(journey), journey.drops) == ({B: 1, C: 1}, ())
@@ -235,7 +235,7 @@ def test_frames_pass_any_mix_of_transports(links: tuple[tuple[int, int], ...]) -
     assert received(send(known, A, 7, Frame(mac(A), mac(C)), wires, sleeves)) == {C: 1}
 
 
-def test_the_sleeve_has_rules_of_its_own_for_where_a_frame_may_come_from_and_go_to() -> None:
+def test_sleeve_applies_the_reverse_path_and_loop_checks_by_short_id() -> None:
     tables, frame = sleeved(line(), (A, B)), Frame(mac(A), EVERYBODY)
     tables[B] = replace(tables[B], trees={1: replace(tables[B].trees[1], parent_number=3)})
     assert whys(send(tables, A, 7, frame, wires, sleeves)) == [(B, "parent")]
@@ -244,7 +244,7 @@ def test_the_sleeve_has_rules_of_its_own_for_where_a_frame_may_come_from_and_go_
     assert whys(send(tables, A, 7, Frame(mac(A), mac(C)), wires, sleeves)) == [(B, "loop")]
 
 
-def test_what_the_sleeve_lacks_has_its_name() -> None:
+def test_missing_tunnel_tap_or_port_has_its_drop_reason_on_the_sleeve() -> None:
     frame = Frame(mac(A), EVERYBODY)
     tables = sleeved(line(), (A, B))
     assert whys(send(tables, A, 7, frame, wires)) == [(A, "cut")]

@@ -31,7 +31,7 @@ def facts(watched: Watched, holder: int, writer: int) -> list[Fact]:
     return list(stream.live())
 
 
-def test_a_later_version_says_what_today_does_not_know() -> None:
+def test_newer_version_publishes_unknown_fact_types_and_fields() -> None:
     watched = Watched(MIXED, walls=LINE)
     watched.perform(*(Take(A, (f"c{number}",)) for number in range(40)))
     watched.wait(5_000)
@@ -47,7 +47,7 @@ def test_a_later_version_says_what_today_does_not_know() -> None:
     assert not any(is_ahead(fact) for fact in facts(watched, B, B))
 
 
-def test_hosts_of_both_versions_hold_every_byte_of_it() -> None:
+def test_facts_of_a_newer_version_are_replicated_byte_for_byte() -> None:
     watched = Watched(MIXED, walls=LINE)
     watched.perform(Take(A, tuple(f"c{number}" for number in range(40))))
     watched.wait(5_000)
@@ -55,7 +55,7 @@ def test_hosts_of_both_versions_hold_every_byte_of_it() -> None:
     watched.settle()
 
 
-def test_both_versions_greet_each_other_and_stay_connected() -> None:
+def test_both_versions_exchange_hellos_and_stay_connected() -> None:
     watched = Watched(MIXED, walls=LINE)
     hellos = {event.message.protocol_max for event in watched.events(B, Received) if isinstance(event.message, Hello)}
     assert hellos == {PROTOCOL_MAX + 1}
@@ -64,13 +64,13 @@ def test_both_versions_greet_each_other_and_stay_connected() -> None:
     assert watched.links(B) == 2
 
 
-def test_messages_of_a_later_version_are_longer_and_read_the_same() -> None:
+def test_hello_survives_the_codecs_of_both_versions_unchanged() -> None:
     hello = Hello(1, 2, "p", "n", 1, 1, 6783, 0)
     assert RELEASES[NEXT].codec(hello) == RELEASES[TODAY].codec(hello) == hello
 
 
 @pytest.mark.parametrize("writes_meanwhile", [True, False])
-def test_a_host_is_upgraded_and_downgraded_on_its_disk(writes_meanwhile: bool) -> None:
+def test_upgrade_and_downgrade_keep_the_journal_and_unknown_facts(writes_meanwhile: bool) -> None:
     watched = Watched()
     watched.perform(Attach(B, "web"))
     watched.wait(2_000)
@@ -89,7 +89,7 @@ def test_a_host_is_upgraded_and_downgraded_on_its_disk(writes_meanwhile: bool) -
     watched.settle()
 
 
-def test_what_is_unknown_survives_a_partition_and_a_restart_of_who_relays_it() -> None:
+def test_unknown_facts_survive_a_partition_and_a_restart_of_the_relay() -> None:
     watched = Watched(MIXED, walls=LINE)
     watched.perform(Split((C,)), Take(A, tuple(f"c{number}" for number in range(30))))
     watched.wait(60_000)
@@ -98,7 +98,7 @@ def test_what_is_unknown_survives_a_partition_and_a_restart_of_who_relays_it() -
     assert facts(watched, A, A) == facts(watched, C, A)
 
 
-def test_only_a_version_that_exists_and_is_another_one_takes_the_place() -> None:
+def test_upgrade_to_the_same_or_an_unknown_release_is_skipped() -> None:
     watched = Watched()
     assert watched.perform(Upgrade(B, TODAY), Upgrade(B, "never"), Upgrade(B, NEXT), Upgrade(B, NEXT)) == [
         False,
@@ -109,7 +109,7 @@ def test_only_a_version_that_exists_and_is_another_one_takes_the_place() -> None
     assert watched.world.hosts[B].replica is None
 
 
-def test_only_what_a_later_version_says_is_ahead() -> None:
+def test_is_ahead_detects_only_unknown_fact_types_and_fields() -> None:
     assert is_ahead(Fact(1, "x", "mood.7", None))
     assert is_ahead(Fact(1, "x", "peer.1", b"\x81" + FIELD))
     assert not is_ahead(Fact(1, "x", "peer.1", b"\x81\xa4port\x01"))

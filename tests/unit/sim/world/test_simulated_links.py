@@ -16,7 +16,7 @@ def road(path: Path) -> Link:
     return Link(random.Random(1), PLAIN, path)
 
 
-def test_a_plain_path_takes_its_latency_and_some_jitter() -> None:
+def test_delay_on_a_healthy_link_is_latency_plus_jitter() -> None:
     plain = road(PLAIN)
     delays = [plain.stream_us(0, 0) for _ in range(MANY)]
     assert min(delays) >= 1_000
@@ -24,19 +24,19 @@ def test_a_plain_path_takes_its_latency_and_some_jitter() -> None:
     assert max(delays) - min(delays) > 400
 
 
-def test_a_loss_inside_a_connection_is_a_stall_and_never_more() -> None:
+def test_packet_loss_on_a_tcp_connection_causes_retransmission_delays() -> None:
     lossy = road(replace(PLAIN, loss_percent=50))
     stalls = [lossy.stream_us(0, 0) // STALL_US for _ in range(MANY)]
     assert 0.45 < sum(stall == 0 for stall in stalls) / MANY < 0.55
     assert max(stalls) > 2, "a retransmission may be lost, too"
 
 
-def test_what_all_paths_lose_is_lost_on_a_plain_one() -> None:
+def test_network_wide_loss_also_affects_a_healthy_link() -> None:
     plain = road(PLAIN)
     assert any(plain.stream_us(0, 30) > STALL_US for _ in range(100))
 
 
-def test_a_tail_halves_with_every_doubling() -> None:
+def test_tail_latency_probability_halves_with_each_doubling_and_is_capped() -> None:
     heavy = road(replace(PLAIN, jitter_us=0, tail_percent=50))
     delays = [heavy.stream_us(0, 0) for _ in range(MANY)]
     for longer, shorter in pairwise((8_000, 4_000, 2_000)):
@@ -45,7 +45,7 @@ def test_a_tail_halves_with_every_doubling() -> None:
     assert max(road(replace(PLAIN, tail_percent=99)).stream_us(0, 0) for _ in range(9)) <= TAIL_MAX_US
 
 
-def test_datagrams_are_lost_doubled_and_overtaken() -> None:
+def test_datagrams_are_lost_duplicated_and_reordered_at_the_configured_rates() -> None:
     rough = road(replace(PLAIN, loss_percent=25, repeat_percent=20, shuffle_percent=30))
     arrivals = [rough.datagrams_us(0, 0) for _ in range(MANY)]
     counts = [len(copies) for copies in arrivals]
@@ -56,7 +56,7 @@ def test_datagrams_are_lost_doubled_and_overtaken() -> None:
     assert max(late) < 1_500 + SHUFFLE_US
 
 
-def test_nothing_arrives_before_a_clog_ends() -> None:
+def test_nothing_arrives_before_a_link_stall_ends() -> None:
     clogged = road(PLAIN)
     clogged.clogged_until_us = 70_000
     assert clogged.stream_us(20_000, 0) == 50_000
@@ -64,7 +64,7 @@ def test_nothing_arrives_before_a_clog_ends() -> None:
     assert clogged.stream_us(70_000, 0) < 2_000
 
 
-def test_a_plain_path_draws_one_number_for_a_message() -> None:
+def test_healthy_link_consumes_one_random_number_per_message() -> None:
     one, other = road(PLAIN), random.Random(1)
     one.stream_us(0, 0)
     assert not one.is_garbled()
@@ -72,6 +72,6 @@ def test_a_plain_path_draws_one_number_for_a_message() -> None:
     assert one.entropy.random() == other.random()
 
 
-def test_garbage_is_as_frequent_as_stated() -> None:
+def test_corruption_occurs_at_the_configured_rate() -> None:
     noisy = road(replace(PLAIN, corrupt_percent=10))
     assert 0.07 < sum(noisy.is_garbled() for _ in range(MANY)) / MANY < 0.13

@@ -22,7 +22,7 @@ def cables() -> Cables:
     return Cables()
 
 
-def test_a_connection_keeps_order_whatever_the_path_does() -> None:
+def test_connection_delivers_in_order_despite_loss_duplication_and_reordering() -> None:
     cables = Cables(Path(1_000, 30_000, tail_percent=50, loss_percent=20, repeat_percent=50, shuffle_percent=50))
     connection, near, _ = cables.connect()
     cables.run(20 * S)
@@ -31,7 +31,7 @@ def test_a_connection_keeps_order_whatever_the_path_does() -> None:
     assert cables.numbers(1) == list(range(300)), "nothing is lost, doubled or reordered"
 
 
-def test_what_is_said_overtakes_what_was_said_before_on_another_connection() -> None:
+def test_messages_on_different_connections_can_be_reordered() -> None:
     cables = Cables(Path(1_000, 30_000))
     one, other = cables.connect(), cables.connect()
     cables.run(S)
@@ -42,7 +42,7 @@ def test_what_is_said_overtakes_what_was_said_before_on_another_connection() -> 
     assert sorted(cables.numbers(1)) == list(range(40)) != cables.numbers(1)
 
 
-def test_the_other_end_opens_with_the_first_thing_that_arrives(cables: Cables) -> None:
+def test_established_connection_carries_messages_in_both_directions(cables: Cables) -> None:
     connection, near, far = cables.connect()
     assert far.is_open
     cables.say(connection, near, 7)
@@ -51,7 +51,7 @@ def test_the_other_end_opens_with_the_first_thing_that_arrives(cables: Cables) -
     assert (cables.numbers(1), cables.numbers(0)) == ([7], [8])
 
 
-def test_a_call_that_nobody_takes_is_reset(cables: Cables) -> None:
+def test_connection_that_is_not_accepted_is_reset(cables: Cables) -> None:
     cables.deaf[1] = None
     connection, _, far = cables.connect()
     cables.run(S)
@@ -60,7 +60,7 @@ def test_a_call_that_nobody_takes_is_reset(cables: Cables) -> None:
     assert connection not in cables.network.connections
 
 
-def test_a_cut_holds_what_is_sent_and_a_heal_lets_it_go(cables: Cables) -> None:
+def test_link_failure_holds_messages_until_it_heals(cables: Cables) -> None:
     connection, near, far = cables.connect()
     cables.network.cut(0, 1)
     cables.say(connection, near, 1, 2)
@@ -73,7 +73,7 @@ def test_a_cut_holds_what_is_sent_and_a_heal_lets_it_go(cables: Cables) -> None:
     assert cables.heard[-1][0] > 5 * S + STALL_US
 
 
-def test_who_cannot_get_through_gives_up_and_the_other_end_finds_out_when_it_speaks(cables: Cables) -> None:
+def test_sender_times_out_on_a_failed_link_and_the_half_open_peer_is_reset_on_send(cables: Cables) -> None:
     connection, near, far = cables.connect()
     cables.network.cut(0, 1)
     cables.say(connection, near, 1)
@@ -88,7 +88,7 @@ def test_who_cannot_get_through_gives_up_and_the_other_end_finds_out_when_it_spe
     assert connection not in cables.network.connections
 
 
-def test_a_severed_end_is_gone_and_the_other_finds_out_when_it_speaks(cables: Cables) -> None:
+def test_severed_connection_stays_half_open_until_the_peer_sends(cables: Cables) -> None:
     connection, near, far = cables.connect()
     cables.network.sever(connection, near)
     cables.run(60 * S)
@@ -99,7 +99,7 @@ def test_a_severed_end_is_gone_and_the_other_finds_out_when_it_speaks(cables: Ca
     assert cables.ends(1) == [RESET]
 
 
-def test_nobody_answers_for_a_machine_without_power(cables: Cables) -> None:
+def test_powered_off_host_sends_no_reset_until_it_is_back(cables: Cables) -> None:
     connection, near, far = cables.connect()
     cables.dark[0] = None
     cables.network.close(connection, near, silent=True)
@@ -112,7 +112,7 @@ def test_nobody_answers_for_a_machine_without_power(cables: Cables) -> None:
     assert cables.ends(1) == [RESET], "it is back, and knows nothing of this connection"
 
 
-def test_a_close_comes_after_what_was_sent(cables: Cables) -> None:
+def test_eof_is_delivered_after_the_data_sent_before_the_close(cables: Cables) -> None:
     connection, near, far = cables.connect()
     cables.say(connection, near, 1)
     cables.network.close(connection, near)
@@ -122,7 +122,7 @@ def test_a_close_comes_after_what_was_sent(cables: Cables) -> None:
     assert connection not in cables.network.connections
 
 
-def test_a_reset_takes_what_is_under_way(cables: Cables) -> None:
+def test_reset_discards_data_in_flight(cables: Cables) -> None:
     connection, near, _ = cables.connect()
     cables.say(connection, near, 1)
     cables.network.reset(connection)
@@ -131,7 +131,7 @@ def test_a_reset_takes_what_is_under_way(cables: Cables) -> None:
     assert (cables.ends(0), cables.ends(1)) == ([RESET], [RESET])
 
 
-def test_garbage_ends_the_reading(cables: Cables) -> None:
+def test_nothing_is_delivered_after_corrupted_data(cables: Cables) -> None:
     connection, near, _ = cables.connect()
     cables.network.change(0, 1, corrupt_percent=100)
     cables.say(connection, near, 1)
@@ -141,7 +141,7 @@ def test_garbage_ends_the_reading(cables: Cables) -> None:
     assert [what for _, _, what in cables.heard] == ["garbage"]
 
 
-def test_a_black_hole_swallows_what_is_large_and_all_behind_it_until_tcp_gives_up(cables: Cables) -> None:
+def test_mtu_black_hole_blocks_a_large_message_and_later_ones_until_tcp_times_out(cables: Cables) -> None:
     connection, near, far = cables.connect()
     cables.network.change(0, 1, size_max=1_000)
     cables.say(connection, near, 1)
@@ -156,7 +156,7 @@ def test_a_black_hole_swallows_what_is_large_and_all_behind_it_until_tcp_gives_u
     assert cables.ends(0) == ["connection timed out"]
 
 
-def test_what_a_black_hole_held_gets_through_when_it_closes(cables: Cables) -> None:
+def test_messages_held_by_an_mtu_black_hole_arrive_when_it_is_cleared(cables: Cables) -> None:
     connection, near, _ = cables.connect()
     cables.network.change(0, 1, size_max=1_000)
     cables.network.send(connection, near, LARGE)
@@ -167,7 +167,7 @@ def test_what_a_black_hole_held_gets_through_when_it_closes(cables: Cables) -> N
     assert [what for _, _, what in cables.heard] == [LARGE, Digest(2)]
 
 
-def test_a_slow_line_delays_by_the_bytes_before(cables: Cables) -> None:
+def test_bandwidth_limit_delays_a_message_by_the_bytes_queued_before_it(cables: Cables) -> None:
     connection, near, _ = cables.connect()
     cables.network.change(0, 1, bytes_per_s=1_000)
     begin_us = cables.now_us
@@ -179,7 +179,7 @@ def test_a_slow_line_delays_by_the_bytes_before(cables: Cables) -> None:
     assert 10_000 < small_us - large_us < 40_000
 
 
-def test_what_a_full_queue_drops_is_sent_again(cables: Cables) -> None:
+def test_messages_dropped_by_a_full_queue_are_retransmitted(cables: Cables) -> None:
     connection, near, _ = cables.connect()
     cables.network.change(0, 1, bytes_per_s=100_000, queue_size=1_000)
     begin_us = cables.now_us
@@ -190,7 +190,7 @@ def test_what_a_full_queue_drops_is_sent_again(cables: Cables) -> None:
     assert 2 * STALL_US < spent_us < 2 * STALL_US + 200_000
 
 
-def test_a_new_connection_does_not_wait_for_the_bytes_of_an_old_one(cables: Cables) -> None:
+def test_new_connection_does_not_queue_behind_the_data_of_a_reset_one(cables: Cables) -> None:
     connection, near, _ = cables.connect()
     cables.network.change(0, 1, bytes_per_s=100)
     cables.network.send(connection, near, LARGE)
@@ -202,7 +202,7 @@ def test_a_new_connection_does_not_wait_for_the_bytes_of_an_old_one(cables: Cabl
     assert cables.heard[0][0] - begin_us < S
 
 
-def test_a_clogged_direction_lets_everything_go_at_once(cables: Cables) -> None:
+def test_stalled_direction_delivers_all_held_messages_when_the_stall_ends(cables: Cables) -> None:
     connection, near, far = cables.connect()
     cables.network.clog(0, 1, 9 * S)
     cables.say(connection, near, 1, 2)
@@ -212,7 +212,7 @@ def test_a_clogged_direction_lets_everything_go_at_once(cables: Cables) -> None:
     assert [at_us // S for at_us, host, _ in cables.heard if host == 0] == [0]
 
 
-def test_a_nat_keeps_what_is_used_and_swallows_what_was_idle(cables: Cables) -> None:
+def test_nat_keeps_active_mappings_and_drops_traffic_on_expired_ones(cables: Cables) -> None:
     cables.network.put_behind_nat(0)
     connection, near, far = cables.connect()
     nat = cables.network.nat(0)
@@ -231,7 +231,7 @@ def test_a_nat_keeps_what_is_used_and_swallows_what_was_idle(cables: Cables) -> 
     assert (cables.ends(0), cables.ends(1)) == (["connection timed out"],) * 2
 
 
-def test_a_nat_that_restarts_knows_only_what_is_new(cables: Cables) -> None:
+def test_nat_restart_drops_traffic_of_existing_connections_only(cables: Cables) -> None:
     cables.network.put_behind_nat(0)
     old, old_near, _ = cables.connect()
     nat = cables.network.nat(0)
@@ -245,7 +245,7 @@ def test_a_nat_that_restarts_knows_only_what_is_new(cables: Cables) -> None:
     assert cables.numbers(1) == [2]
 
 
-def test_calm_forgets_all_trouble(cables: Cables) -> None:
+def test_ending_link_faults_restores_normal_delivery(cables: Cables) -> None:
     network = cables.network
     network.change(0, 1, latency_us=5 * S, loss_percent=90, corrupt_percent=100, bytes_per_s=1, size_max=1)
     network.clog(0, 1, 50 * S)

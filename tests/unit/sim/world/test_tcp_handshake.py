@@ -66,7 +66,7 @@ def reason(pair: Pair) -> str:
     return event.reason
 
 
-def test_a_call_comes_through_to_both_ends(pair: Pair) -> None:
+def test_successful_dial_reports_link_up_with_addresses_at_both_ends(pair: Pair) -> None:
     pair.call()
     pair.world.run(S)
     [near], [far] = pair.heard(0), pair.heard(1)
@@ -77,14 +77,14 @@ def test_a_call_comes_through_to_both_ends(pair: Pair) -> None:
     assert far.remote.port >= 32_768
 
 
-def test_where_no_agent_runs_a_call_is_refused_at_once(pair: Pair) -> None:
+def test_dial_is_refused_immediately_if_no_agent_is_listening(pair: Pair) -> None:
     pair.world.crash(pair.world.hosts[1], power=False)
     pair.call()
     pair.world.run(S)
     assert reason(pair) == "connection refused"
 
 
-def test_a_machine_without_power_says_nothing(pair: Pair) -> None:
+def test_dial_to_a_powered_off_host_times_out(pair: Pair) -> None:
     pair.world.crash(pair.world.hosts[1], power=True)
     pair.call()
     pair.world.run(DIAL_TIMEOUT_US - 1)
@@ -94,7 +94,7 @@ def test_a_machine_without_power_says_nothing(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize(("source", "target"), [(0, 1), (1, 0)])
-def test_a_cut_in_either_direction_stops_a_call(pair: Pair, source: int, target: int) -> None:
+def test_dial_times_out_if_either_direction_is_down(pair: Pair, source: int, target: int) -> None:
     pair.world.network.cut(source, target)
     pair.call()
     pair.world.run(DIAL_TIMEOUT_US)
@@ -102,7 +102,7 @@ def test_a_cut_in_either_direction_stops_a_call(pair: Pair, source: int, target:
     assert pair.heard(1) == []
 
 
-def test_a_call_asks_again_and_so_survives_a_short_cut(pair: Pair) -> None:
+def test_syn_retransmission_survives_a_short_link_failure(pair: Pair) -> None:
     pair.world.network.cut(0, 1)
     pair.call()
     pair.world.run(S // 2)
@@ -111,7 +111,7 @@ def test_a_call_asks_again_and_so_survives_a_short_cut(pair: Pair) -> None:
     assert [type(event) for event in pair.heard(0)] == [LinkUp]
 
 
-def test_what_is_doubled_on_the_way_makes_one_connection(pair: Pair) -> None:
+def test_duplicated_handshake_packets_create_only_one_connection(pair: Pair) -> None:
     pair.world.network.change(0, 1, repeat_percent=100)
     pair.world.network.change(1, 0, repeat_percent=100)
     pair.call()
@@ -120,14 +120,14 @@ def test_what_is_doubled_on_the_way_makes_one_connection(pair: Pair) -> None:
     assert [type(event) for event in pair.heard(1)] == [LinkUp]
 
 
-def test_nobody_gets_through_to_a_host_behind_a_nat(pair: Pair) -> None:
+def test_dial_to_a_host_behind_a_nat_times_out(pair: Pair) -> None:
     pair.world.network.put_behind_nat(1)
     pair.call()
     pair.world.run(10 * S)
     assert reason(pair) == "connection timed out"
 
 
-def test_a_host_behind_a_nat_calls_and_is_seen_as_the_nat(pair: Pair) -> None:
+def test_connection_from_behind_a_nat_has_the_nat_source_address(pair: Pair) -> None:
     pair.world.network.put_behind_nat(0)
     pair.call()
     pair.world.run(10 * S)
@@ -136,7 +136,7 @@ def test_a_host_behind_a_nat_calls_and_is_seen_as_the_nat(pair: Pair) -> None:
     assert far.remote.host == nat_address_of(0)
 
 
-def test_who_has_restarted_knows_nothing_of_a_call_to_its_earlier_life(pair: Pair) -> None:
+def test_listener_restart_during_the_handshake_resets_the_connection(pair: Pair) -> None:
     pair.world.network.change(0, 1, latency_us=400_000, jitter_us=0)
     pair.call()
     pair.world.run(500_000)
@@ -149,7 +149,7 @@ def test_who_has_restarted_knows_nothing_of_a_call_to_its_earlier_life(pair: Pai
     assert pair.heard(1) == []
 
 
-def test_an_address_that_nobody_has_is_not_reached(pair: Pair) -> None:
+def test_dial_to_an_unknown_address_or_port_fails_with_no_route_to_host(pair: Pair) -> None:
     pair.world.hosts[0].config = Config(peer=peer_name(0), nickname="a", targets=("10.9.9.9", f"{address_of(1)}:99"))
     pair.call()
     pair.world.run(S)

@@ -71,7 +71,7 @@ def problems(watched: Watched) -> list[str]:
     return watched.run.checks.unfinished()
 
 
-def test_vxlan_is_taken_where_it_gets_through() -> None:
+def test_fastdp_is_selected_when_vxlan_works() -> None:
     watched = made()
     assert choice(watched, A, B) == ("established", FASTDP, "")
     assert [event.transport for event in watched.events(A, PathUp)].count(SLEEVE) >= 1
@@ -79,9 +79,7 @@ def test_vxlan_is_taken_where_it_gets_through() -> None:
 
 
 @pytest.mark.parametrize(("source", "target"), [(A, B), (B, A)])
-def test_what_is_blocked_one_way_is_left_within_three_seconds_and_taken_again_within_five(
-    source: HostIndex, target: HostIndex
-) -> None:
+def test_one_way_vxlan_block_fails_over_in_three_seconds_and_back_in_five(source: HostIndex, target: HostIndex) -> None:
     watched = made()
     watched.perform(Block(source, target, FASTDP))
     watched.wait(3_100)
@@ -94,7 +92,7 @@ def test_what_is_blocked_one_way_is_left_within_three_seconds_and_taken_again_wi
     assert problems(watched) == []
 
 
-def test_a_short_break_is_not_noticed() -> None:
+def test_short_link_stall_does_not_take_a_path_down() -> None:
     watched = made()
     watched.forget()
     watched.perform(Clog(A, B, 1_500))
@@ -103,14 +101,14 @@ def test_a_short_break_is_not_noticed() -> None:
     assert not watched.events(B, PathDown)
 
 
-def test_large_packets_that_vanish_leave_the_sleeve() -> None:
+def test_mtu_black_hole_causes_fallback_to_the_sleeve() -> None:
     watched = made()
     watched.perform(BlackHole(A, B, 1_000))
     watched.wait(4_000)
     assert transports(watched) == [SLEEVE, SLEEVE]
 
 
-def test_a_change_of_transport_leaves_the_routes_alone() -> None:
+def test_transport_change_does_not_recompute_the_topology() -> None:
     watched = made(THREE)
     replica = watched.world.hosts[C].replica
     assert isinstance(replica, Replica)
@@ -124,7 +122,7 @@ def test_a_change_of_transport_leaves_the_routes_alone() -> None:
     assert problems(watched) == []
 
 
-def test_two_hosts_between_which_nothing_gets_through_are_relayed_by_a_third() -> None:
+def test_hosts_with_all_transports_blocked_are_relayed_by_a_third() -> None:
     watched = made(THREE)
     for transport in (FASTDP, SLEEVE, STREAM):
         watched.perform(Block(A, B, transport))
@@ -139,7 +137,7 @@ def test_two_hosts_between_which_nothing_gets_through_are_relayed_by_a_third() -
 
 
 @pytest.mark.parametrize("ways", [((A, B),), ((B, A),), ((A, B), (B, A))])
-def test_where_only_tcp_passes_a_stream_carries_frames_until_udp_passes_again(
+def test_tcp_stream_carries_frames_until_udp_is_unblocked(
     ways: tuple[tuple[HostIndex, HostIndex], ...],
 ) -> None:
     watched = made(THREE)
@@ -164,14 +162,14 @@ def test_where_only_tcp_passes_a_stream_carries_frames_until_udp_passes_again(
     assert watched.events(A, PathDown)[-1].transport == STREAM, "who needs it no more lets it go"
 
 
-def test_nobody_asks_for_a_stream_where_udp_passes() -> None:
+def test_no_tcp_stream_is_opened_while_the_sleeve_works() -> None:
     watched = made()
     watched.perform(Block(A, B, FASTDP))
     watched.wait(60_000)
     assert STREAM not in [event.transport for event in watched.events(A, PathUp)]
 
 
-def test_from_behind_a_nat_that_lets_no_udp_out_frames_go_by_a_stream() -> None:
+def test_host_behind_a_nat_that_blocks_udp_uses_the_tcp_stream() -> None:
     watched = made(HIDDEN)
     watched.perform(Block(B, A, SLEEVE))
     watched.wait(10_000)
@@ -179,7 +177,7 @@ def test_from_behind_a_nat_that_lets_no_udp_out_frames_go_by_a_stream() -> None:
     assert problems(watched) == []
 
 
-def test_through_a_nat_only_the_sleeve_passes_and_it_survives_the_nat() -> None:
+def test_host_behind_a_nat_uses_the_sleeve_and_survives_a_nat_restart() -> None:
     watched = made(HIDDEN)
     assert transports(watched) == [SLEEVE, SLEEVE]
     assert problems(watched) == []
@@ -193,14 +191,14 @@ def test_through_a_nat_only_the_sleeve_passes_and_it_survives_the_nat() -> None:
     assert problems(watched) == []
 
 
-def test_who_is_behind_a_nat_is_dialled_at_no_port_but_its_own() -> None:
+def test_host_behind_a_nat_is_dialled_only_at_its_listening_port() -> None:
     watched = made((*HIDDEN, HostSpec("c", (A,))))
     targets = {entry.target: None for entry in watched.world.hosts[C].replica.mesh.dialler.dial_targets()}  # type: ignore[union-attr]  # it runs
     assert list(targets) == ["10.0.0.1", "10.0.0.1:6783", "192.0.0.2:6783"]
     assert problems(watched) == [], "who cannot be called is reached through who was called"
 
 
-def test_a_sleeve_that_ends_begins_anew() -> None:
+def test_sleeve_process_is_restarted_after_it_exits() -> None:
     watched = made(HIDDEN)
     watched.forget()
     watched.perform(EndSleeve(A))
@@ -210,7 +208,7 @@ def test_a_sleeve_that_ends_begins_anew() -> None:
     assert problems(watched) == []
 
 
-def test_fast_frames_pass_while_an_agent_is_away() -> None:
+def test_fastdp_keeps_forwarding_while_an_agent_is_down() -> None:
     watched = made()
     watched.perform(Kill(B))
     for _ in range(20):
@@ -223,7 +221,7 @@ def test_fast_frames_pass_while_an_agent_is_away() -> None:
     assert problems(watched) == []
 
 
-def test_relays_that_share_no_range_carry_frames() -> None:
+def test_host_without_an_ip_range_relays_frames() -> None:
     ends = (A, C)
     hosts = (
         HostSpec("a", ring="seed", among=ends),
@@ -245,7 +243,7 @@ def keys(watched: Watched, host: HostIndex) -> list[EspAssociation]:
     return [item for item in watched.world.hosts[host].kernel.observe() if isinstance(item, EspAssociation)]
 
 
-def test_with_a_password_and_esp_vxlan_is_sealed() -> None:
+def test_vxlan_is_encrypted_with_esp_when_a_password_is_set() -> None:
     watched = made(ESP, password=True)
     assert transports(watched) == [FASTDP, FASTDP]
     out = watched.world.hosts[A].kernel.locks().out("10.0.0.2")
@@ -253,7 +251,7 @@ def test_with_a_password_and_esp_vxlan_is_sealed() -> None:
     assert problems(watched) == []
 
 
-def test_without_esp_or_trust_at_both_ends_only_the_sleeve_is_left() -> None:
+def test_password_forces_the_sleeve_unless_both_ends_have_esp_or_a_trusted_subnet() -> None:
     for hosts in (
         TWO,
         (replace(TWO[0], esp=True), TWO[1]),
@@ -269,7 +267,7 @@ def test_without_esp_or_trust_at_both_ends_only_the_sleeve_is_left() -> None:
 
 
 @pytest.mark.parametrize("what", ["rotation", "volume", "restart"])
-def test_new_keys_cost_no_frame(what: str) -> None:
+def test_esp_rekeying_by_time_volume_or_restart_loses_no_frame(what: str) -> None:
     limit = {"rotate_bytes": LOAD_BYTES} if what == "volume" else {"rotate_ms": 30_000}
     watched = made(ESP, password=True, **limit)
     if what == "volume":
@@ -291,7 +289,7 @@ def test_new_keys_cost_no_frame(what: str) -> None:
     assert transports(watched) == [FASTDP, FASTDP]
 
 
-def test_a_key_that_is_lost_is_never_used_again() -> None:
+def test_key_of_a_lost_security_association_is_never_reused() -> None:
     watched = made(ESP, password=True)
     for is_inbound in (True, False):
         lost = next(item for item in keys(watched, A) if item.is_inbound == is_inbound)
@@ -304,7 +302,7 @@ def test_a_key_that_is_lost_is_never_used_again() -> None:
         assert problems(watched) == []
 
 
-def test_frames_in_the_clear_are_missed_by_nobody() -> None:
+def test_unencrypted_vxlan_with_a_password_violates_i11() -> None:
     watched = made(ESP, password=True)
     kernel = watched.world.hosts[A].kernel
     for item in kernel.observe():
@@ -315,7 +313,7 @@ def test_frames_in_the_clear_are_missed_by_nobody() -> None:
 
 
 @pytest.mark.parametrize("result", [Refused("no nftables", "load it"), RetryLater(100, "busy")])
-def test_while_the_guard_cannot_be_had_there_is_no_way_out(result: OpResult) -> None:
+def test_vxlan_port_is_not_created_while_the_overlay_firewall_cannot_be_installed(result: OpResult) -> None:
     watched = Watched(ESP, password=True)
     kernel = watched.world.hosts[A].kernel
     for item in kernel.observe():

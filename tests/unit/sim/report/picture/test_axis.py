@@ -28,7 +28,7 @@ def busy(seed: int, count: int) -> list[int]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_all_of_time_is_there_once_in_order_and_fits(seed: int) -> None:
+def test_axes_cover_the_whole_run_once_in_order_and_fit_the_width(seed: int) -> None:
     moments = busy(seed, 150)
     found = drawn(*moments)
     assert found[0].begin_us == moments[0]
@@ -48,7 +48,7 @@ def test_all_of_time_is_there_once_in_order_and_fits(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_later_is_further_right(seed: int) -> None:
+def test_x_position_increases_with_time(seed: int) -> None:
     moments = busy(seed, 60)
     for axis in drawn(*moments):
         places = [axis.x(at_us) for at_us in moments if axis.owns(at_us)]
@@ -56,25 +56,25 @@ def test_later_is_further_right(seed: int) -> None:
         assert all(axis.left <= place <= axis.right for place in places)
 
 
-def test_scenes_share_a_scale_and_breaks_a_size() -> None:
+def test_busy_periods_share_one_scale_and_axis_breaks_one_width() -> None:
     [axis] = drawn(0, 50 * MS, 100 * MS, 10 * SECOND, 10 * SECOND + 50 * MS, 60 * SECOND)
     first, second, _ = axis.scenes
     assert (first.right - first.left) == pytest.approx(2 * (second.right - second.left))
     assert [span.right - span.left for span in axis.spans if span.is_break] == [pytest.approx(BREAK)] * 2
 
 
-def test_a_short_story_has_neither_breaks_nor_an_empty_half() -> None:
+def test_short_run_has_no_axis_breaks_and_fills_over_half_the_width() -> None:
     [axis] = drawn(*range(0, 200 * MS, 10 * MS))
     assert not any(span.is_break for span in axis.spans)
     assert axis.right - axis.left > WIDTH / 2
 
 
-def test_a_story_that_fits_on_one_strip_is_on_one() -> None:
+def test_axis_wraps_into_rows_only_if_the_run_does_not_fit_on_one() -> None:
     assert len(drawn(*range(0, 2_400 * MS, 20 * MS))) == 1
     assert len(drawn(*range(0, 3_400 * MS, 20 * MS))) == 3
 
 
-def test_breaks_grow_where_captions_need_room() -> None:
+def test_axis_breaks_widen_to_make_room_for_captions() -> None:
     moments = (0, 20 * SECOND, 40 * SECOND)
     rooms = tuple(Room(at_us, 0, 90.0) for at_us in moments)
     [axis] = drawn(*moments, rooms=rooms)
@@ -89,14 +89,14 @@ def test_breaks_grow_where_captions_need_room() -> None:
     )
 
 
-def test_the_last_moment_of_a_scene_is_part_of_it() -> None:
+def test_events_next_to_an_axis_break_lie_on_the_edges_of_their_busy_periods() -> None:
     [axis] = drawn(0, 50 * MS, 9 * SECOND)
     assert axis.x(50 * MS) == axis.scenes[0].right
     assert axis.x(9 * SECOND) == axis.scenes[1].left
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_labels_never_touch_and_every_strip_has_one(seed: int) -> None:
+def test_tick_labels_never_overlap_and_every_row_has_one(seed: int) -> None:
     for axis in drawn(*busy(seed, 150)):
         edges = [
             (tick.x - text_width(tick.text, TICK_SIZE) / 2, tick.x + text_width(tick.text, TICK_SIZE) / 2)
@@ -108,12 +108,12 @@ def test_labels_never_touch_and_every_strip_has_one(seed: int) -> None:
             assert text_width(tick.text, TICK_SIZE) < BREAK
 
 
-def test_round_times_are_labelled() -> None:
+def test_ticks_are_placed_at_round_times() -> None:
     [axis] = drawn(*range(0, 900 * MS, 20 * MS))
     assert {"0 s", "0.2 s", "0.4 s"} <= {tick.text for tick in axis.ticks()}
 
 
-def test_times_have_the_digits_that_they_need() -> None:
+def test_times_and_durations_are_formatted_without_needless_digits() -> None:
     assert [moment_text(at_us) for at_us in (0, 2_300_000, 12_345_999, 60 * SECOND)] == [
         "0 s",
         "2.3 s",

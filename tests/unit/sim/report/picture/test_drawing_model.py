@@ -26,7 +26,7 @@ def cuts_of(found: DrawingModel) -> dict[int, list[str]]:
     return lanes
 
 
-def test_the_smaller_side_of_a_split_is_the_isolated_one() -> None:
+def test_smaller_side_of_a_partition_is_drawn_as_isolated() -> None:
     found = of(Step(1_000, Split((A, B))), Step(2_000, Heal()))
     assert found.cuts == (
         LaneInterval(1_000_000, 2_000_000, NETWORK, "some paths are down"),
@@ -34,7 +34,7 @@ def test_the_smaller_side_of_a_split_is_the_isolated_one() -> None:
     )
 
 
-def test_of_two_hosts_both_are_isolated() -> None:
+def test_partition_of_two_hosts_draws_both_as_isolated() -> None:
     assert cuts_of(of(Step(1_000, Split((A,))), hosts=2)) == {
         NETWORK: ["some paths are down"],
         A: ["partitioned from birch"],
@@ -42,7 +42,7 @@ def test_of_two_hosts_both_are_isolated() -> None:
     }
 
 
-def test_a_cut_in_one_direction_says_who_does_not_hear_whom() -> None:
+def test_one_way_link_failure_is_labelled_with_its_direction() -> None:
     assert cuts_of(of(Step(1_000, Cut(A, B)))) == {
         NETWORK: ["some paths are down"],
         A: ["cannot send to birch"],
@@ -50,13 +50,13 @@ def test_a_cut_in_one_direction_says_who_does_not_hear_whom() -> None:
     }
 
 
-def test_a_cut_that_grows_is_told_anew() -> None:
+def test_growing_link_failure_starts_a_new_labelled_interval() -> None:
     found = of(Step(1_000, Cut(A, C)), Step(1_500, Cut(B, C)), Step(2_000, Heal()))
     assert cuts_of(found)[C] == ["cannot receive from ash", "cannot receive from ash, birch"]
     assert [(cut.begin_us, cut.end_us) for cut in found.cuts if cut.lane == NETWORK] == [(1_000_000, 2_000_000)]
 
 
-def test_a_host_is_down_from_its_end_to_its_start() -> None:
+def test_downtime_lasts_from_a_crash_to_the_next_start() -> None:
     found = of(Step(1_000, Kill(B)), Step(1_500, CutPower(B)), Step(2_000, Start(B)), Step(3_000, CutPower(C)))
     assert found.downs == (
         LaneInterval(1_000_000, 1_500_000, B, "down", Outage.KILLED),
@@ -65,7 +65,7 @@ def test_a_host_is_down_from_its_end_to_its_start() -> None:
     )
 
 
-def test_a_host_that_comes_late_is_absent_before() -> None:
+def test_host_that_starts_late_is_shown_as_not_started_until_then() -> None:
     hosts = (HOSTS[0], replace(HOSTS[1], starts=False))
     story = tell(Scenario("1", hosts, "10.32.0.0/24", "seed", 2_000, (Step(700, Start(B)),)))
     assert drawing_model_of(story).downs == (LaneInterval(0, 700_000, B, "not started", Outage.ABSENT),)
@@ -75,7 +75,7 @@ def captions(found: DrawingModel, lane: int) -> list[tuple[int, str, str]]:
     return [(flag.at_us // 1_000, flag.text, flag.style) for flag in found.flags if flag.lane == lane]
 
 
-def test_a_crash_that_no_step_names_has_a_caption() -> None:
+def test_scheduled_crash_gets_a_caption_when_it_occurs() -> None:
     found = of(Step(1_000, Kill(C)), Step(1_495, Doom(B, 0, True)), Step(1_500, Take(B, ("x",))))
     assert captions(found, B)[:3] == [
         (1_495, "power failure after 0 effects", "fault"),
@@ -85,13 +85,13 @@ def test_a_crash_that_no_step_names_has_a_caption() -> None:
     assert captions(found, C) == [(1_000, "kill", "fault")]
 
 
-def test_the_end_has_a_caption_and_so_has_the_end_of_trouble() -> None:
+def test_end_of_the_fault_phase_and_the_verdict_have_captions() -> None:
     assert [flag.text for flag in drawing_model_of(parted()).flags][-2:] == ["faults end", "passed"]
     broken = replace(parted(), report=replace(parted().report, violation="I2: x"))
     assert [(flag.text, flag.style) for flag in drawing_model_of(broken).flags][-1] == ("I2 violated", "broken")
 
 
-def test_moments_are_those_at_which_something_is_seen() -> None:
+def test_event_times_are_sorted_unique_and_include_all_actions() -> None:
     found = drawing_model_of(parted())
     moments = found.moments()
     assert moments == sorted(dict.fromkeys(moments))
@@ -99,7 +99,7 @@ def test_moments_are_those_at_which_something_is_seen() -> None:
     assert {item.at_us for item in parted().all(Performed)} <= set(moments)
 
 
-def test_a_part_has_no_more_flights_than_fit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_arrows_beyond_the_limit_are_merged_without_dropping_messages(monkeypatch: pytest.MonkeyPatch) -> None:
     story = stormy()
     whole = drawing_model_of(story)
     most = len(whole.flights) * 2 // 3

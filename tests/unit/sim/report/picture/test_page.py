@@ -46,7 +46,7 @@ def broken(story: RunLog) -> RunLog:
 
 
 @TELLERS
-def test_a_page_is_well_formed_bounded_and_needs_nothing_else(teller: Tell) -> None:
+def test_html_timeline_is_well_formed_bounded_and_self_contained(teller: Tell) -> None:
     text = page_of(teller)
     assert root(text).find(".//main") is not None
     assert len(text.encode()) < 2_000_000
@@ -55,7 +55,7 @@ def test_a_page_is_well_formed_bounded_and_needs_nothing_else(teller: Tell) -> N
 
 
 @TELLERS
-def test_every_sign_has_a_style_and_every_colour_a_value(teller: Tell) -> None:
+def test_every_css_class_and_variable_in_the_svg_is_defined(teller: Tell) -> None:
     text = svg_file(teller())
     style = text.partition("<style>")[2].partition("</style>")[0]
     used = {name for names in re.findall(r'class="([^"]*)"', text) for name in names.split()}
@@ -64,7 +64,7 @@ def test_every_sign_has_a_style_and_every_colour_a_value(teller: Tell) -> None:
 
 
 @TELLERS
-def test_no_caption_covers_another_or_its_pole(teller: Tell) -> None:
+def test_no_caption_covers_another_caption_or_a_leader_line(teller: Tell) -> None:
     for strip in strips(root(page_of(teller))):
         found = flags(strip)
         for place, one in enumerate(found):
@@ -79,14 +79,14 @@ def test_no_caption_covers_another_or_its_pole(teller: Tell) -> None:
 
 
 @TELLERS
-def test_counts_of_bursts_keep_clear_of_captions_and_of_each_other(teller: Tell) -> None:
+def test_burst_counts_overlap_neither_captions_nor_each_other(teller: Tell) -> None:
     for strip in strips(root(page_of(teller))):
         counts = [area(rect) for rect in having(strip, "rect", "count")]
         assert not any(count.overlaps(flag) for count in counts for flag in flags(strip))
         assert not any(one.overlaps(other) for place, one in enumerate(counts) for other in counts[:place])
 
 
-def test_the_violation_is_on_top_and_marked() -> None:
+def test_violation_is_described_on_the_page_and_marked_in_the_timeline() -> None:
     text = html_page(broken(parted()))
     sentence = escape(VIOLATION.partition(": ")[2])
     assert f"<p>{sentence}</p>" in text
@@ -97,7 +97,7 @@ def test_the_violation_is_on_top_and_marked() -> None:
     assert sentence in svg_file(broken(parted()))
 
 
-def test_a_good_end_is_said_too() -> None:
+def test_passing_run_is_described_on_the_page_and_marked_in_the_timeline() -> None:
     assert "All invariants hold; converged in" in html_page(parted())
     [rule] = [
         path
@@ -107,7 +107,7 @@ def test_a_good_end_is_said_too() -> None:
     assert rule is not None
 
 
-def test_everything_that_happens_is_in_the_picture() -> None:
+def test_timeline_shows_actions_faults_writes_and_messages() -> None:
     text = html_page(parted())
     tree = root(text)
     told = "\n".join(title for strip in strips(tree) for title in titles(strip))
@@ -124,7 +124,7 @@ def test_everything_that_happens_is_in_the_picture() -> None:
         assert f'class="{style}"' in text, style
 
 
-def test_a_title_may_hold_anything() -> None:
+def test_special_characters_in_titles_and_nicknames_are_escaped_or_replaced() -> None:
     text = html_page(parted())
     assert f"<h1>{escape(PARTED.title)}</h1>" in text
     odd = tell(
@@ -134,12 +134,12 @@ def test_a_title_may_hold_anything() -> None:
     assert root(svg_file(odd)) is not None
 
 
-def test_a_story_without_title_has_the_name_of_its_seed() -> None:
+def test_untitled_scenario_is_named_after_its_seed_and_host_count() -> None:
     assert title_of(stormy()) == "Seed 3: five hosts"
     assert title_of(tell(replace(PARTED, title="", hosts=HOSTS[:1], steps=()))) == "Seed 3: one host"
 
 
-def test_what_is_left_out_is_said() -> None:
+def test_page_reports_omitted_steps_and_messages() -> None:
     story = long()
     text = page_of(long)
     shown = re.search(r"Showing 0 s to ([\d.]+) s of ([\d.]+) s\. (\d+) of (\d+) steps", text)
@@ -150,7 +150,7 @@ def test_what_is_left_out_is_said() -> None:
     assert "Showing " not in html_page(parted())
 
 
-def test_of_a_long_story_that_fails_the_end_is_shown() -> None:
+def test_long_run_shows_its_end_if_it_failed_and_its_start_otherwise() -> None:
     story = broken(long())
     found = sheet_of(story)
     assert len(found.strips) == STRIPS_MAX
@@ -158,7 +158,7 @@ def test_of_a_long_story_that_fails_the_end_is_shown() -> None:
     assert sheet_of(long()).strips[0].axis.begin_us == 0
 
 
-def test_a_part_is_what_happens_in_it() -> None:
+def test_time_range_limits_the_page_to_the_events_within_it() -> None:
     text = html_page(parted(), from_us=2_000_000, until_us=3_000_000)
     told = "\n".join(title for strip in strips(root(text)) for title in titles(strip))
     assert "attach cache" in told
@@ -169,7 +169,7 @@ def test_a_part_is_what_happens_in_it() -> None:
     assert counts[0] < counts[1]
 
 
-def test_a_page_that_would_be_too_long_shows_less(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_page_over_the_size_limit_shows_fewer_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     whole = page_of(long)
     assert len(whole.encode()) < SIZE_MAX_BYTES
     monkeypatch.setattr(page, "SIZE_MAX_BYTES", len(whole.encode()) - 1)
@@ -178,14 +178,14 @@ def test_a_page_that_would_be_too_long_shows_less(monkeypatch: pytest.MonkeyPatc
     assert len(less.encode()) < len(whole.encode())
 
 
-def test_too_many_hosts_are_no_picture() -> None:
+def test_drawing_too_many_hosts_raises_an_error() -> None:
     story = parted()
     scenario = replace(story.report.scenario, hosts=HOSTS[:1] * (HOSTS_MAX + 1))
     with pytest.raises(TooManyHostsError, match=f"cannot draw {HOSTS_MAX + 1} hosts, the limit is {HOSTS_MAX}"):
         html_page(replace(story, report=replace(story.report, scenario=scenario)))
 
 
-def test_a_drawing_stands_alone() -> None:
+def test_svg_file_is_standalone_with_its_own_style_and_background() -> None:
     tree = root(svg_file(parted()))
     assert tree.tag == f"{SVG}svg"
     assert "prefers-color-scheme" in tree.findtext(f"{SVG}style", "")
@@ -194,7 +194,9 @@ def test_a_drawing_stands_alone() -> None:
     assert whole.bottom == float(tree.get("height", ""))
 
 
-def test_the_command_writes_what_it_is_asked_for(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_timeline_command_writes_html_svg_or_text_as_requested(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     html, svg = tmp_path / "out.html", tmp_path / "out.svg"
     assert cli.main(["timeline", str(GOLDEN), "--html", str(html), "--svg", str(svg)]) == 0
     assert capsys.readouterr().out == ""
@@ -204,14 +206,14 @@ def test_the_command_writes_what_it_is_asked_for(tmp_path: Path, capsys: pytest.
     assert "attach web" in capsys.readouterr().out
 
 
-def test_the_command_prints_any_name(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_timeline_command_replaces_unencodable_characters(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "odd.json"
     file.write_text(dump(replace(PARTED, title="a", steps=())).replace('"a"', r'"a\ud800b"'), encoding="utf-8")
     assert cli.main(["timeline", str(file)]) == 0
     assert capsys.readouterr().out.startswith("a?b\n")
 
 
-def test_the_command_says_what_is_wrong_with_a_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_timeline_command_reports_a_missing_or_invalid_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "bad.json"
     assert cli.main(["timeline", str(file)]) == 1
     assert "bad.json: " in capsys.readouterr().err

@@ -19,7 +19,7 @@ def flag(at_us: int, text: str, style: str = "use", lane: int = 0) -> Flag:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_flags_and_poles_keep_clear_of_each_other(seed: int) -> None:
+def test_captions_overlap_neither_each_other_nor_leader_lines(seed: int) -> None:
     entropy = random.Random(seed)
     times = sorted(entropy.randrange(800_000) for _ in range(40))
     [axis] = axes([0, *dict.fromkeys(times), 800_000], (), 50.0, 600.0)
@@ -37,7 +37,7 @@ def test_flags_and_poles_keep_clear_of_each_other(seed: int) -> None:
                 assert not other.x < one.x < other.x + other.width, "a pole stands behind a lower flag"
 
 
-def test_flags_that_an_axis_has_made_room_for_stand_in_one_row() -> None:
+def test_captions_fit_in_one_row_if_the_axis_reserved_space_for_them() -> None:
     flags = [flag(at_us, "take c17") for at_us in range(0, 200_000_000, 2_300_000)]
     rooms = [Room(one.at_us, 0, width_of(one) + GAP) for one in flags]
     for axis in axes([one.at_us for one in flags], rooms, 50.0, 900.0):
@@ -45,7 +45,7 @@ def test_flags_that_an_axis_has_made_room_for_stand_in_one_row() -> None:
         assert [one.row for one in found] == [0] * len(found)
 
 
-def test_flags_at_one_place_are_one_flag_and_the_loudest_gives_the_colour() -> None:
+def test_captions_at_one_position_merge_and_take_the_most_severe_style() -> None:
     [axis] = axes([0, 1, 500_000], (), 50.0, 600.0)
     [one] = placed([flag(0, "a"), flag(0, "kill", "fault"), flag(1, "a"), flag(1, "b")], axis, RIGHT)
     assert one.flag.text == "a, kill +1"
@@ -53,13 +53,13 @@ def test_flags_at_one_place_are_one_flag_and_the_loudest_gives_the_colour() -> N
     assert one.flag.title == ("a", "kill", "a", "b")
 
 
-def test_the_end_of_a_story_has_a_flag_of_its_own() -> None:
+def test_verdict_caption_is_never_merged_with_others() -> None:
     [axis] = axes([0, 500_000], (), 50.0, 600.0)
     found = placed([flag(0, "a"), flag(0, "I2 violated", "broken")], axis, RIGHT)
     assert [(one.text, one.flag.style) for one in found] == [("a", "use"), ("I2 violated", "broken")]
 
 
-def test_long_captions_are_cut_short_but_those_of_the_network_less() -> None:
+def test_long_captions_are_truncated_with_a_higher_limit_in_the_network_lane() -> None:
     long = "split " + " ".join(f"host{number}" for number in range(9))
     assert width_of(flag(0, long)) == WIDTH_MAX
     assert width_of(flag(0, long, lane=NETWORK)) > WIDTH_MAX
@@ -69,7 +69,7 @@ def test_long_captions_are_cut_short_but_those_of_the_network_less() -> None:
     assert text_width(one.text, 11) < WIDTH_MAX
 
 
-def test_text_is_as_wide_as_its_letters() -> None:
+def test_text_width_depends_on_glyphs_size_and_weight_and_limits_fitted_text() -> None:
     assert text_width("iii", 10) < text_width("mmm", 10) < text_width("mmm", 20)
     assert text_width("word", 10, is_bold=True) == pytest.approx(BOLD * text_width("word", 10))
     assert fitted("word", 10, text_width("word", 10)) == "word"
@@ -77,7 +77,7 @@ def test_text_is_as_wide_as_its_letters() -> None:
     assert fitted("word", 10, 0) == "…"
 
 
-def test_text_is_broken_at_spaces() -> None:
+def test_text_is_wrapped_at_spaces() -> None:
     rows = wrapped("one two three four five six", 10, 50)
     assert " ".join(rows) == "one two three four five six"
     assert all(text_width(row, 10) <= 50 for row in rows)
