@@ -11,7 +11,7 @@ from core.persistence.pending_writes import Commit, PendingWrites
 
 @contextmanager
 def publish_before_durable() -> Iterator[None]:
-    """Let neighbours hear of a fact when it is written, not when it is on disk, while the `with` block lasts."""
+    """Inside the `with` block, send each fact to the neighbours when it is written, before it is on disk."""
     persist = PendingWrites._persist
 
     def hasty(self: PendingWrites, commit: Commit) -> None:

@@ -40,7 +40,7 @@ from sim.scenario import HostSpec, Scenario, Step
 
 A, B, C, D = (HostIndex(index) for index in range(4))
 SEEDS = tuple(str(number) for number in range(1, 9))
-"""Tried in turn."""
+"""The seeds to try, in order."""
 
 UNIT: dict[str, str] = {
     "gossip.corrupt-replaced": "core/mesh/test_gossip.py",
@@ -52,11 +52,14 @@ UNIT: dict[str, str] = {
     "takeover.node-came-back": "core/ipam/test_takeover.py",
     "strays.refused": "core/attach/test_orphans.py",
 }
-"""Passed in a test of their own: no honest peer leads there, or, the last one, only one in thousands."""
+"""Coverage marks that a unit test reaches instead, and the file of that test.
+
+No correct peer triggers them, except the last one, which occurs once in thousands of runs.
+"""
 
 
 def hosts(count: int, absent: tuple[HostIndex, ...] = ()) -> tuple[HostSpec, ...]:
-    """Return hosts that dial each other, of whom some come later."""
+    """Return hosts that all dial each other. Those in `absent` do not start with the others."""
     indexes = tuple(HostIndex(index) for index in range(count))
     return tuple(
         HostSpec(f"h{index}", tuple(other for other in indexes if other != index), starts=index not in absent)
@@ -73,7 +76,7 @@ def story(
     absent: tuple[HostIndex, ...] = (),
     allow: tuple[str, ...] = (),
 ) -> Scenario:
-    """Tell what happens when, in milliseconds."""
+    """Build a scenario from pairs of a time in milliseconds and an action."""
     return Scenario(
         seed=SEEDS[0],
         hosts=hosts(count, absent),
@@ -88,7 +91,7 @@ def story(
 FORGETFUL_PROPOSER = story(
     4,
     120,
-    # It gets one promise, not a quorum, and then forgets all about it.
+    # C gets one promise, which is not a quorum, and then loses its journal.
     (5_000, Split((A,))),
     (5_000, Split((D,))),
     (6_000, Take(C, ("c1",))),
@@ -101,7 +104,7 @@ FORGETFUL_PROPOSER = story(
 )
 
 MOVED = story(
-    # A container's host is cut off, and it is started elsewhere before anybody can know.
+    # A container's host is partitioned, and its address is assigned elsewhere before the partition is detected.
     3,
     60,
     (5_000, Attach(A, "old", "10.2.1.7/24")),
@@ -114,7 +117,7 @@ RARE: dict[str, Scenario] = {
     "contests.lost": MOVED,
     "contests.silent-holder": MOVED,
     "attachments.settled-within": story(
-        # The kernel refuses several at once: undoing one settles the next.
+        # The kernel rejects several attachments at once, so rolling back one settles the next.
         2,
         60,
         (5_000, KernelTrouble(B, 50, "refused")),
@@ -122,7 +125,7 @@ RARE: dict[str, Scenario] = {
         (20_000, KernelTrouble(B, 0, "refused")),
     ),
     "attachments.waited-for-turn": story(
-        # A host is exposed while it gets an address for its first service.
+        # A host is exposed while it is allocating an address for its first service.
         2,
         60,
         (5_000, Attach(A, "c1")),
@@ -139,7 +142,7 @@ RARE: dict[str, Scenario] = {
         4,
         150,
         (5_000, CutPower(D)),
-        # C answers, and is not heard; then whoever asked dies.
+        # C's response is lost, and then the host that requested the takeover loses power.
         (49_000, Cut(C, A)),
         (49_000, Cut(C, B)),
         (50_000, RemovePeers(A, (D,), False)),
@@ -149,7 +152,7 @@ RARE: dict[str, Scenario] = {
     ),
     "ipam.asked-twice": story(2, 60, (5_000, Cut(A, B)), (5_010, ClaimAddress(B, "c1", "10.32.0.20"))),
     "ipam.joined-notes": story(
-        # Two hosts claim every other address of a third, until its notes are too many.
+        # Two hosts claim alternating addresses in a third host's block, until it has too many notes.
         3,
         240,
         *(
@@ -159,7 +162,7 @@ RARE: dict[str, Scenario] = {
         universe="10.32.0.0/23",
     ),
     "ipam.left-behind": story(
-        # The agent dies after a container and before its address is free again.
+        # The agent is killed after a container exits, but before the container's address is released.
         2,
         60,
         (5_000, Attach(B, "c1")),
@@ -171,7 +174,7 @@ RARE: dict[str, Scenario] = {
     "leaving.no-heir": story(2, 120, (5_000, CutPower(B)), (60_000, ResetHost(A))),
     "mesh.neighbour-slow-to-tell": story(2, 60, (10_000, BlackHole(A, B, 200)), (10_000, Start(B)), absent=(B,)),
     "paths.stream": story(
-        # Nothing but TCP passes between two of three, and then UDP does again.
+        # Only TCP passes between two of the three hosts; later, UDP recovers.
         3,
         60,
         (3_000, Attach(A, "c1")),
@@ -183,7 +186,7 @@ RARE: dict[str, Scenario] = {
         2, 60, (5_000, Intrude(A, "10.32.0.9")), (11_000, ClaimAddress(A, "c1", "10.32.0.9")), (30_000, Expel(A))
     ),
     "seed.adopted-vote": story(
-        # C writes its value down, and nobody hears of it before somebody else has outbid it.
+        # C persists its value, but another host starts a higher ballot before anyone learns of that value.
         3,
         60,
         (5_000, Take(C, ("c1",))),
@@ -209,7 +212,7 @@ RARE: dict[str, Scenario] = {
     ),
     "takeover.forced": story(3, 700, (5_000, CutPower(B)), (5_000, CutPower(C)), (60_000, RemovePeers(A, (B,), True))),
     "takeover.voters-changed": story(
-        # A waits for D's vote when B, after ten minutes, removes D without it.
+        # A is waiting for D's vote when B, after ten minutes, forcibly removes D.
         4,
         720,
         (3_000, CutPower(C)),
@@ -218,4 +221,4 @@ RARE: dict[str, Scenario] = {
         (665_000, RemovePeers(A, (C,), False)),
     ),
 }
-"""By mark."""
+"""The scenario for each coverage mark."""

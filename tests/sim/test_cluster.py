@@ -31,14 +31,14 @@ needs_dask = pytest.mark.skipif(
 
 
 class Machines:
-    """Processes of a cluster."""
+    """The scheduler and worker processes of a Dask cluster."""
 
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
         words = ("--host", "127.0.0.1", "--port", "0", "--no-dashboard")
         self.scheduler = self.start("dask_scheduler", *words, stderr=subprocess.PIPE)
         self.address = ""
-        # It says so once it can be reached.
+        # The scheduler logs its address once it accepts connections.
         assert self.scheduler.stderr is not None
         for line in self.scheduler.stderr:
             if " at:" in line and "tcp://" in line:
@@ -50,7 +50,7 @@ class Machines:
         environment = {
             **os.environ,
             "PYTHONPATH": str(ROOT),
-            # One death is enough to say whose fault it was.
+            # Blame a task for the first worker that dies, without retrying it.
             "DASK_DISTRIBUTED__SCHEDULER__ALLOWED_FAILURES": "0",
         }
         process = subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=stderr, text=True)

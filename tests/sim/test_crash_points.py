@@ -18,7 +18,7 @@ A, B = HostIndex(0), HostIndex(1)
 STORY = Scenario(
     seed="5",
     hosts=(HostSpec("a"), HostSpec("b", (A,))),
-    # Four addresses each, so that one has to ask the other.
+    # Each host gets four addresses, so one of them has to request more from the other.
     universe="10.32.0.0/29",
     ring="consensus",
     until_ms=3_000,
@@ -40,7 +40,7 @@ WORKERS = os.cpu_count() or 1
 def test_no_crash_between_two_effects_violates_an_invariant(host: HostIndex) -> None:
     cases = list(crash_points(STORY, host))
     assert len(cases) > 200
-    del cases[host::2]  # half of them in each run of the tests; the other host has the other half
+    del cases[host::2]  # Only half of the cases run for each host; the other host covers the other half.
     with multiprocessing.get_context("spawn").Pool(WORKERS) as pool:
         reports: list[Report] = pool.map(play, cases, chunksize=10)
     broken = [f"{report.scenario.title}: {report.violation}" for report in reports if report.violation]

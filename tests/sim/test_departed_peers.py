@@ -26,7 +26,7 @@ def problem_of_b(network: Watched) -> ReportedProblem:
 
 
 def connected() -> Watched:
-    """Return two hosts, of which b was launched with the address of a."""
+    """Return two connected hosts; b was launched with the address of a."""
     network = Watched(TWO, allow=("amnesia",))
     network.world.later(network.world.hosts[A], 1, UnderlayChanged((f"{address_of(A)}/24",), 0))
     network.perform(Attach(A, "one"), Attach(B, "two"))

@@ -29,7 +29,7 @@ PROGRAM = """if True:
 
 @pytest.fixture(scope="module")
 def outputs() -> tuple[list[str], list[str]]:
-    """Return the lines that two processes print. They run at the same time."""
+    """Run two processes concurrently, with different hash seeds, and return the lines that each one prints."""
     running = [started(hash_seed) for hash_seed in ("1", "4242")]
     first, second = (process.communicate()[0].splitlines() for process in running)
     assert [process.returncode for process in running] == [0, 0]

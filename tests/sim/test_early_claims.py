@@ -9,7 +9,7 @@ from sim.run import Run
 from sim.scenario import HostSpec, Scenario, Step
 
 SOON_MS = 2_000
-"""Lost, an ask is repeated only when its owner counts as silent: after 25 seconds."""
+"""Far below the 25 seconds after which the owner counts as unresponsive and a lost request is retried."""
 
 
 @pytest.mark.parametrize("seed", range(10))

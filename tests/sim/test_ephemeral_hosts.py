@@ -18,7 +18,7 @@ from tests.sim.turnover import TIMEOUT_S, Network
 H0, H1, H2, H3, H4, H5 = map(HostIndex, range(6))
 SIZE = 1 << 20
 NOTICE_S = 100
-"""A silent host counts as reachable for less than this."""
+"""An upper bound on the time until an unresponsive host is considered unreachable."""
 
 
 def with_containers(kinds: str, universe: str = "10.32.0.0/12") -> Network:

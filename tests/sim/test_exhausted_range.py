@@ -1,4 +1,4 @@
-"""Hosts whose requests wait for an exhausted range stay quiet."""
+"""Tests that hosts stop changing the store while their requests wait for an exhausted IP range."""
 
 from __future__ import annotations
 

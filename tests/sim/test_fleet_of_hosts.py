@@ -12,7 +12,7 @@ WRITES = 40
 
 @pytest.fixture(scope="module")
 def network() -> LargeNetwork:
-    """Return hosts that have formed a mesh; what one test leaves behind, the next one finds."""
+    """Return hosts that have formed a mesh. The tests share it, so state carries over from one test to the next."""
     network = LargeNetwork(SIZE, static_links=3)
     assert network.start_in_turn() <= 1
     return network

@@ -1,4 +1,4 @@
-"""A host whose disk is full keeps running and forwarding, and refuses the commands that do not fit into its stream."""
+"""Tests that a host with a full disk keeps running and forwarding, even if commands overflow its fact stream."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.sim.rare import A, C, story
 
 LABELS = ".".join(["n" * 60] * 3)
 COMMANDS = 900
-"""Each with an address, a port and a text, of some 600 bytes: half as much again as a stream may hold."""
+"""Each adds address, SRV and TXT records of about 600 bytes. The total is 1.5 times the limit of a fact stream."""
 
 
 def test_exceeding_the_fact_stream_limit_on_a_full_disk_does_not_crash_the_agent() -> None:

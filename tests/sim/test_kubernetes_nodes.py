@@ -96,7 +96,7 @@ def test_pods_get_addresses_while_any_one_node_is_down(away: HostIndex) -> None:
 
 
 def test_policies_of_two_clusters_and_a_standalone_host_do_not_interfere() -> None:
-    """A and B are nodes of one cluster, C is one of another, and D is none. Both have a policy of the same name."""
+    """A and B belong to one cluster, C to another, and D to none. Both clusters have a policy of the same name."""
     scenario = cluster(
         4,
         60,
@@ -105,7 +105,7 @@ def test_policies_of_two_clusters_and_a_standalone_host_do_not_interfere() -> No
         (14_000, KubectlApply(C, 2, 2)),
         (20_000, KubectlDelete(A, 1)),
         (22_000, KubectlApply(A, 3, 3)),
-        # Its agent starts again, and is told of all policies.
+        # When its agent restarts, it receives all policies again.
         (30_000, CutPower(B)),
     )
     hosts = (*scenario.hosts[:2], *(replace(host, ring="observer") for host in scenario.hosts[2:]))

@@ -20,7 +20,7 @@ CASES: dict[str, tuple[Action, ...]] = {
 
 
 def number_of(run: Run, host: int) -> ShortId | None:
-    """Return the number of the host that loses its journal, as a host knows it."""
+    """Return the short ID of the host that loses its journal, as seen by `host`."""
     replica = run.world.hosts[host].replica
     assert replica is not None
     return replica.mesh.short_ids.of_peers().get(run.world.hosts[LOST].config.peer)
@@ -71,5 +71,5 @@ def test_next_hops_stay_installed_while_a_host_restarts_without_its_journal(case
 
 
 def destinations(run: Run, host: int) -> tuple[ShortId, ...]:
-    """Return for whom a host's kernel has a next hop."""
+    """Return the short IDs for which a host's kernel has a next hop."""
     return tuple(sorted(item.destination for item in run.world.hosts[host].kernel.dump() if isinstance(item, NextHop)))

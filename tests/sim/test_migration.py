@@ -1,4 +1,4 @@
-"""Hosts move from Weave Net while both sides allocate, under crashes and partitions."""
+"""Simulates a migration from Weave Net while both networks allocate addresses, under crashes and partitions."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ UNHEARD = "weave-t300-address-moves-while-frames-get-lost"
 
 
 def troubles(entropy: random.Random) -> Iterator[Step]:
-    """Yield what happens to hosts, paths and containers."""
+    """Yield random container starts and exits, partitions and crashes."""
     at_ms, serial = CALM_MS, 0
     living: list[tuple[HostIndex, str]] = []
     while at_ms < TROUBLE_MS:

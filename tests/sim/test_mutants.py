@@ -15,7 +15,7 @@ QUICK = (
     "address-freed-while-on-interface",
     "take-over-on-own-view",
 )
-"""Of the lists, those that die within few seeds."""
+"""The listed mutants that are caught within a few seeds."""
 
 
 @pytest.fixture(scope="module")

@@ -14,7 +14,7 @@ from sim.world.names import netns_of
 from sim.world.world import World
 
 FOUND = {"a": "10.32.0.10/24", "b": "10.32.0.20/24", "c": "10.32.0.30/24"}
-"""In the first host's half of the range, and on the second host."""
+"""The containers run on the second host, but their addresses are in the first host's half of the range."""
 
 
 @pytest.mark.parametrize("ring", ["seed", "consensus"])

@@ -14,7 +14,7 @@ from tests.unit.sim.lossless import Lossless
 from tests.unit.sim.watched import THREE, TWO, A, B
 
 IS_LONG = bool(os.environ.get("WEAVE_TEST_LONG"))
-"""As in `make test-passwords`."""
+"""Set by `make test-passwords`."""
 CHANGES = [("none", "new"), ("first", "new"), ("first", "none")]
 
 
@@ -40,7 +40,7 @@ def test_password_change_loses_no_frame_on_fastdp_or_sleeve(old: str, new: str, 
 
 @pytest.mark.parametrize("old", ["none", "first"])
 def test_rolling_password_change_in_a_tree_topology_loses_no_frame(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They form a tree, so no link has a substitute."""
+    """The hosts form a tree, so there is no alternative route for any link."""
     configs = Scenario.configs
     monkeypatch.setattr(Scenario, "configs", lambda self: tuple(replace(one, discovery=False) for one in configs(self)))
     # The general checks would take most of the time. Frames are still checked after every change.

@@ -15,7 +15,7 @@ from tests.sim import planted
 
 
 def first_failure() -> RunLog:
-    """Return the first run in which something is said before it is on disk; `test_mutants` shows that there is one."""
+    """Return the first run that sends a fact before it is on disk. `test_mutants` shows that such a run exists."""
     stories = (tell(draw(seed), profile="all") for seed in count())
     return next(story for story in stories if story.report.violation.startswith("I1: "))
 

@@ -8,7 +8,7 @@ from sim.explore.campaign import explore
 from sim.run import PROFILES
 
 SEEDS = range(100, 103)
-"""Other seeds than those of `test_seeds.py`."""
+"""These differ from the seeds in `test_seeds.py`."""
 
 
 @pytest.mark.parametrize("profile", PROFILES)

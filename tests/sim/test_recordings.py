@@ -17,11 +17,11 @@ from sim.explore.campaign import run_seed
 from sim.recording import Replay
 
 ASKED_EVERY = 7
-"""Replayed steps between two looks at the replica, which the recorded one was spared."""
+"""The number of replayed steps between status queries. The recorded replica did not receive these queries."""
 
 
 class Recorded(Replica):
-    """A replica that keeps what it lives through."""
+    """A replica that records its events and effects."""
 
     lives: list[Recorded]
 

@@ -32,7 +32,7 @@ BOTH_NAMES = pytest.mark.parametrize("renamed", [False, True], ids=["same name",
 
 
 def reinstalled(*, renamed: bool = True, seed: SeedMode | None = None) -> Network:
-    """Return a network in which h1 uses 10.32.0.2, and h0, reinstalled and still alone, uses 10.32.0.1 and that."""
+    """Return a network in which h1 uses 10.32.0.2, and the reinstalled, isolated h0 uses 10.32.0.1 and 10.32.0.2."""
     network = Network("pPP", kernels=True, allow=("two-rings",), core=(H0, H1))
     network.do(Attach(H0, "former"), then_s=2)
     network.do(Start(H1), Start(H2), ClaimAddress(H1, "old", "10.32.0.2"), Take(H2, ("far",)), then_s=10)

@@ -31,7 +31,7 @@ SEEDS = range(*map(int, os.environ.get("SEEDS", "0:1").split(":")))
 
 
 class Older(Replica):
-    """Votes as version 0.4.0 does, which knows no attempts: it writes its fences anew for each ballot."""
+    """Votes like version 0.4.0, which has no notion of attempts and rewrites its fences for each ballot."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         with patch.object(takeover_votes, "attempts_of", lambda _: {}):
@@ -63,7 +63,7 @@ def removed(run: Run, at_ms: int) -> list[str]:
 
 LATE_HEAL = six(
     900,
-    # E runs out of addresses and gets some of F, of which nobody else hears.
+    # E runs out of addresses and gets a grant from F, which no other host learns of.
     (5_000, Split((E, F))),
     (70_000, Take(E, tuple(f"c{number}" for number in range(40)))),
     (90_000, CutPower(F)),

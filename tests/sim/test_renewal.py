@@ -18,7 +18,7 @@ from tests.unit.sim.watched import THREE, TWO, A, B, C
 
 HOUR_MS = 3_600_000
 MIXED = tuple(replace(host, esp=host.nickname != "c") for host in THREE)
-"""ESP between a and b, the sleeve to c."""
+"""a and b use ESP with each other, and the sleeve with c."""
 
 
 def secrets(network: Lossless, host: int) -> set[str]:

@@ -42,18 +42,18 @@ MESSAGES: dict[type[Any], tuple[str, ...]] = {
     RingClaim: ("why",),
     SpaceRefused: ("why",),
 }
-"""Every type that carries words for people from one part to another, and where."""
+"""Every type that carries human-readable text between components, and the fields that hold the text."""
 WORD = re.compile(r"(?<![\w:.-])[a-z]{2,}(?![\w:.-])")
 
 
 def reworded(text: str) -> str:
-    """Return a text with other words of the same length; names of hosts and addresses stay, and so do new words."""
+    """Replace each word with another of the same length. Hostnames, addresses and already replaced words are kept."""
     return WORD.sub(lambda found: found[0].upper()[::-1], text)
 
 
 @pytest.fixture
 def clean_cache() -> Iterator[None]:
-    """Facts that were read with their old words must not serve a network with new ones, nor the other way round."""
+    """Clear the parse cache, so that facts with the original text and facts with reworded text never mix."""
     _parse_again.cache_clear()
     yield
     _parse_again.cache_clear()
@@ -74,7 +74,7 @@ def reword_all(patch: pytest.MonkeyPatch) -> None:
 
 
 def deeds(report: Report) -> tuple[object, ...]:
-    """Return what came of a run, but for the words in it."""
+    """Return the outcome of a run, without the text of its messages."""
     return (
         report.scenario,
         report.events,

@@ -10,7 +10,7 @@ from sim.explore.coverage import Tally
 from tests.sim.rare import RARE, UNIT
 
 SEEDS = (*range(90), 246)
-"""The last one has what is drawn seldom: NATs that forget who is behind them."""
+"""The last seed generates a rare fault: NAT mappings that expire."""
 TAKEOVER_SEEDS = range(24)
 EDGE_SEEDS = range(16)
 SERVICE_SEEDS = range(12)
@@ -19,7 +19,7 @@ POLICY_SEEDS = range(8)
 EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
 ANSWERS_LEAST = 100
-"""Per seed, on average: a workload that gets nothing done proves nothing."""
+"""The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
 
 
 @pytest.fixture(scope="module")

@@ -52,7 +52,7 @@ class Talk:
         return list(self.one.replica.mesh.sessions.links)
 
     def hops(self, seconds: float, *, is_noticed: bool = True, step_us: int = 50_000) -> list[int]:
-        """Return the hops of frames in both directions; 0 for each that is lost."""
+        """Send frames in both directions and return the hop count of each, or 0 if it was lost."""
         found, traffic = [], self.world.traffic
         for _ in range(int(seconds * 1_000_000 / step_us)):
             for source, target in permutations((self.one, self.other)):

@@ -28,11 +28,11 @@ WEB = "ab" * 32
 STEP_US = 10_000
 PATIENCE_US = 30_000_000
 GAPS = range(3)
-"""Effects that are carried out before the agent dies."""
+"""How many effects of an event are executed before the agent crashes."""
 
 
 class Cluster(GossipMetrics):
-    """Two hosts, of which the first one's agent dies and is started again."""
+    """Two hosts; the first one's agent crashes and is restarted."""
 
     def __init__(self) -> None:
         hosts = (HostSpec("a"), HostSpec("b", (HostIndex(0),)))
@@ -52,7 +52,7 @@ class Cluster(GossipMetrics):
         self.deaths += 1
 
     def passes(self, for_us: int) -> None:
-        """Let time pass; whoever has died is started."""
+        """Advance the clock, and restart any agent that has crashed."""
         until_us = self.world.now_us + for_us
         while self.world.now_us < until_us:
             self.world.run(self.world.now_us + STEP_US)
@@ -61,7 +61,7 @@ class Cluster(GossipMetrics):
                     self.world.start(host)
 
     def ask(self, make: Callable[[RequestId], Event], host: int = 0) -> str:
-        """Ask until there is an answer, as everybody does whose agent is away; return it."""
+        """Retry a request until it gets a response, as a client does while its agent is down. Return the response."""
         until_us = self.world.now_us + PATIENCE_US
         while self.world.now_us < until_us:
             self.passes(STEP_US)
@@ -76,7 +76,7 @@ class Cluster(GossipMetrics):
         raise AssertionError("there is no answer")
 
     def attach(self, netns: str, *addresses: str) -> str:
-        """Attach the container by hand."""
+        """Attach the container manually."""
         self.world.hosts[0].netns[netns] = None
         return self.ask(
             lambda request: AttachRequested(

@@ -18,7 +18,7 @@ BLOCK = re.compile(r"```python\n(.*?)```\n(?:\n```text\n(.*?)```\n)?", re.DOTALL
 
 
 def pattern(text: str) -> str:
-    """Return what printed text must match; `…` stands for anything."""
+    """Return the regular expression for a block's expected output, in which `…` matches anything."""
     return ".*".join(re.escape(part) for part in text.strip().split("…"))
 
 

@@ -11,13 +11,13 @@ from sim.run import Run
 from sim.scenario import HostSpec, Scenario
 
 TIMEOUT_S = 300
-"""Of ephemeral hosts."""
+"""The removal timeout of ephemeral hosts."""
 
 
 class Network:
     """Hosts `h0`, `h1`, …, one for each letter of `kinds`: `p` is permanent, `e` ephemeral; capitals start later.
 
-    Each host names all earlier ones that are there from the beginning. All invariants are checked all the time.
+    Each host dials all earlier hosts that run from the start. All invariants are checked continuously.
     """
 
     def __init__(self, kinds: str, universe: str = "10.32.0.0/12", **settings: object) -> None:
@@ -50,7 +50,7 @@ class Network:
         return {name: int(count) for name, count in shares if int(count)}
 
     def address(self, host: int, user: str) -> str:
-        """Return the address that a user was given; empty if it still waits."""
+        """Return the address that was allocated to a user, or an empty string if the request is still pending."""
         return "".join(self.run.simulation.expected.users[host][user].addresses)
 
     def replica(self, host: int) -> Replica:

@@ -1,4 +1,4 @@
-"""The defaults are defined in `core/defaults/` and nowhere else."""
+"""Checks that default values are defined in `core/defaults/` and nowhere else."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DISTINCTIVE = (
     *(defaults.HTTP_ADDRESS, defaults.STATUS_ADDRESS, defaults.METRICS_ADDRESS, defaults.DNS_DOMAIN),
     *(defaults.DATA_DIRECTORY, defaults.RUNTIME_DIRECTORY, defaults.CONTROL_SOCKET, defaults.PROXY_SOCKET),
 )
-"""The values that cannot mean anything else."""
+"""The defaults whose values are too distinctive to occur in the code by coincidence."""
 
 
 def test_no_other_module_repeats_a_default() -> None:
@@ -21,7 +21,7 @@ def test_no_other_module_repeats_a_default() -> None:
     repeated = [
         f"{file.relative_to(ROOT)}:{node.lineno}: {node.value!r}"
         for file in files
-        # The modules in `weave_net` describe Weave Net, whose values do not follow ours.
+        # The modules in `weave_net` describe Weave Net, whose defaults are independent of ours.
         if file.parent != ROOT / "core/defaults" and file.parent.name != "weave_net"
         for node in ast.walk(ast.parse(file.read_text()))
         if isinstance(node, ast.Constant) and node.value in DISTINCTIVE

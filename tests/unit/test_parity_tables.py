@@ -18,7 +18,7 @@ WORDS = ("same", "differs", "refused", "ignored")
 
 
 def rows(title: str) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Yield what each row of a section is about, and the word it has for that."""
+    """Yield the names in each row of a section, and the row's compatibility status."""
     section = PARITY.read_text().partition(f"\n## {title}\n")[2].partition("\n## ")[0]
     for line in section.splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]
@@ -57,7 +57,7 @@ def test_launch_options_are_recognised_or_refused_as_the_table_states() -> None:
 
 
 def complaint(option: str) -> str:
-    """Return what is wrong with an option that has some value; a value that makes no sense is another matter."""
+    """Return the error from parsing an option with a dummy value. The caller ignores errors about the value itself."""
     try:
         parse(("--name=::1", option, "1"), {})
     except SettingsError as error:

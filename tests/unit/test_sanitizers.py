@@ -25,7 +25,7 @@ const char *__asan_default_options(void) { return "abort_on_error=1"; }
 const char *__ubsan_default_options(void) { return "abort_on_error=1"; }
 int main(int count, char **words) { begin((long *)words - 1); }
 """
-"""The programs begin with the kernel's stack, on which the number of words is in front of them."""
+"""The programs' entry point expects the initial process stack, on which `argc` directly precedes `argv`."""
 pytestmark = pytest.mark.skipif(shutil.which("gcc") is None, reason="THE C CODE IS NOT SANITIZED: there is no gcc")
 
 
@@ -46,7 +46,7 @@ def test_cni_binary_handles_truncated_and_oversized_input_under_asan_and_ubsan(t
     program = built(CNI_SOURCE, tmp_path / f"weave-net-{platform.machine()}")
     run_again("adapters/agent/runtimes/test_cni_binary.py", "passes or answers or podman", program, {})
     whole, room = b'{"\\"": [], "cniVersion" : "1.0.0"}', 240 * 1024
-    # Each ends where the buffer does.
+    # The input is padded to end exactly at the end of the buffer, so that any overread is detected.
     for data in (*(whole[:size].rjust(room) for size in range(len(whole))), bytes(room + 1)):
         done = subprocess.run(program, input=data, env={"CNI_COMMAND": "VERSION"}, capture_output=True)
         assert (done.returncode, done.stderr) == (len(data) > room, b"")
@@ -71,7 +71,7 @@ def test_shim_runs_commands_and_handles_long_paths_under_asan_and_ubsan(tmp_path
 
 
 def built(source: Path, program: Path) -> Path:
-    """Build a program that needs no C library with one, whose own symbols of the same names stay."""
+    """Build a freestanding program with sanitizers and libc, renaming the symbols that would clash with libc's."""
     text = source.read_text().replace("_start", "unused_start") + MAIN
     own = ("-Dmemset=own_memset", "-Dmemcpy=own_memcpy")
     subprocess.run((*GCC, *own, "-no-pie", "-o", program, "-xc", "-"), input=text, text=True, check=True)
@@ -79,16 +79,16 @@ def built(source: Path, program: Path) -> Path:
 
 
 def run_again(file: str, which: str, sanitized: Path, env: dict[str, str]) -> None:
-    """Run some tests of a file with a sanitized build."""
+    """Run selected tests from a file against a sanitized build."""
     here = Path(__file__)
-    # The sanitizer of GCC 12 fails at random where the kernel has many bits for random addresses.
+    # Disable ASLR: GCC 12's sanitizer fails intermittently on kernels with high ASLR entropy.
     command = ("setarch", "-R", sys.executable, "-m", "pytest", "-s", "-p", __name__, "-p", "no:cacheprovider")
     env = {**os.environ, **env, "SANITIZED": str(sanitized), "PYTHONPATH": str(here.parents[2])}
     subprocess.run((*command, "-k", which, here.parent / file), env=env, check=True)
 
 
 def pytest_runtest_setup(item: pytest.Function) -> None:
-    """As a plugin: put the sanitized build in the place of the shipped one."""
+    """Replace the shipped binary with the sanitized build. This hook runs when the file is loaded as a plugin."""
     sanitized = Path(os.environ["SANITIZED"])
     if sanitized.name == "library":
         ordinary_frames.load = lambda: ctypes.CDLL(sanitized)

@@ -1,4 +1,4 @@
-"""The SBOM names Debian's source packages, by which scanners match vulnerabilities, and is reproducible."""
+"""Tests that the SBOM is reproducible and names Debian's source packages, which vulnerability scanners match on."""
 
 from __future__ import annotations
 

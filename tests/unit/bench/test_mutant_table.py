@@ -1,4 +1,4 @@
-"""What `make mutants` prints and returns."""
+"""Tests the output and exit status of `make mutants`."""
 
 from __future__ import annotations
 

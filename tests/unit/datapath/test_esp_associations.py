@@ -15,7 +15,7 @@ INBOUND = EspAssociation("2001:db8::9", True, 0x1234, PORT, SESSION, 0, from_dia
 
 
 class Kernel:
-    """Takes associations."""
+    """A fake XFRM database that stores security associations."""
 
     def __init__(self) -> None:
         self.added: list[SecurityAssociation] = []

@@ -1,4 +1,4 @@
-"""Frames of gratuitous ARP and its IPv6 counterpart, byte by byte."""
+"""Tests the exact bytes of gratuitous ARP requests and unsolicited neighbour advertisements."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def test_gratuitous_arp_is_broadcast_with_the_same_sender_and_target_address() -
 def test_unsolicited_advertisement_goes_to_all_nodes_with_the_override_flag() -> None:
     ethernet = "333300000001 020000000102 86dd"
     header = "60000000 0020 3a ff fd00001000320000 0000000000000001 ff020000000000000000000000000001"
-    # The checksum, worked out by hand from RFC 4443 §2.3.
+    # The checksum is calculated independently, as in RFC 4443 §2.3.
     message = "88 00 5916 20000000 fd00001000320000 0000000000000001 02 01 020000000102"
     frame = announcement(MAC, IPv6Address("fd00:10:32::1"))
     assert frame == bytes.fromhex(f"{ethernet}{header}{message}".replace(" ", ""))

@@ -17,7 +17,7 @@ from datapath.netlink.client import DONE, DUMPS_MAX, ERROR, INTERRUPTED
 
 
 class ChangingKernel:
-    """A kernel that returns another list for each request; all but the last have changed during the read."""
+    """A fake kernel that returns a different dump for each request, and flags all but the last as interrupted."""
 
     def __init__(self, *lists: tuple[bytes, ...], is_consistent_at_last: bool = True) -> None:
         self.asked = 0

@@ -1,4 +1,4 @@
-"""The routing rule of network policy exists only as long as packets may need it."""
+"""Tests that the routing rule for network policy exists only as long as packets may need it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from datapath.firewall import egress_policy
 
 
 class Maps:
-    """Stands for `PolicyMaps` without any interface."""
+    """A fake `PolicyMaps` that has no interfaces."""
 
     had_senders = False
 
@@ -21,7 +21,7 @@ class Maps:
 
 
 def test_routing_rule_is_removed_with_an_egress_table_that_was_never_used(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The container for which the table was made has ended before it got its policies."""
+    """The container for which the table was created exited before its policies were applied."""
     rules: list[str] = []
     monkeypatch.setattr(egress_policy, "ensure", lambda *_: rules.append("rule"))
     monkeypatch.setattr(egress_policy, "remove", lambda: True)

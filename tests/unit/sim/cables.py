@@ -14,15 +14,15 @@ LATENCY_US = 1_000
 
 
 class Cables:
-    """Notes what arrives, where and when."""
+    """Records what each host receives, and when."""
 
     def __init__(self, path: Path | None = None) -> None:
         self.now_us = 0
         self.dark: dict[int, None] = {}
         self.deaf: dict[int, None] = {}
-        """Hosts that take no calls."""
+        """The hosts that reject inbound connections."""
         self.heard: list[tuple[int, int, object]] = []
-        """Time, host, and what: a message, `open`, `garbage`, or why a connection went down."""
+        """The time, the host, and the event: a message, `open`, `garbage`, or the reason why a connection closed."""
         self.network = Network("1", schedule=self.schedule, clock=lambda: self.now_us, machines=self)
         self.network.draw_path = lambda _: path or Path(LATENCY_US, 0)
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
@@ -39,7 +39,7 @@ class Cables:
         self.now_us = until_us
 
     def connect(self, source: int = 0, target: int = 1) -> tuple[Connection, End, End]:
-        """Make a connection, and forget that it was made."""
+        """Open a connection, and clear the recorded events."""
         self._links += 2
         near, far = End(source, LinkId(self._links - 1)), End(target, LinkId(self._links))
         connection = self.network.connect(near, far)
@@ -52,14 +52,14 @@ class Cables:
             self.network.send(connection, sender, Digest(number))
 
     def numbers(self, host: int) -> list[int]:
-        """Return the numbers that arrived at a host."""
+        """Return the numbers that a host has received."""
         return [what.root for _, index, what in self.heard if index == host and isinstance(what, Digest)]
 
     def ends(self, host: int) -> list[str]:
-        """Return why connections ended for a host."""
+        """Return the reasons why a host's connections closed."""
         return [what for _, index, what in self.heard if index == host and isinstance(what, str)]
 
-    # What the network tells.
+    # Callbacks from the network.
 
     def opened(self, connection: Connection, end: End) -> bool:
         self.heard.append((self.now_us, end.host, "open"))

@@ -11,7 +11,7 @@ from tests.unit.sim.watched import Watched
 
 
 class Lossless(Watched):
-    """Fails at the first moment at which a frame would be lost."""
+    """A simulated network that fails the test as soon as a frame would be lost."""
 
     def __init__(self, hosts: tuple[HostSpec, ...], **fields: object) -> None:
         super().__init__(hosts, **fields)
@@ -41,6 +41,6 @@ class Lossless(Watched):
         return replica
 
     def connections(self) -> set[str]:
-        """Return the kinds of connections that there are, such as `established encrypted fastdp`."""
+        """Return the distinct states of all connections, such as `established encrypted fastdp`."""
         lines = (line for host in self.world.hosts for line in self.replica(host.index).mesh.describe().connections)
         return {" ".join((line.state, *line.info.split()[:2])) for line in lines if line.peer}

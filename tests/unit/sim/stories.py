@@ -49,7 +49,7 @@ PARTED = Scenario(
 
 
 def _stormy() -> Iterator[Step]:
-    """Yield splits, crashes in the middle of decisions, power cuts, full disks and bursts of addresses."""
+    """Yield partitions, crashes between effects, power failures, full disks and bursts of allocations."""
     for number in range(2):
         at_ms = 1_000 + 2_500 * number
         one, other, third = (HostIndex((number + more) % 5) for more in (0, 1, 3))
@@ -70,7 +70,7 @@ def _stormy() -> Iterator[Step]:
 
 
 def _long() -> Iterator[Step]:
-    """Yield so many steps that a picture has no room for all."""
+    """Yield more steps than a timeline can show."""
     for number in range(72):
         at_ms, host = 500 + 350 * number, HostIndex(number % 3)
         yield Step(at_ms, Take(host, (f"n{number}",)) if number % 2 else Attach(host, f"c{number}"))
@@ -90,17 +90,17 @@ LONG = replace(PARTED, until_ms=26_000, steps=tuple(_long()), title="")
 
 @cache
 def parted() -> RunLog:
-    """Tell of three hosts, a split, a power cut and a burst of addresses."""
+    """Return the log of a run with three hosts, a partition, a power failure and a burst of allocations."""
     return tell(PARTED)
 
 
 @cache
 def stormy() -> RunLog:
-    """Tell of five hosts in all sorts of faults."""
+    """Return the log of a run with five hosts and many kinds of faults."""
     return tell(STORMY)
 
 
 @cache
 def long() -> RunLog:
-    """Tell of a long time with hundreds of steps."""
+    """Return the log of a long run with hundreds of steps."""
     return tell(LONG)

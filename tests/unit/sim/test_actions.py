@@ -19,21 +19,21 @@ NAMES = ("ash", "birch", "cedar")
 
 @dataclass(frozen=True, slots=True)
 class Novelty(Action):
-    """An action that nobody has told captions of."""
+    """An action that does not define its own caption."""
 
     host: HostIndex
     target: HostIndex
-    """With whom."""
+    """A field with one host."""
     others: tuple[HostIndex, ...]
-    """With whom else."""
+    """A field with several hosts."""
     words: tuple[str, ...]
-    """What."""
+    """A field with several strings."""
     count: int
-    """How often."""
+    """A numeric field."""
 
 
 def any_of(kind: type[Any]) -> Any:
-    """Make an action of a kind."""
+    """Return an action of the given type, with placeholder values."""
     made: dict[str, Any] = {}
     for name, hint in field_types(kind).items():
         plain = getattr(hint, "__supertype__", hint)

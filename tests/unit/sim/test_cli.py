@@ -34,7 +34,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def planted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let every agent crash that is asked for an address on the second host."""
+    """Inject a bug that crashes the second host's agent on any allocation request."""
     apply = Replica.apply
 
     def broken(self: Replica, event: Event, at: Instant) -> list[Effect]:
@@ -82,7 +82,7 @@ def test_explore_continues_an_existing_results_file_only_with_resume(
 def test_sigint_stops_explore_with_a_summary_and_resumable_results(folder: Path) -> None:
     words = ["-m", "sim", "explore", "--seeds", "0:100000", "--jobs", "1", "--out", "c.jsonl"]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-    # Whoever runs these tests in the background may have told their children to ignore it.
+    # A shell that runs these tests in the background may have set SIGINT to be ignored, which children inherit.
     heed = functools.partial(signal.signal, signal.SIGINT, signal.SIG_DFL)
     with subprocess.Popen(
         [sys.executable, *words], cwd=folder, env=environment, stdout=-1, stderr=-1, text=True, preexec_fn=heed

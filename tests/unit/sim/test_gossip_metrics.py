@@ -1,4 +1,4 @@
-"""The counters of `GossipMetrics`."""
+"""Tests the counters of `GossipMetrics`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from sim.world.names import peer_name
 
 
 def written(name: str) -> Delta:
-    """Return what the first host says when a container gets an address."""
+    """Return the delta that the first host publishes when it allocates an address to a container."""
     change = put(address_key(name, Address(5)), AddressRecord(5, 120, reason_of("allocate"), 0))
     return Store().write(Origin(peer_name(0), 99), [change])
 

@@ -50,7 +50,7 @@ EVENTS: tuple[Event, ...] = (
 
 
 class Buggy(Replica):
-    """Fails on a question."""
+    """A replica that crashes on any command."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         if isinstance(event, CommandReceived):
@@ -59,14 +59,14 @@ class Buggy(Replica):
 
 
 class Talkative(Replica):
-    """Decides the same, in other words."""
+    """A replica that makes the same decisions, but logs an additional message."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         return [Note(LogLevel.INFO, "something new"), *super().apply(event, at)]
 
 
 class Hasty(Replica):
-    """Sets its timers a little earlier than others."""
+    """A replica that sets its timers one millisecond earlier when a link comes up."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         effects = super().apply(event, at)
@@ -76,7 +76,7 @@ class Hasty(Replica):
 
 
 class Eager(Replica):
-    """Does more than others."""
+    """A replica that emits an additional effect when a link comes up."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         more: list[Effect] = [DumpKernel()] if isinstance(event, LinkUp) else []
@@ -93,11 +93,11 @@ ATTACHED: tuple[Event, ...] = (
     TimerFired(RUN_TIMER),
     OpsDone(()),
 )
-"""One container is attached. In the first recordings a timer started the reconciler for it."""
+"""The events that attach one container. In early recordings, a timer started the reconciler for it."""
 
 
 def lived(make: type[Replica] = Replica, events: tuple[Event, ...] = EVENTS, **changes: object) -> bytes:
-    """Return the recording of a life in which 100 ms pass between events."""
+    """Return the recording of an agent that receives one event every 100 ms."""
     recovered = Recovered(Origin(ME, 1), (STREAM,))
     begun = Begun(config(**changes), recovered.origin, 1, 12345, "3.0")
     data = MAGIC + encode(begun) + encode(Found(STREAM))

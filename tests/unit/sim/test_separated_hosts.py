@@ -1,4 +1,4 @@
-"""After `weave forget`, a restart separates hosts at once; hosts that still belong together keep their links."""
+"""Tests that after `weave forget`, a restart separates hosts immediately, unless other targets still connect them."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ SCENARIO = Scenario(
 
 
 class Oracle:
-    """Says that a scenario fails if some host is killed and takes an address later, after which a clock goes back."""
+    """Reports I2 if a host is killed and later allocates an address, and then any clock is set back."""
 
     def __init__(self) -> None:
         self.asked: list[Scenario] = []
@@ -151,7 +151,7 @@ def test_progress_callback_sees_the_step_count_decrease() -> None:
 
 def test_shrinking_never_disconnects_hosts_that_must_converge() -> None:
     def is_split(scenario: Scenario) -> str:
-        """Violated by what nobody could satisfy, too."""
+        """Also fails for scenarios in which the hosts cannot possibly connect."""
         return "" if is_consistent(scenario) and len(scenario.hosts) < 3 else "I8: they do not meet"
 
     small = shrink(replace(SCENARIO, walls=(), core=()), is_split).scenario

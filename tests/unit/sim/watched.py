@@ -23,14 +23,14 @@ E = TypeVar("E")
 
 
 class Watched:
-    """Two hosts that know each other, or whatever is asked for, left alone until something is done to them."""
+    """A simulated network, by default of two connected hosts, in which only the test performs actions."""
 
     def __init__(self, hosts: tuple[HostSpec, ...] = TWO, **fields: object) -> None:
         settings = {"seed": "1", "universe": "10.32.0.0/24", "ring": "seed", "until_ms": FOREVER_MS, **fields}
-        self.run = Run(Scenario(hosts=hosts, **settings))  # type: ignore[arg-type]  # tests name what they mean
+        self.run = Run(Scenario(hosts=hosts, **settings))  # type: ignore[arg-type]  # tests may set any field
         self.world, self.simulation = self.run.world, self.run.simulation
         self.told: list[tuple[int, int, Event, tuple[Effect, ...]]] = []
-        """Virtual milliseconds, host, event, and what it decided."""
+        """The virtual time in milliseconds, the host, the event, and the resulting effects."""
         checks_applied = self.run.checks.applied
 
         def applied(host: Host, event: Event, effects: Sequence[Effect]) -> None:
@@ -51,7 +51,7 @@ class Watched:
         return [self.simulation.apply(action) for action in actions]
 
     def events(self, host: int, kind: type[E]) -> list[E]:
-        """Return what of a kind a host was told."""
+        """Return the events of the given type that a host has received."""
         return [event for _, index, event, _ in self.told if index == host and isinstance(event, kind)]
 
     def forget(self) -> None:
@@ -63,17 +63,17 @@ class Watched:
         return 0 if replica is None else len(replica.mesh.sessions.links)  # type: ignore[attr-defined]
 
     def are_equal(self) -> bool:
-        """Say whether all hosts that run hold the same facts."""
+        """Return whether all running hosts hold the same facts."""
         roots = {host.replica.store.digest.root for host in self.world.hosts if host.replica is not None}
         return len(roots) == 1
 
     def settle(self) -> None:
-        """End all fault; everything must come right. Raises: Violation."""
+        """Clear all faults and wait for the network to converge. Raises: Violation."""
         self.run._settle()
 
 
 def chosen(kind: Generator, hosts: tuple[HostSpec, ...] = THREE, **fields: object) -> list[Action]:
-    """Choose a kind of fault often, let what follows follow, and return what took place."""
+    """Run a fault generator repeatedly, with the follow-up actions that it schedules, and return those applied."""
     watched = Watched(hosts, **fields)
     schedule, entropy = Schedule(), random.Random(5)
     context = GeneratorContext(watched.simulation, schedule, entropy)

@@ -11,7 +11,7 @@ from datapath.bpf import syscall
 
 
 class Interrupted:
-    """bpf(2) that a signal interrupts some times."""
+    """A fake bpf(2) whose first calls are interrupted by a signal."""
 
     def __init__(self, times: int) -> None:
         self.calls = 0
@@ -50,7 +50,7 @@ def test_kernels_before_5_11_charge_maps_to_rlimit_memlock(release: str, maps_co
 
 
 class Limits:
-    """Limits of a process that may raise its own up to the hard one only."""
+    """The resource limits of a process, which can raise its hard limit only if `may_raise` is set."""
 
     def __init__(self, *, may_raise: bool) -> None:
         self.soft, self.hard = 65_536, 1 << 26

@@ -30,7 +30,7 @@ def test_security_association_is_encoded_in_the_kernel_layout() -> None:
     info = TO_US
     info += bytes([10, 9, 9, 9]) + bytes(12) + bytes.fromhex("12345678 32 000000")
     info += NEIGHBOUR + LIFETIME + bytes(32) + bytes(12)
-    # Sequence number, reqid, AF_INET, transport mode, no short window, ESN.
+    # Sequence number, reqid, AF_INET, transport mode, no legacy replay window, ESN.
     info += bytes.fromhex("00000000 801a6577 0200 00 00 80 00000000000000")
     assert body[:224] == info
     aead = b"rfc4106(gcm(aes))".ljust(64, b"\0") + struct.pack("<II", 288, 128) + KEY
@@ -103,13 +103,13 @@ def test_security_associations_and_policies_round_trip(far: str, near: str) -> N
 @pytest.mark.parametrize(
     ("at", "value"),
     [
-        (35, 0xFE),  # ports under a mask
+        (35, 0xFE),  # partial port mask
         (40, 10),  # IPv6
-        (43, 24),  # a whole network
+        (43, 24),  # a subnet instead of one address
         (44, 6),  # TCP
-        (48, 3),  # one device only
+        (48, 3),  # bound to one interface
         (76, 51),  # AH
-        (212, 10),  # IPv6 outside
+        (212, 10),  # IPv6 outer header
         (214, 1),  # tunnel mode
     ],
 )

@@ -14,7 +14,7 @@ Losses = Callable[[int, int], bool]
 
 
 class Two:
-    """Both ends; what each sends arrives 25 ms later."""
+    """Both ends of a path with a one-way delay of 25 ms."""
 
     def __init__(self) -> None:
         self.now_ms = 0
@@ -104,7 +104,7 @@ def test_path_that_works_only_for_a_second_at_a_time_stays_down() -> None:
 
 
 def resting(pace: Pace, *old: int) -> Two:
-    """Return two ends of which nobody needs the path, some of them of version 0.1.0."""
+    """Return both ends of an idle path. The ends listed in `old` behave like version 0.1.0."""
     two = Two()
     for number in old:
         two.is_old[number] = True

@@ -42,7 +42,7 @@ class World:
         return Neighbour(told, SECRET, "127.0.0.1", 6783, self.now_ms)
 
     def run(self, duration_ms: int) -> list[int]:
-        """Let time pass; return the neighbours that frames go to."""
+        """Advance the clock, and return the neighbours that count as in use."""
         for _ in range(duration_ms // LOOK_MS):
             self.now_ms += LOOK_MS
             self.usage.look(self.neighbours, self.now_ms)

@@ -18,11 +18,11 @@ from tests.unit.datapath.sleeve.sleeve_pair import SECRET, SESSION, VIA
 
 NUMBER = VIA & 0xFFF
 LATER_MS = 3_000
-"""Nothing waits for so long: each test ends with something for Python."""
+"""A deadline that is never reached, because each test ends with input that the C code passes to Python."""
 
 
 class End:
-    """One host: a Unix socket is the TAP, and datagrams cross the loopback device."""
+    """One host, with a Unix socket in place of the TAP device and a UDP socket on the loopback device."""
 
     def __init__(self, cipher: int, *, outbound: bool) -> None:
         is_sealed = cipher != aead.PLAIN
@@ -45,7 +45,7 @@ class End:
         self.decoder = Decoder(lambda parts: self.frames.append(b"".join(parts)), lambda *_: None, lambda: 0)
         self.decoder.tunnels[self.neighbour.receiving.receiver] = self.neighbour.receiving
         self.frames: list[bytes] = []
-        """What Python has received."""
+        """The frames that the Python decoder has delivered."""
         self.streams = Streams("", self.poll, self.decoder, lambda what: None)
         self.compiled: NativeForwarder | None = None
         library = ordinary_frames.load()
@@ -58,21 +58,21 @@ class End:
         return self.compiled.carry(time.monotonic_ns() // 1_000_000 + LATER_MS, number, word)
 
     def seal(self, data: bytes) -> bytes:
-        """Return the datagram that Python makes of a small frame."""
+        """Encode a small frame as a datagram with the Python encoder."""
         self.encoder.frame.view[: len(data)] = data
         return bytes(self.encoder.seal_frame(self.neighbour.sending, len(data)))
 
     def open(self, data: bytes) -> None:
-        """Let Python receive a datagram."""
+        """Decode a datagram with the Python decoder."""
         self.decoder.inbox.view[: len(data)] = data
         self.decoder.open(0, len(data), len(data))
 
     def is_waiting(self, source: socket.socket) -> bool:
-        """Say whether something can be received."""
+        """Return whether a socket is readable."""
         return bool(select.select([source], [], [], 0)[0])
 
     def written(self) -> list[bytes]:
-        """Return the frames that the kernel has got."""
+        """Return the frames that were written to the TAP device."""
         found = []
         while self.is_waiting(self.kernel):
             found.append(self.kernel.recv(70_000))
@@ -84,7 +84,7 @@ class End:
 
 
 def joined(cipher: int) -> tuple[End, End]:
-    """Return both ends."""
+    """Return two ends whose UDP sockets are connected to each other."""
     one, two = End(cipher, outbound=True), End(cipher, outbound=False)
     for near, far in ((one, two), (two, one)):
         near.udp.connect(far.udp.getsockname())

@@ -13,12 +13,12 @@ from datapath.sleeve.encoder import Encoder, SendState, calls
 SECRET = bytes(range(32))
 SESSION = "0123456789abcdef"
 NUMBER = 77
-"""The sender's short id."""
+"""The sender's short ID."""
 VIA, SOURCE, DESTINATION = 0x5123, 0x2456, 0x0789
 
 
 class Pair:
-    """Encoder and decoder of one direction."""
+    """The encoder and decoder for one direction of a tunnel."""
 
     def __init__(self, cipher: int, capacity: int = 1472) -> None:
         is_sealed = cipher != aead.PLAIN
@@ -42,7 +42,7 @@ class Pair:
         self.decoder.tunnels[receiver] = self.receiving
 
     def cut(self, total: int, spacing: int) -> list[bytes]:
-        """Return sealed datagrams as the kernel cuts them."""
+        """Split the encoder's output into datagrams, as UDP GSO does."""
         found = []
         for start, stop in calls(total, spacing):
             train = b"".join(self.encoder.parts(start, stop))
@@ -63,7 +63,7 @@ class Pair:
         return self.cut(*closed[1:])
 
     def hear(self, datagrams: list[bytes]) -> None:
-        """Decode datagrams, those of one size together."""
+        """Decode datagrams, in batches of equal size."""
         for train in trains(datagrams):
             data = b"".join(train)
             self.decoder.inbox.view[: len(data)] = data
@@ -71,7 +71,7 @@ class Pair:
 
 
 def trains(datagrams: list[bytes]) -> Iterator[list[bytes]]:
-    """Join successive datagrams as the kernel's receive offload does: equal sizes, the last one perhaps shorter."""
+    """Batch consecutive datagrams as UDP GRO does: all have the same size, except that the last may be shorter."""
     train: list[bytes] = []
     for one in datagrams:
         if train and (len(train[-1]) != len(train[0]) or len(one) > len(train[0]) or len(train) == 64):
@@ -96,7 +96,7 @@ def pseudo(version: int, header: bytes, protocol: int, size: int) -> int:
 
 
 def super_frame(payload: bytes, segment: int, version: int = 4, protocol: int = frame.TCP) -> bytes:
-    """Return a super-frame as a TAP gives it."""
+    """Return a super-frame as it is read from a TAP device."""
     if protocol == frame.TCP:
         flags = 0x80 | 0x10 | 0x08 | 0x01
         l4 = struct.pack("!HHIIBBHHH", 5001, 5002, 0xFFFF_FF00, 7, 8 << 4, flags, 512, 0, 0) + bytes(12)
@@ -119,7 +119,7 @@ def ethernet_header(kind: int) -> bytes:
 
 
 def small_frame(rng: random.Random, size: int) -> bytes:
-    """Return a frame without offloads, `size` bytes behind the tags."""
+    """Return a frame without offloads, with `size` bytes of payload after the VLAN tags."""
     return frame.NO_OFFLOAD + ethernet_header(0x88B6) + rng.randbytes(size)
 
 

@@ -13,7 +13,7 @@ FIN, PSH, ACK, ECE, CWR = 0x01, 0x08, 0x10, 0x40, 0x80
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """What must arrive of a packet, whatever it was joined with."""
+    """The fields of a TCP packet that must survive coalescing and segmentation."""
 
     port: int
     sequence: int
@@ -23,7 +23,7 @@ class Packet:
     version: int = 4
 
     def frame(self, *, has_checksum: bool = False) -> bytes:
-        """Return it as a TAP gives it, with its whole checksum or with that of the pseudo header only."""
+        """Return the packet as it is read from a TAP device, with a full checksum or only the pseudo-header's."""
         options = struct.pack("!BBBBII", 1, 1, 8, 10, 7, 9)
         head = (self.port, 5002, self.sequence, 7, 8 << 4, self.flags, self.window, 0, 0)
         tcp = struct.pack("!HHIIBBHHH", *head) + options + self.payload
@@ -39,7 +39,7 @@ class Packet:
 
 
 def packets(data: bytes) -> list[Packet]:
-    """Return the packets that the kernel makes of a frame with TCP, and check its headers."""
+    """Segment a TCP frame as the kernel does, and check its headers."""
     needs_checksum, kind, head_size, segment, l4, _ = struct.unpack_from("<BBHHHH", data)
     version = data[frame.L3_AT] >> 4
     l4_at = frame.L3_AT + (20 if version == 4 else 40)

@@ -1,4 +1,4 @@
-"""Probes through VXLAN are accepted only if they are authentic and complete."""
+"""Tests that probes sent through VXLAN are accepted only if they are authentic and complete."""
 
 from __future__ import annotations
 

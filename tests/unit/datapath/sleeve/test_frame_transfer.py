@@ -19,7 +19,7 @@ from tests.unit.datapath.sleeve.sleeve_pair import small_frame, super_frame
 
 
 class Host:
-    """What sender and receiver ask the worker to do."""
+    """A fake worker that records the callbacks from the sender and the receiver."""
 
     def __init__(self) -> None:
         self.untagged: list[bytes] = []
@@ -97,7 +97,7 @@ def test_super_frames_received_as_single_datagrams_are_delivered_without_drops(e
     receiver.decoder.tunnels = two.decoder.tunnels
     two.udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
     rng = random.Random(4)
-    # More than the inbox takes, unless it is emptied in between.
+    # The total exceeds the receive buffer (`inbox`), so the receiver has to flush it in between.
     frames = [super_frame(rng.randbytes(size), 1300) for size in (9_000, 59_000, 1_400, 59_000, 30_000)]
     got = []
     for data in frames:

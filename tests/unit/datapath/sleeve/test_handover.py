@@ -57,7 +57,7 @@ def state(listener: socket.socket) -> WorkerState:
 
 
 def serve(listener: socket.socket, act: Callable[[], None]) -> threading.Thread:
-    """Call `act` when somebody connects to the listener."""
+    """Call `act` in a thread when a client connects to the listener."""
 
     def run() -> None:
         assert select.select([listener], [], [], 10)[0]
@@ -89,7 +89,7 @@ def test_handover_transfers_all_tunnel_state_and_increments_incarnations(tmp_pat
     assert [each.way for each in found.tunnels] == [each.way for each in left.tunnels]
     assert found.tunnels[-1].stream_buffers == BUFFERS
     assert found.tunnels[-1].stream is not None
-    # A duplicate takes over whether it waits, and there is but one such flag for all.
+    # Python would make a duplicate of a blocking socket blocking too, and all duplicates share that flag.
     assert not any(each.datagrams.getblocking() for each in found.tunnels if each.datagrams is not None)
     left.close()
     found.close()

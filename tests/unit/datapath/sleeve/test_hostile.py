@@ -19,7 +19,7 @@ from tests.unit.datapath.sleeve.sleeve_pair import Pair, small_frame, super_fram
 
 COUNT = 40_000
 TRAIN = 25
-"""Datagrams of one size at a time, as the kernel hands them over."""
+"""The number of equal-sized datagrams in a batch, as UDP GRO delivers them."""
 GROWTH_MAX_KB = 6_000
 
 
@@ -28,7 +28,7 @@ def memory_kb() -> int:
 
 
 def arrive(pair: Pair, trains: Iterator[list[bytes]]) -> int:
-    """Let trains arrive; return how many datagrams there were."""
+    """Decode batches of datagrams, check that memory stays bounded, and return the number of datagrams."""
     count, before = 0, 0
     for number, train in enumerate(trains):
         data = b"".join(train)
@@ -55,7 +55,7 @@ def test_random_datagrams_are_dropped_and_counted(cipher: int) -> None:
             size = rng.randint(1, 200)
             train = [rng.randbytes(size) for _ in range(TRAIN)]
             if rng.random() < 0.7:
-                # Who listens knows what tunnels are called.
+                # An eavesdropper can learn the tunnel's receiver ID.
                 train = [(one[:2] + tag + one[6:])[:size] for one in train]
             yield train
 

@@ -33,7 +33,7 @@ PORTS = (6783, 7783)
 
 
 class End:
-    """One end of a tunnel, in the place of its worker."""
+    """One end of a tunnel. It stands in for the worker."""
 
     def __init__(self, number: int, *, is_sealed: bool = True, incarnation: int = 1, now_ms: int = 0) -> None:
         told = SetTunnel(
@@ -58,7 +58,7 @@ class End:
         self.out: list[tuple[str, bytes]] = []
         self.listens = True
         self.room = 1472
-        """Bytes of the largest datagram that gets through."""
+        """The size in bytes of the largest datagram that the path delivers."""
         self.asks: list[int] = []
 
     def send_by_stream(self, neighbour: Neighbour, body: bytes) -> None:
@@ -99,10 +99,10 @@ class World:
         self.now_ms = 0
         self.sources = list(ADDRESSES)
         self.sent = [0, 0]
-        """Bytes."""
+        """The number of bytes that each end has sent."""
 
     def rest(self, passes: Passes = lambda *_: True) -> None:
-        """Stop using the tunnel, so that probes become rare."""
+        """Stop using the tunnel, so that the probe rate drops."""
         for end in self.ends:
             end.me.note_usage(self.now_ms, is_used=False)
         self.run(10_000, passes)
@@ -132,7 +132,7 @@ class World:
                     assert other.me.take_fast_probe(ip_address(self.sources[number]).packed, found[1], self.now_ms)
 
     def join(self) -> None:
-        """Connect the stream that the first end has asked for."""
+        """Connect the TCP stream that the first end has requested."""
         for end, connection in zip(self.ends, socket.socketpair(), strict=True):
             end.me.use_stream(Stream(connection, b"", self.now_ms), self.now_ms)
 
@@ -374,7 +374,7 @@ def no_vxlan(_: int, by: str, __: int) -> bool:
 
 
 def test_probe_traffic_to_an_idle_neighbour_stays_within_its_budget() -> None:
-    """Twenty hosts may send 10 kB/s each; around these bytes are headers of some 60."""
+    """Each of twenty hosts may send 10 kB/s. The limits here exclude about 60 bytes of headers per packet."""
     cases: list[tuple[Passes, int]] = [(lambda *_: True, 350), (no_vxlan, 500), (lambda _, by, __: by == FASTDP, 400)]
     for passes, most in cases:
         world = World()

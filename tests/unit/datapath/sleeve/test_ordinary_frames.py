@@ -45,7 +45,7 @@ def test_c_and_python_senders_share_one_counter_without_reuse(ends: tuple[End, E
         some = [small_frame(rng, rng.randint(1, 400)) for _ in range(rng.randint(0, 6))]
         for data in (*some, datagrams):
             one.kernel.send(data)
-        # A super-frame of UDP is for Python.
+        # The C code passes UDP super-frames to Python.
         assert one.carry(NUMBER) == (one.tap.fileno(), len(datagrams), 0, 0)
         assert one.encoder.frame.view[: len(datagrams)] == datagrams
         own = small_frame(rng, 50)
@@ -69,7 +69,7 @@ def test_c_receiver_passes_replayed_forged_and_reordered_datagrams_to_python(end
     word = two.decoder.ordinary_key
     assert word is not None
     drops = two.decoder.drops
-    # Lost and overtaken ones come out of turn.
+    # Loss and reordering put datagrams out of sequence.
     for usual, unusual, drop in (
         (datagrams[1:4], datagrams[2], Drop.REPLAYED),
         ((), forged, Drop.FORGED),
@@ -136,7 +136,7 @@ def test_c_receiver_uses_the_new_key_after_a_key_rotation(ends: tuple[End, End])
 
 
 def traffic(rng: random.Random, version: int) -> Iterator[list[bytes]]:
-    """Yield bursts of frames of three connections, with everything that TCP does now and then."""
+    """Yield bursts of frames from three TCP connections, with occasional gaps, short segments and unusual flags."""
     next_, segment, port = {port: rng.getrandbits(32) for port in (1, 2, 3)}, 1324 if version == 4 else 1304, 1
     unusual = ("other", "other", "short", "short", "empty", "lost", "window", PSH, FIN, ECE, CWR)
     for _ in range(60):
@@ -153,7 +153,7 @@ def traffic(rng: random.Random, version: int) -> Iterator[list[bytes]]:
 
 
 def by_connection(frames: list[bytes]) -> list[Packet]:
-    """Return the packets in frames, those of one connection in their order."""
+    """Return the packets in the frames, grouped by connection and otherwise in order."""
     return sorted((each for data in frames for each in packets(data)), key=lambda each: each.port)
 
 
@@ -173,7 +173,7 @@ def test_coalesced_tcp_packets_segment_back_into_the_originals(
         one.kernel.send(b"no frame")
         assert one.carry(NUMBER)[1] == len(b"no frame")
         if is_by_python:
-            # A neighbour without compiled code, or of an older version, understands what is sent.
+            # A neighbour without the C code, or with an older version, must be able to decode the datagrams.
             while two.is_waiting(two.udp):
                 size, spacing, _ = receive(two.udp, two.decoder.inbox, 0)
                 two.decoder.open(0, size, spacing)

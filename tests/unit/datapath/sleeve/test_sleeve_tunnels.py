@@ -180,7 +180,7 @@ def test_tunnel_in_use_is_found_by_the_new_short_id_of_its_neighbour() -> None:
 
 
 def test_all_inherited_tunnels_expire_soon_after_a_new_one_takes_over() -> None:
-    """One of them may be from before the password, and every further handover would renew its time."""
+    """One of them may predate the password, and every further handover would restart its hold time."""
     tunnels = Tunnels()
     spare, used = neighbour(OLD), neighbour(NEW)
     for each in (spare, used):

@@ -1,4 +1,4 @@
-"""UDP sockets of the sleeve: addresses, IP versions, and dropped datagrams."""
+"""Tests the sleeve's UDP sockets: addresses, IP versions, and dropped datagrams."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from datapath.sleeve import handover, process, stall_detection
 
 BEAT = "import os; from datapath.sleeve.control import Beat, encode; os.write(0, encode(Beat()))"
 HELD_UP = "os.posix_spawn('/bin/true', ['true'], {{}}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, '{}', 0, 0)])"
-"""Waits in state D, as for a lock of the kernel, until somebody opens a named pipe."""
+"""Code that blocks in state D, as if on a kernel lock, until another process opens a named pipe."""
 
 
 @pytest.fixture

@@ -27,7 +27,7 @@ JUNK = 20_000
 
 
 class Wire:
-    """A stream at each end, and a receiver."""
+    """Both ends of a TCP stream, and a decoder for the far end."""
 
     def __init__(self, cipher: int = aead.AEGIS) -> None:
         one, two = socket.socketpair()
@@ -42,7 +42,7 @@ class Wire:
         self.far.close()
 
     def send(self, data: bytes) -> bool:
-        """Seal a frame, and send it."""
+        """Encode a frame and send it."""
         encoder, sending = self.pair.encoder, self.pair.sending
         encoder.frame.view[: len(data)] = data
         cut = encoder.seal_super_frame(sending, len(data)) if data[1] else None
@@ -50,7 +50,7 @@ class Wire:
         return self.near.send(encoder.parts(0, cut[0]), *cut)
 
     def hear(self) -> None:
-        """Receive everything that has arrived."""
+        """Receive and decode all pending records."""
         decoder = self.pair.decoder
         try:
             while True:

@@ -1,4 +1,4 @@
-"""The replay window gives the same answers as a slow and simple model."""
+"""Tests the replay window against a slow and simple reference model."""
 
 from __future__ import annotations
 

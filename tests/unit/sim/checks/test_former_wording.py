@@ -1,4 +1,4 @@
-"""A scenario file that quotes a message of an earlier version still matches it."""
+"""Tests that a scenario file that quotes a message from an earlier version still matches the current message."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from tests.unit.sim.watched import TWO, A, B, Watched
 
 
 def named() -> tuple[Watched, Host]:
-    """Return two hosts with a container each, and the first of them."""
+    """Return a network of two hosts with one container each, and its first host."""
     watched = Watched(TWO)
     watched.perform(Attach(A, "c1"), Attach(B, "c2"))
     watched.wait(3_000)
@@ -68,7 +68,7 @@ def test_restarted_dns_server_serves_nothing_and_then_all_records_again() -> Non
 
 def test_serving_names_of_unreachable_hosts_after_the_hold_down_violates_i6() -> None:
     watched, host = named()
-    replica(host).zone.timer = lambda name: None  # type: ignore[method-assign]  # it forgets to withhold
+    replica(host).zone.timer = lambda name: None  # type: ignore[method-assign]  # never withholds names
     watched.perform(Split((A,)))
     frames = replica(host).zone.reached
     while replica(host).zone.reached == frames:

@@ -14,13 +14,13 @@ from sim.world.host import Host
 from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 LINE = ((A, C), (C, A))
-"""The walls that leave A–B–C."""
+"""Blocking A and C from each other leaves the line topology A–B–C."""
 HIDDEN = (HostSpec("a"), HostSpec("b", (A,), behind_nat=True))
 
 
 @pytest.fixture
 def line() -> Watched:
-    """Return three hosts in a line with a container each, all well."""
+    """Return three fully reachable hosts in a line, with one container each."""
     watched = Watched(THREE, walls=LINE)
     watched.perform(Attach(A, "web"), Attach(B, "relay"), Attach(C, "db"))
     watched.wait(12_000)
@@ -33,7 +33,7 @@ def unreachable(watched: Watched) -> list[str]:
 
 
 def own(host: Host, kind: type, **fields: object) -> NextHop | BroadcastTree:
-    """Return an object of a kernel."""
+    """Return the first object of the given type and field values in a host's kernel."""
     return next(
         item
         for item in host.kernel.observe()
@@ -93,7 +93,7 @@ def test_frame_delivered_twice_violates_i5(line: Watched) -> None:
 
 
 def open_up(watched: Watched, verb: Verb, kind: type) -> None:
-    """Do one operation too many or too few on the endpoint of A, as an agent with a wrong plan would."""
+    """Execute one wrong operation on A's container interface, as an agent with a faulty plan would."""
     host = watched.world.hosts[A]
     op = Op(verb, own(host, kind))
     result = host.kernel.execute(op)
@@ -137,7 +137,7 @@ def test_kernel_that_never_reaches_the_desired_state_violates_i8(
 ) -> None:
     monkeypatch.setattr("core.kernel.reconciler.SWEEP_MS", 10**9)
     for host in line.world.hosts:
-        host.replica.reconciler._is_busy = True  # type: ignore[union-attr]  # an agent that has lost an answer
+        host.replica.reconciler._is_busy = True  # type: ignore[union-attr]  # as if a kernel response was lost
     line.perform(LoseObject(B, f"hop {number(line, A)}"))
     with pytest.raises(Violation, match=r"I8: kernel of b: missing \['hop .* for 80 s"):
         line.settle()

@@ -19,7 +19,7 @@ def replicas(watched: Watched) -> list[tuple[Host, Replica]]:
 
 
 def written(watched: Watched, *changes: Change) -> Delta:
-    """Return what host a would have on disk had it written something more, which nobody has heard of."""
+    """Return the delta that host a would have persisted for some changes. No host has received it."""
     replica = watched.world.hosts[A].replica
     assert replica is not None
     own = replica.store.stream(replica.facts.me)

@@ -1,6 +1,6 @@
 """Tests that the simulator detects conflicting divisions of the IP range (rings).
 
-Where a scenario permits several rings, the simulator must detect anything that passes from one to another.
+If a scenario permits several rings, the simulator must detect any transfer of addresses between them.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ GOOD = find(0, "all").result
 
 
 class Oracle:
-    """An engine that knows the answers: which seeds fail, and which are lost."""
+    """A fake engine with predetermined failing and lost seeds."""
 
     def __init__(self, failing: Iterable[int] = (), lost: Iterable[int] = (), interrupted_at: int = -1) -> None:
         self._failing, self._lost, self._interrupted_at = list(failing), list(lost), interrupted_at
@@ -38,7 +38,7 @@ class Oracle:
 
 
 class Log:
-    """A watcher that keeps what it was told."""
+    """A watcher that records its callbacks."""
 
     def __init__(self) -> None:
         self.steps: list[int] = []

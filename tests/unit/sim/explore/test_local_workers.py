@@ -14,7 +14,7 @@ from sim.explore.results import Finding, Lost, Result
 
 
 def fake(body: str) -> tuple[str, ...]:
-    """Return the command of a worker that answers at once; `body` says what it does with a seed before that."""
+    """Return the command of a fake worker that runs `body` for each seed, and then returns a result immediately."""
     program = """
     import json, os, signal, sys
     def answer(seed):
@@ -31,7 +31,7 @@ def fake(body: str) -> tuple[str, ...]:
 
 
 def split(found: list[Finding | Lost]) -> tuple[list[int], list[Lost]]:
-    """Return the seeds that were found out, ascending, and those that were lost."""
+    """Return the seeds that have a result, sorted, and those that were lost."""
     results = [one.result.seed for one in found if isinstance(one, Finding)]
     return sorted(results), [one for one in found if isinstance(one, Lost)]
 

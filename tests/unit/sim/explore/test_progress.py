@@ -17,7 +17,7 @@ class Terminal(StringIO):
 
 
 class Watch:
-    """A clock that stands still."""
+    """A fake clock that advances only when a test sets it."""
 
     def __init__(self) -> None:
         self.now_s = 0.0

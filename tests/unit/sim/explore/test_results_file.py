@@ -75,7 +75,7 @@ def test_corrupt_line_is_reported_with_its_line_number(path: Path, line: bytes) 
 def test_results_of_another_profile_or_code_version_cannot_be_resumed(
     path: Path, changes: dict[str, str], message: str
 ) -> None:
-    path.write_text(line_of(replace(GOOD, **changes)) + "\n")  # type: ignore[arg-type]  # both are texts
+    path.write_text(line_of(replace(GOOD, **changes)) + "\n")  # type: ignore[arg-type]  # both are strings
     with pytest.raises(LedgerError, match=message):
         resumed(path)
 

@@ -49,7 +49,7 @@ def test_removal_is_interrupted_only_while_it_is_in_progress() -> None:
         watched.perform(CutPower(C))
         watched.wait(LONELY_MS)
         assert list(interrupt(context_of(watched, seed))) == []
-        # Who is cut off cannot answer, so there is time.
+        # The partitioned host cannot vote, so the removal stays in progress.
         watched.perform(Split((B,)), RemovePeers(A, (C,), False))
         kinds.update((type(action), None) for action in interrupt(context_of(watched, seed)))
     assert set(kinds) == {Split, Start, Kill, CutPower, RemovePeers}

@@ -45,7 +45,7 @@ def has(watched: Watched, host: HostIndex, key: str) -> bool:
 
 
 def is_well(watched: Watched, host: HostIndex) -> bool:
-    """Say whether a kernel is as wanted."""
+    """Return whether a host's kernel is in the desired state."""
     replica = watched.world.hosts[host].replica
     return set(watched.world.hosts[host].kernel.observe()) == set(replica.desired())  # type: ignore[union-attr]
 

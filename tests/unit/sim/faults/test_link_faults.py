@@ -31,7 +31,7 @@ HIDDEN = (HostSpec("a"), HostSpec("b", (A,), behind_nat=True))
 
 
 def arrivals(watched: Watched, host: HostIndex) -> list[int]:
-    """Return when pieces of streams arrived at a host, in virtual milliseconds."""
+    """Return the times at which a host received deltas, in virtual milliseconds."""
     return [
         at_ms
         for at_ms, index, event, _ in watched.told

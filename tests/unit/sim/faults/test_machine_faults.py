@@ -38,7 +38,7 @@ FINGERPRINT = re.compile(r"(?<=\]|=)[0-9a-f]{8,}")
 
 
 def answers(watched: Watched, host: HostIndex) -> list[tuple[int, str]]:
-    """Return when requests were answered, and how, of a host."""
+    """Return the time and text of each response that a host has sent."""
     return [
         (at_ms, effect.reply.text if isinstance(effect.reply, Ok) else effect.reply.why)
         for at_ms, index, _, effects in watched.told
@@ -185,9 +185,9 @@ def test_no_timer_fires_early_when_its_clock_slows_down() -> None:
 
 
 def events_of(steps: tuple[Step, ...]) -> list[str]:
-    """Play a story and return what all hosts were told and decided.
+    """Run a scenario and return the trace of every host's events and effects.
 
-    Facts say, for people, when they came to be; so fingerprints and digests are another matter.
+    Fingerprints and digests are masked, because facts contain wall-clock timestamps for display.
     """
     run = Run(Scenario("9", THREE, "10.32.0.0/24", "consensus", 60_000, steps))
     lines: list[str] = []

@@ -134,7 +134,7 @@ def test_claimed_address_is_tracked_and_a_second_allocation_violates_i2() -> Non
 
 
 def give(watched: Watched, address: str) -> None:
-    """Answer a claim well that nobody else has seen."""
+    """Fake a successful response to a claim that no agent has seen."""
     expected = watched.simulation.expected
     expected.users[A]["c2"] = User("c2", False)
     request = watched.simulation.new_request(watched.world.hosts[A], "c2", "claim-address", address)

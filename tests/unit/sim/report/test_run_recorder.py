@@ -20,7 +20,7 @@ from tests.unit.sim.stories import stormy
 A, B = HostIndex(0), HostIndex(1)
 HOSTS = (HostSpec("a", ()), HostSpec("b", (A,)))
 WRITTEN_MS = 510
-"""When a host that attaches at 500 ms has asked the network and writes."""
+"""The time at which an attach request from 500 ms has finished probing its address and writes to the journal."""
 
 
 def story_of(*steps: Step) -> RunLog:

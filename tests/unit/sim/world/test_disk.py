@@ -16,7 +16,7 @@ ME, OTHER = Origin("me", 1), Origin("other", 1)
 
 
 class Writer:
-    """Writes a stream, a fact at a time."""
+    """Writes a fact stream to a disk, one fact per commit."""
 
     def __init__(self, disk: Disk, origin: Origin = ME) -> None:
         self.disk = disk
@@ -37,12 +37,12 @@ class Writer:
 
 
 def kept(disk: Disk, origin: Origin = ME) -> int:
-    """Return how many facts of a stream the next life finds."""
+    """Return how many facts of a stream are recovered after a restart."""
     return max((delta.head.seq for delta in disk.recover(0).streams if delta.origin == origin), default=0)
 
 
 def outcomes(*, power: bool, sync: bool, under_way: int = 0, lying: bool = False) -> dict[int, int]:
-    """Return how often how much is left of four commits that are done and some that are under way."""
+    """Return a histogram of how many commits survive a crash, out of four completed ones and `under_way` more."""
     found: dict[int, int] = {}
     for seed in range(400):
         disk = Disk("me")

@@ -28,7 +28,7 @@ PAIR = ContainerVeth("c", "ethwe", "vethwepl0000001", "/run/netns/c", "02:00:00:
 
 
 def netlink(kind: str) -> Netlink:
-    """Return a way to the kernel on which something always goes wrong."""
+    """Return a netlink channel on which every operation has the given fault."""
     made = Netlink(random.Random(1))
     made.set_fault(kind, 100)
     return made

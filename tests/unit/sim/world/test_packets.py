@@ -36,7 +36,7 @@ def wires(source: int, target: str) -> tuple[int, str] | None:
 
 
 def table(host: int, hops: dict[int, int], trees: dict[int, tuple[int | None, tuple[int, ...]]]) -> Tables:
-    """Return a host with one container; hosts are named by index, and their numbers are one more."""
+    """Return the tables of a host with one container. Hosts are given by index; a short ID is the index plus one."""
     return Tables(
         number=host + 1,
         has_port=True,
@@ -54,7 +54,7 @@ def branch(parent: int | None, children: tuple[int, ...]) -> Branch:
 
 
 def line() -> list[Tables]:
-    """Return A–B–C."""
+    """Return the tables for the line topology A–B–C."""
     return [
         table(A, {B: B, C: B}, {A: (None, (B,)), B: (B, ()), C: (B, ())}),
         table(B, {A: A, C: C}, {A: (A, (C,)), B: (None, (A, C)), C: (C, (A,))}),
@@ -110,7 +110,7 @@ def test_reverse_path_check_prevents_duplicates_with_inconsistent_trees() -> Non
 
 
 def circle_towards(nowhere: int) -> list[Tables]:
-    """Return three hosts of which each sends to the next one what is for nowhere, and knows the one before and `3`."""
+    """Return three hosts with a routing loop for `nowhere`. Each also has its predecessor and host 3 as neighbours."""
     return [
         replace(
             table(host, {}, {}),
@@ -206,7 +206,7 @@ def sleeves(source: int, number: int) -> tuple[int, int] | None:
 
 
 def sleeved(tables: list[Tables], *links: tuple[int, int]) -> list[Tables]:
-    """Let the sleeve carry frames between some hosts, and VXLAN between the others."""
+    """Use the sleeve on the given links, and VXLAN on the others."""
 
     def exit_of(host: int, to: Exit) -> Exit:
         other = to.number - 1

@@ -18,11 +18,11 @@ from tests.unit.sim.watched import A, B, C, Watched
 
 MIXED = (HostSpec("a", release=NEXT), HostSpec("b", (A,)), HostSpec("c", (B,), release=NEXT))
 LINE = ((A, C), (C, A))
-"""What the two hosts of the later version say to each other passes through today's."""
+"""All traffic between the two hosts of the newer version passes through the host of the current version."""
 
 
 def facts(watched: Watched, holder: int, writer: int) -> list[Fact]:
-    """Return what one host holds of another's present life."""
+    """Return the facts that `holder` has from the current incarnation of `writer`."""
     replica, author = watched.world.hosts[holder].replica, watched.world.hosts[writer].replica
     assert isinstance(replica, Replica)
     assert isinstance(author, Replica)

@@ -14,7 +14,7 @@ from tests.unit.sim.cables import LATENCY_US, Cables
 S = 1_000_000
 RESET = "connection reset by peer"
 LARGE = Have(tuple((Origin(peer_name(index), 1), 1) for index in range(100)))
-"""Some 2,000 bytes."""
+"""A message of about 2,000 bytes."""
 
 
 @pytest.fixture

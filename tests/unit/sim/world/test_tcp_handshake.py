@@ -22,7 +22,7 @@ S = 1_000_000
 
 
 class Listener:
-    """An agent that dials what it is configured to dial, and notes what happens."""
+    """A fake replica that dials its configured targets and records its events."""
 
     def __init__(self, config: Config, recovered: Recovered, entropy: random.Random) -> None:
         self.store, self.facts, self.marks = Store(), FactIndex(Origin("", 0)), dict[str, int]()
@@ -45,7 +45,7 @@ class Pair:
         return replica.heard[1:]
 
     def call(self) -> None:
-        """Let host 0 call host 1."""
+        """Start host 0, which dials host 1."""
         self.world.start(self.world.hosts[0])
 
 

@@ -46,7 +46,7 @@ ESP = tuple(replace(host, esp=True) for host in TWO)
 
 
 def choice(watched: Watched, host: HostIndex, other: HostIndex) -> tuple[str, str, str]:
-    """Return state, transport and reason of a connection."""
+    """Return the state of a connection, its transport, and the reason for that choice."""
     replica = watched.world.hosts[host].replica
     assert isinstance(replica, Replica)
     peer = watched.world.hosts[other].config.peer
@@ -59,7 +59,7 @@ def transports(watched: Watched) -> list[str]:
 
 
 def made(hosts: tuple[HostSpec, ...] = TWO, **fields: object) -> Watched:
-    """Return hosts that have found each other, each with a container."""
+    """Return connected hosts with one container each."""
     watched = Watched(hosts, **fields)
     for index in range(len(hosts)):
         watched.perform(Attach(HostIndex(index), f"c{index}"))
@@ -193,7 +193,7 @@ def test_host_behind_a_nat_uses_the_sleeve_and_survives_a_nat_restart() -> None:
 
 def test_host_behind_a_nat_is_dialled_only_at_its_listening_port() -> None:
     watched = made((*HIDDEN, HostSpec("c", (A,))))
-    targets = {entry.target: None for entry in watched.world.hosts[C].replica.mesh.dialler.dial_targets()}  # type: ignore[union-attr]  # it runs
+    targets = {entry.target: None for entry in watched.world.hosts[C].replica.mesh.dialler.dial_targets()}  # type: ignore[union-attr]  # the agent is running
     assert list(targets) == ["10.0.0.1", "10.0.0.1:6783", "192.0.0.2:6783"]
     assert problems(watched) == [], "who cannot be called is reached through who was called"
 
@@ -271,7 +271,7 @@ def test_esp_rekeying_by_time_volume_or_restart_loses_no_frame(what: str) -> Non
     limit = {"rotate_bytes": LOAD_BYTES} if what == "volume" else {"rotate_ms": 30_000}
     watched = made(ESP, password=True, **limit)
     if what == "volume":
-        # So that the kernel is looked at within the time in which frames are watched.
+        # Wait, so that the agent next polls the kernel during the period in which frames are checked.
         watched.wait(35_000)
     before = keys(watched, A)
     if what == "restart":

@@ -25,42 +25,42 @@ class Area:
     """Its lower edge."""
 
     def overlaps(self, other: Area) -> bool:
-        """Say whether two rectangles share room."""
+        """Return whether two rectangles overlap."""
         return (
             self.left < other.right and other.left < self.right and self.top < other.bottom and other.top < self.bottom
         )
 
 
 def root(text: str) -> ElementTree.Element:
-    """Parse a page or a drawing. Raises: ElementTree.ParseError if it is not well-formed."""
+    """Parse an HTML page or an SVG file. Raises: ElementTree.ParseError if it is not well-formed."""
     return ElementTree.fromstring(text.partition("<!DOCTYPE html>")[2] or text)
 
 
 def strips(page: ElementTree.Element) -> list[ElementTree.Element]:
-    """Return the drawings of a page, in order, without the legend."""
+    """Return the timeline rows of a page, in order, without the legend."""
     return [svg for svg in page.iter(f"{SVG}svg") if svg.find(f".//{SVG}text[@class='name']") is not None]
 
 
 def having(element: ElementTree.Element, name: str, style: str) -> Iterator[ElementTree.Element]:
-    """Yield elements of a name that have a class."""
+    """Yield the elements that have the given tag name and CSS class."""
     for found in element.iter(f"{SVG}{name}"):
         if style in found.get("class", "").split():
             yield found
 
 
 def area(rect: ElementTree.Element) -> Area:
-    """Return where a rectangle is."""
+    """Return the bounds of a `rect` element."""
     x, y, width, height = (float(rect.get(name, "")) for name in ("x", "y", "width", "height"))
     return Area(x, y, x + width, y + height)
 
 
 def flags(element: ElementTree.Element) -> list[Area]:
-    """Return where the captions are."""
+    """Return the bounds of all captions."""
     return [area(rect) for rect in having(element, "rect", "flag")]
 
 
 def poles(element: ElementTree.Element) -> list[Area]:
-    """Return where the poles of captions are."""
+    """Return the bounds of the captions' leader lines."""
     found = []
     for path in having(element, "path", "pole"):
         x1, y1, x2, y2 = map(float, PATH_NUMBER.findall(path.get("d", "")))
@@ -69,5 +69,5 @@ def poles(element: ElementTree.Element) -> list[Area]:
 
 
 def titles(element: ElementTree.Element) -> list[str]:
-    """Return what tooltips say."""
+    """Return the text of all tooltips."""
     return [title.text or "" for title in element.iter(f"{SVG}title")]

@@ -19,7 +19,7 @@ def drawn(*moments: int, rooms: tuple[Room, ...] = ()) -> tuple[Axis, ...]:
 
 
 def busy(seed: int, count: int) -> list[int]:
-    """Draw moments as a run has them: bursts, and long silences between."""
+    """Return random event times like those of a run: bursts, separated by long idle periods."""
     entropy, at_us, found = random.Random(seed), 0, []
     for _ in range(count):
         at_us += entropy.choice((1, 200, 5 * MS, 30 * MS, 400 * MS, 3 * SECOND, 40 * SECOND))

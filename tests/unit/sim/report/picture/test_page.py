@@ -29,7 +29,7 @@ VIOLATION = "I2: 10.32.0.1 was given to <c2> on host 0; c1 on host 1 has it"
 LONG = 19
 """A run of four minutes with hundreds of steps."""
 SEEDS = (8, 26, LONG)
-"""Partitions of five hosts; splits, crashes between effects and power cuts all at once; and a long one."""
+"""Partitions of five hosts; partitions combined with mid-event crashes and power failures; and a long run."""
 
 
 Tell = Callable[[], RunLog]
