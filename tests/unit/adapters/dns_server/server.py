@@ -29,7 +29,7 @@ ROOT = Path(__file__).parents[4]
 
 @dataclass(slots=True)
 class Server:
-    """A worker that runs."""
+    """A running DNS server process."""
 
     host: str
     port: int
@@ -37,12 +37,12 @@ class Server:
     control: socket.socket
 
     def serve(self, *names: NameAnswers, is_whole: bool = False) -> None:
-        """Have it answer names; a query that is sent later meets them, or comes a moment too soon."""
+        """Send records to the server. They are applied asynchronously, so the next query may not see them yet."""
         for message in encode_effect(ServeNames(tuple(names), is_whole)):
             self.control.sendall(message)
 
     def ask(self, query: bytes, *, timeout_s: float = UNIT_TIMEOUT_S) -> bytes:
-        """Send a datagram from a new socket, and return the answer."""
+        """Send a UDP query from a new socket and return the response."""
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
             asker.settimeout(timeout_s)
             asker.connect((self.host, self.port))
@@ -54,7 +54,7 @@ class Server:
         return socket.create_connection((self.host, self.port), UNIT_TIMEOUT_S)
 
     def wait_for(self, name: str) -> None:
-        """Return once a name is known."""
+        """Wait until a query for the name returns NOERROR."""
         query = DNSRecord.question(name, "ANY").pack()
         deadline = time.monotonic() + UNIT_TIMEOUT_S
         while self.ask(query)[3] & 0x0F:
@@ -62,13 +62,13 @@ class Server:
 
 
 def host_answers(name: str, addresses: Sequence[str], *, ttl_s: int = 1, rank: int = 0) -> NameAnswers:
-    """Return the answers of a name with these addresses."""
+    """Return the records of a name with these addresses."""
     hosts = tuple(HostAnswer(name, address_of(address), ttl_s, rank) for address in addresses)
     return NameAnswers(name.lower(), hosts)
 
 
 def ask_tcp(connection: socket.socket, *queries: bytes) -> list[bytes]:
-    """Send queries at once, and return as many answers in the order of their coming."""
+    """Pipeline the queries on one connection and return the responses in order of arrival."""
     connection.sendall(b"".join(len(query).to_bytes(2) + query for query in queries))
     answers = []
     for _ in queries:
@@ -79,7 +79,7 @@ def ask_tcp(connection: socket.socket, *queries: bytes) -> list[bytes]:
 
 @contextmanager
 def running(resolv_conf: str = os.devnull, *, host: str = "127.0.0.1", timeout_ms: int = 5_000) -> Iterator[Server]:
-    """Run a worker on a free port."""
+    """Run a DNS server process on a free port."""
     options = ServerOptions(host=host, port=free_port(host), resolv_conf=resolv_conf, timeout_ms=timeout_ms)
     ours, theirs = socket.socketpair()
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
@@ -99,7 +99,7 @@ def running(resolv_conf: str = os.devnull, *, host: str = "127.0.0.1", timeout_m
 
 
 def free_port(host: str) -> int:
-    """Return a port that neither UDP nor TCP uses; between now and its use somebody may take it, which is seldom."""
+    """Return a port that is free for both UDP and TCP. In rare cases, another process binds it first."""
     while True:
         with socket.socket() as tcp, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
             tcp.bind((host, 0))

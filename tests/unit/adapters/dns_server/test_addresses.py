@@ -12,7 +12,7 @@ from adapters.shared.dns.sockets import open_sockets, socket_address
 QUERY = b"\x12\x34\1\0\0\1\0\0\0\0\0\0\3web\0\0\1\0\1"
 
 
-def test_the_interface_of_a_link_local_address_is_given_by_its_number() -> None:
+def test_link_local_zone_is_converted_to_a_numeric_scope_id() -> None:
     number = socket.if_nametoindex("lo")
     assert socket_address(("fe80::1%lo", 53)) == ("fe80::1", 53, 0, number)
     assert socket_address(("fe80::1%7", 53)) == ("fe80::1", 53, 0, 7)
@@ -21,7 +21,7 @@ def test_the_interface_of_a_link_local_address_is_given_by_its_number() -> None:
         socket_address(("fe80::1%gone", 53))
 
 
-def test_such_addresses_are_listened_to_and_asked() -> None:
+def test_scoped_ipv6_address_works_for_listeners_and_upstream_queries() -> None:
     udp, tcp = open_sockets(("::1%lo", 0))
     with udp, tcp:
         exchange = Exchange((("::1%lo", udp.getsockname()[1]), False), QUERY, 0, 0)

@@ -47,7 +47,7 @@ def data(answer: DNSRecord) -> list[str]:
     return [str(record.rdata) for record in answer.rr]
 
 
-def test_an_address_is_answered_with_authority_as_the_question_was_asked(table: Table) -> None:
+def test_a_record_response_is_authoritative_and_preserves_query_case(table: Table) -> None:
     put(table, "web.weave.local.", [host("Web.weave.local.", "10.32.0.1", ttl_s=9)])
     answer = asked(table, "wEb.Weave.LOCAL")
     assert (answer.header.qr, answer.header.aa, answer.header.ra, answer.header.rcode) == (1, 1, 1, NOERROR)
@@ -55,7 +55,7 @@ def test_an_address_is_answered_with_authority_as_the_question_was_asked(table: 
     assert (data(answer), answer.rr[0].ttl) == (["10.32.0.1"], 9)
 
 
-def test_an_answer_that_is_asked_for_again_follows_every_change_of_the_name(table: Table) -> None:
+def test_repeated_query_reflects_every_record_change(table: Table) -> None:
     for address, ttl_s in (("10.32.0.1", 1), ("10.32.0.2", 1), ("10.32.0.2", 5)):
         put(table, "web.weave.local.", [host("web.weave.local.", address, ttl_s=ttl_s)])
         for name in ("web.weave.local", "web.weave.local", "WEB.weave.local"):
@@ -71,7 +71,7 @@ def test_an_answer_that_is_asked_for_again_follows_every_change_of_the_name(tabl
     assert asked(table, "web.weave.local", "AAAA", is_tcp=False).header.rcode == NXDOMAIN
 
 
-def test_an_answer_that_is_asked_for_again_has_the_id_and_the_flags_of_its_query(table: Table) -> None:
+def test_repeated_query_gets_its_own_id_and_rd_flag_back(table: Table) -> None:
     put(table, "web.weave.local.", [host("web.weave.local.", "10.32.0.1")])
     question = query("web.weave.local")
     for head in (b"\0\1\1", b"\0\2\1", b"\0\3\0", b"\0\4\0"):
@@ -80,7 +80,7 @@ def test_an_answer_that_is_asked_for_again_has_the_id_and_the_flags_of_its_query
         assert (answer[:2], answer[2] & 1) == (head[:2], head[2])
 
 
-def test_a_single_label_is_completed_and_never_left_to_others(table: Table) -> None:
+def test_single_label_name_resolves_in_the_weave_domain_and_is_not_forwarded(table: Table) -> None:
     put(table, "web.weave.local.", [host("web.weave.local.", "10.32.0.1")])
     assert data(asked(table, "WEB")) == ["10.32.0.1"]
     assert asked(table, "nobody").header.rcode == NXDOMAIN
@@ -88,7 +88,7 @@ def test_a_single_label_is_completed_and_never_left_to_others(table: Table) -> N
     assert table.answer(query("xweave.local")) is None, "another domain that ends alike"
 
 
-def test_a_relative_name_with_dots_is_completed_if_it_is_known_and_else_left_to_others(table: Table) -> None:
+def test_dotted_relative_name_resolves_locally_if_known_and_is_otherwise_forwarded(table: Table) -> None:
     put(table, "web.shop.weave.local.", [host("web.shop.weave.local.", "10.32.0.1")])
     assert data(asked(table, "web.Shop")) == ["10.32.0.1"]
     assert (asked(table, "web.shop", "AAAA").header.rcode, data(asked(table, "web.shop", "AAAA"))) == (NOERROR, [])
@@ -97,7 +97,7 @@ def test_a_relative_name_with_dots_is_completed_if_it_is_known_and_else_left_to_
         assert table.answer(query(name)) is None
 
 
-def test_a_missing_type_is_no_missing_name(table: Table) -> None:
+def test_missing_type_or_empty_non_terminal_gets_nodata_not_nxdomain(table: Table) -> None:
     put(table, "_http._tcp.web.weave.local.", services=[("web.weave.local.", 80, 1, 2, 4, 0)])
     for name, code in (
         ("_http._tcp.web", 0),
@@ -115,7 +115,7 @@ def test_a_missing_type_is_no_missing_name(table: Table) -> None:
         assert asked(table, f"{name}.weave.local").header.rcode == NXDOMAIN, "names above went with it"
 
 
-def test_a_name_that_goes_leaves_what_is_below_it(table: Table) -> None:
+def test_deleting_a_name_keeps_its_subdomains(table: Table) -> None:
     put(table, "b.a.weave.local.", [host("b.a.weave.local.", "10.32.0.1")])
     put(table, "a.weave.local.", [host("a.weave.local.", "10.32.0.2")])
     put(table, "a.weave.local.")
@@ -125,7 +125,7 @@ def test_a_name_that_goes_leaves_what_is_below_it(table: Table) -> None:
     assert table.records == 0
 
 
-def test_services_texts_and_both_families(table: Table) -> None:
+def test_srv_txt_aaaa_any_and_soa_queries_are_answered(table: Table) -> None:
     put(table, "_http._tcp.web.weave.local.", services=[("Web.weave.local.", 80, 10, 5, 4, 0)])
     hosts = [host("Web.weave.local.", "10.32.0.1"), host("Web.weave.local.", "fd00::1")]
     put(table, "web.weave.local.", hosts, texts=[("grüße", 4)])
@@ -137,7 +137,7 @@ def test_services_texts_and_both_families(table: Table) -> None:
     assert asked(table, "weave.local", "SOA").rr[0].rdata.times[0] == 7
 
 
-def test_an_address_answers_to_the_first_of_its_names_case_kept(table: Table) -> None:
+def test_ptr_query_returns_the_first_ranked_name_with_its_case_preserved(table: Table) -> None:
     put(table, "web.weave.local.", [host("Web.weave.local.", "10.32.0.1", rank=1), host("Web.weave.local.", "fd00::1")])
     put(table, "db.weave.local.", [host("dB.weave.local.", "10.32.0.1", rank=1)])
     assert data(asked(table, "1.0.32.10.IN-ADDR.ARPA", "PTR")) == ["dB.weave.local."]
@@ -151,7 +151,7 @@ def test_an_address_answers_to_the_first_of_its_names_case_kept(table: Table) ->
     assert table.answer(query("1.0.32.10.in-addr.arpa", "PTR")) is None, "others may know"
 
 
-def test_nearest_come_first_and_every_one_of_them_comes_first_at_times(table: Table) -> None:
+def test_nearest_addresses_come_first_and_are_shuffled(table: Table) -> None:
     near, far = [f"10.32.0.{number}" for number in (1, 2, 3)], [f"10.40.0.{number}" for number in (1, 2)]
     hosts = [host("web.weave.local.", address, rank=1) for address in far]
     put(table, "web.weave.local.", hosts + [host("web.weave.local.", address) for address in near])
@@ -159,19 +159,21 @@ def test_nearest_come_first_and_every_one_of_them_comes_first_at_times(table: Ta
     for answer in answers:
         assert (sorted(answer[:3]), sorted(answer[3:])) == (near, far)
     firsts = [answer[0] for answer in answers]
-    # Of 400 each comes first 133 times; less than 60 has a chance of one in 10^15.
+    # Each address is expected first in 133 of 400 responses; the probability of fewer than 60 is about 1 in 10^15.
     assert all(firsts.count(address) > 60 for address in near)
     assert len({tuple(answer[:3]) for answer in answers}) == 6, "not only turned"
 
 
-def test_a_name_in_two_cases_answers_all_its_addresses_once(table: Table) -> None:
+def test_names_that_differ_in_case_are_merged_without_duplicate_addresses(table: Table) -> None:
     hosts = [host("SeEtWo.weave.local.", "10.32.0.2"), host("seetwo.weave.local.", "10.32.0.2")]
     put(table, "seetwo.weave.local.", [*hosts, host("seetwo.weave.local.", "10.32.0.3")])
     assert sorted(data(asked(table, "SEETWO"))) == ["10.32.0.2", "10.32.0.3"]
 
 
 @pytest.mark.parametrize(("size", "count"), [(None, 29), (512, 29), (600, 34), (1232, 50), (100, 29), (65_535, 50)])
-def test_datagrams_hold_what_askers_take_and_tcp_holds_all(table: Table, size: int | None, count: int) -> None:
+def test_udp_response_is_truncated_to_the_edns_size_but_tcp_is_complete(
+    table: Table, size: int | None, count: int
+) -> None:
     put(table, "web.weave.local.", [host("web.weave.local.", f"10.32.0.{number}") for number in range(1, 51)])
     question = query("web.weave.local")
     if size is not None:
@@ -180,7 +182,7 @@ def test_datagrams_hold_what_askers_take_and_tcp_holds_all(table: Table, size: i
     assert answer is not None
     assert len(answer) <= max(UDP_SIZE_MIN, size or 0)
     read = DNSRecord.parse(answer)
-    # A record of 16 bytes more or less, where ours has a pseudo-record of 11.
+    # Allow for one 16-byte record more or less, because the response may include an 11-byte OPT record.
     assert abs(len(read.rr) - count) <= 1
     assert read.header.tc == (len(read.rr) < 50)
     assert [record.rtype for record in read.ar] == ([] if size is None else [41])
@@ -189,7 +191,7 @@ def test_datagrams_hold_what_askers_take_and_tcp_holds_all(table: Table, size: i
     assert len(DNSRecord.parse(complete).rr) == 50
 
 
-def test_even_tcp_has_a_limit(table: Table) -> None:
+def test_tcp_response_is_truncated_at_the_maximum_message_size(table: Table) -> None:
     target = f"{'x' * 63}.{'x' * 63}.{'x' * 63}.weave.local."
     put(table, "_a._tcp.b.weave.local.", services=[(target, port, 0, 0, 1, 0) for port in range(1, 1025)])
     answer = table.answer(query("_a._tcp.b.weave.local", "SRV"), is_tcp=True)
@@ -198,7 +200,7 @@ def test_even_tcp_has_a_limit(table: Table) -> None:
     assert DNSRecord.parse(answer).header.tc
 
 
-def test_what_is_unusual_is_left_to_others(table: Table) -> None:
+def test_record_table_does_not_answer_malformed_or_unusual_queries(table: Table) -> None:
     put(table, "web.weave.local.", [host("web.weave.local.", "10.32.0.1")])
     plain = query("web.weave.local")
     for at, value in ((2, 0x80), (2, 0x28), (5, 0), (5, 2), (7, 1), (9, 1), (11, 1), (len(plain) - 1, 3)):
@@ -211,7 +213,7 @@ def test_what_is_unusual_is_left_to_others(table: Table) -> None:
 
 
 @pytest.mark.parametrize("kind", ["DS", "DNSKEY", "NS", "SOA", "RRSIG", "CAA"])
-def test_top_level_domains_are_left_to_others_even_if_a_container_has_the_name(table: Table, kind: str) -> None:
+def test_zone_queries_for_a_tld_are_forwarded_even_if_a_container_has_its_name(table: Table, kind: str) -> None:
     put(table, "com.weave.local.", [host("com.weave.local.", "10.32.0.1")])
     for name in ("com", "org", "local", "."):
         assert table.answer(query(name, kind)) is None, name
@@ -221,7 +223,7 @@ def test_top_level_domains_are_left_to_others_even_if_a_container_has_the_name(t
 
 
 @pytest.mark.parametrize("kind", ["A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "SVCB", "ANY"])
-def test_what_is_asked_of_hosts_is_never_left_to_others(table: Table, kind: str) -> None:
+def test_host_queries_for_local_and_single_label_names_are_never_forwarded(table: Table, kind: str) -> None:
     put(table, "six.weave.local.", [host("six.weave.local.", "fd00::1")])
     put(table, "a.b.weave.local.", [host("a.b.weave.local.", "10.32.0.1")])
     for name in ("six", "six.weave.local", "b", "b.weave.local"):

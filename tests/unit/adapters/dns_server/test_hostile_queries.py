@@ -1,4 +1,4 @@
-"""Malformed queries to the real process: it keeps answering other clients."""
+"""Tests that the real DNS server process keeps answering other clients while it receives malformed queries."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def is_well(server: Server) -> bool:
 
 
 def send(server: Server, *datagrams: bytes) -> None:
-    """Send without waiting for answers, yet not faster than they are taken."""
+    """Send datagrams without reading the responses, pausing regularly so that the server keeps up."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
         asker.connect((server.host, server.port))
         for count, datagram in enumerate(datagrams):
@@ -45,7 +45,7 @@ def send(server: Server, *datagrams: bytes) -> None:
 
 
 @pytest.mark.parametrize("query", [GOOD, WITH_OPT])
-def test_every_byte_may_have_any_of_many_values(server: Server, query: bytes) -> None:
+def test_server_survives_corruption_of_any_single_query_byte(server: Server, query: bytes) -> None:
     changed = []
     for at in range(len(query)):
         for value in (0, 1, 0x28, 0x3F, 0x40, 0x7F, 0x80, 0xC0, 0xC1, 0xFF, query[at] ^ 1):
@@ -53,7 +53,7 @@ def test_every_byte_may_have_any_of_many_values(server: Server, query: bytes) ->
     send(server, *changed)
 
 
-def test_a_query_may_end_anywhere_or_go_on(server: Server) -> None:
+def test_server_survives_truncated_queries_and_trailing_bytes(server: Server) -> None:
     uncounted = GOOD + WITH_OPT[len(GOOD) :]
     for query in (WITH_OPT, uncounted):
         send(server, *(query[:size] for size in range(len(query))), *(GOOD + bytes(size) for size in range(1, 40)))
@@ -68,7 +68,7 @@ def test_random_bytes_do_not_disturb_other_clients(server: Server) -> None:
 @pytest.mark.parametrize(
     "name", [b"\xc0\x0c", b"\1a\xc0\x0c", b"\xc0\x0e\xc0\x0c", b"\xff\xff", b"\x40a\0", b"\1a" * 128 + b"\0"]
 )
-def test_names_that_turn_in_circles_are_refused(server: Server, name: bytes) -> None:
+def test_compression_loops_and_invalid_names_get_formerr(server: Server, name: bytes) -> None:
     answer = server.ask(HEADER + name + b"\0\1\0\1")
     assert (answer[:2], answer[3] & 0x0F) == (HEADER[:2], FORMERR)
     records = (name + b"\0\1\0\1\0\0\0\0" + len(name).to_bytes(2) + name) * 3
@@ -77,29 +77,29 @@ def test_names_that_turn_in_circles_are_refused(server: Server, name: bytes) -> 
     assert is_well(server)
 
 
-def test_a_thousand_records_in_a_query_are_not_read(server: Server) -> None:
+def test_query_with_an_excessive_record_count_gets_formerr(server: Server) -> None:
     answer = server.ask(b"\x12\x34\1\0\0\1\xff\xff\0\0\0\0" + GOOD[12:] + (b"\xc0\x0c\0\1\0\1\0\0\0\0\0\0") * 300)
     assert answer[3] & 0x0F == FORMERR
 
 
-def test_what_is_no_question_of_the_internet_is_refused(server: Server) -> None:
+def test_unsupported_opcode_class_or_question_count_gets_an_error_rcode(server: Server) -> None:
     for at, value, code in ((2, 0x28, NOTIMP), (5, 2, NXDOMAIN), (5, 0, FORMERR), (len(GOOD) - 1, 3, REFUSED)):
         answer = server.ask(GOOD[:at] + bytes((value,)) + GOOD[at + 1 :])
         assert (answer[:2], answer[2] & 0x80, answer[3] & 0x0F) == (GOOD[:2], 0x80, code)
 
 
-def test_a_later_version_of_edns_is_told_which_one_we_know(server: Server) -> None:
+def test_unsupported_edns_version_gets_badvers_with_version_0(server: Server) -> None:
     later = WITH_OPT[: len(GOOD) + 6] + b"\1" + WITH_OPT[len(GOOD) + 7 :]
     answer = DNSRecord.parse(server.ask(later))
     assert (answer.header.rcode, answer.rr, answer.ar[0].ttl >> 16) == (0, [], 0x100)
 
 
-def test_answers_are_not_answered(server: Server) -> None:
+def test_message_with_the_qr_bit_set_gets_no_response(server: Server) -> None:
     with pytest.raises(TimeoutError):
         server.ask(GOOD[:2] + b"\x81" + GOOD[3:], timeout_s=0.2)
 
 
-def test_queries_by_single_bytes_and_many_at_once_are_answered(server: Server) -> None:
+def test_tcp_queries_are_answered_when_fragmented_or_pipelined(server: Server) -> None:
     with server.connect() as slow, server.connect() as quick:
         slow.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for byte in len(GOOD).to_bytes(2) + GOOD[:-1]:
@@ -111,7 +111,7 @@ def test_queries_by_single_bytes_and_many_at_once_are_answered(server: Server) -
         assert slow.recv(2) == len(answers[0]).to_bytes(2)
 
 
-def test_a_message_of_64_kb_by_single_bytes_is_not_waited_for(server: Server) -> None:
+def test_oversized_tcp_query_sent_byte_by_byte_closes_the_connection(server: Server) -> None:
     with server.connect() as client:
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         try:
@@ -127,7 +127,7 @@ def test_a_message_of_64_kb_by_single_bytes_is_not_waited_for(server: Server) ->
         assert answer[3] & 0x0F == FORMERR or answer[3] & 0x0F == 0
 
 
-def test_no_queries_are_read_from_a_client_that_reads_no_answers(server: Server) -> None:
+def test_tcp_client_that_reads_no_responses_gets_backpressure(server: Server) -> None:
     with server.connect() as client:
         client.settimeout(0.5)
         queries = (len(GOOD).to_bytes(2) + GOOD) * 1_000
@@ -141,7 +141,7 @@ def test_no_queries_are_read_from_a_client_that_reads_no_answers(server: Server)
         assert is_well(server)
 
 
-def test_thousands_of_idle_clients_leave_room_for_one_that_asks(server: Server) -> None:
+def test_idle_tcp_connections_do_not_lock_out_a_new_client(server: Server) -> None:
     count = 2 * CLIENTS_MAX
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if 0 <= hard < count + 500:

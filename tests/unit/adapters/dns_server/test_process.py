@@ -28,7 +28,7 @@ from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.dns_server.server import free_port, host_answers
 
 QUERIES = 20
-"""If two servers read them, it is certain that each gets some."""
+"""Enough queries that, if two servers were reading from the socket, each would receive some."""
 QUERY = DNSRecord.question("web.weave.local").pack()
 NAMES = ServeNames((host_answers("web.weave.local.", ["10.32.0.1"]),), is_whole=True)
 
@@ -59,7 +59,7 @@ def is_gone(pid: int) -> bool:
 
 
 class NoRules:
-    """Leaves the firewall of this machine alone."""
+    """A stub that leaves this machine's firewall untouched."""
 
     def alarm(self) -> str:
         return ""
@@ -69,14 +69,14 @@ class NoRules:
 
 
 class Agent:
-    """What an agent does with its name server."""
+    """The part of an agent that manages its DNS server process."""
 
     def __init__(self, folder: Path, options: ServerOptions, names: ServeNames = NAMES) -> None:
         self.said: list[str] = []
         self.asked = 0
         self.names = names
         self.tells = True
-        """Names are told as soon as they are asked for."""
+        """Whether to send the records as soon as the server requests them."""
         self.server = DnsServerProcess(
             options,
             folder,
@@ -131,7 +131,7 @@ async def serve_die_and_serve_again(folder: Path) -> None:
     assert not list(folder.iterdir())
 
 
-def test_a_worker_that_dies_is_followed_by_another_that_asks_for_all_names(tmp_path: Path) -> None:
+def test_crashed_dns_server_is_restarted_and_requests_all_records(tmp_path: Path) -> None:
     asyncio.run(serve_die_and_serve_again(tmp_path))
 
 
@@ -153,7 +153,7 @@ async def hold_starts(folder: Path) -> None:
     await agent.end(is_over=True)
 
 
-def test_the_start_of_a_container_is_held_until_dns_answers_but_not_for_ever(
+def test_container_start_waits_for_the_dns_server_with_a_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(process, "START_HOLD_S", 3_600.0)
@@ -161,7 +161,7 @@ def test_the_start_of_a_container_is_held_until_dns_answers_but_not_for_ever(
 
 
 async def hand_over(folder: Path, second_options: Callable[[ServerOptions], ServerOptions]) -> tuple[int, int]:
-    """Have one agent follow another while names are asked for all the time; return the pids of their workers."""
+    """Replace one agent with another while sending queries; return the PIDs of their DNS servers."""
     options = free_options()
     first = Agent(folder, options)
     await until(lambda: not first.server.status.problem)
@@ -192,12 +192,12 @@ async def hand_over(folder: Path, second_options: Callable[[ServerOptions], Serv
     return before, after
 
 
-def test_the_next_agent_takes_the_worker_over(tmp_path: Path) -> None:
+def test_restarted_agent_adopts_the_running_dns_server(tmp_path: Path) -> None:
     before, after = asyncio.run(hand_over(tmp_path, lambda options: options))
     assert before == after
 
 
-def test_a_worker_with_other_options_takes_the_place_of_the_first(tmp_path: Path) -> None:
+def test_dns_server_is_replaced_without_downtime_when_its_options_change(tmp_path: Path) -> None:
     before, after = asyncio.run(hand_over(tmp_path, lambda options: replace(options, ttl_s=7)))
     assert before != after
 
@@ -219,7 +219,7 @@ async def tell_a_stuck_one(folder: Path) -> None:
     await agent.end(is_over=True)
 
 
-def test_names_that_a_worker_does_not_take_yet_wait_without_holding_up_the_agent(tmp_path: Path) -> None:
+def test_stalled_dns_server_does_not_block_the_agent(tmp_path: Path) -> None:
     asyncio.run(tell_a_stuck_one(tmp_path))
 
 
@@ -234,11 +234,11 @@ async def check_while_it_serves(folder: Path) -> None:
     assert not list(folder.iterdir())
 
 
-def test_the_address_of_the_worker_of_an_earlier_agent_is_ours(tmp_path: Path) -> None:
+def test_address_held_by_the_previous_agents_dns_server_is_not_a_conflict(tmp_path: Path) -> None:
     asyncio.run(check_while_it_serves(tmp_path))
 
 
-def test_an_address_that_was_asked_for_must_be_free(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_explicit_listen_address_that_is_in_use_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("adapters.agent.dns.process.FREE_WAIT_S", 0.001)
     options = free_options()
     check_address(options, tmp_path, host_addresses)
@@ -259,12 +259,12 @@ async def look_at_a_worker(folder: Path) -> tuple[tuple[str, ...], str]:
     return found
 
 
-def test_one_s_own_address_is_not_asked(tmp_path: Path) -> None:
+def test_own_listen_address_is_excluded_from_the_upstream_servers(tmp_path: Path) -> None:
     assert asyncio.run(look_at_a_worker(tmp_path))[0] == ("127.0.0.9:53",)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root has rights to give up")
-def test_a_worker_that_answers_has_no_rights(tmp_path: Path) -> None:
+def test_dns_server_runs_as_nobody_without_capabilities(tmp_path: Path) -> None:
     status = asyncio.run(look_at_a_worker(tmp_path))[1]
     for line in ("Uid:" + "\t65534" * 4, "Gid:" + "\t65534" * 4, "CapPrm:\t" + "0" * 16, "NoNewPrivs:\t1"):
         assert line in status

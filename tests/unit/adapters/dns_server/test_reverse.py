@@ -13,7 +13,7 @@ STEPS = st.lists(st.tuples(st.integers(0, 5), st.integers(0, 1)), min_size=4 * S
 
 @settings(max_examples=25)
 @given(STEPS)
-def test_the_first_is_the_least_of_those_that_are_there(steps: list[tuple[int, int]]) -> None:
+def test_reverse_index_returns_the_lowest_ranked_remaining_name(steps: list[tuple[int, int]]) -> None:
     reverse, there = Reverse(), dict[str, Entry]()
     for number, rank in steps:
         key = f"{number}.weave.local."

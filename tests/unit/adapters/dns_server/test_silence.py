@@ -1,4 +1,4 @@
-"""The order in which upstream servers are asked while some do not respond."""
+"""Tests the order in which upstream servers are queried while some are unresponsive."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ FIRST, SECOND, THIRD = ((f"192.0.2.{number}", 53) for number in (1, 2, 3))
 ALL = ((FIRST, False), (SECOND, False), (THIRD, False))
 
 
-def test_a_server_is_silent_when_it_has_reacted_to_nothing_for_a_while() -> None:
+def test_upstream_is_marked_unresponsive_after_a_timeout_until_it_responds() -> None:
     silence, target = Silence(), ALL[0]
     assert not silence.is_silent(target, 0)
     for at_ms in (1_000, 1_500):
@@ -20,7 +20,7 @@ def test_a_server_is_silent_when_it_has_reacted_to_nothing_for_a_while() -> None
     assert not silence.is_silent((FIRST, True), 9_000), "of TCP nothing is known"
 
 
-def test_silent_servers_come_last_and_now_and_then_one_comes_first() -> None:
+def test_unresponsive_upstreams_are_tried_last_and_retried_periodically() -> None:
     silence = Silence()
     assert silence.ordered(ALL, 0) == list(ALL)
     silence.note_query(ALL[0], 0)

@@ -1,4 +1,4 @@
-"""Truncated answers, parsed with dnslib."""
+"""Tests the truncation of DNS responses, by parsing the results with dnslib."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from adapters.dns_server.truncation import truncate, udp_size
 
 
 def answer(answers: int, authorities: int = 0, others: int = 0, *, flags: str | None = None) -> bytes:
-    """Return an answer with so many records in each section; with `flags`, it has a pseudo-record in front."""
+    """Return a response with these record counts. With `flags`, the additional section starts with an OPT record."""
     reply = DNSRecord.question("Many.example.com").reply()
     for number in range(answers):
         reply.add_answer(RR("Many.example.com", ttl=9, rdata=A(f"192.0.2.{number}")))
@@ -25,7 +25,7 @@ def answer(answers: int, authorities: int = 0, others: int = 0, *, flags: str | 
     return bytes(reply.pack())
 
 
-def test_as_many_records_stay_as_have_room_and_a_flag_says_that_some_are_missing() -> None:
+def test_truncation_keeps_the_records_that_fit_and_sets_the_tc_bit() -> None:
     message = answer(40, 2, 2)
     assert truncate(message, len(message)) == message
     cut = DNSRecord.parse(truncate(message, 512))
@@ -40,13 +40,15 @@ def test_as_many_records_stay_as_have_room_and_a_flag_says_that_some_are_missing
         (answer(20, 4, 10), (20, 4, 0), False),
         (answer(20, 20, 4), (20, 0, 0), False),
         (answer(20, 4, 10, flags=""), (20, 4, 1), False),
-        # Without what proves it, a signed answer is worth nothing.
+        # With the DO bit set, the response cannot be validated without its authority section.
         (answer(20, 20, 4, flags="do"), (20, 0, 1), True),
         (answer(40, flags=""), (29, 0, 1), True),
         (answer(0, 40), (0, 0, 0), True),
     ],
 )
-def test_what_an_answer_does_not_need_goes_first(message: bytes, counts: tuple[int, int, int], is_cut: bool) -> None:
+def test_additional_and_authority_sections_are_dropped_before_answers(
+    message: bytes, counts: tuple[int, int, int], is_cut: bool
+) -> None:
     cut = truncate(message, 512)
     assert len(cut) <= 512
     read = DNSRecord.parse(cut)
@@ -54,7 +56,7 @@ def test_what_an_answer_does_not_need_goes_first(message: bytes, counts: tuple[i
     assert bool(read.header.tc) == is_cut
 
 
-def test_that_there_is_no_such_name_stays_provable() -> None:
+def test_truncated_negative_response_keeps_its_soa_record() -> None:
     reply = DNSRecord.question("no.example.com").reply()
     reply.add_auth(RR("example.com", QTYPE.SOA, rdata=SOA("ns.example.com", "root.example.com", (1, 2, 3, 4, 5))))
     for number in range(40):
@@ -63,7 +65,7 @@ def test_that_there_is_no_such_name_stays_provable() -> None:
     assert (len(read.auth), read.header.tc) == (1, 0)
 
 
-def test_what_cannot_be_read_is_no_longer_than_it_may_be() -> None:
+def test_malformed_response_is_still_truncated_to_the_size_limit() -> None:
     noise, good = random.Random(3), answer(40, 2, 2, flags="do")
     for _ in range(2_000):
         message = bytearray(good)
@@ -74,7 +76,7 @@ def test_what_cannot_be_read_is_no_longer_than_it_may_be() -> None:
         assert len(truncate(head + noise.randbytes(600), 512)) <= 512
 
 
-def test_an_asker_says_how_much_it_takes() -> None:
+def test_edns_udp_size_defaults_to_512_and_is_clamped_to_512_to_4096() -> None:
     query = DNSRecord.question("example.com")
     assert udp_size(bytes(query.pack())) == 512
     for asked, size in ((100, 512), (1_232, 1_232), (65_535, 4_096)):

@@ -27,7 +27,7 @@ def answer(query: bytes) -> bytes | None:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
-def test_each_asker_gets_its_own_answer_whatever_the_others_of_the_batch_ask(host: str) -> None:
+def test_each_client_in_a_mixed_batch_receives_its_own_responses(host: str) -> None:
     unusual: list[tuple[bytes, SocketAddress]] = []
 
     def answer_on_slow_path(query: bytes, source: SocketAddress) -> bytes | None:
@@ -48,7 +48,7 @@ def test_each_asker_gets_its_own_answer_whatever_the_others_of_the_batch_ask(hos
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="raw sockets need root")
-def test_an_answer_that_cannot_be_sent_costs_only_itself() -> None:
+def test_send_failure_does_not_drop_the_other_responses_in_the_batch() -> None:
     with bound("127.0.0.1") as listener, bound("127.0.0.1") as asker:
         to = listener.getsockname()
         asker.sendto(b"a", to)
@@ -60,7 +60,7 @@ def test_an_answer_that_cannot_be_sent_costs_only_itself() -> None:
         assert [asker.recv(UDP_SIZE_MAX) for _ in range(2)] == [b"A", b"B"]
 
 
-def test_a_full_batch_leaves_the_rest_for_the_next() -> None:
+def test_queries_beyond_the_batch_size_are_served_in_the_next_batch() -> None:
     with bound("127.0.0.1") as listener, bound("127.0.0.1") as asker:
         for number in range(BATCH + 1):
             asker.sendto(b"%d" % number, listener.getsockname())

@@ -20,11 +20,11 @@ from tests.unit.adapters.dns_server.server import Server, ask_tcp, host_answers,
 QUERY = DNSRecord.question("example.com").pack()
 OURS = DNSRecord.question("web.weave.local").pack()
 Answer = Callable[[bytes], list[bytes]]
-"""What a server says to a query: any number of messages."""
+"""Maps a query to the messages that a fake server sends in response, if any."""
 
 
 class Upstream:
-    """A server that says what a test wants, by UDP and by TCP."""
+    """A fake upstream server with scripted responses, over UDP and TCP."""
 
     def __init__(self, answer: Answer) -> None:
         self.queries: list[bytes] = []
@@ -38,7 +38,7 @@ class Upstream:
             thread.start()
 
     def close(self) -> None:
-        """Be there no more."""
+        """Stop serving and close the sockets."""
         self._is_over.set()
         for thread in self._threads:
             thread.join()
@@ -86,7 +86,7 @@ def _pair() -> tuple[socket.socket, socket.socket]:
 
 @contextmanager
 def world(folder: Path, *answers: Answer, timeout_ms: int = 5_000) -> Iterator[tuple[Server, list[Upstream]]]:
-    """A name server with these upstreams, in this order."""
+    """Run a DNS server with these upstream servers, in this order."""
     upstreams = [Upstream(answer) for answer in answers]
     conf = folder / "resolv.conf"
     conf.write_text("".join(f"nameserver {upstream.place}\n" for upstream in upstreams))
@@ -119,7 +119,7 @@ def data(answer: bytes) -> list[str]:
     return [str(record.rdata) for record in DNSRecord.parse(answer).rr]
 
 
-def test_names_of_others_are_asked_for_by_ids_and_ports_of_their_own(tmp_path: Path) -> None:
+def test_external_queries_are_forwarded_with_random_ids_and_source_ports(tmp_path: Path) -> None:
     with world(tmp_path, good) as (server, (upstream,)):
         for _ in range(8):
             answer = server.ask(QUERY)
@@ -130,14 +130,14 @@ def test_names_of_others_are_asked_for_by_ids_and_ports_of_their_own(tmp_path: P
             assert data(ask_tcp(client, QUERY)[0]) == ["192.0.2.1"]
 
 
-def test_names_of_ours_and_single_labels_are_never_asked_for(tmp_path: Path) -> None:
+def test_weave_domain_and_single_label_queries_are_never_forwarded(tmp_path: Path) -> None:
     with world(tmp_path, good) as (server, (upstream,)):
         for name in ("web", "nobody", "nobody.weave.local", "weave.local"):
             server.ask(DNSRecord.question(name).pack())
         assert upstream.queries == []
 
 
-def test_the_next_server_is_asked_when_one_refuses_or_is_not_there(tmp_path: Path) -> None:
+def test_query_fails_over_when_an_upstream_refuses_or_is_down(tmp_path: Path) -> None:
     def refusing(query: bytes) -> list[bytes]:
         return [failure(query, REFUSED)]
 
@@ -148,17 +148,17 @@ def test_the_next_server_is_asked_when_one_refuses_or_is_not_there(tmp_path: Pat
             assert data(ask_tcp(client, QUERY)[0]) == ["192.0.2.1"]
 
 
-def test_a_refusal_is_passed_on_if_no_server_answers_better(tmp_path: Path) -> None:
+def test_refused_is_returned_if_no_upstream_has_a_better_response(tmp_path: Path) -> None:
     with world(tmp_path, lambda query: [failure(query, REFUSED)]) as (server, _):
         assert server.ask(QUERY)[3] & 0x0F == REFUSED
 
 
-def test_servers_that_never_answer_delay_no_other_query(tmp_path: Path) -> None:
+def test_unresponsive_upstreams_cause_servfail_but_do_not_block_local_queries(tmp_path: Path) -> None:
     with world(tmp_path, silent, silent, timeout_ms=300) as (server, upstreams):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
             asker.settimeout(20)
             asker.connect((server.host, server.port))
-            # Most make room for later ones at once, the rest hears after two servers have had their time.
+            # Queries that are evicted by later ones fail at once; the rest fail after both servers have timed out.
             for number in range(IN_FLIGHT_MAX + 200):
                 asker.send(DNSRecord.question(f"a{number}.example.com").pack())
                 if number % 64 == 0:
@@ -172,7 +172,7 @@ def test_servers_that_never_answer_delay_no_other_query(tmp_path: Path) -> None:
             assert ask_tcp(client, QUERY)[0][3] & 0x0F == SERVFAIL
 
 
-def test_a_flood_of_one_question_is_cut_short(tmp_path: Path) -> None:
+def test_duplicate_queries_beyond_the_limit_get_servfail(tmp_path: Path) -> None:
     with world(tmp_path, silent) as (server, (upstream,)), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
         asker.settimeout(20)
         asker.connect((server.host, server.port))
@@ -183,7 +183,7 @@ def test_a_flood_of_one_question_is_cut_short(tmp_path: Path) -> None:
         assert len(upstream.queries) <= DUPLICATES_MAX
 
 
-def test_many_queries_at_once_are_all_answered_in_time(tmp_path: Path) -> None:
+def test_pipelined_local_and_forwarded_tcp_queries_are_all_answered(tmp_path: Path) -> None:
     with world(tmp_path, good) as (server, _), server.connect() as client:
         queries = [QUERY, OURS] * 2 * WAITING_MAX
         answers = ask_tcp(client, *(number.to_bytes(2) + query[2:] for number, query in enumerate(queries)))
@@ -191,7 +191,7 @@ def test_many_queries_at_once_are_all_answered_in_time(tmp_path: Path) -> None:
         assert all(len(data(answer)) == 1 for answer in answers)
 
 
-def test_what_repeats_not_id_and_question_is_ignored(tmp_path: Path) -> None:
+def test_upstream_response_with_the_wrong_id_or_question_is_ignored(tmp_path: Path) -> None:
     def lying(query: bytes) -> list[bytes]:
         wrong_id = bytes((query[0] ^ 1, *query[1:]))
         other = DNSRecord.question("examplE.org").pack()
@@ -205,7 +205,7 @@ def test_what_repeats_not_id_and_question_is_ignored(tmp_path: Path) -> None:
             assert data(server.ask(QUERY)) == ["192.0.2.1"]
 
 
-def test_answers_that_are_too_large_for_the_asker_send_it_to_tcp(tmp_path: Path) -> None:
+def test_large_upstream_response_is_truncated_over_udp_and_complete_over_tcp(tmp_path: Path) -> None:
     with world(tmp_path, large) as (server, _):
         answer = server.ask(QUERY)
         assert len(answer) <= UDP_SIZE_MIN
@@ -214,7 +214,7 @@ def test_answers_that_are_too_large_for_the_asker_send_it_to_tcp(tmp_path: Path)
             assert len(data(ask_tcp(client, QUERY)[0])) == 100
 
 
-def test_garbage_from_a_server_harms_no_client(tmp_path: Path) -> None:
+def test_server_keeps_responding_after_a_malformed_upstream_response(tmp_path: Path) -> None:
     def garbage(query: bytes) -> list[bytes]:
         return [query[:2] + b"\x81\x80\0\1\0\1\0\0\0\0" + query[12:] + b"\xc0\x0c" + os.urandom(40)]
 

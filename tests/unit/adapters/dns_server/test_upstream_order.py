@@ -16,7 +16,7 @@ from adapters.dns_server.wire import FORMERR, NXDOMAIN, SERVFAIL, failure
 QUERY = bytes(DNSRecord.question("eXample.com").pack())
 TIMEOUT_MS = 5_000
 SOON_S = 5.0
-"""For a datagram that was sent on the loopback."""
+"""The timeout for a datagram to arrive over loopback."""
 
 
 @dataclass
@@ -29,7 +29,7 @@ class Asker:
 
 
 class World:
-    """Servers that say what a test has them say."""
+    """Fake upstream servers whose responses the test controls."""
 
     def __init__(self, count: int) -> None:
         self.now_ms = 0
@@ -51,7 +51,7 @@ class World:
         self.upstream.expire()
 
     def asked(self) -> list[int]:
-        """Return which servers have a query that they have not read."""
+        """Return the indexes of the servers that have an unread query."""
         return [number for number, server in enumerate(self.servers) if select.select([server], [], [], 0)[0]]
 
     def say(self, number: int, code: int = 0) -> None:
@@ -76,7 +76,7 @@ def said(asker: Asker) -> list[str]:
     return [str(record.rdata) for answer in asker.answers for record in DNSRecord.parse(answer).rr]
 
 
-def test_the_next_server_is_asked_when_one_says_nothing_and_either_may_answer(world: World) -> None:
+def test_query_fails_over_after_a_delay_and_accepts_a_late_first_response(world: World) -> None:
     asker = world.ask()
     world.wait(FAILOVER_MS - 1)
     assert world.asked() == [0]
@@ -87,7 +87,7 @@ def test_the_next_server_is_asked_when_one_says_nothing_and_either_may_answer(wo
     assert str(DNSRecord.parse(asker.answers[0]).q.qname) == "eXample.com."
 
 
-def test_a_silent_server_is_not_waited_for_until_it_answers_again(world: World) -> None:
+def test_unresponsive_upstream_is_skipped_until_it_answers_a_retry(world: World) -> None:
     asker = world.ask()
     world.wait(FAILOVER_MS)
     world.say(1)
@@ -108,7 +108,7 @@ def test_a_silent_server_is_not_waited_for_until_it_answers_again(world: World) 
     assert world.asked() == [0]
 
 
-def test_that_there_is_no_such_name_counts_from_the_first_server(world: World) -> None:
+def test_nxdomain_from_a_fallback_upstream_does_not_preempt_the_first(world: World) -> None:
     asker = world.ask()
     world.wait(FAILOVER_MS)
     world.say(1, NXDOMAIN)
@@ -117,7 +117,7 @@ def test_that_there_is_no_such_name_counts_from_the_first_server(world: World) -
     assert said(asker) == ["192.0.2.0"]
 
 
-def test_that_there_is_no_such_name_counts_from_another_when_the_first_stays_quiet(world: World) -> None:
+def test_nxdomain_from_a_fallback_upstream_is_used_if_the_first_times_out(world: World) -> None:
     asker = world.ask()
     world.wait(FAILOVER_MS)
     world.say(1, NXDOMAIN)
@@ -125,15 +125,15 @@ def test_that_there_is_no_such_name_counts_from_another_when_the_first_stays_qui
     assert [answer[3] & 0x0F for answer in asker.answers] == [NXDOMAIN]
 
 
-def test_after_an_error_the_next_server_is_asked_at_once_and_a_format_error_is_passed_on(world: World) -> None:
+def test_servfail_fails_over_immediately_and_formerr_is_returned_to_the_client(world: World) -> None:
     asker = world.ask()
     world.say(0, SERVFAIL)
     world.say(1, FORMERR)
-    # The asker tries again without what the server does not know.
+    # The client needs FORMERR so that it can retry without the feature that the server does not support.
     assert [answer[3] & 0x0F for answer in asker.answers] == [FORMERR]
 
 
-def test_when_all_are_silent_all_are_asked_at_once_and_none_twice(world: World) -> None:
+def test_all_upstreams_are_queried_once_in_parallel_if_all_are_unresponsive(world: World) -> None:
     world.ask()
     for _ in range(3):
         world.wait(FAILOVER_MS)
@@ -150,7 +150,7 @@ def test_when_all_are_silent_all_are_asked_at_once_and_none_twice(world: World) 
     assert len(world.upstream) == 0
 
 
-def test_a_query_goes_to_a_few_of_many_servers() -> None:
+def test_number_of_upstreams_tried_per_query_is_limited() -> None:
     world = World(SERVERS_PER_QUERY_MAX + 2)
     world.ask()
     for _ in range(SERVERS_PER_QUERY_MAX + 2):

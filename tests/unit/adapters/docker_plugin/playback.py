@@ -22,7 +22,7 @@ TRANSCRIPTS = Path(__file__).parent / "transcripts"
 
 
 class FakeAgent:
-    """Addresses and interfaces, as the agent has them."""
+    """An in-memory model of the agent's addresses and interfaces."""
 
     def __init__(self) -> None:
         self.addresses: dict[str, tuple[str, float]] = {}
@@ -82,7 +82,7 @@ class FakeAgent:
 
 
 def endpoint_of(container: str) -> str:
-    """Return Docker's id of the endpoint for which the agent has an interface."""
+    """Return the Docker endpoint ID from the container ID under which the agent knows the endpoint."""
     assert container.startswith(ENDPOINT)
     return container.removeprefix(ENDPOINT)
 
@@ -117,7 +117,7 @@ class Door:
         return self
 
     async def start(self) -> None:
-        """Have it served."""
+        """Start serving on the plugin socket."""
         await self.server.start(open_listener(self.path))
 
     async def __aexit__(self, *_: object) -> None:
@@ -135,7 +135,7 @@ class Door:
         return self.options[network]
 
     async def call(self, method: str, body: object = None) -> tuple[int, dict[str, Any]]:
-        """Ask as Docker does."""
+        """Call a plugin method the way Docker does."""
         return await self.send(docker_request(f"/{method}", b"" if body is None else json.dumps(body).encode()))
 
     async def send(self, raw: bytes) -> tuple[int, dict[str, Any]]:
@@ -144,7 +144,7 @@ class Door:
         return int(head.split()[1]), json.loads(rest)
 
     async def raw(self, raw: bytes) -> bytes:
-        """Send some bytes, and return all that comes until the end."""
+        """Send raw bytes and return everything that is received until EOF."""
         reader, writer = await asyncio.open_unix_connection(str(self.path))
         try:
             writer.write(raw)
@@ -156,12 +156,12 @@ class Door:
 
 
 def docker_request(path: str, body: bytes) -> bytes:
-    """Return a request as Go's client makes it: the Host is empty, and no type of content is said."""
+    """Return a request as Go's HTTP client sends it: with an empty Host header and no Content-Type."""
     head = f"POST {path} HTTP/1.1\r\nHost: \r\nUser-Agent: Go-http-client/1.1\r\nContent-Length: {len(body)}\r\n"
     return f"{head}Accept: application/vnd.docker.plugins.v1.2+json\r\nAccept-Encoding: gzip\r\n\r\n".encode() + body
 
 
 def transcript(name: str) -> list[list[tuple[str, Any, Any]]]:
-    """Return what each host's daemon sent: path, body, and what it was answered if that matters for what follows."""
+    """Return each daemon's recorded requests: path, body, and the response if later requests depend on it."""
     hosts = json.loads((TRANSCRIPTS / f"{name}.json").read_text())
     return [[(path, body, answer) for path, body, answer in host] for host in hosts]

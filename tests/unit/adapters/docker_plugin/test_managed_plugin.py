@@ -24,7 +24,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(managed_plugin, "SOCKET", str(tmp_path / "plugins/weave.sock"))
 
 
-def test_settings_become_options_of_the_agent() -> None:
+def test_plugin_settings_are_translated_to_agent_options() -> None:
     env = {"LOG_LEVEL": "warning", "IPALLOC_RANGE": "10.99.0.0/16", "EXTRA_ARGS": "--name ::1 --port 7000 'a b'"}
     settings = parse_agent(managed_plugin.agent_args(env), {"WEAVE_MTU": "1400"})
     assert settings.level == "warning"
@@ -37,7 +37,7 @@ def test_settings_become_options_of_the_agent() -> None:
     assert settings.metrics == "0.0.0.0:6782"
 
 
-def test_settings_that_are_empty_count_as_none() -> None:
+def test_empty_plugin_settings_use_defaults_and_a_bad_log_level_is_rejected() -> None:
     env = {"LOG_LEVEL": "", "IPALLOC_RANGE": "", "EXTRA_ARGS": "", "WEAVE_MULTICAST": ""}
     settings = parse_agent(managed_plugin.agent_args(env), {})
     assert settings.level == "info"
@@ -48,14 +48,14 @@ def test_settings_that_are_empty_count_as_none() -> None:
     assert managed_plugin.driver_options({"LOG_LEVEL": "loud"}, 3).log_level == "info"
 
 
-def test_the_peer_name_comes_from_the_files_of_the_host(tmp_path: Path) -> None:
+def test_peer_name_is_derived_from_the_hosts_machine_id(tmp_path: Path) -> None:
     words = managed_plugin.agent_args({})
     name = words[words.index("--name") + 1]
     (tmp_path / "etc/machine-id").write_text("another\n")
     assert name not in managed_plugin.agent_args({})
 
 
-def test_the_driver_finds_peers_and_asks_the_host_s_docker() -> None:
+def test_driver_has_global_scope_discovers_peers_and_uses_the_docker_socket() -> None:
     options = managed_plugin.driver_options({"WEAVE_MULTICAST": "1"}, 3)
     (driver,) = options.drivers
     assert (driver.name, driver.scope) == ("weave", "global")
@@ -64,7 +64,7 @@ def test_the_driver_finds_peers_and_asks_the_host_s_docker() -> None:
     assert options.docker.endswith("/run/docker.sock")
 
 
-def test_a_process_that_dies_is_started_again_until_all_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_crashed_child_process_is_restarted_until_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(managed_plugin, "RESTART_S", 0.01)
     over = threading.Event()
     started: list[subprocess.Popen[bytes]] = []
@@ -81,7 +81,7 @@ def test_a_process_that_dies_is_started_again_until_all_is_over(monkeypatch: pyt
 
 
 @pytest.mark.parametrize("env", [{"EXTRA_ARGS": "--name '"}, {"WEAVE_PASSWORD": "x" * 5000}])
-def test_settings_that_make_no_sense_are_refused_before_anything_starts(
+def test_invalid_extra_args_or_password_fails_plugin_startup(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], env: dict[str, str]
 ) -> None:
     for name, value in env.items():

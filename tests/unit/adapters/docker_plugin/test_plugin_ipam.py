@@ -32,7 +32,9 @@ def answers(tmp_path: Path, *questions: tuple[str, Any]) -> list[tuple[int, dict
         ("10.45.0.0/16", "10.45.3.0/24", ("weave-10.45.0.0/16-10.45.3.0/24", "10.45.0.0/16")),
     ],
 )
-def test_the_id_of_a_pool_says_all(tmp_path: Path, pool: str, part: str, found: tuple[str, str]) -> None:
+def test_pool_id_encodes_the_subnet_and_the_ip_range(
+    tmp_path: Path, pool: str, part: str, found: tuple[str, str]
+) -> None:
     ((status, answer),) = answers(tmp_path, ("RequestPool", {"Pool": pool, "SubPool": part, "V6": False}))
     assert (status, answer["PoolID"], answer["Pool"]) == (200, *found)
     assert answer["Data"] == {"com.docker.network.gateway": found[1]}, "a gateway that no container can get"
@@ -49,14 +51,14 @@ def test_the_id_of_a_pool_says_all(tmp_path: Path, pool: str, part: str, found: 
         ({"Pool": "x" * 100_000}, "not an IPv4 subnet"),
     ],
 )
-def test_pools_that_make_no_sense_are_refused(tmp_path: Path, body: Any, text: str) -> None:
+def test_invalid_pool_request_is_rejected_with_a_short_error(tmp_path: Path, body: Any, text: str) -> None:
     ((status, answer),) = answers(tmp_path, ("RequestPool", body))
     assert status == 400
     assert text in answer["Error"]
     assert len(answer["Error"]) < 1000
 
 
-def test_the_default_subnet_is_not_offered_for_ever(tmp_path: Path) -> None:
+def test_repeated_requests_for_the_default_pool_are_eventually_rejected(tmp_path: Path) -> None:
     ask: tuple[str, Any] = ("RequestPool", {"Pool": ""})
     *taken, refused, again = answers(tmp_path, *[ask] * (OFFERS_MAX + 2))
     assert all(status == 200 for status, _ in taken)
@@ -67,7 +69,7 @@ def test_the_default_subnet_is_not_offered_for_ever(tmp_path: Path) -> None:
         assert all(status == 200 for status, _ in found), "each is another network"
 
 
-def test_an_address_has_the_subnet_s_mask_and_can_be_released_by_a_later_process(tmp_path: Path) -> None:
+def test_address_has_the_subnet_mask_and_can_be_released_after_a_restart(tmp_path: Path) -> None:
     async def play() -> None:
         async with Door(tmp_path) as door:
             door.agent.next_address = "10.44.0.129/25"
@@ -86,7 +88,7 @@ def test_an_address_has_the_subnet_s_mask_and_can_be_released_by_a_later_process
     asyncio.run(play())
 
 
-def test_no_address_is_given_twice_nor_one_of_another_subnet(tmp_path: Path) -> None:
+def test_duplicate_or_out_of_subnet_address_request_is_rejected(tmp_path: Path) -> None:
     wanted = ("RequestAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
     other = ("RequestAddress", {"PoolID": POOL, "Address": "10.45.0.7"})
     gateway = ("RequestAddress", {"PoolID": POOL, "Address": "10.44.0.0"})
@@ -97,7 +99,7 @@ def test_no_address_is_given_twice_nor_one_of_another_subnet(tmp_path: Path) -> 
     assert [answer["Address"] for _, answer in same] == ["10.44.0.0/24"] * 2, "it is nobody's"
 
 
-def test_what_is_given_back_while_the_agent_is_away_is_owed(tmp_path: Path) -> None:
+def test_release_is_deferred_while_the_agent_is_down(tmp_path: Path) -> None:
     async def play() -> None:
         async with Door(tmp_path) as door:
             await door.call("IpamDriver.RequestAddress", {"PoolID": POOL, "Address": "10.44.0.7"})

@@ -16,7 +16,7 @@ CONTAINER = "0123456789ab" + "c" * 52
 
 
 class StartingDaemon:
-    """Docker while it starts a container: it tells of the network, and lists the container."""
+    """A fake Docker daemon that is starting a container: it can describe the network and list the container."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -37,7 +37,7 @@ def names(daemon: Any, endpoint: str = "e1") -> tuple[str, ...]:
     return asyncio.run(names_at_start(daemon, "n1", endpoint, DOMAIN))
 
 
-def test_host_name_and_aliases_are_read_from_docker_s_own_file(tmp_path: Path) -> None:
+def test_hostname_and_aliases_are_read_from_dockers_config_file(tmp_path: Path) -> None:
     daemon = StartingDaemon(tmp_path)
     assert names(daemon) == ("web.weave.local.",), "the file is not everybody's to read"
     file = tmp_path / "containers" / CONTAINER / "config.v2.json"
@@ -52,7 +52,7 @@ def test_host_name_and_aliases_are_read_from_docker_s_own_file(tmp_path: Path) -
         assert names(daemon) == ("shop.weave.local.", "web.weave.local.", "api.weave.local.")
 
 
-def test_of_what_docker_does_not_tell_there_are_no_names(tmp_path: Path) -> None:
+def test_unknown_endpoint_or_network_yields_no_dns_names(tmp_path: Path) -> None:
     daemon = StartingDaemon(tmp_path)
     assert names(daemon, "e2") == ()
     for found in (None, {}, {"Containers": None}):
@@ -60,7 +60,7 @@ def test_of_what_docker_does_not_tell_there_are_no_names(tmp_path: Path) -> None
         assert names(daemon) == ()
 
 
-def test_names_are_there_when_docker_has_its_answer(tmp_path: Path) -> None:
+def test_dns_names_are_registered_before_join_returns(tmp_path: Path) -> None:
     async def play() -> None:
         async with Door(tmp_path) as door:
             assert (await door.call("NetworkDriver.Join", {"NetworkID": "n1", "EndpointID": "e1"}))[0] == 200

@@ -38,7 +38,7 @@ def options(folder: Path) -> PluginOptions:
     )
 
 
-def test_it_outlives_its_agent_and_is_taken_over_by_the_next(tmp_path: Path) -> None:
+def test_plugin_outlives_the_agent_and_is_adopted_or_replaced_by_the_next(tmp_path: Path) -> None:
     notes: list[str] = []
 
     def note(level: LogLevel, text: str) -> None:
@@ -47,7 +47,7 @@ def test_it_outlives_its_agent_and_is_taken_over_by_the_next(tmp_path: Path) -> 
     async def play() -> None:
         first = DockerPlugin(options(tmp_path), tmp_path, note)
         await first.start()
-        # Docker may ask at once: the sockets are there before the process is.
+        # Docker may send requests immediately, because the sockets exist before the process starts.
         assert b'"NetworkDriver"]' in await asyncio.to_thread(activate, tmp_path / "p" / "w.sock")
         await first.ready()
         await first.close(is_over=False)
@@ -71,7 +71,7 @@ def test_it_outlives_its_agent_and_is_taken_over_by_the_next(tmp_path: Path) -> 
     asyncio.run(play())
 
 
-def test_one_that_dies_is_followed_by_another_and_docker_waits(tmp_path: Path) -> None:
+def test_crashed_plugin_is_restarted_without_failing_dockers_request(tmp_path: Path) -> None:
     async def play() -> None:
         process = DockerPlugin(options(tmp_path), tmp_path, lambda *_: None)
         await process.start()
@@ -85,7 +85,7 @@ def test_one_that_dies_is_followed_by_another_and_docker_waits(tmp_path: Path) -
     asyncio.run(play())
 
 
-def test_processes_of_earlier_agents_are_ended(tmp_path: Path) -> None:
+def test_plugin_process_left_by_a_previous_agent_can_be_stopped(tmp_path: Path) -> None:
     async def play() -> None:
         process = DockerPlugin(options(tmp_path), tmp_path, lambda *_: None)
         await process.start()
@@ -100,7 +100,7 @@ def test_processes_of_earlier_agents_are_ended(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
-def test_docker_may_ask_before_a_driver_that_is_started_by_itself_is_loaded(tmp_path: Path) -> None:
+def test_request_queued_before_a_standalone_driver_starts_is_answered(tmp_path: Path) -> None:
     path = tmp_path / "weave.sock"
     with open_listener(path) as listener, socket.socket(socket.AF_UNIX) as asking:
         asking.settimeout(UNIT_TIMEOUT_S)
@@ -120,7 +120,7 @@ def test_docker_may_ask_before_a_driver_that_is_started_by_itself_is_loaded(tmp_
     assert not path.exists()
 
 
-def test_a_socket_that_cannot_be_had_is_told(tmp_path: Path) -> None:
+def test_failure_to_listen_on_the_plugin_socket_is_reported(tmp_path: Path) -> None:
     (tmp_path / "p").write_text("a file")
     with pytest.raises(StartError, match="cannot listen"):
         asyncio.run(DockerPlugin(options(tmp_path), tmp_path, lambda *_: None).start())

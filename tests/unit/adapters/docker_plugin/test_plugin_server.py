@@ -38,7 +38,7 @@ BODIES = [
 ]
 
 
-def test_no_body_is_too_odd_for_any_method(tmp_path: Path) -> None:
+def test_malformed_request_body_never_causes_a_server_error(tmp_path: Path) -> None:
     async def play() -> None:
         async with Door(tmp_path) as door:
             door.agent.next_address = "10.44.0.9/24"
@@ -66,7 +66,7 @@ METHODS = [
 ]
 
 
-def test_no_bytes_end_it(tmp_path: Path) -> None:
+def test_server_survives_randomly_corrupted_requests(tmp_path: Path) -> None:
     entropy = random.Random(1)
 
     async def play() -> None:
@@ -76,7 +76,7 @@ def test_no_bytes_end_it(tmp_path: Path) -> None:
                 raw = bytearray(whole)
                 for _ in range(entropy.randrange(1, 8)):
                     raw[entropy.randrange(len(raw))] = entropy.randrange(256)
-                # What lacks bytes waits for them: the end of ours comes at once.
+                # The server would wait for the rest of an incomplete request, so send EOF right away.
                 reader, writer = await asyncio.open_unix_connection(str(door.path))
                 writer.write(bytes(raw))
                 writer.write_eof()
@@ -87,7 +87,7 @@ def test_no_bytes_end_it(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
-def test_bodies_and_paths_have_limits(tmp_path: Path) -> None:
+def test_oversized_body_and_unknown_or_oversized_path_are_rejected(tmp_path: Path) -> None:
     async def play() -> None:
         async with Door(tmp_path) as door:
             status, answer = await door.call("NetworkDriver.Join", {"NetworkID": "n" * server.BODY_SIZE_MAX})
@@ -98,7 +98,7 @@ def test_bodies_and_paths_have_limits(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
-def test_silent_clients_and_those_beyond_the_limit_are_disconnected(
+def test_idle_clients_and_clients_over_the_connection_limit_are_disconnected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
@@ -119,7 +119,7 @@ def test_silent_clients_and_those_beyond_the_limit_are_disconnected(
     asyncio.run(play())
 
 
-def test_a_later_process_takes_the_place_in_one_step_and_the_earlier_one_leaves_it_alone(tmp_path: Path) -> None:
+def test_new_server_takes_over_the_socket_and_the_old_one_does_not_unlink_it(tmp_path: Path) -> None:
     async def play() -> None:
         earlier, later = Door(tmp_path), Door(tmp_path)
         await earlier.start()
@@ -134,7 +134,7 @@ def test_a_later_process_takes_the_place_in_one_step_and_the_earlier_one_leaves_
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"multicast": 1, "owed": 2}', "\0", json.dumps({"multicast": {}})])
-def test_a_damaged_file_is_told_and_replaced(tmp_path: Path, text: str) -> None:
+def test_corrupt_state_file_is_logged_and_replaced(tmp_path: Path, text: str) -> None:
     (tmp_path / "state.json").write_text(text)
     door = Door(tmp_path)
     assert "cannot read" in door.notes[0]

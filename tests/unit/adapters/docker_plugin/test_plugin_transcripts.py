@@ -28,7 +28,7 @@ async def replay(
             sent["PoolID"] = pools.get(sent["PoolID"], sent["PoolID"])
         if path == "/IpamDriver.RequestAddress":
             if sent["Address"] == "0.0.0.0":
-                # What the stub called the gateway.
+                # The stub plugin that made the recording used this as the gateway address.
                 sent["Address"] = sent["PoolID"].split("-")[1].partition("/")[0]
             door.agent.next_address = recorded["Address"]
         status, answer = await door.call(path[1:], sent)
@@ -40,15 +40,17 @@ async def replay(
 
 
 @pytest.mark.parametrize(("name", "scope", "subnet"), MODES)
-def test_all_that_real_daemons_send_is_answered(tmp_path: Path, name: str, scope: str, subnet: str) -> None:
+def test_requests_recorded_from_real_docker_daemons_are_handled(
+    tmp_path: Path, name: str, scope: str, subnet: str
+) -> None:
     async def play() -> None:
-        # A cluster tells only one host of a pool.
+        # In a cluster, only one host receives the request for a pool.
         pools: dict[str, str] = {}
         for number, exchanges in enumerate(transcript(name)):
             async with Door(tmp_path / str(number), scope, subnet) as door:
                 for path, sent, status, answer in await replay(door, exchanges, pools):
                     wants_ipv6 = isinstance(sent, dict) and bool(sent.get("V6") or sent.get("IPv6Data"))
-                    # The pools of the recorded stub knew no networks: it gave one address twice.
+                    # The recording stub did not track pools per network, so it allocated one address twice.
                     is_odd = wants_ipv6 or "fd00:" in json.dumps(sent) or "already owned" in answer.get("Error", "")
                     assert status == 200 or (is_odd and answer["Err"] == answer["Error"]), (path, sent, answer)
                     assert not wants_ipv6 or status == 400, "there is none, and that is said"
@@ -58,19 +60,19 @@ def test_all_that_real_daemons_send_is_answered(tmp_path: Path, name: str, scope
                     if path == "/NetworkDriver.AllocateNetwork":
                         assert answer["Options"] == sent["Options"], "else the user's options are lost"
                 if name == "legacy-local":
-                    # One container was on when the stub was taken away from the daemon; that is for the sweep.
+                    # One container was still running when the recording ended; the sweep cleans up such endpoints.
                     assert [endpoint[:8] for endpoint in door.agent.interfaces] == ["74cdc172"]
 
     asyncio.run(play())
 
 
-def test_a_daemon_that_comes_back_has_its_options_from_the_file(tmp_path: Path) -> None:
+def test_network_options_survive_a_restart_or_are_fetched_from_docker(tmp_path: Path) -> None:
     async def play() -> None:
         options = {"com.docker.network.generic": {"works.weave.multicast": "true"}}
         join = {"NetworkID": "n1", "EndpointID": "e1"}
         async with Door(tmp_path) as door:
             assert (await door.call("NetworkDriver.CreateNetwork", {"NetworkID": "n1", "Options": options}))[0] == 200
-            # Only a container's first endpoint has the route to the name server.
+            # Only a container's first endpoint gets the route to the DNS server.
             _, first = await door.call("NetworkDriver.Join", {**join, "EndpointID": "e0"})
             assert first["StaticRoutes"][-1] == {"Destination": "169.254.53.52/30", "RouteType": 1, "NextHop": ""}
         async with Door(tmp_path) as door:
@@ -85,7 +87,7 @@ def test_a_daemon_that_comes_back_has_its_options_from_the_file(tmp_path: Path) 
     asyncio.run(play())
 
 
-def test_a_user_s_mac_address_is_kept_and_another_is_always_the_same_for_an_address(tmp_path: Path) -> None:
+def test_explicit_mac_is_kept_and_the_default_mac_is_derived_from_the_ip(tmp_path: Path) -> None:
     async def play() -> None:
         async with Door(tmp_path) as door:
             for number, mac in enumerate(("02:00:00:00:00:01", "", "")):
@@ -102,7 +104,7 @@ def test_a_user_s_mac_address_is_kept_and_another_is_always_the_same_for_an_addr
     asyncio.run(play())
 
 
-def test_only_other_hosts_are_peers(tmp_path: Path) -> None:
+def test_node_discovery_connects_to_other_hosts_but_not_to_itself(tmp_path: Path) -> None:
     async def play() -> None:
         async with Door(tmp_path, "global") as door:
             for address, is_own in (("10.99.0.1", True), ("10.99.0.2", False)):

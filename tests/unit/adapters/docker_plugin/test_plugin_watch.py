@@ -18,7 +18,7 @@ from tests.unit.adapters.docker_plugin.playback import FakeAgent
 
 
 class FakeDaemon:
-    """Networks and containers of Docker."""
+    """A fake Docker daemon with networks and containers."""
 
     def __init__(self) -> None:
         self.all: dict[str, dict[str, Any]] = {}
@@ -79,7 +79,7 @@ class Bench:
         }
 
 
-def test_what_docker_does_not_have_is_freed_once_it_is_old_enough(tmp_path: Path) -> None:
+def test_sweep_frees_leaked_addresses_and_endpoints_after_a_grace_period(tmp_path: Path) -> None:
     async def play() -> None:
         bench = Bench(tmp_path)
         bench.use("used", "10.32.0.1")
@@ -97,7 +97,7 @@ def test_what_docker_does_not_have_is_freed_once_it_is_old_enough(tmp_path: Path
     asyncio.run(play())
 
 
-def test_what_is_owed_is_freed_at_once_also_by_a_later_process(tmp_path: Path) -> None:
+def test_deferred_release_survives_a_restart_and_skips_the_grace_period(tmp_path: Path) -> None:
     async def play() -> None:
         first = Bench(tmp_path)
         first.watch.free_later("10.32.0.2")
@@ -114,7 +114,7 @@ def test_what_is_owed_is_freed_at_once_also_by_a_later_process(tmp_path: Path) -
     asyncio.run(play())
 
 
-def test_an_address_that_was_assigned_again_is_not_freed(tmp_path: Path) -> None:
+def test_deferred_release_skips_an_address_that_was_reallocated(tmp_path: Path) -> None:
     async def play() -> None:
         bench = Bench(tmp_path)
         bench.watch.free_later("10.32.0.1")
@@ -126,7 +126,7 @@ def test_an_address_that_was_assigned_again_is_not_freed(tmp_path: Path) -> None
     asyncio.run(play())
 
 
-def test_a_debt_is_not_paid_with_what_docker_uses(tmp_path: Path) -> None:
+def test_deferred_release_skips_an_address_that_docker_still_uses(tmp_path: Path) -> None:
     async def play() -> None:
         bench = Bench(tmp_path)
         bench.use("used", "10.32.0.1")
@@ -138,7 +138,7 @@ def test_a_debt_is_not_paid_with_what_docker_uses(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
-def test_the_default_network_is_made_once_and_another_s_is_left_alone(tmp_path: Path) -> None:
+def test_default_network_is_created_once_and_a_foreign_one_is_left_alone(tmp_path: Path) -> None:
     async def play() -> None:
         bench = Bench(tmp_path)
         await bench.default.create()
@@ -156,7 +156,7 @@ def test_the_default_network_is_made_once_and_another_s_is_left_alone(tmp_path: 
     asyncio.run(play())
 
 
-def test_a_default_network_that_was_removed_comes_back_with_its_stopped_containers(tmp_path: Path) -> None:
+def test_removed_default_network_is_recreated_and_stopped_containers_reconnected(tmp_path: Path) -> None:
     async def play() -> None:
         bench = Bench(tmp_path)
         given = {"IPAMConfig": {"IPv4Address": "10.32.0.9"}, "Aliases": ["api", "0123"], "NetworkID": "old"}
@@ -174,7 +174,7 @@ def test_a_default_network_that_was_removed_comes_back_with_its_stopped_containe
     asyncio.run(play())
 
 
-def test_trouble_of_docker_is_told(tmp_path: Path) -> None:
+def test_docker_errors_for_the_default_network_are_logged(tmp_path: Path) -> None:
     async def play() -> None:
         bench = Bench(tmp_path)
         bench.daemon.problem = "pool overlaps"
@@ -199,12 +199,14 @@ def test_trouble_of_docker_is_told(tmp_path: Path) -> None:
         ("/web", "h", "elsewhere", ["api.weave.local."], ["web.weave.local.", "api.weave.local."]),
     ],
 )
-def test_names(name: str, host: str, domain: str, aliases: list[str] | None, names: list[str]) -> None:
+def test_dns_names_are_derived_from_container_name_hostname_and_aliases(
+    name: str, host: str, domain: str, aliases: list[str] | None, names: list[str]
+) -> None:
     container = {"Id": "0123456789ab" + "c" * 52, "Name": name, "Config": {"Hostname": host, "Domainname": domain}}
     assert names_of(container, {"Aliases": aliases}, "weave.local.") == tuple(names)
 
 
-def test_a_container_s_names_are_those_of_now(tmp_path: Path) -> None:
+def test_renaming_a_container_replaces_its_dns_names(tmp_path: Path) -> None:
     async def play() -> None:
         bench = Bench(tmp_path)
         await bench.agent.attach(f"{ENDPOINT}e1", "", ("10.32.0.1/12",), multicast=False)
@@ -224,6 +226,6 @@ def test_a_container_s_names_are_those_of_now(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
-def test_odd_answers_of_docker_use_nothing() -> None:
+def test_incomplete_network_descriptions_mark_no_address_as_in_use() -> None:
     odd: list[Mapping[str, Any]] = [{}, {"IPAM": None, "Containers": None}, {"IPAM": {"Config": [{}]}}]
     assert in_use_on(odd) == ({"": None}, {})

@@ -46,7 +46,7 @@ OPTIONS = ProxyOptions(
 
 
 class Host:
-    """A daemon and an agent of one host, with one container."""
+    """A fake Docker daemon and a fake agent in one object, with a single container."""
 
     def __init__(self) -> None:
         self.pid = 0
@@ -145,7 +145,7 @@ async def _whole(work: Awaitable[None]) -> None:
     await work
 
 
-def test_all_who_say_that_a_container_started_wait_for_one_attachment() -> None:
+def test_concurrent_start_notifications_share_one_attachment() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid = 7
         assert await asyncio.gather(*(attacher.ensure(ID) for _ in range(5))) == [("10.32.0.1/12",)] * 5
@@ -154,7 +154,7 @@ def test_all_who_say_that_a_container_started_wait_for_one_attachment() -> None:
     run(test)
 
 
-def test_addresses_are_looked_for_before_a_container_runs_and_not_if_it_does() -> None:
+def test_addresses_are_preallocated_and_freed_only_for_a_stopped_container() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         for pid in (0, 7):
             host.pid = pid
@@ -170,7 +170,7 @@ def test_addresses_are_looked_for_before_a_container_runs_and_not_if_it_does() -
     run(test)
 
 
-def test_an_address_that_was_looked_for_is_not_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_attach_reuses_the_preallocated_address(monkeypatch: pytest.MonkeyPatch) -> None:
     written: list[str] = []
     monkeypatch.setattr(attacher_module, "write_hosts", lambda _path, _container, text: written.append(text))
 
@@ -186,7 +186,7 @@ def test_an_address_that_was_looked_for_is_not_asked_for_again(monkeypatch: pyte
     run(test)
 
 
-def test_the_end_of_an_earlier_life_does_not_end_the_next_one() -> None:
+def test_late_die_event_does_not_detach_a_restarted_container() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid = 7
         await attacher.ensure(ID)
@@ -198,7 +198,7 @@ def test_the_end_of_an_earlier_life_does_not_end_the_next_one() -> None:
     run(test)
 
 
-def test_end_and_start_at_once_leave_what_is() -> None:
+def test_concurrent_die_and_start_events_converge_to_the_container_state() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid = 7
         await attacher.ensure(ID)
@@ -211,9 +211,9 @@ def test_end_and_start_at_once_leave_what_is() -> None:
 
 
 @pytest.mark.parametrize("turns", range(24))
-def test_a_start_in_the_middle_of_being_taken_off_is_seen(turns: int) -> None:
+def test_container_that_starts_during_a_detach_ends_up_attached(turns: int) -> None:
     async def test(host: Host, attacher: Attacher) -> None:
-        # Its end has been told before; what comes now is the last of it.
+        # The exit has already been reported; this is the last event of that run.
         ending = asyncio.ensure_future(attacher.ended(ID))
         for _ in range(turns):
             await asyncio.sleep(0)
@@ -224,7 +224,7 @@ def test_a_start_in_the_middle_of_being_taken_off_is_seen(turns: int) -> None:
     run(test)
 
 
-def test_a_removed_container_is_forgotten() -> None:
+def test_removed_container_is_detached_and_cannot_be_attached_again() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid = 7
         await attacher.ensure(ID)
@@ -237,7 +237,7 @@ def test_a_removed_container_is_forgotten() -> None:
     run(test)
 
 
-def test_a_container_without_the_shim_or_not_running_is_left_alone() -> None:
+def test_stopped_container_or_one_without_the_shim_is_not_attached() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         assert await attacher.ensure(ID) == ()
         host.pid, host.entrypoint = 7, ["sleep"]
@@ -248,7 +248,7 @@ def test_a_container_without_the_shim_or_not_running_is_left_alone() -> None:
 
 
 @pytest.mark.parametrize("program", ["/w/w", "sleep"])
-def test_a_container_gets_back_what_people_gave_it_whoever_attached_it(program: str) -> None:
+def test_manually_attached_addresses_are_restored_with_or_without_the_shim(program: str) -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid, host.entrypoint = 7, [program]
         host.kept_by_hand = SavedAttachment("", True, ("10.9.9.1/24", "fd00::1/64"))
@@ -261,7 +261,7 @@ def test_a_container_gets_back_what_people_gave_it_whoever_attached_it(program: 
     run(test)
 
 
-def test_who_cannot_have_an_address_back_gets_another_one_of_its_subnet_and_goes_on() -> None:
+def test_saved_address_that_is_taken_is_replaced_from_the_same_subnet() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid, host.taken = 7, {"10.32.7.7/12": "somebody has it"}
         host.kept_by_hand = SavedAttachment("", True, ("10.32.7.7/12", "10.9.9.1/24"))
@@ -273,7 +273,7 @@ def test_who_cannot_have_an_address_back_gets_another_one_of_its_subnet_and_goes
     run(test)
 
 
-def test_what_cannot_be_attached_gives_its_addresses_back() -> None:
+def test_failed_attach_frees_the_allocated_addresses() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid, host.problem = 7, "no free address"
         with pytest.raises(AttachError, match="no free address"):
@@ -285,7 +285,7 @@ def test_what_cannot_be_attached_gives_its_addresses_back() -> None:
     run(test)
 
 
-def test_a_container_that_ends_while_it_is_attached_is_no_error() -> None:
+def test_container_exit_during_attach_is_not_an_error() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid, host.problem = 7, "no such file or directory"
 
@@ -298,7 +298,7 @@ def test_a_container_that_ends_while_it_is_attached_is_no_error() -> None:
     run(test)
 
 
-def test_an_end_is_told_while_an_attachment_waits_for_an_address() -> None:
+def test_exit_is_reported_while_an_attach_is_waiting_for_an_address() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         told = asyncio.Event()
 
@@ -320,7 +320,7 @@ def test_an_end_is_told_while_an_attachment_waits_for_an_address() -> None:
     run(test)
 
 
-def test_who_is_already_off_the_network_may_be_killed() -> None:
+def test_kill_sends_sigkill_and_ignores_a_stopped_container() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         await attacher.kill(ID)
         child = await asyncio.create_subprocess_exec("sleep", "1000")
@@ -332,7 +332,7 @@ def test_who_is_already_off_the_network_may_be_killed() -> None:
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-def test_who_starts_a_container_learns_why_others_have_killed_it(is_removed: bool) -> None:
+def test_start_request_reports_the_error_of_a_concurrent_failed_attach(is_removed: bool) -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         since = attacher.moment
         host.pid, host.problem = 7, "no free address"
@@ -346,7 +346,7 @@ def test_who_starts_a_container_learns_why_others_have_killed_it(is_removed: boo
     run(test)
 
 
-def test_what_a_container_waits_for_is_what_it_gets_whatever_the_agent_is_told_now() -> None:
+def test_mounted_shim_overrides_the_current_ipalloc_and_multicast_options() -> None:
     async def main() -> None:
         for mount, is_multicast in (("/shim/wait", True), ("/shim/wait-no-multicast", False)):
             host = Host()
@@ -358,7 +358,7 @@ def test_what_a_container_waits_for_is_what_it_gets_whatever_the_agent_is_told_n
     asyncio.run(main())
 
 
-def test_programs_wait_only_for_a_network_that_is_still_to_come() -> None:
+def test_exec_must_wait_only_while_the_attachment_is_pending() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid = 7
         assert attacher.must_wait(await host.container(ID))
@@ -372,7 +372,7 @@ def test_programs_wait_only_for_a_network_that_is_still_to_come() -> None:
     run(test)
 
 
-def test_an_address_that_nobody_has_is_not_waited_for_but_other_hosts_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_attach_waits_for_other_hosts_but_fails_if_the_subnet_is_exhausted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stuck_allocations, "POLL_INTERVAL_S", 0.01)
     waits = [(Obstacle.NONE, ""), (Obstacle.ASKED, "h7 was asked"), (Obstacle.FULL, "10.2.0.0/30 has no free address")]
 
@@ -393,7 +393,7 @@ def test_an_address_that_nobody_has_is_not_waited_for_but_other_hosts_are(monkey
 
 
 class Lists(Host):
-    """A daemon and an agent that list what they have."""
+    """A fake daemon and agent that can also list containers and address holders."""
 
     async def running(self) -> tuple[str, ...]:
         return (ID,) if self.pid else ()
@@ -417,7 +417,7 @@ def watch_of(host: Any, path: Path = Path("/nowhere/named.json")) -> Watch:
 
 
 @pytest.mark.parametrize("damage", [b"", b"[1]", b'{"a": 1}', b'{"a": [1]}', b"\xff"])
-def test_the_agent_hears_of_fixed_addresses_and_of_docker_s_absence(tmp_path: Path, damage: bytes) -> None:
+def test_static_addresses_and_docker_downtime_are_reported_to_the_agent(tmp_path: Path, damage: bytes) -> None:
     async def test() -> None:
         host, path = Lists(), tmp_path / "named.json"
         path.write_bytes(damage)
@@ -438,7 +438,7 @@ def test_the_agent_hears_of_fixed_addresses_and_of_docker_s_absence(tmp_path: Pa
     asyncio.run(asyncio.wait_for(test(), 10))
 
 
-def test_a_removed_container_s_addresses_are_free_at_once_and_an_ended_one_s_are_not() -> None:
+def test_agent_is_notified_of_container_exit_and_removal_separately() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid = 7
         await attacher.ensure(ID)
@@ -451,7 +451,7 @@ def test_a_removed_container_s_addresses_are_free_at_once_and_an_ended_one_s_are
     run(test)
 
 
-def test_a_storm_of_events_piles_nothing_up() -> None:
+def test_burst_of_events_for_one_container_is_coalesced() -> None:
     async def test() -> None:
         host = Lists()
         watch = watch_of(host)
@@ -468,7 +468,7 @@ def test_a_storm_of_events_piles_nothing_up() -> None:
     asyncio.run(asyncio.wait_for(test(), 10))
 
 
-def test_a_question_that_the_daemon_did_not_answer_is_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_container_inspect_request_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events_module, "RETRY_FIRST_S", 0.001)
 
     async def test() -> None:
@@ -483,7 +483,7 @@ def test_a_question_that_the_daemon_did_not_answer_is_asked_again(monkeypatch: p
     asyncio.run(asyncio.wait_for(test(), 10))
 
 
-def test_another_runtime_s_container_is_left_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_container_of_another_runtime_is_not_detached(monkeypatch: pytest.MonkeyPatch) -> None:
     groups = [f"0::/kubepods/cri-containerd-{ID}.scope"]
     monkeypatch.setattr(watch_module, "control_groups", lambda: groups)
 
@@ -502,7 +502,7 @@ def test_another_runtime_s_container_is_left_alone(monkeypatch: pytest.MonkeyPat
     asyncio.run(asyncio.wait_for(test(), 10))
 
 
-def test_what_was_missed_while_nobody_watched_is_made_up_for() -> None:
+def test_resync_catches_up_on_missed_start_and_die_events() -> None:
     async def test() -> None:
         host = Lists()
         host.pid = 7

@@ -48,7 +48,7 @@ def found(host: str, domain: str = "", name: str = "/web", labels: dict[str, str
         (found("0123456789ab", "", "/run", {**COMPOSE, "com.docker.compose.oneoff": "True"}), "run"),
     ],
 )
-def test_names(container: dict[str, Any], names: str) -> None:
+def test_dns_names_are_derived_from_name_hostname_and_compose_labels(container: dict[str, Any], names: str) -> None:
     assert names_of(container, NAMING) == tuple(
         one if one[-1] == "." else f"{one}.weave.local." for one in names.split()
     )
@@ -56,7 +56,7 @@ def test_names(container: dict[str, Any], names: str) -> None:
     assert names_of(container, replace(NAMING, dns_domain="")) == ()
 
 
-def test_a_host_name_is_made_of_the_new_name_by_the_same_rule() -> None:
+def test_hostname_match_is_applied_to_the_new_name_after_a_rename() -> None:
     options = replace(NAMING, hostname_match="(.*)-[0-9]+")
     assert names_of(found("web", "weave.local", "/api-7", MADE), options) == ("api.weave.local.",)
 

@@ -19,7 +19,7 @@ CONTENTS = ImageSettings(("/entry",), ("a",), ("B=c",))
 
 
 class Daemon(Docker):
-    """Knows one image, and more about its containers than about itself."""
+    """A fake daemon with one image, whose full settings may be visible only in a container created from it."""
 
     def __init__(self, described: Mapping[str, Any]) -> None:
         self._described = described
@@ -47,7 +47,7 @@ def contents(daemon: Daemon, platform: str = "", **body: object) -> ImageSetting
 
 
 @pytest.mark.parametrize("platform", ["", "linux/arm64", "linux/arm64/v8", "arm64"])
-def test_a_whole_description_is_taken(platform: str) -> None:
+def test_complete_image_metadata_is_used_without_a_trial_container(platform: str) -> None:
     daemon = Daemon({"Architecture": "arm64", "Config": CONFIG})
     assert contents(daemon, platform) == CONTENTS
     assert len(daemon.asked) == 1
@@ -62,14 +62,16 @@ def test_a_whole_description_is_taken(platform: str) -> None:
         ({"Architecture": "amd64", "Config": {"Cmd": ["other"]}}, "linux/arm64"),
     ],
 )
-def test_an_empty_description_or_one_of_another_platform_is_not(described: dict[str, Any], platform: str) -> None:
+def test_incomplete_or_wrong_platform_metadata_falls_back_to_a_trial_container(
+    described: dict[str, Any], platform: str
+) -> None:
     daemon = Daemon(described)
     assert contents(daemon, platform, Cmd=["mine"]) == CONTENTS
     _, (body, asked), last = daemon.asked
     assert (body["Image"], body["Cmd"], asked, last) == ("i", ["mine"], platform, "remove trial")
 
 
-def test_the_platform_is_passed_on() -> None:
+def test_platform_is_passed_to_the_image_inspect_request() -> None:
     daemon = Daemon({"Architecture": "arm", "Config": CONFIG})
     contents(daemon, "linux/arm/v7")
     assert daemon.asked == [{"os": "linux", "architecture": "arm", "variant": "v7"}]

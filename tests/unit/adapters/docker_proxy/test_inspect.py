@@ -21,7 +21,7 @@ FROM_1_52 = {"SandboxKey": "/var/run/docker/netns/ece", "Ports": {}, "Networks":
 
 
 class Attacher:
-    """Knows one container."""
+    """A fake attacher with one attached container."""
 
     async def describe(self, name: str) -> tuple[str, str, int]:
         assert name == ID
@@ -30,7 +30,7 @@ class Attacher:
 
 def shown(request: Request, answer: dict[str, Any]) -> dict[str, Any]:
     options = SimpleNamespace(rewrite_inspect=True, dns_domain="weave.local.")
-    exchange = Interceptor(None, Attacher(), options)(request)  # type: ignore[arg-type]  # nothing else is asked
+    exchange = Interceptor(None, Attacher(), options)(request)  # type: ignore[arg-type]  # only describe() is called
     assert exchange is not None
     found = json.loads(asyncio.run(exchange.response(200, json.dumps(answer).encode())))
     assert isinstance(found, dict)
@@ -40,7 +40,9 @@ def shown(request: Request, answer: dict[str, Any]) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("settings", "network"), [(UP_TO_1_51, NETWORK), (FROM_1_52, {**NETWORK, **OURS})], ids=["1.51", "1.52"]
 )
-def test_the_address_is_where_clients_of_that_version_look(settings: dict[str, Any], network: dict[str, Any]) -> None:
+def test_inspect_shows_the_overlay_address_in_the_fields_of_each_api_version(
+    settings: dict[str, Any], network: dict[str, Any]
+) -> None:
     expected = {**settings, **OURS, "Networks": {"bridge": network}}
     inspect = read_request(f"GET /containers/{ID}/json HTTP/1.1\r\n\r\n".encode())
     assert shown(inspect, {"Id": ID, "NetworkSettings": settings}) == {"Id": ID, "NetworkSettings": expected}

@@ -24,7 +24,7 @@ UPGRADE = (
 
 
 class Ends:
-    """A client's and a daemon's end of one relay."""
+    """The client-side and daemon-side sockets of one relay."""
 
     def __init__(self, intercept: Callable[[Request], Exchange | None]) -> None:
         pairs = [socket.socketpair() for _ in range(2)]
@@ -73,7 +73,7 @@ def run(test: Callable[[Ends], Awaitable[None]], intercept: Callable[[Request], 
     asyncio.run(main())
 
 
-def test_message_after_message_passes_on_one_connection() -> None:
+def test_keep_alive_connection_relays_successive_requests() -> None:
     async def test(ends: Ends) -> None:
         for _ in range(3):
             await ends.send(ends.client, PING)
@@ -86,7 +86,7 @@ def test_message_after_message_passes_on_one_connection() -> None:
     run(test)
 
 
-def test_every_split_of_a_request_and_its_answer_passes() -> None:
+def test_request_and_response_are_relayed_when_split_at_any_byte() -> None:
     request = b"PUT /v1.41/containers/a/files HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"
     answer = b"HTTP/1.1 100 Continue\r\n\r\n" + CHUNKED + b"2\r\nok\r\n0\r\n\r\n"
 
@@ -101,7 +101,7 @@ def test_every_split_of_a_request_and_its_answer_passes() -> None:
     run(test)
 
 
-def test_http_2_passes_untouched_even_if_it_carries_what_would_be_held() -> None:
+def test_http2_connection_is_relayed_unmodified() -> None:
     preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
     async def test(ends: Ends) -> None:
@@ -116,7 +116,7 @@ def test_http_2_passes_untouched_even_if_it_carries_what_would_be_held() -> None
     run(test)
 
 
-def test_each_chunk_passes_at_once_and_a_client_that_goes_is_told_to_the_daemon() -> None:
+def test_chunks_are_relayed_unbuffered_and_client_close_reaches_the_daemon() -> None:
     async def test(ends: Ends) -> None:
         request = b"POST /containers/a/wait?condition=next-exit HTTP/1.1\r\n\r\n"
         await ends.send(ends.client, request)
@@ -139,9 +139,9 @@ def test_each_chunk_passes_at_once_and_a_client_that_goes_is_told_to_the_daemon(
         b"HTTP/1.1 200 OK\r\nContent-Type: application/vnd.docker.multiplexed-stream\r\n\r\n",
     ],
 )
-def test_a_hijacked_connection_carries_bytes_both_ways_and_ends_by_halves(answer: bytes) -> None:
+def test_hijacked_connection_is_bidirectional_and_supports_half_close(answer: bytes) -> None:
     async def test(ends: Ends) -> None:
-        # Who does not wait for the answer before typing loses nothing.
+        # Input that the client sends before the upgrade response must not be lost.
         await ends.send(ends.client, UPGRADE + b"early")
         await ends.expect(ends.daemon, UPGRADE)
         await ends.send(ends.daemon, answer + b"\x01\x00\x00")
@@ -159,7 +159,7 @@ def test_a_hijacked_connection_carries_bytes_both_ways_and_ends_by_halves(answer
     run(test)
 
 
-def test_a_connection_ends_with_its_client_although_the_daemon_never_ends_its_half() -> None:
+def test_relay_exits_on_client_close_even_if_the_daemon_keeps_its_side_open() -> None:
     async def test(ends: Ends) -> None:
         answer = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
         await ends.send(ends.client, UPGRADE)
@@ -176,7 +176,7 @@ def test_a_connection_ends_with_its_client_although_the_daemon_never_ends_its_ha
 
 
 @pytest.mark.parametrize("begun", [b"", CHUNKED + b"1\r\na\r\n"])
-def test_nobody_waits_for_the_answer_to_a_client_that_is_gone(begun: bytes) -> None:
+def test_relay_exits_if_the_client_disconnects_before_the_response_ends(begun: bytes) -> None:
     async def test(ends: Ends) -> None:
         await ends.send(ends.client, PING.replace(b"HEAD", b"GET"))
         await ends.expect(ends.daemon, PING.replace(b"HEAD", b"GET"))
@@ -188,7 +188,7 @@ def test_nobody_waits_for_the_answer_to_a_client_that_is_gone(begun: bytes) -> N
     run(test)
 
 
-def test_a_relay_that_is_replaced_does_not_wait_for_a_first_request() -> None:
+def test_draining_relay_closes_a_connection_that_has_sent_no_request() -> None:
     async def test(ends: Ends) -> None:
         await asyncio.sleep(0)
         ends.leaving.set()
@@ -197,7 +197,7 @@ def test_a_relay_that_is_replaced_does_not_wait_for_a_first_request() -> None:
     run(test)
 
 
-def test_a_body_until_the_end_of_the_connection_passes() -> None:
+def test_close_delimited_response_body_is_relayed() -> None:
     async def test(ends: Ends) -> None:
         await ends.send(ends.client, b"GET /a HTTP/1.0\r\n\r\n")
         await ends.expect(ends.daemon, b"GET /a HTTP/1.0\r\n\r\n")
@@ -208,7 +208,7 @@ def test_a_body_until_the_end_of_the_connection_passes() -> None:
     run(test)
 
 
-def test_large_bodies_pass_both_ways_and_another_request_may_follow() -> None:
+def test_large_bodies_are_relayed_both_ways_and_the_connection_is_reusable() -> None:
     data = os.urandom(1_000_000)
     body = b"%x\r\n%s\r\n" % (len(data), data) * 8 + b"0\r\n\r\n"
     request = b"POST /v1.52/build HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -222,7 +222,7 @@ def test_large_bodies_pass_both_ways_and_another_request_may_follow() -> None:
     run(test)
 
 
-def test_a_client_that_goes_in_the_middle_of_a_large_answer_ends_it() -> None:
+def test_client_disconnect_during_a_large_response_closes_the_daemon_connection() -> None:
     async def test(ends: Ends) -> None:
         await ends.send(ends.client, b"GET /images/get HTTP/1.1\r\n\r\n")
         await ends.expect(ends.daemon, b"GET /images/get HTTP/1.1\r\n\r\n")
@@ -231,14 +231,14 @@ def test_a_client_that_goes_in_the_middle_of_a_large_answer_ends_it() -> None:
         await ends.expect(ends.client, head)
         ends.client.close()
         with pytest.raises((BrokenPipeError, ConnectionResetError)):
-            # More than the buffers in between hold.
+            # This is more than the socket buffers in between can hold.
             await ends.send(ends.daemon, bytes(10_000_000))
         await ends.done
 
     run(test)
 
 
-def test_who_does_not_read_stops_who_writes() -> None:
+def test_client_that_does_not_read_applies_backpressure_to_the_daemon() -> None:
     async def test(ends: Ends) -> None:
         await ends.send(ends.client, b"GET /images/json HTTP/1.1\r\n\r\n")
         await ends.expect(ends.daemon, b"GET /images/json HTTP/1.1\r\n\r\n")
@@ -258,7 +258,7 @@ def test_who_does_not_read_stops_who_writes() -> None:
         (b"GET / HTTP/1.1\r\n" + b"a: b\r\n" * 20_000, b"400"),
     ],
 )
-def test_what_is_no_request_is_answered_and_never_reaches_the_daemon(data: bytes, status: bytes) -> None:
+def test_malformed_request_is_rejected_by_the_proxy_with_400(data: bytes, status: bytes) -> None:
     async def test(ends: Ends) -> None:
         await ends.send(ends.client, data)
         ends.client.shutdown(socket.SHUT_WR)
@@ -270,7 +270,7 @@ def test_what_is_no_request_is_answered_and_never_reaches_the_daemon(data: bytes
 
 
 class Upper:
-    """Sends and answers in capitals; refuses on request."""
+    """An interceptor that uppercases requests, prefixes responses with their status, and rejects the body `no`."""
 
     holds_response = True
 
@@ -286,7 +286,7 @@ class Upper:
 @pytest.mark.parametrize(
     "framing", [b"Content-Length: 3\r\n\r\nabc", b"Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"]
 )
-def test_a_held_message_is_changed_and_its_length_told_anew(framing: bytes) -> None:
+def test_intercepted_message_is_rewritten_with_a_new_content_length(framing: bytes) -> None:
     async def test(ends: Ends) -> None:
         await ends.send(ends.client, b"POST /containers/create HTTP/1.1\r\n" + framing + PING)
         await ends.expect(ends.daemon, b"POST /containers/create HTTP/1.1\r\nContent-Length: 4\r\n\r\nABC!")
@@ -300,7 +300,9 @@ def test_a_held_message_is_changed_and_its_length_told_anew(framing: bytes) -> N
     ("head", "body", "status"),
     [(b"Content-Length: 2", b"no", b"404"), (b"Content-Length: %d" % (MESSAGE_SIZE_MAX + 1), None, b"413")],
 )
-def test_a_held_message_may_be_refused(head: bytes, body: bytes | None, status: bytes) -> None:
+def test_rejected_or_oversized_intercepted_request_gets_an_http_error(
+    head: bytes, body: bytes | None, status: bytes
+) -> None:
     async def test(ends: Ends) -> None:
         sending = asyncio.ensure_future(
             ends.send(ends.client, b"POST / HTTP/1.1\r\n%s\r\n\r\n%s" % (head, body or bytes(MESSAGE_SIZE_MAX + 1)))

@@ -80,7 +80,7 @@ def created(
         ({"Entrypoint": ["/w/w", "e"], "Cmd": ["a"]}, ["/w/w", "e"], ["a"]),
     ],
 )
-def test_the_shim_comes_before_whatever_the_container_would_run(
+def test_shim_is_prepended_to_the_effective_entrypoint(
     own: dict[str, Any], entrypoint: list[str], command: list[str] | str | None
 ) -> None:
     found = created(own)
@@ -89,21 +89,21 @@ def test_the_shim_comes_before_whatever_the_container_would_run(
     assert found.get("Cmd") == command
 
 
-def test_an_image_made_of_a_container_is_not_doubled() -> None:
+def test_shim_is_not_added_twice_for_a_committed_image() -> None:
     found = created({}, image=ImageSettings(("/w/w", "sh"), (), ()))
     assert found is not None
     assert "Entrypoint" not in found or found["Entrypoint"] == ["/w/w", "sh"]
 
 
 @pytest.mark.parametrize("network", ["host", "container:a", "none"])
-def test_an_image_made_of_a_container_runs_without_the_network(network: str) -> None:
+def test_shim_is_stripped_from_a_committed_image_that_is_not_attached(network: str) -> None:
     body = {"HostConfig": {"NetworkMode": network}, "Env": ["WEAVE_CIDR=none"]}
     document = JsonEdit(json.dumps(body))
     assert rewrite(document, {}, ImageSettings(("/w/w", "sh"), ("-c", "id"), ()), some(), AROUND) is None
     assert json.loads(str(document)) == {**body, "Entrypoint": ["sh"], "Cmd": ["-c", "id"]}
 
 
-def test_a_start_that_takes_a_container_to_another_network_lets_it_run_at_once() -> None:
+def test_start_request_with_host_networking_mounts_the_no_wait_shim() -> None:
     document = JsonEdit('{"HostConfig": {"NetworkMode": "host"}}')
     rewrite_start(document, some(), DNS)
     assert json.loads(str(document))["HostConfig"] == {
@@ -112,12 +112,12 @@ def test_a_start_that_takes_a_container_to_another_network_lets_it_run_at_once()
     }
 
 
-def test_without_any_command_the_daemon_s_own_error_is_wanted() -> None:
+def test_request_without_a_command_is_left_for_the_daemon_to_reject() -> None:
     assert created({}, image=ImageSettings((), (), ())) is None
     assert created({"Entrypoint": [""]}) is None
 
 
-def test_a_mount_of_the_user_s_at_the_shim_s_place_gives_way() -> None:
+def test_shim_mount_replaces_a_user_bind_mount_at_the_same_path() -> None:
     found = created({"HostConfig": {"Binds": ["/a:/b", "/evil:/w", "/evil:/w/:ro"]}})
     assert found is not None
     assert found["HostConfig"]["Binds"] == ["/a:/b", MOUNT]
@@ -140,7 +140,7 @@ def test_a_mount_of_the_user_s_at_the_shim_s_place_gives_way() -> None:
         ("none", ("WEAVE_CIDR=",), ("--no-default-ipalloc",), ("net:default",)),
     ],
 )
-def test_who_is_put_on_the_network(
+def test_network_mode_and_weave_cidr_decide_whether_to_attach(
     network: str, environment: tuple[str, ...], words: tuple[str, ...], addresses: tuple[str, ...] | None
 ) -> None:
     assert wanted_addresses(network, environment, by_default=some(*words).default_ipalloc) == addresses
@@ -148,7 +148,7 @@ def test_who_is_put_on_the_network(
     assert (found is None) == (addresses is None)
 
 
-def test_an_image_s_environment_counts_behind_the_container_s_own() -> None:
+def test_container_weave_cidr_overrides_the_images_weave_cidr() -> None:
     image = replace(IMAGE, environment=("WEAVE_CIDR=none",))
     assert created({}, image=image) is None
     assert created({"Env": ["WEAVE_CIDR="]}, image=image) is not None
@@ -166,7 +166,7 @@ def test_an_image_s_environment_counts_behind_the_container_s_own() -> None:
         ("abc", ("--hostname-match", "b*", "--hostname-replacement", "-"), "-a-c-"),
     ],
 )
-def test_names_become_host_names_as_go_replaces(name: str, words: tuple[str, ...], hostname: str) -> None:
+def test_hostname_replacement_follows_go_regexp_semantics(name: str, words: tuple[str, ...], hostname: str) -> None:
     assert hostname_of(name, some(*words)) == hostname
 
 
@@ -176,7 +176,7 @@ def named(body: dict[str, Any], *words: str, name: str = "web", **around: Any) -
     return found
 
 
-def test_a_container_s_name_becomes_its_host_name_and_the_agent_its_name_server() -> None:
+def test_create_sets_the_hostname_domain_and_dns_server() -> None:
     found = named({"HostConfig": {"Dns": ["8.8.8.8"]}})
     assert (found["Hostname"], found["Domainname"]) == ("web", "weave.local")
     assert found["HostConfig"]["Dns"] == ["169.254.53.54", "8.8.8.8"]
@@ -189,20 +189,20 @@ def test_a_container_s_name_becomes_its_host_name_and_the_agent_its_name_server(
 
 
 @pytest.mark.parametrize(("is_one_off", "name"), [("False", "web"), ("True", "shop-web-run-1")])
-def test_the_service_s_label_names_all_containers_that_serve(is_one_off: str, name: str) -> None:
+def test_compose_service_label_sets_the_hostname_except_for_one_off_containers(is_one_off: str, name: str) -> None:
     labels = {"com.docker.compose.service": "web", "com.docker.compose.oneoff": is_one_off}
     words = ("--hostname-from-label", "com.docker.compose.service")
     assert named({"Labels": labels}, *words, name="shop-web-run-1")["Hostname"] == name
 
 
-def test_what_the_user_says_of_names_stays() -> None:
+def test_explicit_hostname_domain_and_dns_search_are_preserved() -> None:
     own = named({"Hostname": "own", "HostConfig": {"DnsSearch": ["a.b"]}})
     assert (own["Hostname"], own["HostConfig"]["DnsSearch"]) == ("own", ["a.b"])
     domain = named({"Domainname": "example.com"})
     assert (domain["Hostname"], domain["Domainname"]) == ("web", "example.com")
 
 
-def test_no_name_is_given_that_docker_refuses() -> None:
+def test_hostname_and_domain_are_omitted_where_docker_would_reject_them() -> None:
     assert not {"Hostname", "Domainname"} & set(named({"HostConfig": {"UTSMode": "host"}}))
     remapped = named({}, remaps_users=True)
     assert (remapped["Hostname"], "Domainname" in remapped) == ("web.weave.local", False)
@@ -221,19 +221,19 @@ def test_no_name_is_given_that_docker_refuses() -> None:
         ({"Hostname": "web.example.com"}, ("example",), ["weave.local.", "example"]),
     ],
 )
-def test_names_are_completed_with_our_domain_and_then_as_on_the_host(
+def test_dns_search_lists_the_weave_domain_before_the_hosts_domains(
     body: dict[str, Any], search: tuple[str, ...], expected: list[str]
 ) -> None:
     assert named(body, search=search)["HostConfig"]["DnsSearch"] == expected
 
 
-def test_the_host_s_search_domains_are_read_as_resolvers_do() -> None:
+def test_search_domains_are_parsed_from_resolv_conf_as_resolvers_do() -> None:
     assert search_of("domain a\nnameserver 10.0.0.1\nsearch b.c . d\n#search x\n") == ("b.c", "d")
     assert search_of("search .\n") == ()
 
 
 @pytest.mark.parametrize("body", [{"Dns": ["8.8.8.8"]}, {"HostConfig": {"Binds": ["/a:/b"], "Dns": ["8.8.8.8"]}}])
-def test_a_start_that_replaces_the_settings_of_the_creation_keeps_ours(body: dict[str, Any]) -> None:
+def test_host_config_in_a_start_request_gets_the_shim_mount_and_dns_server(body: dict[str, Any]) -> None:
     document = JsonEdit(json.dumps(body))
     rewrite_start(document, some(), DNS)
     found = json.loads(str(document))
@@ -242,7 +242,7 @@ def test_a_start_that_replaces_the_settings_of_the_creation_keeps_ours(body: dic
     assert host["Dns"] == ["169.254.53.54", "8.8.8.8"]
 
 
-def test_only_what_changes_is_written_anew() -> None:
+def test_rewrite_preserves_unmodified_json_byte_for_byte() -> None:
     text = (
         b'{ "Big" : 12345678901234567890123, "F":1.50e+3,"Odd\\u0041":"\\/\xff","HostConfig":{"Memory": 1e0 },"Z":null}'
     )
@@ -262,7 +262,7 @@ def test_only_what_changes_is_written_anew() -> None:
         max_leaves=8,
     )
 )
-def test_no_json_breaks_the_rules(value: object) -> None:
+def test_arbitrary_json_is_rewritten_to_valid_json_or_rejected(value: object) -> None:
     for body in (value, {"HostConfig": value}, {"Env": value, "Cmd": value}, {"Labels": value, "Hostname": value}):
         try:
             document = JsonEdit(json.dumps(body))
@@ -273,12 +273,12 @@ def test_no_json_breaks_the_rules(value: object) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", '{"a"}', '{"a":}', '{"a":1,}', "{a:1}", '{"a":' + "[" * 100_000])
-def test_what_is_no_object_is_refused(text: str) -> None:
+def test_body_that_is_not_a_json_object_is_rejected(text: str) -> None:
     with pytest.raises(DocumentError):
         JsonEdit(text)
 
 
-def test_members_are_named_as_go_reads_them() -> None:
+def test_json_keys_match_case_insensitively_and_the_last_wins_as_in_go() -> None:
     document = JsonEdit('{"cmd":["a"],"CMD":["b"],"n":{"x":1}}')
     assert document.get("Cmd") == ["b"]
     document.set("Cmd", ["c"])
@@ -288,7 +288,7 @@ def test_members_are_named_as_go_reads_them() -> None:
     assert str(document) == '{"cmd":["a"],"CMD":["c"],"n":{"x":1,"y":2}}'
 
 
-def test_options_travel_and_are_checked() -> None:
+def test_proxy_options_are_defaulted_validated_and_serialised() -> None:
     found = some("-H", "tcp://0.0.0.0:12375", "-H", "unix:///x.sock")
     assert from_text(found.to_text()) == found
     assert found.listen == ("tcp://0.0.0.0:12375", "unix:///x.sock")
@@ -328,11 +328,11 @@ def test_options_travel_and_are_checked() -> None:
         (("--tlsverify=true", "--tlscacert", "/c", "--tlskey"), Tls(("/c", "/d/cert.pem", "/d/key.pem"), True)),
     ],
 )
-def test_tls_of_a_daemon_is_read_from_its_command_line(words: tuple[str, ...], found: Tls | None) -> None:
+def test_daemon_tls_settings_are_parsed_from_its_command_line(words: tuple[str, ...], found: Tls | None) -> None:
     assert of_daemon(words, "/d") == found
 
 
-def test_tls_to_the_daemon_is_what_docker_s_client_would_do(tmp_path: Path) -> None:
+def test_tls_to_the_daemon_follows_the_docker_cli_environment_and_flags(tmp_path: Path) -> None:
     env = {"DOCKER_HOST": "tcp://h:2376", "DOCKER_TLS_VERIFY": "1", "DOCKER_CERT_PATH": str(tmp_path)}
     with pytest.raises(OptionsError, match="no such file"):
         options(env=env)
@@ -354,7 +354,7 @@ def test_tls_to_the_daemon_is_what_docker_s_client_would_do(tmp_path: Path) -> N
     assert plain.docker_tls is None, "a unix socket has none"
 
 
-def test_a_hosts_file_has_the_address_first_and_keeps_what_docker_wrote_and_will_write(tmp_path: Path) -> None:
+def test_hosts_file_lists_the_overlay_address_first_and_keeps_dockers_entries(tmp_path: Path) -> None:
     path = tmp_path / "abc" / "hosts"
     path.parent.mkdir()
     docker_s = "127.0.0.1\tlocalhost\n10.0.0.9\tdb\n172.17.0.2\tdatabase 0123456789ab db\n"
@@ -373,7 +373,7 @@ def test_a_hosts_file_has_the_address_first_and_keeps_what_docker_wrote_and_will
     assert mounted.read().endswith("172.18.0.3\tweb.weave.local web\n"), "the container sees what comes later, too"
 
 
-def test_only_a_container_s_own_hosts_file_is_written(tmp_path: Path) -> None:
+def test_hosts_file_write_rejects_symlinks_and_foreign_paths(tmp_path: Path) -> None:
     (tmp_path / "abc").mkdir()
     target = tmp_path / "target"
     target.write_text("precious")

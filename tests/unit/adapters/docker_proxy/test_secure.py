@@ -66,7 +66,7 @@ VERSIONS = pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVe
 
 
 @VERSIONS
-def test_who_ends_first_still_reads_what_was_on_its_way(files: tuple[str, str, str], version: ssl.TLSVersion) -> None:
+def test_tls_client_can_still_read_after_a_half_close(files: tuple[str, str, str], version: ssl.TLSVersion) -> None:
     async def test(client: SecureStream, server: SecureStream) -> None:
         await server.send(b"first")
         await client.send(b"input")
@@ -80,7 +80,9 @@ def test_who_ends_first_still_reads_what_was_on_its_way(files: tuple[str, str, s
 
 
 @VERSIONS
-def test_both_ways_at_once_pass_unchanged(files: tuple[str, str, str], version: ssl.TLSVersion) -> None:
+def test_full_duplex_tls_transfer_delivers_the_data_intact(
+    files: tuple[str, str, str], version: ssl.TLSVersion
+) -> None:
     async def test(client: SecureStream, server: SecureStream) -> None:
         async def say(stream: SecureStream) -> None:
             await stream.send(DATA)
@@ -92,7 +94,7 @@ def test_both_ways_at_once_pass_unchanged(files: tuple[str, str, str], version: 
     run(files, version, test)
 
 
-def test_what_is_pushed_back_is_read_again(files: tuple[str, str, str]) -> None:
+def test_pushed_back_bytes_are_returned_by_the_next_receive(files: tuple[str, str, str]) -> None:
     async def test(client: SecureStream, server: SecureStream) -> None:
         await client.send(b"ab")
         data = await server.receive()
@@ -102,7 +104,7 @@ def test_what_is_pushed_back_is_read_again(files: tuple[str, str, str]) -> None:
     run(files, ssl.TLSVersion.TLSv1_3, test)
 
 
-def test_a_server_with_a_certificate_of_strangers_is_refused(files: tuple[str, str, str], tmp_path: Path) -> None:
+def test_server_with_an_untrusted_certificate_is_rejected(files: tuple[str, str, str], tmp_path: Path) -> None:
     async def main() -> None:
         async def serve(connection: socket.socket) -> None:
             stream = SecureStream(connection, Tls(files, is_verifying=False).server_context())
@@ -125,7 +127,7 @@ def test_a_server_with_a_certificate_of_strangers_is_refused(files: tuple[str, s
     asyncio.run(asyncio.wait_for(main(), UNIT_TIMEOUT_S))
 
 
-def test_files_that_do_not_fit_are_named(files: tuple[str, str, str], tmp_path: Path) -> None:
+def test_error_for_an_invalid_key_or_ca_file_names_the_file(files: tuple[str, str, str], tmp_path: Path) -> None:
     empty = str(tmp_path / "empty.pem")
     Path(empty).touch()
     with pytest.raises(ProxyError, match=r"empty\.pem"):

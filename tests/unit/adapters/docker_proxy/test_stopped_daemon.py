@@ -11,7 +11,7 @@ from adapters.shared.docker.client import DaemonStopped, Docker, DockerError
 
 
 class Holders:
-    """A socket that systemd holds, or not."""
+    """A stub that reports whether only systemd holds the daemon's socket."""
 
     def __init__(self, *, is_stopped: bool) -> None:
         self._is_stopped = is_stopped
@@ -24,7 +24,7 @@ class Holders:
 
 
 @pytest.mark.parametrize("is_stopped", [True, False])
-def test_only_a_running_daemon_is_connected_to(tmp_path: Path, is_stopped: bool) -> None:
+def test_background_requests_connect_only_to_a_running_daemon(tmp_path: Path, is_stopped: bool) -> None:
     async def play() -> None:
         connected = asyncio.Event()
 
@@ -46,7 +46,7 @@ def test_only_a_running_daemon_is_connected_to(tmp_path: Path, is_stopped: bool)
     asyncio.run(play())
 
 
-def test_a_daemon_that_says_nothing_is_told_with_the_reason(tmp_path: Path) -> None:
+def test_unresponsive_daemon_is_reported_as_a_timeout(tmp_path: Path) -> None:
     async def play() -> None:
         over = asyncio.Event()
 

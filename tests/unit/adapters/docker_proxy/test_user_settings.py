@@ -20,7 +20,7 @@ DOMAIN = "weave.local."
 
 
 def taken_back(body: object) -> Any:
-    """Return a request without our settings, and without empty members."""
+    """Return a request without the proxy's settings and without empty fields."""
     document = JsonEdit(json.dumps(body))
     strip_from_request(document, DOMAIN)
     return json.loads(str(document), object_hook=lambda found: {key: value for key, value in found.items() if value})
@@ -38,12 +38,12 @@ def taken_back(body: object) -> Any:
         {"HostConfig": {"Binds": ["/a:/b"], "Dns": ["192.0.2.1"], "DnsSearch": [DOMAIN]}},
     ],
 )
-def test_a_request_with_our_settings_becomes_the_user_s_again(own: dict[str, Any], server: str) -> None:
+def test_stripping_the_proxy_settings_restores_the_original_request(own: dict[str, Any], server: str) -> None:
     assert taken_back(created(own, name="web", around=HostSettings(server))) == own
     assert taken_back(own) == own
 
 
-def test_what_a_tool_has_changed_since_stays() -> None:
+def test_stripping_the_proxy_settings_keeps_later_edits_by_other_tools() -> None:
     edits = {"Hostname": "other", "Entrypoint": ["/w/w", "e"], "Domainname": "example.com"}
     assert taken_back({**(created({}, name="web") or {}), **edits}) == {
         **edits,
@@ -52,7 +52,7 @@ def test_what_a_tool_has_changed_since_stays() -> None:
     }
 
 
-def test_the_user_s_words_are_not_copied_into_a_label() -> None:
+def test_entrypoint_and_command_are_not_copied_into_a_label() -> None:
     assert "secret" not in str((created({"Entrypoint": ["secret"], "Cmd": ["secret"]}) or {})["Labels"])
 
 
@@ -71,7 +71,7 @@ def test_the_settings_of_version_0_4_are_recognised() -> None:
         max_leaves=6,
     )
 )
-def test_no_request_and_no_label_breaks_it(value: object) -> None:
+def test_arbitrary_request_or_changes_label_does_not_crash_stripping(value: object) -> None:
     for body in ({"Labels": {CHANGES: json.dumps(value)}, "Entrypoint": value}, {"Labels": value, "HostConfig": value}):
         try:
             taken_back(body)
@@ -79,7 +79,7 @@ def test_no_request_and_no_label_breaks_it(value: object) -> None:
             continue
 
 
-def test_a_resolv_conf_is_pointed_at_our_server_and_back_any_number_of_times() -> None:
+def test_resolv_conf_rewrite_is_reversible_and_idempotent() -> None:
     def in_force(text: str) -> list[str]:
         return [line for line in text.splitlines() if not line.startswith("#")]
 

@@ -23,7 +23,7 @@ async def serve(path: Path, answer: Callable[[web.Request], Awaitable[web.Stream
 
 
 def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, restart_s: float = UNIT_TIMEOUT_S) -> str:
-    """Return the agent's answer; something happens once it is asked for."""
+    """Send a request to the agent, run `while_asking` concurrently, and return the response."""
 
     async def main() -> str:
         async with asyncio.timeout(UNIT_TIMEOUT_S):
@@ -36,7 +36,7 @@ def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, restart_s: f
     return asyncio.run(main())
 
 
-def test_a_question_waits_for_the_next_agent(tmp_path: Path) -> None:
+def test_request_waits_for_the_agent_to_start(tmp_path: Path) -> None:
     path, runners = tmp_path / "control.sock", list[web.AppRunner]()
 
     async def answer(_: web.Request) -> web.Response:
@@ -49,7 +49,7 @@ def test_a_question_waits_for_the_next_agent(tmp_path: Path) -> None:
     assert ask(path, launch) == "10.32.0.1"
 
 
-def test_a_question_that_an_agent_did_not_live_to_answer_is_asked_again(tmp_path: Path) -> None:
+def test_request_is_retried_if_the_agent_drops_the_connection(tmp_path: Path) -> None:
     path = tmp_path / "control.sock"
     asked = asyncio.Event()
 
@@ -67,7 +67,7 @@ def test_a_question_that_an_agent_did_not_live_to_answer_is_asked_again(tmp_path
     assert ask(path, launch) == "10.32.0.2"
 
 
-def test_in_the_end_it_says_that_there_is_no_agent(tmp_path: Path) -> None:
+def test_request_fails_with_launch_advice_if_the_agent_stays_down(tmp_path: Path) -> None:
     async def nothing() -> None:
         return
 
@@ -77,7 +77,7 @@ def test_in_the_end_it_says_that_there_is_no_agent(tmp_path: Path) -> None:
         ask(tmp_path / "control.sock", nothing, restart_s=0)
 
 
-def test_a_refusal_is_an_answer(tmp_path: Path) -> None:
+def test_http_400_from_the_agent_is_raised_as_a_refusal(tmp_path: Path) -> None:
     path = tmp_path / "control.sock"
 
     async def refuse(_: web.Request) -> web.Response:

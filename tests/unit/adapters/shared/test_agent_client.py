@@ -12,7 +12,7 @@ from adapters.shared.agent_client import NotRunning, Refused, RouteNotFound, ask
 
 
 def answered(folder: Path, answer: bytes, *question: str, form: tuple[tuple[str, str], ...] = ()) -> tuple[str, bytes]:
-    """Ask a server that gives these answers, split at `|`; return what `ask` makes of it, and what was asked."""
+    """Query a server that sends these `|`-separated responses; return the result of `ask` and the bytes it sent."""
     path = folder / "control.sock"
     heard = bytearray()
 
@@ -36,13 +36,13 @@ def answered(folder: Path, answer: bytes, *question: str, form: tuple[tuple[str,
             thread.join()
 
 
-def test_a_good_answer_is_its_body(tmp_path: Path) -> None:
+def test_successful_response_returns_the_decoded_body(tmp_path: Path) -> None:
     answer = "HTTP/1.0 200 OK\r\nContent-Length: 5\r\n\r\nbüro".encode()
     text, heard = answered(tmp_path, answer)
     assert (text, heard) == ("büro", b"GET /status HTTP/1.0\r\nHost: weave\r\n\r\n")
 
 
-def test_a_form_travels_in_the_body(tmp_path: Path) -> None:
+def test_form_is_sent_url_encoded_in_the_request_body(tmp_path: Path) -> None:
     form = (("peer", "a b"), ("replace", "true"))
     text, heard = answered(tmp_path, b"HTTP/1.1 204 No Content\r\n\r\n", "POST", "/connect", form=form)
     assert text == ""
@@ -69,13 +69,13 @@ def test_a_form_travels_in_the_body(tmp_path: Path) -> None:
         (b"SSH-2.0-OpenSSH_9.2\r\n", NotRunning, "did not respond with HTTP"),
     ],
 )
-def test_other_answers_are_errors_of_their_own(
+def test_error_and_malformed_responses_raise_specific_exceptions(
     tmp_path: Path, answer: bytes, error: type[Exception], text: str
 ) -> None:
     with pytest.raises(error, match=text):
         answered(tmp_path, answer)
 
 
-def test_nobody_there_is_said_in_plain_words(tmp_path: Path) -> None:
+def test_missing_control_socket_suggests_launching_the_agent(tmp_path: Path) -> None:
     with pytest.raises(NotRunning, match="Have you launched it"):
         ask(tmp_path / "control.sock", "GET", "/status")

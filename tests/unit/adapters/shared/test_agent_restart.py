@@ -53,13 +53,13 @@ def control(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, serve: Serve) -> Pa
     return path
 
 
-def test_an_agent_whose_process_is_starting_is_waited_for(control: Path) -> None:
+def test_command_waits_for_an_agent_process_that_is_starting(control: Path) -> None:
     write_pid(control.parent)
     assert ask(control, "GET", "/status") == "ready"
 
 
 @pytest.mark.parametrize("state", ["running", "restarting", "exited"])
-def test_a_container_is_waited_for_unless_it_was_stopped(control: Path, serve: Serve, state: str) -> None:
+def test_command_waits_for_the_agent_container_unless_it_has_exited(control: Path, serve: Serve, state: str) -> None:
     docker = control.with_name("docker.sock")
     serve(docker, lambda _: (200, json.dumps({"State": {"Status": state}})))
     control.with_name(MARKER).write_text(json.dumps({"docker": str(docker), "name": "weave"}))
@@ -71,7 +71,9 @@ def test_a_container_is_waited_for_unless_it_was_stopped(control: Path, serve: S
 
 
 @pytest.mark.parametrize("state", ["activating", "failed"])
-def test_a_unit_is_waited_for_unless_it_has_failed(control: Path, monkeypatch: pytest.MonkeyPatch, state: str) -> None:
+def test_command_waits_for_the_systemd_unit_unless_it_has_failed(
+    control: Path, monkeypatch: pytest.MonkeyPatch, state: str
+) -> None:
     class PausingUnit:
         is_starting = False
 
@@ -85,7 +87,7 @@ def test_a_unit_is_waited_for_unless_it_has_failed(control: Path, monkeypatch: p
         assert ask(control, "GET", "/report") == "ready"
 
 
-def test_requests_that_cannot_wait_fail_at_once(control: Path) -> None:
+def test_stop_and_short_timeout_requests_do_not_wait_for_the_agent(control: Path) -> None:
     write_pid(control.parent)
     with pytest.raises(NotRunning):
         ask(control, "POST", "/stop")
@@ -93,7 +95,7 @@ def test_requests_that_cannot_wait_fail_at_once(control: Path) -> None:
         ask(control, "GET", "/name", timeout_s=2)
 
 
-def test_the_wait_has_a_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_for_a_starting_agent_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(agent_client, "RESTART_WAIT_S", 0.2)
     write_pid(tmp_path)
     with pytest.raises(NotRunning):

@@ -42,7 +42,7 @@ WORK = {
 
 
 @pytest.mark.parametrize(("text", "cause"), LOSE_THE_PASSWORD.items(), ids=range(len(LOSE_THE_PASSWORD)))
-def test_a_line_that_loses_the_password_is_named_without_its_value(text: str, cause: str) -> None:
+def test_line_that_would_lose_the_password_is_reported_without_the_secret(text: str, cause: str) -> None:
     (problem,) = Defaults(text).problems()
     assert "/etc/default/weave" in problem
     assert cause in problem
@@ -51,7 +51,7 @@ def test_a_line_that_loses_the_password_is_named_without_its_value(text: str, ca
 
 
 @pytest.mark.parametrize(("text", "password"), WORK.items(), ids=range(len(WORK)))
-def test_a_file_that_systemd_understands_has_no_problem(text: str, password: str) -> None:
+def test_valid_environment_file_is_parsed_without_problems(text: str, password: str) -> None:
     assert Defaults(text).problems() == []
     assert Defaults(text).variables["WEAVE_PASSWORD"] == password
 

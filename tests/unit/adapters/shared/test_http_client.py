@@ -17,7 +17,7 @@ OK = b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 
 
 def talk(folder: Path, answer: bytes, *question: object, follow: bool = False) -> tuple[object, bytes]:
-    """Send a request to a server that gives this answer; return what is made of the answer, and the request."""
+    """Send a request to a server that sends this response; return the parsed response and the raw request."""
     path, heard = folder / "socket", bytearray()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -34,7 +34,7 @@ def talk(folder: Path, answer: bytes, *question: object, follow: bool = False) -
     return asyncio.run(main()), bytes(heard)
 
 
-def test_what_users_put_into_a_path_adds_no_header(tmp_path: Path) -> None:
+def test_request_path_is_percent_encoded_to_prevent_header_injection(tmp_path: Path) -> None:
     found, heard = talk(tmp_path, OK, "POST", "/ip/c/10.2.0.0/16 HTTP/1.1\r\nX: ü")
     assert found == (200, b"hi")
     first, *fields = heard.decode("ascii").splitlines()
@@ -42,7 +42,7 @@ def test_what_users_put_into_a_path_adds_no_header(tmp_path: Path) -> None:
     assert fields == ["Host: weave", "Content-Length: 0", ""]
 
 
-def test_a_file_is_sent_as_it_is(tmp_path: Path) -> None:
+def test_file_is_uploaded_unmodified_with_its_content_length(tmp_path: Path) -> None:
     (tmp_path / "image.tar").write_bytes(b"layers")
 
     async def main() -> bytes:
@@ -63,7 +63,9 @@ def test_a_file_is_sent_as_it_is(tmp_path: Path) -> None:
     assert asyncio.run(main()) == b"layers"
 
 
-def test_an_answer_without_an_end_is_read_line_by_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_streaming_response_is_read_line_by_line_and_errors_are_raised(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     head = b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n"
     assert talk(tmp_path, head + b"{}\n[]\n", follow=True)[0] == [b"{}\n", b"[]\n"]
     with pytest.raises(RequestError, match="no such filter") as caught:
@@ -76,18 +78,18 @@ def test_an_answer_without_an_end_is_read_line_by_line(tmp_path: Path, monkeypat
         talk(tmp_path, head + b"x" * 500, follow=True)
 
 
-def test_an_answer_that_is_too_long_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_response_over_the_size_limit_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_message, "ANSWER_SIZE_MAX", 64)
     with pytest.raises(ConnectionError, match="more than 64 bytes"):
         talk(tmp_path, b"HTTP/1.0 200 OK\r\n\r\n" + b"x" * 500, "GET", "/containers/json")
 
 
-def test_a_busy_server_is_waited_for(tmp_path: Path) -> None:
+def test_client_waits_while_the_servers_listen_backlog_is_full(tmp_path: Path) -> None:
     path = str(tmp_path / "s")
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as earlier:
         listener.bind(path)
         listener.listen(0)
-        # From now on nobody else has room in the queue.
+        # This connection fills the listen backlog.
         earlier.connect(path)
 
         def serve() -> None:

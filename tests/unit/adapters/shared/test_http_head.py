@@ -26,7 +26,7 @@ def request(*lines: bytes) -> bytes:
     return b"\r\n".join((*lines, b"", b""))
 
 
-def test_the_requests_of_docker_s_clients_are_understood() -> None:
+def test_typical_docker_client_requests_are_parsed() -> None:
     raw = request(b"POST /v1.41/exec/ab/start HTTP/1.1", b"Host: ", b"Content-Length: 31", b"Connection: Upgrade")
     found = read_request(raw)
     assert (found.method, found.path, found.length) == ("POST", "/v1.41/exec/ab/start", 31)
@@ -53,19 +53,19 @@ def test_the_requests_of_docker_s_clients_are_understood() -> None:
         (b"GET / HTTP/1.1", *[b"a: b"] * (FIELDS_MAX + 1)),
     ],
 )
-def test_what_could_be_understood_in_two_ways_is_refused(lines: tuple[bytes, ...]) -> None:
+def test_ambiguous_or_malformed_request_head_is_rejected(lines: tuple[bytes, ...]) -> None:
     with pytest.raises(HeadError):
         read_request(request(*lines))
 
 
-def test_a_head_without_end_is_refused() -> None:
+def test_unterminated_head_is_rejected_at_the_size_limit() -> None:
     assert head_end(b"GET / HTTP/1.1\r\n") == 0
     with pytest.raises(HeadError):
         head_end(b"a" * HEAD_SIZE_MAX)
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_read_or_refused(data: bytes) -> None:
+def test_arbitrary_bytes_parse_as_a_head_or_raise_head_error(data: bytes) -> None:
     for read in (read_request, lambda raw: read_response(raw, "GET")):
         try:
             read(data + b"\r\n\r\n")
@@ -74,7 +74,7 @@ def test_any_bytes_are_read_or_refused(data: bytes) -> None:
 
 
 @given(st.lists(st.binary(min_size=1, max_size=20), max_size=20))
-def test_any_bytes_are_a_body_or_refused(pieces: list[bytes]) -> None:
+def test_arbitrary_bytes_parse_as_a_chunked_body_or_raise_head_error(pieces: list[bytes]) -> None:
     body = Body(CHUNKED)
     for piece in pieces:
         try:
@@ -83,7 +83,7 @@ def test_any_bytes_are_a_body_or_refused(pieces: list[bytes]) -> None:
             return
 
 
-def test_where_an_answer_ends_depends_on_more_than_its_length() -> None:
+def test_response_framing_depends_on_method_status_and_content_type() -> None:
     stream = request(b"HTTP/1.1 200 OK", b"Content-Type: application/vnd.docker.multiplexed-stream")
     assert read_response(stream, "POST").is_stream
     assert read_response(request(b"HTTP/1.1 101 UPGRADED"), "POST").is_stream
@@ -112,12 +112,12 @@ def test_a_malformed_chunk_is_refused(bad: bytes) -> None:
         Body(CHUNKED).take(bad)
 
 
-def test_trailers_have_a_limit() -> None:
+def test_chunked_body_with_too_many_trailers_is_rejected() -> None:
     body = Body(CHUNKED)
     with pytest.raises(HeadError):
         body.take(b"0\r\n" + b"a: b\r\n" * 200)
 
 
-def test_a_head_gets_another_length_and_keeps_all_else() -> None:
+def test_setting_content_length_replaces_only_the_framing_headers() -> None:
     raw = request(b"POST /a HTTP/1.1", b"X-Odd:  kept ", b"transfer-encoding: chunked", b"Trailer: x")
     assert read_request(raw).head.with_length(7) == request(b"POST /a HTTP/1.1", b"X-Odd:  kept ", b"Content-Length: 7")

@@ -22,7 +22,7 @@ class Clock:
 
 @pytest.fixture
 def out(tmp_path: Path) -> Iterator[TextIO]:
-    """A file that is opened as the agent's log is."""
+    """A file opened in append mode, like the agent's log."""
     with (tmp_path / "weave.log").open("a") as file:
         yield file
 
@@ -32,7 +32,7 @@ def path(out: TextIO) -> Path:
     return Path(out.name)
 
 
-def test_a_line_that_comes_again_and_again_is_written_once_and_then_counted(path: Path, out: TextIO) -> None:
+def test_repeated_line_is_logged_once_and_then_summarised_with_a_count(path: Path, out: TextIO) -> None:
     clock = Clock()
     log = Log(path, out, clock)
     for number in range(1_000):
@@ -51,7 +51,7 @@ def test_a_line_that_comes_again_and_again_is_written_once_and_then_counted(path
     assert path.read_text().splitlines()[-1].endswith(" too many open files")
 
 
-def test_what_is_compared_is_limited(path: Path, out: TextIO) -> None:
+def test_duplicate_suppression_tracks_a_bounded_number_of_lines(path: Path, out: TextIO) -> None:
     log = Log(path, out, Clock())
     for number in range(LINES_MAX + 1):
         log.write(LogLevel.INFO, f"link {number}")
@@ -60,7 +60,7 @@ def test_what_is_compared_is_limited(path: Path, out: TextIO) -> None:
     assert len(path.read_text().splitlines()) == LINES_MAX + 2
 
 
-def test_a_long_log_is_rotated_whichever_process_wrote_it(path: Path, out: TextIO) -> None:
+def test_oversized_log_is_rotated_whichever_process_wrote_it(path: Path, out: TextIO) -> None:
     log = Log(path, out, Clock())
     aside = path.with_name("weave.log.1")
     with path.open("ab", buffering=0) as worker:
@@ -76,7 +76,7 @@ def test_a_long_log_is_rotated_whichever_process_wrote_it(path: Path, out: TextI
     assert path.read_text().startswith("it goes on\nINFO: ")
 
 
-def test_a_log_that_others_take_is_left_alone(path: Path, out: TextIO, tmp_path: Path) -> None:
+def test_log_is_not_rotated_if_output_is_redirected_elsewhere(path: Path, out: TextIO, tmp_path: Path) -> None:
     log = Log(tmp_path / "other.log", out, Clock())
     (tmp_path / "other.log").touch()
     path.write_bytes(b"x" * SIZE_MAX * 2)
@@ -84,7 +84,7 @@ def test_a_log_that_others_take_is_left_alone(path: Path, out: TextIO, tmp_path:
     assert path.stat().st_size == SIZE_MAX * 2
 
 
-def test_a_log_that_takes_nothing_more_ends_nothing() -> None:
+def test_logging_to_a_full_disk_raises_no_error() -> None:
     with Path("/dev/full").open("w") as full:
         log = Log(Path("/dev/full"), full, Clock())
         log.write(LogLevel.INFO, "lost")
@@ -94,7 +94,7 @@ def test_a_log_that_takes_nothing_more_ends_nothing() -> None:
 
 
 @pytest.mark.parametrize(("level", "tags"), [(level, tuple(LogLevel)[index:]) for index, level in enumerate(LEVELS)])
-def test_only_lines_of_the_level_that_was_asked_for_are_written(
+def test_lines_below_the_configured_log_level_are_dropped(
     capsys: pytest.CaptureFixture[str], level: str, tags: tuple[str, ...]
 ) -> None:
     log = ChildLog("proxy")
@@ -106,11 +106,11 @@ def test_only_lines_of_the_level_that_was_asked_for_are_written(
     assert all(f"proxy: a line of {tag}" in line for tag, line in zip(tags, lines, strict=True))
 
 
-def test_the_option_counts_more_than_the_environment() -> None:
+def test_log_level_option_overrides_weave_debug() -> None:
     assert [selected_level(None, {}), selected_level(None, {"WEAVE_DEBUG": "1"})] == ["info", "debug"]
     assert selected_level("warning", {"WEAVE_DEBUG": "1"}) == "warning"
 
 
-def test_a_name_with_line_breaks_stays_on_its_line(path: Path, out: TextIO) -> None:
+def test_newlines_and_control_characters_are_escaped_in_log_lines(path: Path, out: TextIO) -> None:
     Log(path, out).write(LogLevel.INFO, "büro\r\nERRO: \x1b[2J\u2028")
     assert path.read_text().endswith(" büro\\r\\nERRO: \\x1b[2J\\u2028\n")

@@ -29,36 +29,36 @@ ENV = {"WEAVE_PASSWORD": "from-env"}
         (["--", "--password", "x"], {}, "", ["--", "--password", "x"]),
     ],
 )
-def test_the_password_is_taken_out_of_the_words(
+def test_password_is_extracted_from_the_arguments_or_the_environment(
     words: list[str], env: dict[str, str], found: str, rest: list[str]
 ) -> None:
     assert split(words, env) == (found, rest)
 
 
-def test_an_option_without_its_value_is_named() -> None:
+def test_password_option_without_a_value_is_an_error() -> None:
     with pytest.raises(PasswordError, match="--password: expected one argument"):
         split(["peer", "--password"], {})
 
 
 @pytest.mark.parametrize("text", ["x", "pässwörd \n '\"", "\udcff", "p" * password.SIZE_MAX])
-def test_a_pipe_gives_back_what_was_put_in(text: str) -> None:
+def test_password_round_trips_through_a_pipe(text: str) -> None:
     assert from_pipe(to_pipe(text)) == text
 
 
-def test_a_password_that_no_pipe_takes_is_refused_without_being_said() -> None:
+def test_oversized_password_is_rejected_without_being_echoed() -> None:
     with pytest.raises(PasswordError) as error:
         to_pipe("q" * (password.SIZE_MAX + 1))
     assert "qqq" not in str(error.value)
 
 
-def test_the_same_password_makes_the_same_key_everywhere_and_another_another() -> None:
+def test_key_derivation_is_deterministic_and_depends_on_the_password() -> None:
     key = stretched("hunter2")
     assert key.hex()[:16] == "adfd4a62301b5a8a"
     assert key != stretched("hunter3")
     assert len(stretched("")) == 32
 
 
-def test_the_process_is_executed_again_without_the_password_in_arguments_and_environment() -> None:
+def test_reexec_removes_the_password_from_arguments_and_environment() -> None:
     script = (
         "import sys; from adapters.shared import password\n"
         "import os\n"
@@ -77,7 +77,7 @@ def test_the_process_is_executed_again_without_the_password_in_arguments_and_env
     assert second == "True"
 
 
-def test_a_protected_process_leaves_no_core_and_is_closed_to_debuggers() -> None:
+def test_protected_process_is_not_dumpable_and_has_core_dumps_disabled() -> None:
     script = (
         "import ctypes, resource; from adapters.shared.password import protect_process\n"
         "get = lambda: ctypes.CDLL(None).prctl(3, 0, 0, 0, 0)\n"
@@ -89,7 +89,7 @@ def test_a_protected_process_leaves_no_core_and_is_closed_to_debuggers() -> None
 
 
 @pytest.mark.parametrize(("end", "name"), [("\n", "(LF)"), ("\r\n", "(CRLF)"), ("\r", "(CR, ")])
-def test_a_line_end_is_named_and_stays_part_of_the_password(end: str, name: str, tmp_path: Path) -> None:
+def test_trailing_newline_causes_a_warning_and_stays_part_of_the_password(end: str, name: str, tmp_path: Path) -> None:
     (warning,) = password.warnings_about(f"hunter2{end}")
     assert f"newline {name}" in warning
     assert "hunter2" not in warning
@@ -110,7 +110,7 @@ def test_a_line_end_is_named_and_stays_part_of_the_password(end: str, name: str,
         ([], {"WEAVE_PASSWORD": "none", "WEAVE_OLD_PASSWORD": ""}, ("none",)),
     ],
 )
-def test_two_passwords_reach_the_agent(
+def test_new_and_old_passwords_both_reach_the_agent_as_keys(
     words: list[str], env: dict[str, str], found: tuple[str | None, ...], tmp_path: Path
 ) -> None:
     text, rest = split([*words, "peer"], env)
@@ -121,6 +121,6 @@ def test_two_passwords_reach_the_agent(
 
 
 @pytest.mark.parametrize(("new", "old"), [("", "old"), ("", "none"), ("none", "none")])
-def test_an_old_password_needs_a_new_one(new: str, old: str) -> None:
+def test_old_password_without_a_new_password_is_rejected(new: str, old: str) -> None:
     with pytest.raises(PasswordError, match="but there is no new password"):
         split([], {"WEAVE_PASSWORD": new, "WEAVE_OLD_PASSWORD": old})

@@ -24,7 +24,7 @@ NAME, OTHER = "7e:00:00:00:00:01", "7e:00:00:00:00:02"
 
 
 def write_journal(data: Path, name: str) -> None:
-    """Leave a journal as an agent of any version does."""
+    """Write a journal, as an agent of any version would."""
     opened = JournalFile.open(data / JOURNAL_FILE, PeerName(name), wall_ms=5_000)
     stream = Stream.empty(Origin(name, 5)).append([Change("x", "unknown", b"")])
     assert opened.file.commit([Persist(Ticket(1), (stream.delta(0),), (), True)]) == [None]
@@ -32,11 +32,11 @@ def write_journal(data: Path, name: str) -> None:
 
 
 def launched(data: Path, *words: str) -> str:
-    """Return under which name a host would be launched."""
+    """Return the peer name that a launch with these options would use."""
     return parse(words, {"WEAVE_DATA_DIR": str(data)}).config.peer
 
 
-def test_what_an_earlier_version_wrote_counts_more_than_the_machine(tmp_path: Path) -> None:
+def test_peer_name_in_an_existing_journal_overrides_the_derived_name(tmp_path: Path) -> None:
     derived = launched(tmp_path)
     write_journal(tmp_path, NAME)
     assert derived != launched(tmp_path) == NAME
@@ -45,7 +45,7 @@ def test_what_an_earlier_version_wrote_counts_more_than_the_machine(tmp_path: Pa
     assert rename_warning(tmp_path, OTHER).startswith(f"the peer name changes from {NAME} to {OTHER}")
 
 
-def test_the_name_outlives_the_journal_and_ends_with_a_reset(tmp_path: Path) -> None:
+def test_stored_peer_name_is_used_without_a_journal_until_it_is_deleted(tmp_path: Path) -> None:
     assert stored_peer_name(tmp_path) == ""
     assert keep_name(tmp_path, NAME, machine="one") == ()
     assert keep_name(tmp_path, NAME, machine="one") == ()
@@ -56,7 +56,7 @@ def test_the_name_outlives_the_journal_and_ends_with_a_reset(tmp_path: Path) -> 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_another_machine_keeps_the_name_and_says_what_may_be_wrong(tmp_path: Path) -> None:
+def test_changed_machine_id_keeps_the_peer_name_and_warns_until_confirmed(tmp_path: Path) -> None:
     keep_name(tmp_path, NAME, machine="one")
     for _ in range(2):
         (said,) = keep_name(tmp_path, NAME, machine="two")
@@ -68,7 +68,7 @@ def test_another_machine_keeps_the_name_and_says_what_may_be_wrong(tmp_path: Pat
     assert len(keep_name(tmp_path, NAME, machine="one")) == 1
 
 
-def test_files_that_cannot_be_read_or_written_or_make_no_sense_do_no_harm(tmp_path: Path) -> None:
+def test_corrupt_or_unwritable_name_files_do_not_prevent_a_launch(tmp_path: Path) -> None:
     derived = launched(tmp_path)
     (tmp_path / JOURNAL_FILE).write_bytes(b"no database" * 1000)
     (tmp_path / NAME_FILE).write_bytes(b"\xff\0" * 100_000)

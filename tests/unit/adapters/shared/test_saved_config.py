@@ -31,7 +31,7 @@ def data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "data"
 
 
-def test_it_is_read_back_private_and_deleted_completely(data: Path) -> None:
+def test_saved_config_round_trips_has_mode_0600_and_is_deleted_completely(data: Path) -> None:
     assert saved_config.load(data) == CONFIG
     assert {file.stat().st_mode & 0o777 for file in data.iterdir()} == {0o600}
     saved_config.delete(data)
@@ -40,7 +40,7 @@ def test_it_is_read_back_private_and_deleted_completely(data: Path) -> None:
 
 
 @pytest.mark.parametrize("successes", [0, 1])
-def test_a_full_disk_leaves_the_previous_one_intact(
+def test_full_disk_leaves_the_previous_config_intact(
     data: Path, monkeypatch: pytest.MonkeyPatch, successes: int
 ) -> None:
     remaining = iter(range(successes))
@@ -89,7 +89,7 @@ def test_a_password_that_an_earlier_version_has_changed_takes_precedence(data: P
     assert (saved.key, saved.token, saved.encryption) == (OTHER_KEY, "", Encryption.REQUIRED)
 
 
-def test_a_launch_lasts_until_the_next_boot_if_etc_cannot_be_written(data: Path) -> None:
+def test_launch_is_saved_under_run_if_etc_is_not_writable(data: Path) -> None:
     (data.parent / "etc/launch.new").mkdir(parents=True)
     assert "only until the next boot" in saved_config.write_unit_launch(LAUNCH, KEY)
     assert (saved_config.unit_launch(), saved_config.unit_key_file().read_bytes()) == (LAUNCH, KEY)
@@ -114,7 +114,7 @@ def test_a_container_that_does_not_start_leaves_the_previous_key(data: Path) -> 
         (Encryption.LOST, None, True, Encryption.OPTIONAL),
     ],
 )
-def test_a_start_determines_what_the_next_launch_needs(
+def test_encryption_state_after_a_start_depends_on_the_key_and_previous_state(
     before: Encryption, key: bytes | None, *, is_new_launch: bool, after: Encryption
 ) -> None:
     assert (

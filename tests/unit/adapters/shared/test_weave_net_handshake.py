@@ -26,11 +26,11 @@ def sent_to(response: bytes, password: bytes) -> bytes:
         return stream.read()
 
 
-def test_without_a_password() -> None:
+def test_handshake_without_a_password_sends_the_features_in_plaintext() -> None:
     assert sent_to(b"weave\x01\x02\x00gossip", b"") == b"weave\x02\x02\x00" + len(FEATURES).to_bytes(4) + FEATURES
 
 
-def test_with_a_password() -> None:
+def test_handshake_with_a_password_encrypts_the_features_with_the_session_key() -> None:
     public, private = crypto_box_keypair()
     sent = sent_to(b"weave\x01\x02\x01" + public, b"secret")
     header, their_public, length, sealed = sent[:8], sent[8:40], sent[40:44], sent[44:]
@@ -40,6 +40,6 @@ def test_with_a_password() -> None:
 
 
 @pytest.mark.parametrize(("response", "password"), [(b"", b""), (b"weave\x01\x02\x00", b"x"), (b"weave\1\2\1", b"")])
-def test_a_refusal_is_an_error(response: bytes, password: bytes) -> None:
+def test_closed_connection_or_encryption_mismatch_fails_the_handshake(response: bytes, password: bytes) -> None:
     with pytest.raises(ConnectionError, match="refused the handshake"):
         sent_to(response, password)

@@ -10,7 +10,7 @@ import pytest
 from adapters.shared.dns.resolv_conf import CHECK_MS, LOCAL, SERVERS_MAX, ResolvConf, servers_of
 
 
-def test_servers_are_read_in_order_and_nonsense_is_passed_over() -> None:
+def test_nameservers_are_parsed_in_order_and_invalid_lines_are_skipped() -> None:
     content = b"""# nameserver 192.0.2.9
 search example.com
 nameserver 192.0.2.1
@@ -39,11 +39,11 @@ nameserver fe80::1%eth0
         "domain großdorf.example\nnameserver 192.0.2.1\nnameservers 192.0.2.9\nnameserver 192.0.514".encode(),
     ],
 )
-def test_files_are_read_however_people_save_them(content: bytes) -> None:
+def test_parser_accepts_bom_utf16_crlf_and_trailing_comments(content: bytes) -> None:
     assert servers_of(content) == (("192.0.2.1", 53), ("192.0.2.2", 53))
 
 
-def test_the_file_is_read_again_when_it_has_changed_but_not_at_once(tmp_path: Path) -> None:
+def test_changed_resolv_conf_is_reloaded_after_the_check_interval(tmp_path: Path) -> None:
     file = tmp_path / "resolv.conf"
     conf = ResolvConf(str(file))
     assert conf.servers(0, ()) == LOCAL
@@ -57,7 +57,7 @@ def test_the_file_is_read_again_when_it_has_changed_but_not_at_once(tmp_path: Pa
     assert conf.servers(2 * CHECK_MS, ()) == (("192.0.2.3", 53),)
 
 
-def test_a_deleted_file_keeps_its_servers_and_one_without_servers_means_this_host(tmp_path: Path) -> None:
+def test_deleted_file_keeps_its_servers_and_an_empty_list_means_localhost(tmp_path: Path) -> None:
     file = tmp_path / "resolv.conf"
     file.write_text("nameserver 192.0.2.3\n")
     conf = ResolvConf(str(file))
@@ -70,5 +70,5 @@ def test_a_deleted_file_keeps_its_servers_and_one_without_servers_means_this_hos
     assert conf.servers(3 * CHECK_MS, LOCAL) == (), "that is us"
 
 
-def test_devices_list_no_servers() -> None:
+def test_dev_null_as_resolv_conf_yields_no_upstream_servers() -> None:
     assert ResolvConf(os.devnull).servers(0, ()) == ()

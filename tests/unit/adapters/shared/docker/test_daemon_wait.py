@@ -12,7 +12,7 @@ from adapters.shared.docker.daemon_wait import DaemonWait
 
 
 @pytest.mark.parametrize("name", ["docker.sock", "docker.pid"])
-def test_a_new_file_beside_the_socket_ends_the_pause(
+def test_new_file_in_the_socket_directory_triggers_an_immediate_retry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     monkeypatch.setattr(daemon_wait, "FIRST_S", 1000.0)
@@ -32,7 +32,9 @@ def test_a_new_file_beside_the_socket_ends_the_pause(
 
 
 @pytest.mark.parametrize("address", ["unix:///no/such/folder/docker.sock", "tcp://127.0.0.1:2375"])
-def test_pauses_grow_where_no_folder_tells_anything(monkeypatch: pytest.MonkeyPatch, address: str) -> None:
+def test_retries_back_off_exponentially_without_a_directory_to_watch(
+    monkeypatch: pytest.MonkeyPatch, address: str
+) -> None:
     monkeypatch.setattr(daemon_wait, "FIRST_S", 0.001)
     monkeypatch.setattr(daemon_wait, "MAX_S", 0.003)
 

@@ -17,7 +17,7 @@ ID = "ab" * 32
 
 
 class Daemon:
-    """Tells one event each time that it is asked, and goes away."""
+    """A fake daemon that sends one event on each stream and then closes it."""
 
     address = "tcp://127.0.0.1:2375"
 
@@ -51,7 +51,7 @@ class Watcher(EventWatcher):
         self.seen.append(container)
 
 
-def test_a_stream_that_ends_is_followed_by_another_and_a_look(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watcher_reconnects_and_resyncs_when_the_event_stream_closes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(daemon_wait, "FIRST_S", 0.0)
 
     async def play() -> None:
@@ -70,7 +70,7 @@ def test_a_stream_that_ends_is_followed_by_another_and_a_look(monkeypatch: pytes
     asyncio.run(play())
 
 
-def test_another_event_ends_the_pause_after_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_event_retries_failed_work_without_waiting_for_the_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "RETRY_FIRST_S", 1000.0)
 
     async def play() -> None:

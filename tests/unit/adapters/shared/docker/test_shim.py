@@ -18,7 +18,7 @@ PT_INTERP, PT_DYNAMIC = 3, 2
 
 @pytest.mark.parametrize("machine", MACHINES)
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_shim_needs_no_loader_and_no_library(machine: str, kind: str) -> None:
+def test_shim_is_a_statically_linked_elf_for_its_architecture(machine: str, kind: str) -> None:
     data = (SHIM / f"{kind}-{machine}").read_bytes()
     assert data[:6] == b"\x7fELF\x02\x01"
     assert struct.unpack_from("<H", data, 18)[0] == MACHINES[machine]

@@ -46,7 +46,7 @@ def proc(tmp_path: Path) -> Proc:
     return made
 
 
-def test_a_daemon_of_systemd_is_stopped_until_a_process_has_its_socket(proc: Proc) -> None:
+def test_socket_activated_daemon_is_stopped_until_dockerd_holds_the_socket(proc: Proc) -> None:
     holders = SocketHolders("/run/docker.sock", proc.folder)
     proc.listen(("/run/dbus", 8), ("/run/docker.sock", 77))
     proc.run(1, SYSTEMD, 8, 77)
@@ -62,7 +62,7 @@ def test_a_daemon_of_systemd_is_stopped_until_a_process_has_its_socket(proc: Pro
         assert not holders.is_holder_unchanged(), "it is shutting down"
 
 
-def test_a_daemon_with_a_socket_of_its_own_never_counts_as_stopped(proc: Proc) -> None:
+def test_daemon_without_socket_activation_is_never_reported_as_stopped(proc: Proc) -> None:
     holders = SocketHolders("/run/docker.sock", proc.folder)
     assert not holders.is_daemon_stopped(), "nobody listens, and nobody is started"
     proc.run(1, SYSTEMD, 8)
@@ -73,7 +73,7 @@ def test_a_daemon_with_a_socket_of_its_own_never_counts_as_stopped(proc: Proc) -
     assert holders.is_holder_unchanged()
 
 
-def test_a_daemon_that_has_taken_the_path_from_systemd_is_found(proc: Proc) -> None:
+def test_daemon_that_rebinds_systemds_socket_path_is_detected_as_running(proc: Proc) -> None:
     proc.run(1, SYSTEMD, 77)
     proc.run(400, DOCKERD, 78)
     proc.listen(("/run/docker.sock", 77), ("/run/docker.sock", 78))
@@ -89,7 +89,9 @@ def test_a_daemon_that_has_taken_the_path_from_systemd_is_found(proc: Proc) -> N
         ("/run/docker.sock", "/run/user/1000/docker.sock", False),
     ],
 )
-def test_a_socket_is_found_by_its_path(proc: Proc, bound: str, path: str, is_same: bool) -> None:
+def test_listening_socket_is_matched_by_path_including_host_mounts(
+    proc: Proc, bound: str, path: str, is_same: bool
+) -> None:
     proc.run(1, SYSTEMD, 77)
     proc.listen((bound, 77))
     assert SocketHolders(path, proc.folder).is_daemon_stopped() == is_same

@@ -19,7 +19,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("error", [AgentError(503, "busy"), None])
-def test_a_query_that_fails_or_hangs_does_not_end_the_wait(error: AgentError | None) -> None:
+def test_failed_or_hung_status_query_does_not_abort_the_allocation(error: AgentError | None) -> None:
     class Failing:
         has_been_queried = asyncio.Event()
 
@@ -39,7 +39,7 @@ def test_a_query_that_fails_or_hangs_does_not_end_the_wait(error: AgentError | N
     assert asyncio.run(asyncio.wait_for(waiting, 10)) == "10.32.0.1/12"
 
 
-def test_twenty_containers_can_ask_the_real_server_why_they_wait(tmp_path: Path) -> None:
+def test_agent_answers_twenty_concurrent_allocation_status_queries(tmp_path: Path) -> None:
     async def look(_around: Surroundings, _get: Get) -> None:
         agent = Agent(str(tmp_path / "control.sock"), AgentTimeouts(0, 30, None))
         reasons = await asyncio.gather(*(agent.why_waiting(f"c{number}") for number in range(20)))

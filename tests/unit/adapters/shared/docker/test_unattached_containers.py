@@ -33,7 +33,7 @@ def look(path: str) -> Any:
     return [described(name) for name in CONTAINERS] if name == "json" else described(name)
 
 
-def test_each_container_off_the_network_has_a_reason_and_a_remedy() -> None:
+def test_each_unattached_container_is_reported_with_a_reason_and_a_remedy() -> None:
     found = {one.name: one for one in off_network(look, ("attached", "endpoint-plugged"))}
     intended = {name: one.is_intended for name, one in found.items()}
     assert intended == {"declined": True, "detached": False, "lost": False, "monitor": True, "shop": True}

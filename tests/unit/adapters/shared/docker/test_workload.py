@@ -12,7 +12,7 @@ def form(labels: dict[str, str] | None) -> dict[str, list[str]]:
     return found
 
 
-def test_labels_are_those_of_the_container():
+def test_workload_has_the_name_and_labels_of_the_container():
     assert form({"app": "web", "empty": ""}) == {
         "namespace": ["default"],
         "workload": ["web"],
@@ -21,14 +21,14 @@ def test_labels_are_those_of_the_container():
     assert form(None) == {"namespace": ["default"], "workload": ["web"]}
 
 
-def test_a_label_or_the_compose_project_is_the_namespace():
+def test_namespace_comes_from_the_weave_label_or_the_compose_project():
     project = {"com.docker.compose.project": "shop", "com.docker.compose.service": "web"}
     assert form(project)["namespace"] == ["shop"]
     assert form({**project, "weave.namespace": "live"})["namespace"] == ["live"]
     assert form({"weave.namespace": "no/name"})["namespace"] == ["default"]
 
 
-def test_whatever_an_image_brings_can_be_published():
+def test_invalid_and_oversized_labels_are_dropped_from_the_workload():
     many = {f"key{index}": "x" * 60 for index in range(500)}
     labels = {**many, "app": "web", "description": "long" * 1_000, "odd": "a\nb", "a=b": "c"}
     found = form(labels)["label"]

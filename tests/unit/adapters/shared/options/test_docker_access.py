@@ -15,7 +15,7 @@ REMOTE = "tcp://h:2376"
 
 @pytest.fixture
 def certificates(tmp_path: Path) -> dict[str, str]:
-    """What makes Docker's client show a certificate to the daemon."""
+    """The environment that makes the Docker CLI present a client certificate to the daemon."""
     for name in ("ca.pem", "cert.pem", "key.pem", "server.pem", "server-key.pem"):
         (tmp_path / name).touch()
     return {"DOCKER_HOST": REMOTE, "DOCKER_TLS_VERIFY": "1", "DOCKER_CERT_PATH": str(tmp_path)}
@@ -42,13 +42,13 @@ def made(*words: str, env: dict[str, str] | None = None) -> ProxyOptions:
         ("unix:///x.sock", False),
     ],
 )
-def test_an_address_that_others_reach_works_and_is_an_alarm(address: str, is_open: bool) -> None:
+def test_non_loopback_listen_address_is_accepted_but_raises_an_alarm(address: str, is_open: bool) -> None:
     found = made("-H", "unix:///y.sock", "-H", address)
     assert found.listen == ("unix:///y.sock", address)
     assert (address in alarm_of(found)) == bool(alarm_of(found)) == is_open
 
 
-def test_clients_with_certificates_are_no_alarm(certificates: dict[str, str]) -> None:
+def test_public_listener_raises_no_alarm_only_with_tlsverify(certificates: dict[str, str]) -> None:
     folder = certificates["DOCKER_CERT_PATH"]
     own = (f"--tlscert={folder}/server.pem", f"--tlskey={folder}/server-key.pem")
     everywhere = ("-H", "tcp://0.0.0.0:12375")
@@ -56,7 +56,7 @@ def test_clients_with_certificates_are_no_alarm(certificates: dict[str, str]) ->
     assert alarm_of(made(*everywhere, "--tls", *own)), "TLS alone lets in everybody"
 
 
-def test_clients_show_the_proxy_the_certificate_that_the_daemon_wants(certificates: dict[str, str]) -> None:
+def test_proxy_requires_client_certificates_if_the_daemon_does(certificates: dict[str, str]) -> None:
     folder = certificates["DOCKER_CERT_PATH"]
     own = (f"{folder}/server.pem", f"{folder}/server-key.pem")
     found = made("--tls", f"--tlscert={own[0]}", f"--tlskey={own[1]}", env=certificates)
@@ -66,7 +66,7 @@ def test_clients_show_the_proxy_the_certificate_that_the_daemon_wants(certificat
     assert not notice_of(found)
 
 
-def test_without_a_certificate_of_its_own_the_proxy_serves_root_only(certificates: dict[str, str]) -> None:
+def test_proxy_for_a_tls_daemon_defaults_to_a_unix_socket_without_a_certificate(certificates: dict[str, str]) -> None:
     found = made(env=certificates)
     assert found.listen == ("unix:///run/w/weave.sock",)
     assert "--tlscert" in notice_of(found)

@@ -23,16 +23,16 @@ WORKING = (
     *("-H=unix:///run/x.sock", "--resolv-conf=/etc/resolv.conf", "--resume", "--rewrite-inspect", "--status-addr="),
     *("--trusted-subnets=10.0.0.0/8", "--weave-bridge=weave1", "--without-dns"),
 )
-"""Options with values that are none of their defaults, as §2.1 of the inventory lists them, and those of the script."""
+"""The options of Weave Net's router and of its `weave` script, with non-default values."""
 
 
 @pytest.mark.parametrize("word", WORKING)
-def test_what_works_is_taken_as_it_was_typed(word: str) -> None:
+def test_supported_weave_net_option_is_accepted(word: str) -> None:
     parse((*NAME, word), {})
 
 
 @pytest.mark.parametrize(("name", "advice"), sorted({**REFUSED_FLAGS, **REFUSED_VALUES}.items()))
-def test_what_cannot_be_had_is_refused_with_what_to_do_unless_it_is_off(name: str, advice: str) -> None:
+def test_unsupported_option_is_rejected_with_advice_unless_disabled(name: str, advice: str) -> None:
     word, off = (f"--{name}", f"--{name}=false") if name in REFUSED_FLAGS else (f"--{name}=x", f"--{name}=")
     with pytest.raises(SettingsError) as caught:
         parse((*NAME, word, "peer"), {})
@@ -54,16 +54,16 @@ def test_what_cannot_be_had_is_refused_with_what_to_do_unless_it_is_off(name: st
         ("--unknown -x", "--unknown -x"),
     ],
 )
-def test_go_s_flags_become_those_of_argparse(typed: str, meant: str) -> None:
+def test_go_style_flags_are_normalised_for_argparse(typed: str, meant: str) -> None:
     assert normalised(typed.split(), FLAGS, VALUES) == meant.split()
 
 
-def test_a_flag_is_true_or_false() -> None:
+def test_boolean_flag_rejects_a_non_boolean_value() -> None:
     with pytest.raises(RefusedOption, match="--tls=yes: must be true or false"):
         normalised(["--tls=yes"], FLAGS, VALUES)
 
 
-def test_a_slip_of_the_pen_is_answered_with_what_may_have_been_meant() -> None:
+def test_misspelled_option_gets_a_did_you_mean_suggestion() -> None:
     with pytest.raises(SettingsError, match=r"unrecognized arguments: --nikname \(did you mean --nickname\?\)"):
         parse((*NAME, "--nikname", "n"), {})
     with pytest.raises(SettingsError, match=r"unrecognized arguments: --zzz$"):
@@ -71,28 +71,28 @@ def test_a_slip_of_the_pen_is_answered_with_what_may_have_been_meant() -> None:
     assert closest("stauts", ("status", "stop")) == "status"
 
 
-def test_what_is_no_text_is_refused() -> None:
+def test_argument_that_is_not_utf8_is_rejected() -> None:
     with pytest.raises(SettingsError, match=r"a\\xff is not UTF-8"):
         parse((*NAME, "--nickname", "a\udcff"), {})
 
 
-def test_zero_and_nothing_mean_the_default_as_in_weave_net() -> None:
+def test_zero_mtu_and_empty_values_select_the_defaults_as_in_weave_net() -> None:
     settings = parse((*NAME, "--mtu=0", "--host="), {"WEAVE_MTU": ""})
     assert (settings.config.mtu, settings.mtu_is_default, settings.host) == (1376, True, "")
 
 
-def test_listeners_are_switched_off_by_an_empty_address() -> None:
+def test_empty_address_disables_the_http_and_status_listeners() -> None:
     env = {"WEAVE_HTTP_ADDR": "", "WEAVE_STATUS_ADDR": ""}
     assert (parse(NAME, env).http, parse(NAME, env).status) == ("", "")
     assert parse((*NAME, "--status-addr=127.0.0.1:1"), env).status == "127.0.0.1:1"
 
 
-def test_debugging_is_a_matter_of_the_environment_unless_a_level_is_named() -> None:
+def test_weave_debug_enables_debug_logging_unless_log_level_is_set() -> None:
     assert [parse(NAME, {"WEAVE_DEBUG": value}).level for value in ("", "1")] == ["info", "debug"]
     assert parse((*NAME, "--log-level=error"), {"WEAVE_DEBUG": "1"}).level == "error"
 
 
-def test_the_processes_beside_the_agent_log_at_its_level() -> None:
+def test_helper_processes_inherit_the_agents_log_level() -> None:
     settings = parse((*NAME, "--log-level=error", "--proxy", "--plugin"), {})
     assert settings.proxy is not None
     plugin = settings.of(PluginOptions)

@@ -21,7 +21,7 @@ ENV = {
 }
 
 
-def test_an_agent_on_a_node_takes_its_settings_from_the_environment(tmp_path: Path) -> None:
+def test_kubernetes_agent_reads_its_settings_from_the_environment(tmp_path: Path) -> None:
     words = with_environment(["--kubernetes", "--name=::1"], ENV)
     settings = parse(words, {**ENV, "WEAVE_DATA_DIR": str(tmp_path)})
     config = settings.config
@@ -36,20 +36,20 @@ def test_an_agent_on_a_node_takes_its_settings_from_the_environment(tmp_path: Pa
     assert (options.node, options.expose) == ("node-1", "10.40.0.1/16")
 
 
-def test_it_may_pass_twice_and_counts_less_than_what_is_typed() -> None:
+def test_environment_expansion_is_idempotent_and_explicit_options_win() -> None:
     once = with_environment(["--kubernetes", "--ipalloc-range=10.50.0.0/16"], ENV)
     assert with_environment(once, ENV) == once
     assert once.index("--ipalloc-range=10.40.0.0/16") < once.index("--ipalloc-range=10.50.0.0/16")
 
 
-def test_other_agents_do_not_look_at_it(tmp_path: Path) -> None:
+def test_add_on_variables_are_ignored_without_the_kubernetes_option(tmp_path: Path) -> None:
     assert with_environment(["--name=::1"], ENV) == ["--name=::1"]
     settings = parse(["--name=::1", "--proxy=false"], {"WEAVE_DATA_DIR": str(tmp_path)})
     assert settings.of(KubernetesOptions) is None
     assert not settings.config.is_node
 
 
-def test_names_can_be_served_on_a_node() -> None:
+def test_no_dns_and_no_masq_local_defaults_can_be_overridden_on_a_node() -> None:
     assert "--no-dns" in with_environment(["--kubernetes"], {})
     assert "--no-dns" not in with_environment(["--kubernetes"], {"EXTRA_ARGS": "--no-dns=false"})
     assert "--no-masq-local" not in with_environment(["--kubernetes"], {"NO_MASQ_LOCAL": "0"})

@@ -18,7 +18,7 @@ from core.ipam.address_range import universe_of
 NAME = ("--name", "7e:21:4a:70:2f:45")
 
 
-def test_nothing_said_means_weave_net_s_defaults(tmp_path: Path) -> None:
+def test_default_settings_match_those_of_weave_net(tmp_path: Path) -> None:
     settings = parse(NAME, {"WEAVE_DATA_DIR": str(tmp_path)})
     config = settings.config
     assert (config.port, config.mtu, config.bridge, config.connection_limit) == (6783, 1376, "weave", 200)
@@ -31,14 +31,14 @@ def test_nothing_said_means_weave_net_s_defaults(tmp_path: Path) -> None:
     assert settings.data == tmp_path
 
 
-def test_options_come_before_the_environment() -> None:
+def test_command_line_options_override_environment_variables() -> None:
     env = {"WEAVE_PORT": "7000", "WEAVE_MTU": "1400", "WEAVE_HTTP_ADDR": "127.0.0.1:9"}
     assert parse(NAME, env).config.port == 7000
     settings = parse((*NAME, "--port", "8000", "--mtu", "1450", "--http-addr", ""), env)
     assert (settings.config.port, settings.config.mtu, settings.http) == (8000, 1450, "")
 
 
-def test_nothing_is_recorded_unless_asked_for() -> None:
+def test_recording_is_off_unless_enabled_by_option_or_environment() -> None:
     assert parse(NAME, {"WEAVE_RECORD": ""}).of(RecordingOptions) is None
     by_env = parse(NAME, {"WEAVE_RECORD": "/a"}).of(RecordingOptions)
     assert by_env == RecordingOptions(Path("/a"), 64 * 1024 * 1024)
@@ -46,7 +46,7 @@ def test_nothing_is_recorded_unless_asked_for() -> None:
     assert by_option.of(RecordingOptions) == RecordingOptions(Path("/b"), 2 * 1024 * 1024)
 
 
-def test_a_history_is_kept_unless_it_may_have_no_size() -> None:
+def test_history_size_defaults_to_64_mib_and_accepts_zero_but_not_negatives() -> None:
     assert parse(NAME, {}).history_size_max == 64 * 1024 * 1024
     assert parse((*NAME, "--history-size", "0"), {}).history_size_max == 0
     with pytest.raises(SettingsError, match="--history-size: -1 is not a number from 0 to 4096"):
@@ -60,18 +60,18 @@ def test_peers_and_options_may_be_mixed() -> None:
     assert config.nickname == "n"
 
 
-def test_more_peers_than_there_can_be_are_refused() -> None:
+def test_peer_list_longer_than_the_limit_is_rejected() -> None:
     peers = [f"h{number}" for number in range(TARGETS_MAX + 1)]
     assert len(parse((*NAME, *peers[1:]), {}).config.targets) == TARGETS_MAX
     with pytest.raises(SettingsError, match="4097 peers: the limit is 4096"):
         parse((*NAME, *peers), {})
 
 
-def test_an_empty_range_switches_allocation_off() -> None:
+def test_empty_ipalloc_range_disables_ipam() -> None:
     assert parse((*NAME, "--ipalloc-range", ""), {}).config.universe is None
 
 
-def test_switches_of_services_that_are_not_there_are_accepted_when_they_are_off() -> None:
+def test_flags_that_disable_optional_components_are_accepted() -> None:
     parse((*NAME, "--no-dns", "--without-dns", "--plugin=false", "--proxy=false", "--no-restart"), {})
 
 
@@ -120,7 +120,7 @@ def test_switches_of_services_that_are_not_there_are_accepted_when_they_are_off(
         (("--trusted-subnets", "10.0.0.0/8,"), "invalid CIDR address: "),
     ],
 )
-def test_what_makes_no_sense_is_named(words: tuple[str, ...], message: str) -> None:
+def test_invalid_option_is_rejected_with_a_specific_message(words: tuple[str, ...], message: str) -> None:
     with pytest.raises(SettingsError) as error:
         parse((*NAME, *words), {})
     assert message in str(error.value)
@@ -139,13 +139,13 @@ def test_settings_do_not_hold_the_password() -> None:
     assert "hunter2" not in repr(parse((*NAME, "--password", "hunter2"), {"WEAVE_PASSWORD": "hunter2"}))
 
 
-def test_trusted_subnets_are_read_as_weave_net_reads_them() -> None:
+def test_trusted_subnets_are_masked_and_deduplicated() -> None:
     assert parse(NAME, {}).config.trusted == ()
     words = (*NAME, "--trusted-subnets", "10.1.2.3/8,192.168.0.0/24,10.0.0.0/8,fd00:1::7/48")
     assert parse(words, {}).config.trusted == ("10.0.0.0/8", "192.168.0.0/24", "fd00:1::/48")
 
 
-def test_peer_names_are_mac_addresses_and_may_be_short() -> None:
+def test_peer_names_are_parsed_as_full_or_abbreviated_mac_addresses() -> None:
     assert peer_name("7E:21:4a:70:2f:5") == "7e:21:4a:70:2f:05"
     assert peer_name("::1") == "00:00:00:00:00:01"
     assert peer_name("2::1:2") == "02:00:00:00:01:02"
@@ -154,26 +154,26 @@ def test_peer_names_are_mac_addresses_and_may_be_short() -> None:
             peer_name(text)
 
 
-def test_a_list_of_seeds_names_peers() -> None:
+def test_ipalloc_init_parses_a_seed_list_and_a_consensus_count() -> None:
     assert seed_mode("seed=::1,::2") == SeedMode("seed", (peer_name("::1"), peer_name("::2")))
     assert seed_mode("consensus=3") == SeedMode("consensus", (), 3)
 
 
-def test_a_derived_name_is_stable_and_unique(tmp_path: Path) -> None:
+def test_derived_peer_name_is_a_stable_locally_administered_unicast_mac(tmp_path: Path) -> None:
     name = derived_peer_name(tmp_path)
     assert name == derived_peer_name(tmp_path)
     first = int(name[:2], 16)
     assert first & 0b11 == 0b10, "locally administered, one receiver"
 
 
-def test_a_range_of_each_family_in_any_order() -> None:
+def test_dual_stack_ipalloc_range_may_list_ipv6_first() -> None:
     words = ("--ipalloc-range", "fd00:10:32::/64,10.32.0.0/12", "--ipalloc-default-subnet", "10.32.5.0/24")
     config = parse((*NAME, *words), {}).config
     assert str(config.universe) == "10.32.0.0/12,fd00:10:32::/64"
     assert [str(subnet) for subnet in config.subnets] == ["10.32.5.0/24", "fd00:10:32::/64"]
 
 
-def test_options_of_names_are_read_as_weave_net_s_users_write_them() -> None:
+def test_dns_options_accept_weave_nets_syntax_and_have_its_defaults() -> None:
     settings = parse(NAME, {})
     server = settings.name_server
     assert (settings.config.dns, settings.config.domain, settings.config.dns_ttl_s) == (True, "weave.local.", 1)
@@ -190,7 +190,7 @@ def test_options_of_names_are_read_as_weave_net_s_users_write_them() -> None:
 @pytest.mark.parametrize(
     ("text", "place"), [("10.0.0.1", ("10.0.0.1", 53)), ("fd00::1", ("fd00::1", 53)), ("[fd00::1]:5", ("fd00::1", 5))]
 )
-def test_addresses_to_listen_on_are_of_either_family(text: str, place: tuple[str, int]) -> None:
+def test_dns_listen_address_may_be_ipv4_or_ipv6_with_an_optional_port(text: str, place: tuple[str, int]) -> None:
     assert listen_address(text) == place
 
 
@@ -207,12 +207,12 @@ def test_addresses_to_listen_on_are_of_either_family(text: str, place: tuple[str
         ("--dns-fallback-timeout", "999999m"),
     ],
 )
-def test_options_of_names_that_make_no_sense_are_refused(words: tuple[str, str]) -> None:
+def test_invalid_dns_option_is_rejected_by_name(words: tuple[str, str]) -> None:
     with pytest.raises(SettingsError, match=words[0]):
         parse((*NAME, *words), {})
 
 
-def test_the_plugin_asks_the_daemon_at_its_socket_where_clients_use_tcp(
+def test_plugin_uses_the_docker_unix_socket_even_if_docker_host_is_tcp(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     where = f"unix://{tmp_path}/docker.sock"
