@@ -12,10 +12,10 @@ from tests.support.labs import quiet_lab
 
 @pytest.fixture(scope="session")
 def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proxied]:
-    """The one daemon with a proxy; files that need other daemons have a fixture of the same name."""
+    """The shared daemon and its proxy. Modules that need a different daemon override this fixture."""
     folder = tmp_path_factory.mktemp("docker")
     text = text_for(folder)
-    # The agent is there first, and waits for the daemon.
+    # The agent starts first and waits for the daemon.
     with quiet_lab(text) as lab:
         made = Proxied(lab, "A", folder)
         try:

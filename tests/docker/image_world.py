@@ -9,12 +9,12 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 MAKE_S = 300.0
-"""Downloads of 20 MB, where no earlier run has left them."""
+"""Allows for about 20 MB of downloads if the cache is empty."""
 
 
 @functools.cache
 def made_image() -> Path:
-    """Return the image, made unless it is there as it would be made."""
+    """Return the path of the image archive, building it unless it is up to date."""
     done = subprocess.run(
         (sys.executable, "packaging/image.py"), cwd=ROOT, capture_output=True, text=True, timeout=MAKE_S, check=False
     )

@@ -29,11 +29,11 @@ class WatchedHost(Protocol):
 
     @property
     def lab(self) -> Lab:
-        """Where it is."""
+        """The lab that contains the host."""
 
     @property
     def host(self) -> str:
-        """Its name there."""
+        """The host's name in the lab."""
 
     @property
     def direct(self) -> str:
@@ -42,13 +42,13 @@ class WatchedHost(Protocol):
 
 @pytest.fixture
 def watched_hosts(docker: WatchedHost) -> Sequence[WatchedHost]:
-    """The hosts to look at."""
+    """The hosts to check."""
     return (docker,)
 
 
 @pytest.fixture(autouse=True)
 def no_orphans(watched_hosts: Sequence[WatchedHost]) -> Iterator[None]:
-    """Look at all hosts twice: with the containers that the test has left, and without any."""
+    """Check all hosts twice: with the containers that the test left behind, and after removing them."""
     yield
     for host in watched_hosts:
         eventually_equal(partial(orphans, host), [])
@@ -61,7 +61,7 @@ def no_orphans(watched_hosts: Sequence[WatchedHost]) -> Iterator[None]:
 
 
 def orphans(host: WatchedHost) -> list[str]:
-    """Return what is wrong between a daemon's containers, its agent, and the kernel; nothing if all is well."""
+    """Return the inconsistencies between a daemon's containers, its agent and the kernel."""
     running = dict(
         line.split() for line in _inspected(host, _docker(host, "ps", "-q", "--no-trunc").split()).splitlines()
     )
@@ -74,7 +74,7 @@ def orphans(host: WatchedHost) -> list[str]:
     found += [f"interface {link} has no container" for link in links if link not in known]
     for entry in json.loads(_asked(host, "/ipam/idle")):
         if _is_over(entry["Ident"], running) and entry["Left"] != entry["CIDRs"]:
-            # Those left behind are freed after a while, by the agent.
+            # The agent frees the addresses listed in `Left` after a delay.
             found.append(f"{entry['Ident']} does not run and holds {entry['CIDRs']} for ever")
     for entry in json.loads(_names(host)):
         if entry["Origin"] == own and _is_over(entry["ContainerID"], running):

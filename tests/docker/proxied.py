@@ -23,7 +23,7 @@ from tests.support.waiting import eventually
 ADDRESS = r"10\.\d+\.\d+\.\d+"
 BARE = "weavenet-test/bare:1"
 TLS_ADDRESS = "tcp://127.0.0.1:2376"
-"""Of the daemon."""
+"""The daemon's TLS listen address."""
 
 
 class Proxied(Docker):
@@ -39,21 +39,21 @@ class Proxied(Docker):
         self.socket = self.proxy
 
     def directly(self, *words: str) -> str:
-        """Return what the daemon itself answers."""
+        """Run a Docker command against the daemon, bypassing the proxy, and return its output."""
         done = subprocess.run(("docker", "-H", self.direct, *words), capture_output=True, text=True, check=True)
         return done.stdout.strip()
 
     def piped(self, *words: str, data: bytes) -> bytes:
-        """Return what a client says that is told bytes."""
+        """Run a Docker command with `data` on stdin, and return its output."""
         command = ("docker", "-H", self.socket, *words)
         return subprocess.run(command, input=data, capture_output=True, check=True, timeout=TIMEOUT_S).stdout
 
     def inside(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a client in the host's namespace, where its TCP addresses are."""
+        """Run the Docker CLI in the host's network namespace, where the TCP listeners are reachable."""
         return self.lab.run(self.host, "docker", *words, timeout_s=TIMEOUT_S)
 
     def ps(self) -> str:
-        """Return what is on the network."""
+        """Return the output of `weave ps`."""
         return self.weave("ps").stdout
 
     def connected(self) -> socket.socket:
@@ -69,20 +69,20 @@ class Proxied(Docker):
         super().end()
 
     def stop_daemon(self) -> None:
-        """End the daemon, and its containers with it."""
+        """Stop the daemon, which also stops its containers."""
         self._daemon.terminate()
         self._daemon.wait(TIMEOUT_S)
 
     def kill_daemon(self) -> None:
-        """End the daemon without a warning; its containers go on."""
+        """Kill the daemon with SIGKILL; its containers keep running."""
         containerd = (self.folder / "exec" / "containerd" / "containerd.pid").read_text()
         os.kill(int((self.folder / "pid").read_text()), signal.SIGKILL)
         self._daemon.wait(TIMEOUT_S)
-        # It goes with its parent. The next daemon would wait for it in vain, as long as it is not buried.
+        # containerd exits with its parent. Until it has been reaped, the next daemon would hang waiting for it.
         eventually(lambda: not Path(f"/proc/{containerd}").exists())
 
     def start_daemon(self) -> None:
-        """Start it again, and wait until it answers through the proxy."""
+        """Start the daemon again, and wait until it responds through the proxy."""
         self._daemon = subprocess.Popen(self._daemon.args, stdout=self._log, stderr=self._log)
         eventually(lambda: self.try_to("version").returncode == 0)
 
@@ -95,12 +95,12 @@ class Proxied(Docker):
 
 
 def run(docker: Docker, *words: str) -> str:
-    """Return what a new container says."""
+    """Run a new container and return its output."""
     return docker("run", "--net=none", *words)
 
 
 def certificates(folder: Path) -> list[str]:
-    """Make an authority and a certificate for both ends; return the options that name them."""
+    """Create a self-signed certificate that serves as CA, client and server certificate; return the TLS options."""
     ca, key, cert = (str(folder / name) for name in ("ca.pem", "key.pem", "cert.pem"))
     command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost"
     names = ("-addext", "subjectAltName=IP:127.0.0.1")
@@ -118,7 +118,7 @@ def text_for(folder: Path) -> str:
 
 
 def request(docker: Proxied, method: str, target: str, body: bytes = b"") -> tuple[int, bytes]:
-    """Send a request to the proxy, and return status and body of its answer."""
+    """Send a request to the proxy, and return the status and body of the response."""
     head = f"{method} {target} HTTP/1.1\r\nHost: d\r\nContent-Type: application/json\r\nConnection: close\r\n"
     with docker.connected() as client:
         client.sendall(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)

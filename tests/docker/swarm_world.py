@@ -17,23 +17,23 @@ from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 PLACES = ("/run", "/var/lib", "/etc/docker")
-"""What each host has for itself."""
+"""The directories that are private to each host."""
 ENVIRONMENT = ("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1",)
 """There is no registry."""
 
 
 class Wire:
-    """A switch that hosts are plugged into."""
+    """A bridge that connects the hosts."""
 
     def __init__(self, name: str) -> None:
-        """Take the name of its namespace."""
+        """Create the bridge in a new network namespace with this name."""
         self.name = name
         _ip("netns", "add", name)
         _ip("-n", name, "link", "add", "wire", "type", "bridge")
         _ip("-n", name, "link", "set", "wire", "up")
 
     def remove(self) -> None:
-        """Remove it."""
+        """Delete the namespace and its bridge."""
         _ip("netns", "delete", self.name)
 
 
@@ -43,9 +43,9 @@ class SwarmHost(Machine):
     namespaces = ("--mount", "--uts")
 
     def __init__(self, wire: Wire, number: int, folder: Path, like: SwarmHost | None = None) -> None:
-        """Make the host; `number` is from 1 and the end of its address.
+        """Create the host. `number` starts at 1 and is the last octet of its address.
 
-        `like` is one whose plugins it has, too, as they are before they are enabled: making them takes long.
+        The plugins of `like`, which must not be enabled yet, are copied because creating them is slow.
         """
         super().__init__(f"{wire.name}-{number}", ENVIRONMENT)
         self.address = f"198.18.7.{number}"
@@ -59,7 +59,7 @@ class SwarmHost(Machine):
         for place in PLACES:
             Path(place).mkdir(parents=True, exist_ok=True)
         setup = "\n".join((*(f"mount -t tmpfs none {place}" for place in PLACES), f"hostname {self.name}"))
-        # Not `ip netns exec`: it would mount another /sys, without control groups.
+        # `ip netns exec` would mount a new /sys, without the cgroup filesystems.
         self._power_on(setup, wrapper=("nsenter", f"--net=/run/netns/{self.name}"))
         if like is not None:
             self._plugins.parent.mkdir()
@@ -68,22 +68,22 @@ class SwarmHost(Machine):
         self._daemon = self._start_daemon()
 
     def docker(self, *words: str, data: bytes = b"") -> str:
-        """Return what Docker says."""
+        """Run a Docker command and return its output."""
         return self("docker", *words, data=data)
 
     def wait(self) -> None:
-        """Wait until the daemon answers, and give it the image."""
+        """Wait until the daemon responds, and import the test image."""
         eventually(lambda: self.succeeds("docker", "version"))
         self.docker("import", "-", IMAGE, data=busybox_image())
 
     def restart_daemon(self) -> None:
-        """Start the daemon again, in order."""
+        """Restart the daemon gracefully."""
         self._end_daemon()
         self._daemon = self._start_daemon()
         eventually(lambda: self.succeeds("docker", "version"))
 
     def remove(self) -> None:
-        """End all that runs there, and remove it."""
+        """Stop all of the host's processes and remove the host."""
         containers = self.try_run("docker", "ps", "-aq").stdout.split()
         if containers:
             self.try_run("docker", "rm", "-f", *containers)

@@ -26,7 +26,7 @@ SYSTEMD = Path("/lib/systemd/systemd")
 GROUPS = next(
     (path for path in map(Path, ("/sys/fs/cgroup/unified", "/sys/fs/cgroup")) if (path / "cgroup.procs").exists()), None
 )
-"""Where the second version of control groups is, in which systemd keeps its units' processes."""
+"""The mount point of the cgroup v2 hierarchy, in which systemd tracks the processes of its units."""
 NEEDS = [
     pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"),
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed: its unit is not tested"),
@@ -36,7 +36,7 @@ WEAVE = str(Path(sys.executable).with_name("weave"))
 UNIT = "system.slice/weave.service"
 TARGETS = ("sysinit", "basic", "shutdown", "network-online", "multi-user")
 ETC = ("alternatives", "docker", "group", "hosts", "ld.so.cache", "nsswitch.conf", "passwd", "ssl")
-"""What programs read there; more may hold settings of this machine."""
+"""The entries of /etc that programs need. Copying more could leak this machine's settings into the host."""
 SETUP = """
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
@@ -94,20 +94,20 @@ class SystemdHost(Machine):
         self._group = Path(str(GROUPS), f"weavenet-test-{os.getpid()}")
 
     def add_unit(self, name: str, text: str) -> None:
-        """Write a unit's file, or a file beside it."""
+        """Write a unit file or a drop-in."""
         file = self.disk / "units" / name
         file.parent.mkdir(exist_ok=True)
         file.write_text(text)
 
     def boot(self) -> None:
-        """Start systemd; return when it has started what is enabled."""
+        """Start systemd, and wait until it has started the enabled units."""
         self._group.mkdir()
         in_group = ("sh", "-c", f'echo $$ > {self._group}/cgroup.procs; exec "$@"', "sh")
         self._power_on(SETUP, self.disk, self._weave, init=INIT, wrapper=in_group, log=self.disk / "console")
         eventually(lambda: self.run("systemctl", "is-active", "multi-user.target") == "active")
 
     def install(self, weave: str) -> None:
-        """Make another program the command `weave`, now and after a reboot."""
+        """Install another program as the `weave` command; this persists across reboots."""
         self._weave = weave
         self.run("ln", "-sf", weave, "/usr/local/bin/weave")
 
@@ -123,12 +123,12 @@ class SystemdHost(Machine):
         return self.do("sh", "-c", script, name, *words)
 
     def crash(self) -> None:
-        """End all processes at once, and forget what the kernel knows of this host."""
+        """Kill all processes at once, and discard the host's kernel state."""
         self.power_off()
         eventually(self._is_gone)
 
     def _is_gone(self) -> bool:
-        """Remove the control groups; False if some process has not quite ended."""
+        """Remove the cgroups; return False if a process has not exited yet."""
         try:
             for folder, _, _ in os.walk(self._group, topdown=False):
                 os.rmdir(folder)
@@ -137,12 +137,12 @@ class SystemdHost(Machine):
         return True
 
     def do(self, *words: str, env: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
-        """Run a command as somebody who has logged in; `env` has `NAME=VALUE`."""
-        # It is in the group of this machine's process, and not in one of the host's units.
+        """Run a command as if from a login shell. `env` contains `NAME=VALUE` entries."""
+        # The command runs in the cgroup of the test process, not in one of the host's units.
         return self.try_run(*env, *words)
 
     def run(self, *words: str) -> str:
-        """Run a command; return what it prints, or its message if it prints nothing."""
+        """Run a command; return its stdout, or its stderr if stdout is empty."""
         done = self.do(*words)
         return done.stdout.strip() or done.stderr.strip()
 
@@ -151,14 +151,14 @@ class SystemdHost(Machine):
         return self.run("systemctl", "show", "--property=MainPID", "--value", "weave")
 
     def processes(self) -> dict[str, str]:
-        """Return the modules of all lasting processes that the unit's agents have started, by their pids."""
+        """Return the Python module of each helper process in the unit's cgroup, keyed by PID."""
         found = {}
         try:
             pids = (self._group / UNIT / "cgroup.procs").read_text().split()
         except FileNotFoundError:
             return {}
         for pid in pids:
-            # Programs that an agent runs for a moment may have ended.
+            # Short-lived children of the agent may already have exited.
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
                 module = next((word for word in words if word in LASTING), "")

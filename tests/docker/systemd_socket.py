@@ -24,18 +24,18 @@ STARTED = "the stand-in starts the daemon"
 
 
 class Activated:
-    """A daemon that the stand-in starts."""
+    """A daemon that is started by the emulated socket activation."""
 
     def __init__(self, log: Path, pid_file: Path) -> None:
         self._log = log
         self._pid_file = pid_file
 
     def starts(self) -> int:
-        """Return how often it was started."""
+        """Return how many times the daemon has been started."""
         return self._log.read_text(errors="replace").count(STARTED)
 
     def stop(self) -> None:
-        """Do what `systemctl stop docker` does; return when it has ended."""
+        """Stop the daemon as `systemctl stop docker` does, and wait for it to exit."""
         pid = int(self._pid_file.read_text())
         fd = os.pidfd_open(pid)
         os.kill(pid, signal.SIGTERM)
@@ -45,7 +45,7 @@ class Activated:
 
 @contextmanager
 def socket_activated(lab: Lab, host: str, daemon: Sequence[str], path: str, folder: Path) -> Iterator[Activated]:
-    """Hold a daemon's socket for it; `daemon` is its command, with a file `pid` beside the socket."""
+    """Listen on a daemon's socket on its behalf. The command `daemon` must write a `pid` file next to the socket."""
     python = folder / "systemd"
     shutil.copy(Path(sys.executable).resolve(), python)
     program = [word.replace(f"unix://{path}", "fd://") for word in daemon]
@@ -64,7 +64,7 @@ def socket_activated(lab: Lab, host: str, daemon: Sequence[str], path: str, fold
 
 
 def main() -> None:
-    """Hold the socket until told to end."""
+    """Listen on the socket and start the program on demand, until SIGTERM."""
     path, *program = sys.argv[1:]
     listener = socket.socket(socket.AF_UNIX)
     os.dup2(listener.fileno(), FIRST_FD)
@@ -75,7 +75,7 @@ def main() -> None:
         while True:
             select.select([listener], [], [])
             print(STARTED, flush=True)
-            # The program has the pid of the shell that it replaces.
+            # With `exec`, the program keeps the shell's PID, so LISTEN_PID matches.
             inside = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@"'
             with subprocess.Popen(("sh", "-c", inside, *program), pass_fds=(FIRST_FD,)) as running:
                 try:

@@ -56,7 +56,7 @@ def test_a_container_is_attached_by_name_and_listed_by_id(lab: Lab, docker: Dock
     assert "ethwe" not in docker("exec", "web", "ip", "link")
 
 
-def test_a_stopped_container_is_forgotten_and_a_restarted_one_attached_again(docker: Docker) -> None:
+def test_stopped_container_is_detached_and_gets_its_address_back_on_reattach(docker: Docker) -> None:
     container = docker("run", "-d", "--net=none", "--name", "job", IMAGE, "sleep", "1000")
     first = docker.weave("attach", "job").stdout.strip()
     docker("kill", "job")
@@ -68,14 +68,14 @@ def test_a_stopped_container_is_forgotten_and_a_restarted_one_attached_again(doc
     assert docker.weave("attach", "job").stdout.strip() == first, "its address waited for it"
 
 
-def test_a_container_on_the_host_s_network_is_refused(docker: Docker) -> None:
+def test_attaching_a_host_network_container_is_rejected(docker: Docker) -> None:
     docker("run", "-d", "--net=host", "--name", "shared", IMAGE, "sleep", "1000")
     refused = docker.weave("attach", "shared")
     assert refused.returncode == 1
     assert "host network namespace" in refused.stderr
 
 
-def test_a_container_is_called_by_the_name_it_is_asked_for_by_and_finds_its_own(docker: Docker) -> None:
+def test_attach_rewrites_etc_hosts_and_ps_lists_the_container_by_name(docker: Docker) -> None:
     name = "a-rather-long-name"
     docker("run", "-d", "--net=none", "--name", name, "--hostname", "job.example", IMAGE, "sleep", "1000")
     done = docker.weave("attach", "--rewrite-hosts", "--add-host", "db:10.9.9.9", name)
@@ -88,7 +88,9 @@ def test_a_container_is_called_by_the_name_it_is_asked_for_by_and_finds_its_own(
     assert docker("exec", name, "hostname", "-i").split()[0] == address
 
 
-def test_a_bridge_of_docker_s_is_joined(lab: Lab, docker: Docker, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_attach_bridge_connects_a_docker_bridge_to_the_overlay(
+    lab: Lab, docker: Docker, monkeypatch: pytest.MonkeyPatch
+) -> None:
     words = ("--subnet", "172.30.0.0/16", "-o", "com.docker.network.bridge.name=dbridge")
     docker("network", "create", "--driver=bridge", *words, "other")
     docker("run", "-d", "--net=other", "--ip=172.30.0.7", "--name", "inside", IMAGE, "sleep", "1000")

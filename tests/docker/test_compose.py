@@ -67,7 +67,7 @@ networks: {{front: , back: }}
 """
 SLEEPER = "weavenet-test/sleeper:1"
 PARTS = ("dockerd", "containerd", "containerd-shim-runc-v2", "docker-proxy", "docker-init")
-"""Of the newest Docker. They run with libraries of Debian 12; `runc` does not, and this machine's own one does."""
+"""Binaries of the newest Docker that run with Debian 12's libraries. `runc` does not, so the local one is used."""
 ADDRESS = r"10\.\d+\.\d+\.\d+"
 
 
@@ -110,7 +110,7 @@ class NewestDocker(Docker):
         starter.write_text(f'#!/bin/sh\nPATH={programs}:$PATH exec dockerd "$@"\n')
         starter.chmod(0o755)
         self.program = str(starter)
-        # The image store that Docker 29 has from the start.
+        # The containerd image store is the default in Docker 29.
         super().__init__(lab, "C", folder, "--log-level=warn", "--feature=containerd-snapshotter=true")
         self._ctr, self._compose = (root / "usr/bin" / name for name in ("ctr", "docker-compose"))
         self._file = folder / "compose.yaml"
@@ -119,14 +119,14 @@ class NewestDocker(Docker):
         self._environment = {**os.environ, "DOCKER_HOST": f"unix://{runtime}/weave.sock"}
 
     def compose(self, *words: str) -> str:
-        """Return what Compose says, which must succeed."""
+        """Run Compose, which must succeed, and return its output."""
         command = (self._compose, "-p", "shop", "-f", self._file, *words)
         done = subprocess.run(command, capture_output=True, text=True, check=False, env=self._environment)
         assert done.returncode == 0, done.stderr
         return done.stdout + done.stderr
 
     def make_image_without_layers(self) -> None:
-        """Make an image that runs, and of which the daemon does not say what: an unpacked one needs no layers."""
+        """Create a runnable image for which `inspect` shows no command, by deleting its layers after unpacking."""
         self("create", "--name=origin", IMAGE, "sleep", "1000")
         self("commit", "origin", SLEEPER)
         self("rm", "origin")
@@ -137,13 +137,13 @@ class NewestDocker(Docker):
         assert self("image", "inspect", "-f", "{{json .Config.Cmd}}", SLEEPER) == "null"
 
     def reaches(self, service: str, name: str) -> bool:
-        """Say whether a container gets an answer from another one."""
+        """Return whether a service's container can ping a name."""
         return self.try_to("exec", f"shop-{service}-1", "ping", "-c1", "-W5", name).returncode == 0
 
 
 @pytest.fixture
 def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewestDocker]:
-    # A short name: the daemon makes sockets deep in there, whose paths have a limit of 108 bytes.
+    # Keep the name short: the daemon creates deeply nested sockets, and socket paths are limited to 108 bytes.
     folder = tmp_path_factory.mktemp("new")
     try:
         root = debian_root.newest_docker()
@@ -156,7 +156,7 @@ def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewestDocker]:
             made.make_image_without_layers()
             yield made
         finally:
-            # The daemon waits five seconds for whoever still hears its events.
+            # On shutdown, the daemon waits five seconds for clients that are still subscribed to its events.
             made.weave("stop")
             made.end()
 
@@ -181,7 +181,7 @@ def watched_hosts(hosts: tuple[Composed, Composed]) -> Sequence[WatchedHost]:
     return hosts
 
 
-def test_services_of_two_hosts_find_each_other_by_name(hosts: tuple[Composed, Composed]) -> None:
+def test_compose_services_on_two_hosts_resolve_and_reach_each_other(hosts: tuple[Composed, Composed]) -> None:
     one, two = hosts
     one.compose("up", "-d", "--scale", "web=2")
     two.compose("up", "-d")
@@ -209,7 +209,7 @@ def test_services_of_two_hosts_find_each_other_by_name(hosts: tuple[Composed, Co
 
 
 @pytest.mark.skipif(bool(debian_root.why_none()), reason=f"COMPOSE 2 IS NOT TESTED: {debian_root.why_none()}")
-def test_an_ordinary_project_works_as_without_the_proxy(newest: NewestDocker) -> None:
+def test_compose_networks_links_and_health_checks_work_through_the_proxy(newest: NewestDocker) -> None:
     newest.compose("up", "-d", "--wait")
     _project_works(newest)
     assert not re.search("Creat|Start", newest.compose("up", "-d")), "Compose sees the containers that it wants"

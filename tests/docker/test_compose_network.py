@@ -41,7 +41,7 @@ networks:
 
 
 def compose(host: Networked, *words: str) -> str:
-    """Run docker-compose on a host, straight to its daemon; return what it printed."""
+    """Run docker-compose directly against a host's daemon, and return its output."""
     done = subprocess.run(
         ("docker-compose", "-p", "shop", "-f", str(host.folder / "docker-compose.yml"), *words),
         capture_output=True,
@@ -71,7 +71,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Networked, 
                 docker.end()
 
 
-def test_services_on_an_external_network_find_each_other_by_name(pair: tuple[Networked, Networked]) -> None:
+def test_compose_services_on_the_plugin_network_resolve_and_reach_each_other(pair: tuple[Networked, Networked]) -> None:
     one, two = pair
     compose(one, "up", "-d", "--scale", "web=2")
     compose(two, "up", "-d")

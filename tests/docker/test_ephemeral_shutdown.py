@@ -12,7 +12,7 @@ from tests.docker.test_systemd import host as host
 pytestmark = NEEDS
 SHUTDOWN_TARGET = "[Unit]\nDefaultDependencies=no\nAfter=linger.service\nWants=linger.service\n"
 LINGER = "[Unit]\nDefaultDependencies=no\n[Service]\nType=oneshot\nExecStart=sleep 1000\n"
-"""Keeps the host in the state of shutting down, as the units do that stop after the agent."""
+"""Keeps the host in the shutting-down state, like units that stop after the agent."""
 
 
 def start_permanent_host(host: SystemdHost) -> None:
@@ -31,7 +31,7 @@ def owned(host: SystemdHost) -> int:
     return sum(entry["Size"] for entry in entries if entry["Nickname"] == "spot")
 
 
-def test_only_a_shutdown_hands_addresses_back(host: SystemdHost) -> None:
+def test_ephemeral_host_returns_free_addresses_on_shutdown_but_not_on_restart(host: SystemdHost) -> None:
     host.add_unit("shutdown.target", SHUTDOWN_TARGET)
     host.add_unit("linger.service", LINGER)
     run(host, "systemctl", "daemon-reload")

@@ -29,7 +29,7 @@ TWO = lab_file(LAB, {"A": NO_AGENT, "B": {"launch": ("--no-dns", *consensus(2))}
 
 
 class Host(Docker):
-    """Host A, which has a daemon, and the agent's image in it."""
+    """Host A, with a Docker daemon into which the agent's image is loaded."""
 
     def __init__(self, lab: Lab, folder: Path) -> None:
         super().__init__(lab, "A", folder)
@@ -40,7 +40,7 @@ class Host(Docker):
     def launch(self, *words: str) -> str:
         peer = self.lab.address("B", "A")
         done = self.weave("launch", "--container", "--no-dns", "--plugin=false", "--name", PEER, *words, peer)
-        # Who has to wait for a while is told so, and what is late.
+        # A slow launch prints progress messages that name what it is waiting for.
         others = [line for line in done.stderr.splitlines() if not line.startswith("weave: ")]
         assert (done.returncode, others) == (0, []), done.stderr
         return done.stdout.strip()
@@ -73,18 +73,18 @@ def host(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
 
 @pytest.fixture
 def agent(host: Host) -> str:
-    """An agent in a container, without a password; its id."""
+    """The ID of an agent container that runs without a password."""
     return host("ps", "-q", "--no-trunc", "--filter", "name=weave") or host.launch()
 
 
-def test_an_image_that_is_there_is_not_made_again() -> None:
+def test_up_to_date_image_is_not_rebuilt() -> None:
     image = made_image()
     before = image.stat().st_mtime_ns
     made_image.cache_clear()
     assert made_image().stat().st_mtime_ns == before
 
 
-def test_the_image_has_what_the_agent_needs_and_no_shell() -> None:
+def test_image_contains_the_agent_and_ebpf_object_but_no_shell() -> None:
     names: list[str] = []
     with tarfile.open(made_image()) as image:
         for member in image:
@@ -97,7 +97,7 @@ def test_the_image_has_what_the_agent_needs_and_no_shell() -> None:
     assert not [name for name in names if re.search(r"(^|/)bin/(sh|bash|dash|dpkg|apt)$|\.deb$", name)]
 
 
-def test_every_verb_works_and_the_container_is_not_privileged(host: Host, lab: Lab, agent: str) -> None:
+def test_cli_commands_work_with_the_agent_in_an_unprivileged_container(host: Host, lab: Lab, agent: str) -> None:
     assert re.fullmatch("[0-9a-f]{64}", agent)
     eventually(host.established)
     here = host.weave("attach", str(lab.namespace("A", "a1").path)).stdout.strip()
@@ -120,7 +120,7 @@ def test_every_verb_works_and_the_container_is_not_privileged(host: Host, lab: L
     assert host.weave("detach", str(lab.namespace("A", "a1").path)).stdout.strip() == here
 
 
-def test_containers_of_the_same_docker_come_to_the_network_through_its_proxy(host: Host, agent: str) -> None:
+def test_containerised_agents_proxy_attaches_sibling_containers(host: Host, agent: str) -> None:
     proxy = f"unix://{host.home}/run/weave.sock"
     command = ("docker", "-H", proxy, "run", "--rm", "--net=none", "--hostname", "web", IMAGE)
     shown = subprocess.run((*command, "cat", "/etc/hosts"), capture_output=True, text=True, check=True).stdout
@@ -129,9 +129,7 @@ def test_containers_of_the_same_docker_come_to_the_network_through_its_proxy(hos
     assert re.search(r"inet 10\.\d+\.\d+\.\d+/12 .*ethwe", shown)
 
 
-def test_a_daemon_that_starts_again_brings_the_agent_back_and_no_packet_is_lost(
-    host: Host, lab: Lab, agent: str
-) -> None:
+def test_docker_restart_restarts_the_agent_container_without_packet_loss(host: Host, lab: Lab, agent: str) -> None:
     eventually(host.established)
     host.weave("attach", str(lab.namespace("A", "a1").path))
     there = lab.attach("B", "b1")
@@ -151,7 +149,7 @@ def test_a_daemon_that_starts_again_brings_the_agent_back_and_no_packet_is_lost(
     host.weave("detach", str(lab.namespace("A", "a1").path))
 
 
-def test_the_password_is_not_shown_and_without_it_nothing_runs_in_the_clear(host: Host) -> None:
+def test_password_is_not_exposed_and_a_missing_key_prevents_a_plaintext_start(host: Host) -> None:
     host.weave("stop")
     agent = host.launch("--password", PASSWORD)
     assert PASSWORD not in host("inspect", agent)
@@ -182,7 +180,7 @@ def test_the_password_is_not_shown_and_without_it_nothing_runs_in_the_clear(host
         (("--container",), {"DOCKER_HOST": "tcp://192.0.2.1:2375"}, "works only with Docker on this host"),
     ],
 )
-def test_what_cannot_start_says_why_and_leaves_nothing(
+def test_failed_container_launch_reports_the_cause_and_cleans_up(
     host: Host, lab: Lab, words: tuple[str, ...], environment: dict[str, str], message: str
 ) -> None:
     told = {**lab.environment("A"), "DOCKER_HOST": host.socket, **environment}
@@ -194,7 +192,7 @@ def test_what_cannot_start_says_why_and_leaves_nothing(
     assert not (host.home / "run" / "weave.container").exists()
 
 
-def test_a_container_of_somebody_else_is_left_alone(host: Host) -> None:
+def test_launch_does_not_replace_an_unrelated_container_named_weave(host: Host) -> None:
     other = host("create", "--name", "weave", IMAGE, "true")
     refused = host.weave("launch", "--container", "--no-dns")
     assert refused.returncode == 1
@@ -203,7 +201,7 @@ def test_a_container_of_somebody_else_is_left_alone(host: Host) -> None:
     host("rm", other)
 
 
-def test_docker_is_given_the_image_if_it_lacks_it(host: Host) -> None:
+def test_launch_loads_the_agent_image_if_docker_does_not_have_it(host: Host) -> None:
     host.weave("stop")
     host("rmi", *host("image", "ls", "-q", "weavenet/weave").split())
     done = host.weave("launch", "--container", "--no-dns", "--plugin=false", "--name", PEER)
@@ -212,7 +210,7 @@ def test_docker_is_given_the_image_if_it_lacks_it(host: Host) -> None:
     host.weave("stop")
 
 
-def test_reset_removes_the_container_and_all_else(host: Host, lab: Lab) -> None:
+def test_reset_removes_the_agent_container_interfaces_and_state(host: Host, lab: Lab) -> None:
     host.launch("--no-restart")
     eventually(host.established)
     until = time.monotonic() + TIMEOUT_S

@@ -31,7 +31,7 @@ OLD = (
     "link set vethwe-bridge master weave up",
     "link add vxlan-6784 type vxlan external dstport 6784",
 )
-"""What Weave Net's bridged fast data path leaves behind, but for the data path itself."""
+"""The devices that Weave Net's bridged fastdp mode leaves behind, except for the datapath device itself."""
 PAIR = (
     "link add vethwepl{pid} mtu 1376 type veth peer name vethwepg{pid} mtu 1376",
     "link set vethwepl{pid} master weave up",
@@ -41,7 +41,7 @@ INSIDE = ("addr add {cidr} brd + dev ethwe", "link set ethwe up", "route add 224
 
 
 class Old(Docker):
-    """A host as Weave Net leaves it."""
+    """A host in the state in which Weave Net leaves it."""
 
     def ip(self, line: str, pid: str = "") -> None:
         words = ("ip", *line.split())
@@ -71,21 +71,21 @@ def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Old]:
             made.weave("stop")
 
 
-def test_running_containers_go_on_with_what_they_have(docker: Old, tmp_path: Path) -> None:
+def test_import_keeps_interfaces_addresses_and_connections_of_running_containers(docker: Old, tmp_path: Path) -> None:
     for line in OLD:
         docker.ip(line)
     docker("run", "-d", "--net=none", "--name", "web", "-h", "web.weave.local", IMAGE, "sleep", "1000")
     docker("run", "-d", "--net=none", "--name", "db", IMAGE, "busybox", "nc", "-ll", "-p", "80", "-e", "cat")
     web, first = docker.attach_as_weave_net("web", "10.32.0.5/12")
     db, second = docker.attach_as_weave_net("db", "10.32.0.9/12")
-    # Weave Net has a line for each container, also where two share an interface.
+    # Weave Net prints a line for each container, even if two share an interface.
     side = docker("run", "-d", "--net=container:web", "--name", "side", IMAGE, "sleep", "1000")
     third = first.replace(web[:12], side[:12])
     report, ps = tmp_path / "report.json", tmp_path / "ps"
     report.write_text(REPORT.read_text().replace("@DB@", db[:12]))
     ps.write_text(f"weave:expose {PEER} 10.47.255.254/12\r\n{first}{second}{third}0123456789ab {PEER} 10.32.0.3/12\n")
     index = docker("exec", "web", "cat", "/sys/class/net/ethwe/ifindex")
-    # A connection that is lost is over some time.
+    # The timeout keeps the test from hanging if the connection is lost.
     talk = ("timeout", str(TIMEOUT_S), "docker", "-H", docker.direct, "exec", "-i", "web")
     talk += ("busybox", "nc", "10.32.0.9", "80")
     with subprocess.Popen(talk, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
@@ -141,7 +141,7 @@ def test_running_containers_go_on_with_what_they_have(docker: Old, tmp_path: Pat
     eventually(lambda: "10.32.0.5/12" not in docker.weave("ps").stdout)
 
 
-def test_people_read_names_of_containers_and_not_their_identities(docker: Old) -> None:
+def test_cli_output_shows_container_names_instead_of_ids(docker: Old) -> None:
     docker("run", "-d", "--net=none", "--name", "shown", IMAGE, "sleep", "1000")
     assert docker.weave("detach", "shown").stderr.startswith("shown has no interface ethwe on the network")
     address = docker.weave("attach", "shown").stdout.strip()

@@ -88,7 +88,7 @@ def start_stand_in(network: Network, host: Host, directory: Path) -> None:
     network.wait_for(host, "ss -Hltn", ":6784")
 
 
-def test_hosts_move_one_by_one_beside_an_old_side(network: Network) -> None:
+def test_hosts_migrate_one_by_one_while_weave_net_containers_stay_reachable(network: Network) -> None:
     host1, host2 = network.hosts
     assert "begin with 'weave import --first'" in host1.try_run("weave import").stderr
     assert "without --first" in host2.try_run("weave import --first").stderr

@@ -1,4 +1,4 @@
-"""Containers on a Docker network with a custom bridge name cannot reach the port at which hosts join."""
+"""Containers on a Docker network with a custom bridge name cannot reach the agent's peer port."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 HANG_S = 25.0
-"""Docker tries for a quarter of a minute where no plugin answers, for each of the two or more calls of each test."""
+"""Docker retries an unresponsive plugin for 15 s per call and each test makes two or more, so a hang exceeds this."""
 
 
 def plugin_lab(name: str, directories: dict[str, Path], dns_address: str) -> str:
@@ -82,7 +82,7 @@ class Networked(Docker):
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Networked, Networked]]:
     folders = {host: tmp_path_factory.mktemp(host) for host in "AB"}
     text = plugin_lab(f"{NAME}g", folders, "0.0.0.0")
-    # The agents are there first, and wait for the daemons.
+    # The agents start first and wait for the daemons.
     with quiet_lab(text) as lab:
         made = [Networked(lab, host, folder) for host, folder in folders.items()]
         try:
@@ -110,11 +110,11 @@ def nothing_is_left(pair: tuple[Networked, Networked]) -> Iterator[None]:
 
 
 def run(docker: Docker, name: str, *words: str) -> str:
-    # As a first process, sleep does not end when it is told to.
+    # As PID 1, sleep ignores SIGTERM.
     return docker("run", "-d", "--stop-timeout=1", "--name", name, *words, IMAGE, "sleep", "1000")
 
 
-def test_containers_of_two_hosts_reach_each_other_and_have_names(pair: tuple[Networked, Networked]) -> None:
+def test_plugin_containers_on_two_hosts_reach_each_other_and_get_dns_names(pair: tuple[Networked, Networked]) -> None:
     a, b = pair
     web = run(a, "web", "--net=weave", "--network-alias", "api.weave.local")
     run(b, "job", "--net=weave", "--hostname", "job.weave.local")
@@ -132,7 +132,7 @@ def test_containers_of_two_hosts_reach_each_other_and_have_names(pair: tuple[Net
     assert "10." not in b.weave("dns-lookup", "web").stdout
 
 
-def test_subnets_ranges_and_addresses_of_one_s_own(pair: tuple[Networked, Networked]) -> None:
+def test_custom_network_supports_subnet_ip_range_and_static_addresses(pair: tuple[Networked, Networked]) -> None:
     words = ("network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh")
     own = ("--subnet", "10.40.1.0/24", "--ip-range", "10.40.1.128/25", "--gateway", "10.40.1.9", "mine")
     for docker in pair:
@@ -164,7 +164,7 @@ def test_subnets_ranges_and_addresses_of_one_s_own(pair: tuple[Networked, Networ
         docker("network", "rm", "mine")
 
 
-def test_a_container_finds_itself_and_the_default_subnet_needs_no_name(pair: tuple[Networked, Networked]) -> None:
+def test_own_names_resolve_at_start_and_the_default_subnet_can_be_reused(pair: tuple[Networked, Networked]) -> None:
     a, _ = pair
     host = a.weave("expose").stdout.partition("/")[0].strip()
     try:
@@ -174,14 +174,14 @@ def test_a_container_finds_itself_and_the_default_subnet_needs_no_name(pair: tup
         assert all(f"Name:\t{name}.weave.local" in answers for name in ("own", "host", "api"))
         words = ("network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh")
         refused = a.try_to(*words, "mine")
-        # Docker from 27 on does not mind that the host can reach the subnet.
+        # Docker 27 and later accept a subnet to which the host already has a route.
         assert refused.returncode == 0 or "--subnet 10.32.0.0/12" in refused.stderr
         a(*words, "--subnet", "10.32.0.0/12", "mine-too")
     finally:
         a.weave("hide")
 
 
-def test_the_network_comes_back_when_docker_removes_it(pair: tuple[Networked, Networked]) -> None:
+def test_weave_network_is_recreated_after_docker_network_prune(pair: tuple[Networked, Networked]) -> None:
     a, b = pair
     run(a, "old", "--net=weave", "--network-alias", "api", "--ip", "10.32.9.9")
     run(b, "far", "--net=weave")
@@ -194,7 +194,7 @@ def test_the_network_comes_back_when_docker_removes_it(pair: tuple[Networked, Ne
     eventually(lambda: "10.32.9.9" in b.weave("dns-lookup", "api").stdout)
 
 
-def test_while_the_agent_is_away_docker_is_answered_at_once_and_containers_reach_each_other(
+def test_agent_outage_fails_docker_run_quickly_and_keeps_traffic_flowing(
     pair: tuple[Networked, Networked],
 ) -> None:
     a, b = pair
@@ -216,7 +216,7 @@ def test_while_the_agent_is_away_docker_is_answered_at_once_and_containers_reach
     assert b.pings("far", a.address("new"))
 
 
-def test_a_restarted_daemon_finds_its_networks_and_has_its_containers_back(pair: tuple[Networked, Networked]) -> None:
+def test_docker_restart_reconnects_containers_with_their_network_options(pair: tuple[Networked, Networked]) -> None:
     a, b = pair
     run(a, "always", "--net=weave", "--restart=always")
     run(b, "far", "--net=weave")
@@ -229,24 +229,28 @@ def test_a_restarted_daemon_finds_its_networks_and_has_its_containers_back(pair:
     eventually(lambda: a.address("always") in b.weave("dns-lookup", "always").stdout)
 
 
-def test_a_daemon_that_systemd_has_stopped_is_left_alone(pair: tuple[Networked, Networked], tmp_path: Path) -> None:
+def test_plugin_does_not_start_a_stopped_socket_activated_daemon(
+    pair: tuple[Networked, Networked], tmp_path: Path
+) -> None:
     a, _ = pair
     a._daemon.terminate()
     a._daemon.wait(TIMEOUT_S)
     command, path = list(map(str, a._daemon.args)), a.direct.removeprefix("unix://")  # type: ignore[arg-type]
     with socket_activated(a.lab, "A", command, path, tmp_path) as daemon:
         a("network", "inspect", "weave")
-        # The watchers first catch up. A request that is under way while the daemon stops starts it again.
+        # Let the watchers catch up first. A request that is in flight while the daemon stops would start it again.
         time.sleep(3)
         daemon.stop()
         a.weave("ps")
-        # Several times as long as the watcher waits between two looks.
+        # Wait for several of the watcher's retry intervals.
         time.sleep(3)
         assert daemon.starts() == 1
     a._start()
 
 
-def test_stop_takes_network_and_sockets_away_and_launch_brings_them_back(pair: tuple[Networked, Networked]) -> None:
+def test_stop_removes_the_network_and_plugin_sockets_and_launch_restores_them(
+    pair: tuple[Networked, Networked],
+) -> None:
     a, _ = pair
     run(a, "again", "--net=weave")
     a("kill", "again")

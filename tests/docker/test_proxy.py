@@ -20,7 +20,7 @@ from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 
-def test_the_first_instruction_of_a_container_sees_the_network(docker: Proxied) -> None:
+def test_interface_is_up_before_the_container_entrypoint_runs(docker: Proxied) -> None:
     shown = run(docker, "--rm", IMAGE, "ip", "addr", "show", "ethwe")
     assert re.search(rf"inet {ADDRESS}/12", shown)
     assert "UP" in shown
@@ -28,11 +28,11 @@ def test_the_first_instruction_of_a_container_sees_the_network(docker: Proxied) 
 
 
 @pytest.mark.parametrize("words", [(), ("--read-only",), ("--user", "1000"), ("--cap-drop", "ALL"), ("-t",)])
-def test_nothing_is_needed_of_an_image(docker: Proxied, words: tuple[str, ...]) -> None:
+def test_shim_works_in_a_bare_image_and_with_restrictive_run_options(docker: Proxied, words: tuple[str, ...]) -> None:
     assert re.search(rf"inet {ADDRESS}/12.* ethwe", run(docker, "--rm", *words, BARE))
 
 
-def test_a_container_finds_its_own_name(docker: Proxied) -> None:
+def test_container_resolves_its_own_hostname_to_its_overlay_address(docker: Proxied) -> None:
     words = ("--name", "web", "--hostname", "web", "--add-host", "db:10.9.9.9")
     first, *_ = run(docker, "--rm", *words, IMAGE, "hostname", "-i").split()
     assert re.fullmatch(ADDRESS, first)
@@ -41,7 +41,7 @@ def test_a_container_finds_its_own_name(docker: Proxied) -> None:
     assert "10.9.9.9\tdb" in hosts
 
 
-def test_a_container_finds_all_that_share_its_name_and_itself_after_a_rename(docker: Proxied) -> None:
+def test_shared_hostname_resolves_to_all_containers_and_survives_a_rename(docker: Proxied) -> None:
     run(docker, "-d", "--name", "es", IMAGE, "sleep", "600")
     (first,) = docker("exec", "es", "hostname", "-i").split()
     both = run(docker, "--rm", "--hostname", "es.weave.local", "--dns", "127.0.0.9", IMAGE, "hostname", "-i").split()
@@ -53,7 +53,7 @@ def test_a_container_finds_all_that_share_its_name_and_itself_after_a_rename(doc
     docker("rm", "-f", "former")
 
 
-def test_addresses_are_asked_for_by_environment(docker: Proxied) -> None:
+def test_weave_cidr_selects_addresses_or_disables_attachment(docker: Proxied) -> None:
     shown = run(docker, "--rm", "-e", "WEAVE_CIDR=10.2.1.1/24 net:10.40.0.0/16", IMAGE, "ip", "addr", "show", "ethwe")
     assert "inet 10.2.1.1/24" in shown
     assert "inet 10.40.0." in shown
@@ -61,14 +61,14 @@ def test_addresses_are_asked_for_by_environment(docker: Proxied) -> None:
     assert "/w" not in run(docker, "--rm", "-e", "WEAVE_CIDR=none", IMAGE, "cat", "/proc/mounts").split()
 
 
-def test_an_address_that_cannot_be_had_kills_the_container_and_says_why(docker: Proxied) -> None:
+def test_invalid_weave_cidr_kills_the_container_and_reports_the_error(docker: Proxied) -> None:
     bad = docker.try_to("run", "--net=none", "--name", "bad", "-e", "WEAVE_CIDR=10.2.1.300/24", IMAGE, "true")
     assert bad.returncode != 0
     assert "10.2.1.300" in bad.stderr
     assert docker.directly("inspect", "-f", "{{.State.Running}}", "bad") == "false"
 
 
-def test_errors_are_docker_s_own(docker: Proxied) -> None:
+def test_docker_error_messages_are_preserved_through_the_proxy(docker: Proxied) -> None:
     missing = docker.try_to("run", "--rm", "--net=none", IMAGE, "no-such-program")
     assert missing.returncode == 1
     assert missing.stderr == 'exec: "no-such-program": executable file not found in $PATH\n'
@@ -78,7 +78,7 @@ def test_errors_are_docker_s_own(docker: Proxied) -> None:
     assert "No such image: weavenet-test/nothing:9" in created
 
 
-def test_streams_pass_in_both_directions(docker: Proxied, tmp_path: Path) -> None:
+def test_stdin_exec_cp_save_load_and_build_streams_pass_through_the_proxy(docker: Proxied, tmp_path: Path) -> None:
     data = bytes(range(256)) * 4096
     assert docker.piped("run", "--rm", "-i", "--net=none", IMAGE, "cat", data=data) == data
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", "while true; do echo tick; sleep 0.1; done")
@@ -96,8 +96,8 @@ def test_streams_pass_in_both_directions(docker: Proxied, tmp_path: Path) -> Non
     assert run(docker, "--rm", "weavenet-test/built:1", "wc", "-c", "/copied").split()[0] == str(len(data))
 
 
-def test_following_logs_and_events_passes_at_once_and_ends_with_the_client(docker: Proxied) -> None:
-    # The proxy's own, on which it hears of events, is always there once it has found the daemon.
+def test_followed_streams_are_unbuffered_and_closed_when_the_client_dies(docker: Proxied) -> None:
+    # Once the proxy has found the daemon, it always keeps one connection open for the event stream.
     eventually(lambda: _connections(docker) > 0)
     before = _connections(docker)
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", "while true; do echo tick; sleep 0.1; done")
@@ -112,7 +112,7 @@ def test_following_logs_and_events_passes_at_once_and_ends_with_the_client(docke
     eventually(lambda: _connections(docker) <= before)
 
 
-def test_a_container_is_attached_however_it_starts(docker: Proxied) -> None:
+def test_container_is_reattached_after_any_kind_of_restart(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", "--restart", "always", IMAGE, "sleep", "1000")
     pid = docker("inspect", "-f", "{{.State.Pid}}", "job")
     first = docker("exec", "job", "ip", "addr", "show", "ethwe")
@@ -135,8 +135,8 @@ def test_a_container_is_attached_however_it_starts(docker: Proxied) -> None:
     assert "ethwe" in docker("exec", "job", "ip", "addr")
 
 
-def test_a_restarted_daemon_s_containers_are_attached(docker: Proxied) -> None:
-    # The daemon waits ten seconds for a first process that does not heed SIGTERM.
+def test_containers_are_reattached_after_a_docker_daemon_restart(docker: Proxied) -> None:
+    # The daemon would wait ten seconds for a PID 1 that ignores SIGTERM.
     words = ("--restart", "always", "--stop-signal", "KILL")
     run(docker, "-d", "--name", "job", *words, IMAGE, "sleep", "1000")
     docker.stop_daemon()
@@ -145,7 +145,7 @@ def test_a_restarted_daemon_s_containers_are_attached(docker: Proxied) -> None:
     assert "ethwe" in docker("exec", "job", "ip", "addr", "show", "ethwe")
 
 
-def test_containers_that_started_without_an_agent_wait_for_it(docker: Proxied) -> None:
+def test_container_started_while_the_agent_is_stopped_waits_for_the_launch(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sleep", "1000")
     docker.directly("kill", "job")
     docker.weave("stop")
@@ -156,7 +156,7 @@ def test_containers_that_started_without_an_agent_wait_for_it(docker: Proxied) -
     assert "ethwe" in docker("exec", "job", "ip", "addr", "show", "ethwe")
 
 
-def test_a_start_of_an_old_client_that_brings_settings_is_put_on_the_network(docker: Proxied) -> None:
+def test_legacy_start_request_with_a_host_config_attaches_the_container(docker: Proxied) -> None:
     docker("create", "--net=none", "--name", "old", IMAGE, "sleep", "1000")
     body = json.dumps({"NetworkMode": "none"}).encode()
     head = f"POST /v1.20/containers/old/start HTTP/1.1\r\nHost: d\r\nContent-Length: {len(body)}\r\n"
@@ -167,7 +167,7 @@ def test_a_start_of_an_old_client_that_brings_settings_is_put_on_the_network(doc
     assert "ethwe" in docker("exec", "old", "ip", "addr", "show", "ethwe")
 
 
-def test_env_and_config_lead_to_the_proxy(docker: Proxied) -> None:
+def test_weave_env_and_config_point_to_the_proxy(docker: Proxied) -> None:
     assert docker.weave("config").stdout == f"-H={docker.proxy}\n"
     assert docker.weave("env").stdout == f"export DOCKER_HOST={docker.proxy}\n", "the client comes to it already"
     refused = docker.weave("env", "--restore")
@@ -176,7 +176,7 @@ def test_env_and_config_lead_to_the_proxy(docker: Proxied) -> None:
     assert "ethwe" in over_tcp.stdout, over_tcp.stderr
 
 
-def test_rubbish_is_answered_and_hurts_nobody(docker: Proxied) -> None:
+def test_proxy_keeps_serving_after_malformed_requests(docker: Proxied) -> None:
     for data in (b"\0" * 100 + b"\r\n\r\n", b"GET / HTTP/1.1\r\n" + b"a: b\r\n" * 50_000, b"POST /containers/create"):
         with socket.socket(socket.AF_UNIX) as client:
             client.settimeout(TIMEOUT_S)
@@ -191,14 +191,14 @@ def test_rubbish_is_answered_and_hurts_nobody(docker: Proxied) -> None:
     assert docker("version", "-f", "{{.Server.Version}}")
 
 
-def test_many_containers_at_once_are_all_attached(docker: Proxied) -> None:
+def test_containers_started_concurrently_are_all_attached(docker: Proxied) -> None:
     count = 12
     started = [
         subprocess.Popen(("docker", "-H", docker.proxy, "run", "--rm", "--net=none", BARE), stdout=subprocess.PIPE)
         for _ in range(count)
     ]
     shown = [client.communicate(timeout=TIMEOUT_S)[0].decode() for client in started]
-    # Some may have the same address, one after the other: those that were removed have given theirs back.
+    # Addresses may repeat, because a removed container releases its address for reuse.
     assert [text for text in shown if not re.search(rf"inet {ADDRESS}/12.* ethwe", text)] == []
     assert len(shown) == count
 
@@ -213,7 +213,7 @@ def _connections(docker: Proxied) -> int:
     return sum(path in line and line.split()[-1] != "0" for line in lines)
 
 
-def test_options_of_the_proxy(docker: Proxied, tmp_path: Path) -> None:
+def test_inspect_hostname_multicast_hosts_and_tls_options_take_effect(docker: Proxied, tmp_path: Path) -> None:
     files = docker.tls_options
     docker.weave("stop")
     words = ["--name", "7e:00:00:00:0d:01", "--ipalloc-init", "consensus=1", "--proxy", "--plugin=false"]

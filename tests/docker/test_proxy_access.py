@@ -33,7 +33,7 @@ def in_shell(docker: Proxied, script: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=TIMEOUT_S)
 
 
-def test_without_a_certificate_for_its_clients_the_proxy_serves_root_at_a_socket(host: Proxied) -> None:
+def test_proxy_without_a_server_certificate_listens_on_a_root_only_socket(host: Proxied) -> None:
     done = in_shell(host, f"weave launch {OPTIONS} && {LOOK}")
     _, address, system = done.stdout.split()
     assert address.startswith("unix://"), done.stderr
@@ -43,7 +43,7 @@ def test_without_a_certificate_for_its_clients_the_proxy_serves_root_at_a_socket
     assert again.stdout.split()[1:] == [address, system], again.stderr
 
 
-def test_with_one_its_clients_need_that_of_the_daemon_s_clients(host: Proxied) -> None:
+def test_proxy_with_a_server_certificate_requires_client_certificates(host: Proxied) -> None:
     _, *own = host.tls_options
     done = in_shell(host, f"weave launch {OPTIONS} --tls {' '.join(own)} && {LOOK}")
     assert done.stdout.split()[1:] == ["tcp://127.0.0.1:12375", "linux"], done.stderr
@@ -52,7 +52,7 @@ def test_with_one_its_clients_need_that_of_the_daemon_s_clients(host: Proxied) -
     assert "linux" not in refused.stdout
 
 
-def test_an_address_for_everybody_works_and_stays_an_alarm(host: Proxied) -> None:
+def test_proxy_listening_on_all_addresses_works_and_raises_an_alarm(host: Proxied) -> None:
     done = in_shell(host, f"weave launch {OPTIONS} -H tcp://0.0.0.0:12375")
     assert done.returncode == 0, done.stderr
     assert "WARNING: anyone who can reach tcp://0.0.0.0:12375" in done.stderr

@@ -26,9 +26,9 @@ from tests.support.timeouts import TIMEOUT_S
 
 DATA = bytes(range(256)) * 1024
 DEBIAN_DOCKER = "/usr/bin/docker"
-"""Of the package docker.io: a client that has BuildKit built in."""
+"""The client from Debian's docker.io package, which has BuildKit built in."""
 SETTINGS = b"\x00\x00\x00\x04\x00\x00\x00\x00\x00"
-"""HTTP/2's first frame, with nothing in it (RFC 9113 §6.5)."""
+"""An empty SETTINGS frame, the first frame of an HTTP/2 connection (RFC 9113 §6.5)."""
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
@@ -52,7 +52,7 @@ def test_docker_py_runs_containers_on_the_network(client: docker_py.DockerClient
         client.containers.run(IMAGE, "true", network="none", environment={"WEAVE_CIDR": "10.2.1.301/24"})
 
 
-def test_docker_py_attaches_to_streams_of_both_kinds(client: docker_py.DockerClient) -> None:
+def test_docker_py_attaches_to_raw_and_multiplexed_streams(client: docker_py.DockerClient) -> None:
     for tty in (False, True):
         words = ["sh", "-c", "read line; echo got $line; echo bad >&2"]
         made = client.containers.create(IMAGE, words, network="none", tty=tty, stdin_open=True)
@@ -60,17 +60,17 @@ def test_docker_py_attaches_to_streams_of_both_kinds(client: docker_py.DockerCli
         made.start()
         stream._sock.sendall(b"hello\n")
         found = b"".join(iter(lambda stream=stream: stream.read(4096), b""))
-        # The library leaves the connection open until Python collects garbage, and the proxy serves it as long.
+        # docker-py leaves the connection open until it is garbage-collected, and the proxy would keep serving it.
         connection = stream._sock
         stream.close()
         connection.close()
         assert b"got hello" in found
-        # Without a terminal each piece has a header that tells its stream and size.
+        # Without a TTY, each frame has a header with its stream type and size.
         assert (b"\x02\x00\x00\x00\x00\x00\x00\x04bad\n" in found) == (not tty)
         assert made.wait()["StatusCode"] == 0
 
 
-def test_docker_py_runs_programs_and_copies_files(client: docker_py.DockerClient) -> None:
+def test_docker_py_runs_exec_commands_and_copies_files(client: docker_py.DockerClient) -> None:
     job = client.containers.run(IMAGE, ["sleep", "1000"], network="none", detach=True)
     assert b"ethwe" in job.exec_run(["ip", "addr", "show", "ethwe"]).output
     both = job.exec_run(["sh", "-c", "echo out; echo bad >&2"], demux=True).output
@@ -109,7 +109,7 @@ def test_docker_py_follows_logs_and_events(client: docker_py.DockerClient) -> No
     job.remove(force=True)
 
 
-def test_docker_py_builds_and_saves(client: docker_py.DockerClient, tmp_path: Path) -> None:
+def test_docker_py_builds_saves_and_loads_an_image(client: docker_py.DockerClient, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text(f"FROM {IMAGE}\nCOPY data /data\nRUN wc -c /data\n")
     (tmp_path / "data").write_bytes(DATA)
     image, log = client.images.build(path=str(tmp_path), tag="weavenet-test/py:1", network_mode="none", nocache=True)
@@ -121,7 +121,7 @@ def test_docker_py_builds_and_saves(client: docker_py.DockerClient, tmp_path: Pa
 @pytest.mark.skipif(
     not Path(DEBIAN_DOCKER).exists(), reason="Debian's docker.io is not installed: no BuildKit's client"
 )
-def test_buildkit_s_sessions_pass(docker: Proxied, tmp_path: Path) -> None:
+def test_buildkit_build_works_through_the_proxy(docker: Proxied, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text(f"FROM {IMAGE}\nCOPY data /data\nRUN wc -c /data\n")
     (tmp_path / "data").write_bytes(DATA * 16)
     words = ("build", "--no-cache", "--network=none", "--progress=plain", "-t", "weavenet-test/kit:1", str(tmp_path))
@@ -135,7 +135,7 @@ def test_buildkit_s_sessions_pass(docker: Proxied, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("path", "first"), [("/session", "daemon"), ("/v1.41/grpc", "client")])
-def test_a_connection_that_becomes_http_2_carries_frames_both_ways(docker: Proxied, path: str, first: str) -> None:
+def test_h2c_upgrade_relays_http2_frames_in_both_directions(docker: Proxied, path: str, first: str) -> None:
     head = f"POST {path} HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: h2c\r\nContent-Length: 0\r\n"
     with docker.connected() as client:
         client.sendall(f"{head}X-Docker-Expose-Session-Uuid: u{path[-1]}\r\n\r\n".encode())
@@ -146,7 +146,7 @@ def test_a_connection_that_becomes_http_2_carries_frames_both_ways(docker: Proxi
         assert answer.startswith(b"HTTP/1.1 101 ")
         assert b"upgrade: h2c" in answer.lower()
         if first == "daemon":
-            # At a session the daemon is the one that asks.
+            # On a session connection, the daemon acts as the HTTP/2 client.
             assert received(client, rest, len(PREFACE)).startswith(PREFACE)
             client.sendall(SETTINGS)
         else:
@@ -166,7 +166,7 @@ def received(client: socket.socket, found: bytes, size: int) -> bytes:
     return found
 
 
-def test_a_client_of_http_1_0_gets_the_stream_after_the_head(docker: Proxied) -> None:
+def test_http_1_0_attach_receives_the_stream_after_the_headers(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", "sleep 1; echo out")
     with docker.connected() as client:
         client.sendall(b"POST /v1.20/containers/job/attach?stream=1&stdout=1 HTTP/1.0\r\nHost: d\r\n\r\n")
@@ -175,7 +175,7 @@ def test_a_client_of_http_1_0_gets_the_stream_after_the_head(docker: Proxied) ->
 
 
 @pytest.mark.skipif(shutil.which(DEBIAN_DOCKER) is None, reason="Debian's docker.io is not installed: no older client")
-def test_clients_of_two_versions_agree_with_the_daemon_themselves(docker: Proxied) -> None:
+def test_installed_docker_clients_negotiate_the_same_api_version(docker: Proxied) -> None:
     versions = set()
     for program in dict.fromkeys((shutil.which("docker"), DEBIAN_DOCKER)):
         words = (str(program), "-H", docker.proxy, "version", "-f", "{{.Client.APIVersion}} {{.Server.APIVersion}}")

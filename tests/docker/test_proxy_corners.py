@@ -23,7 +23,7 @@ def mounts(docker: Proxied, *words: str) -> str:
     return docker("run", "--rm", *words, IMAGE, "cat", "/proc/mounts")
 
 
-def test_containers_in_other_namespaces_are_left_alone(docker: Proxied) -> None:
+def test_host_and_container_network_modes_are_not_attached(docker: Proxied) -> None:
     assert " /w " not in mounts(docker, "--net=host")
     run(docker, "-d", "--name", "job", IMAGE, "sleep", "1000")
     assert " /w " not in mounts(docker, "--net=container:job")
@@ -32,7 +32,7 @@ def test_containers_in_other_namespaces_are_left_alone(docker: Proxied) -> None:
     assert len(re.findall("^[0-9a-f]{12} ", docker.ps(), re.M)) == 1
 
 
-def test_a_start_of_an_old_client_that_brings_another_network_along_waits_for_nothing(docker: Proxied) -> None:
+def test_legacy_start_request_with_host_networking_does_not_wait_for_ethwe(docker: Proxied) -> None:
     docker("create", "--net=none", "--name", "old", IMAGE, "sleep", "1000")
     body = json.dumps({"NetworkMode": "host"}).encode()
     assert request(docker, "POST", "/v1.20/containers/old/start", body)[0] == 204
@@ -40,7 +40,7 @@ def test_a_start_of_an_old_client_that_brings_another_network_along_waits_for_no
     assert "ethwe" not in docker("exec", "old", "ip", "link")
 
 
-def test_names_and_domains_that_docker_would_give_stay(docker: Proxied) -> None:
+def test_custom_domainname_is_kept_and_uts_host_still_gets_a_dns_name(docker: Proxied) -> None:
     assert (
         run(docker, "--rm", "--name", "web", "--domainname", "example.com", IMAGE, "hostname", "-f")
         == "web.example.com"
@@ -49,14 +49,14 @@ def test_names_and_domains_that_docker_would_give_stay(docker: Proxied) -> None:
     assert re.fullmatch(ADDRESS, docker.weave("dns-lookup", "far").stdout.strip())
 
 
-def test_volumes_of_a_container_on_the_network_do_no_harm(docker: Proxied) -> None:
+def test_volumes_from_an_attached_container_works_with_and_without_attachment(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sleep", "1000")
     assert "ethwe" in run(docker, "--rm", "--volumes-from", "job", IMAGE, "ip", "link", "show", "ethwe")
     run(docker, "-d", "--name", "off", "-e", "WEAVE_CIDR=none", "--volumes-from", "job", IMAGE, "sleep", "1000")
     assert "ethwe" not in docker("exec", "off", "ip", "link")
 
 
-def test_an_image_made_of_a_container_runs_on_the_network_and_off_it(docker: Proxied) -> None:
+def test_committed_image_runs_with_and_without_attachment(docker: Proxied) -> None:
     docker("create", "--net=none", "--name", "origin", IMAGE, "ip", "link")
     docker("commit", "origin", COMMITTED)
     assert "ethwe" in run(docker, "--rm", COMMITTED)
@@ -64,19 +64,19 @@ def test_an_image_made_of_a_container_runs_on_the_network_and_off_it(docker: Pro
     assert docker("inspect", "-f", "{{json .Config.Entrypoint}}", COMMITTED) == '["/w/w"]'
 
 
-def test_an_init_of_docker_s_own_is_first_and_its_program_waits_for_the_network(docker: Proxied) -> None:
+def test_docker_init_stays_pid_1_and_the_command_waits_for_the_network(docker: Proxied) -> None:
     said = run(docker, "--rm", "--init", IMAGE, "sh", "-c", "cat /proc/1/cmdline; ip addr show ethwe")
     assert said.startswith("/sbin/docker-init\0"), said
     assert re.search(rf"inet {ADDRESS}/12", said)
 
 
-def test_health_checks_find_the_network(docker: Proxied) -> None:
+def test_docker_health_check_sees_the_overlay_interface(docker: Proxied) -> None:
     words = ("--health-cmd", "ip addr show ethwe", "--health-interval", "200ms", "--health-retries", "1000")
     run(docker, "-d", "--name", "well", *words, IMAGE, "sleep", "1000")
     eventually(lambda: docker("inspect", "-f", "{{.State.Health.Status}}", "well") == "healthy")
 
 
-def test_a_container_that_is_taken_off_the_network_still_runs_programs(docker: Proxied) -> None:
+def test_exec_works_in_a_detached_container(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sleep", "1000")
     assert docker.weave("detach", "job").returncode == 0
     assert "ethwe" not in docker("exec", "job", "ip", "link")
@@ -84,7 +84,7 @@ def test_a_container_that_is_taken_off_the_network_still_runs_programs(docker: P
     assert (missing.returncode, "executable file not found" in missing.stdout + missing.stderr) == (126, True)
 
 
-def test_a_restarted_container_still_finds_its_own_name_and_others_do_by_dns(docker: Proxied) -> None:
+def test_restarted_container_keeps_its_hosts_file_dns_record_and_resolver(docker: Proxied) -> None:
     run(docker, "-d", "--name", "web", IMAGE, "sleep", "1000")
     for _ in range(2):
         address, *_ = docker("exec", "web", "hostname", "-i").split()
@@ -95,7 +95,7 @@ def test_a_restarted_container_still_finds_its_own_name_and_others_do_by_dns(doc
         docker("restart", "-t", "0", "web")
 
 
-def test_a_start_that_the_daemon_refuses_takes_no_address(docker: Proxied) -> None:
+def test_start_rejected_by_the_daemon_leaks_no_address(docker: Proxied) -> None:
     words = ("--net=none", "--name", "bad", "--device", "/dev/no-such-device", "-e", "WEAVE_CIDR=net:10.40.9.0/30")
     refused = docker.try_to("run", *words, IMAGE, "true")
     assert "no-such-device" in refused.stderr
@@ -103,7 +103,7 @@ def test_a_start_that_the_daemon_refuses_takes_no_address(docker: Proxied) -> No
         run(docker, "-d", "-e", "WEAVE_CIDR=net:10.40.9.0/30", IMAGE, "sleep", "1000")
 
 
-def test_names_and_addresses_that_are_taken(docker: Proxied) -> None:
+def test_duplicate_container_name_or_address_is_reported_to_the_client(docker: Proxied) -> None:
     run(docker, "-d", "--name", "one", "-e", "WEAVE_CIDR=10.40.1.1/24", IMAGE, "sleep", "1000")
     clash = docker.try_to("run", "-d", "--net=none", "--name", "one", IMAGE, "sleep", "1000")
     assert 'Conflict. The container name "/one" is already in use' in clash.stderr
@@ -115,7 +115,7 @@ def test_names_and_addresses_that_are_taken(docker: Proxied) -> None:
     assert "10.40.1.1" in docker("exec", "one", "ip", "addr")
 
 
-def test_a_full_subnet_is_said_to_be_full(docker: Proxied) -> None:
+def test_exhausted_subnet_fails_the_start_and_is_named_in_the_error(docker: Proxied) -> None:
     words = ("-d", "-e", "WEAVE_CIDR=net:10.40.9.0/30", IMAGE, "sleep", "1000")
     for _ in range(2):
         run(docker, *words)
@@ -125,7 +125,7 @@ def test_a_full_subnet_is_said_to_be_full(docker: Proxied) -> None:
     assert docker.directly("inspect", "-f", "{{.State.Running}}", "third") == "false"
 
 
-def test_a_request_that_names_the_server_is_understood(docker: Proxied) -> None:
+def test_create_request_with_an_absolute_uri_is_intercepted(docker: Proxied) -> None:
     body = json.dumps({"Image": IMAGE, "Cmd": ["true"], "HostConfig": {"NetworkMode": "none"}}).encode()
     status, answer = request(docker, "POST", "http://docker/v1.41/containers/create?name=far", body)
     assert status == 201, answer
@@ -133,7 +133,7 @@ def test_a_request_that_names_the_server_is_understood(docker: Proxied) -> None:
     assert docker("inspect", "-f", "{{json .Config.Entrypoint}}", "far") == "null"
 
 
-def test_sixteen_starts_and_ends_at_once_leave_nothing(docker: Proxied) -> None:
+def test_concurrent_start_kill_restart_and_remove_leave_no_orphans(docker: Proxied) -> None:
     names = [f"q{number}" for number in range(8)]
     for name in names:
         docker("create", "--net=none", "--name", name, IMAGE, "sleep", "1000")

@@ -20,7 +20,7 @@ from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 KILLED = (137, 143)
-"""Exit statuses of containers that a daemon ends when it does."""
+"""The exit statuses of containers that the daemon kills when it shuts down."""
 POST = b"POST /v1.41/containers/create HTTP/1.1\r\nHost: d\r\nContent-Type: application/json\r\n"
 BUILD = (
     b"POST /v1.41/build HTTP/1.1\r\nHost: d\r\nContent-Type: application/x-tar\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -28,9 +28,9 @@ BUILD = (
 
 
 def answer_to(docker: Proxied, data: bytes) -> tuple[int, str]:
-    """Return status and message that a client gets for those bytes."""
+    """Send raw bytes, and return the status and error message of the response."""
     with docker.connected() as client:
-        # It may be told before it has said all of it.
+        # The proxy may respond and close the connection before everything has been sent.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             client.sendall(data)
         found = b""
@@ -57,7 +57,7 @@ def answer_to(docker: Proxied, data: bytes) -> tuple[int, str]:
         (POST + b'Connection: close\r\nContent-Length: 14\r\n\r\n{"Image":"no"}', 404, "No such image: no"),
     ],
 )
-def test_what_makes_no_sense_is_answered_as_docker_does(
+def test_invalid_request_gets_a_docker_style_json_error(
     docker: Proxied, data: bytes, status: int, message: str
 ) -> None:
     found = answer_to(docker, data)
@@ -65,7 +65,7 @@ def test_what_makes_no_sense_is_answered_as_docker_does(
     assert message in found[1]
 
 
-def test_clients_that_vanish_leave_nothing_open(docker: Proxied) -> None:
+def test_clients_that_disconnect_abruptly_leak_no_file_descriptors(docker: Proxied) -> None:
     docker("create", "--net=none", "--name", "started", IMAGE, "sleep", "1000")
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", "while true; do echo tick; sleep 0.1; done")
     before = open_files(docker)
@@ -91,7 +91,7 @@ def test_clients_that_vanish_leave_nothing_open(docker: Proxied) -> None:
     assert "ethwe" in docker("exec", "started", "ip", "link"), "who asked for it has gone, it runs all the same"
 
 
-def test_a_daemon_that_restarts_under_load_is_waited_for(docker: Proxied) -> None:
+def test_proxy_recovers_from_a_daemon_restart_under_load_without_hanging(docker: Proxied) -> None:
     done: list[subprocess.CompletedProcess[str]] = []
     is_over = threading.Event()
 
@@ -121,8 +121,8 @@ def test_a_daemon_that_restarts_under_load_is_waited_for(docker: Proxied) -> Non
     assert any("Cannot connect to the Docker daemon" in result.stderr for result in done)
 
 
-def test_a_daemon_that_was_killed_finds_its_containers_and_those_that_come_back_are_attached(docker: Proxied) -> None:
-    # The next daemon ends what the last one has left, and waits ten seconds for who does not heed SIGTERM.
+def test_containers_are_reattached_or_cleaned_up_after_the_daemon_is_killed(docker: Proxied) -> None:
+    # The next daemon stops the leftover containers, and would wait ten seconds for any that ignore SIGTERM.
     words = ("-d", "--stop-signal", "KILL")
     run(docker, *words, "--name", "always", "--restart", "always", IMAGE, "sleep", "1000")
     run(docker, *words, "--name", "once", IMAGE, "sleep", "1000")
@@ -137,7 +137,7 @@ def test_a_daemon_that_was_killed_finds_its_containers_and_those_that_come_back_
     assert not is_running(docker, "once")
 
 
-def test_many_requests_on_one_connection_and_in_one_piece_are_answered_in_order(docker: Proxied) -> None:
+def test_pipelined_requests_on_one_connection_are_all_answered(docker: Proxied) -> None:
     ping = b"GET /_ping HTTP/1.1\r\nHost: d\r\n\r\n"
     with docker.connected() as client:
         client.sendall(ping * 50 + b"GET /_ping HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n")
@@ -153,7 +153,7 @@ def is_running(docker: Proxied, name: str) -> bool:
 
 
 def open_files(docker: Proxied) -> int:
-    """Return how many files the proxy has open, once it has closed what it keeps for a while."""
+    """Return the proxy's number of open file descriptors, as a minimum of samples to ignore short-lived ones."""
     (pid,) = proxies(docker)
     counts = []
     for _ in range(3):

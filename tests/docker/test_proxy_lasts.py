@@ -19,7 +19,7 @@ from tests.support.waiting import eventually
 TICKS = "i=0; while true; do i=$((i + 1)); echo $i; sleep 0.05; done"
 
 
-def test_an_upgrade_is_not_noticed_by_commands_that_run_or_begin(docker: Proxied) -> None:
+def test_agent_upgrade_does_not_interrupt_running_or_new_docker_commands(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", TICKS)
     (proxy,) = proxies(docker)
     follower = begun(docker, "logs", "-f", "job")
@@ -38,7 +38,7 @@ def test_an_upgrade_is_not_noticed_by_commands_that_run_or_begin(docker: Proxied
     assert_goes_on(docker, follower)
 
 
-def test_a_proxy_with_other_options_takes_the_place_and_the_first_sees_its_clients_out(docker: Proxied) -> None:
+def test_proxy_is_replaced_when_options_change_and_the_old_one_drains(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", TICKS)
     (first,) = proxies(docker)
     follower = begun(docker, "logs", "-f", "job")
@@ -58,7 +58,7 @@ def test_a_proxy_with_other_options_takes_the_place_and_the_first_sees_its_clien
         docker.lab.launch("A")
 
 
-def test_a_killed_proxy_comes_back_and_nobody_is_refused(docker: Proxied) -> None:
+def test_killed_proxy_is_restarted_without_refusing_connections(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sleep", "1000")
     (proxy,) = proxies(docker)
     os.kill(int(proxy), signal.SIGKILL)
@@ -66,7 +66,7 @@ def test_a_killed_proxy_comes_back_and_nobody_is_refused(docker: Proxied) -> Non
     assert proxies(docker) != [proxy]
 
 
-def test_a_container_that_is_started_while_the_agent_is_away_waits_for_the_next(docker: Proxied) -> None:
+def test_docker_start_blocks_while_the_agent_is_down_and_then_succeeds(docker: Proxied) -> None:
     docker("create", "--net=none", "--name", "job", IMAGE, "sleep", "1000")
     kill_agent(docker)
     starting = subprocess.Popen(("docker", "-H", docker.proxy, "start", "job"))
@@ -78,7 +78,7 @@ def test_a_container_that_is_started_while_the_agent_is_away_waits_for_the_next(
     assert "ethwe" in docker("exec", "job", "ip", "addr", "show", "ethwe")
 
 
-def test_an_agent_that_dies_while_a_start_is_held_fails_nothing(docker: Proxied) -> None:
+def test_agent_crash_during_a_pending_docker_start_does_not_fail_it(docker: Proxied) -> None:
     docker("create", "--net=none", "--name", "held", IMAGE, "sleep", "1000")
     os.kill(agent_of(docker), signal.SIGSTOP)
     starting = subprocess.Popen(("docker", "-H", docker.proxy, "start", "held"))
@@ -90,7 +90,7 @@ def test_an_agent_that_dies_while_a_start_is_held_fails_nothing(docker: Proxied)
 
 
 def begun(docker: Proxied, *words: str) -> subprocess.Popen[str]:
-    """Return a client that has said something."""
+    """Start a Docker client, and return it once it has printed its first line."""
     client = subprocess.Popen(("docker", "-H", docker.proxy, *words), stdout=subprocess.PIPE, text=True)
     assert client.stdout is not None
     assert client.stdout.readline() == "1\n"
@@ -98,7 +98,7 @@ def begun(docker: Proxied, *words: str) -> subprocess.Popen[str]:
 
 
 def assert_goes_on(docker: Proxied, follower: subprocess.Popen[str]) -> None:
-    """See that a client which follows a log has missed nothing, and hears what is said now."""
+    """Assert that a `docker logs -f` client has missed no line and is still receiving output."""
     assert follower.stdout is not None
     latest = int(docker.directly("logs", "--tail", "1", "job"))
     seen = 1
@@ -118,7 +118,7 @@ def agent_of(docker: Proxied) -> int:
 
 
 def kill_agent(docker: Proxied) -> None:
-    """Kill the agent without a warning."""
+    """Kill the agent with SIGKILL."""
     pid = agent_of(docker)
     os.kill(pid, signal.SIGKILL)
     eventually(lambda: not Path(f"/proc/{pid}/fd").exists() or not list(Path(f"/proc/{pid}/fd").iterdir()))

@@ -20,7 +20,9 @@ DATA = bytes(range(256)) * 4096
 
 
 @pytest.mark.parametrize("told", [(), ("DOCKER_TLS=1",)], ids=["without TLS", "without a certificate"])
-def test_a_launch_fails_if_the_daemon_refuses_its_tls(docker: Proxied, tmp_path: Path, told: tuple[str, ...]) -> None:
+def test_launch_fails_if_the_tls_handshake_with_the_daemon_fails(
+    docker: Proxied, tmp_path: Path, told: tuple[str, ...]
+) -> None:
     env = (f"DOCKER_HOST={TLS_ADDRESS}", f"DOCKER_CERT_PATH={tmp_path}", f"WEAVE_RUNTIME_DIR={tmp_path}", *told)
     done = docker.lab.run("A", "env", *env, "weave", "launch", "--no-detect-tls", timeout_s=TIMEOUT_S)
     assert done.returncode == 1
@@ -29,7 +31,7 @@ def test_a_launch_fails_if_the_daemon_refuses_its_tls(docker: Proxied, tmp_path:
 
 @pytest.fixture(scope="module")
 def secured(docker: Proxied, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, ...]]:
-    """An agent that finds out itself how the daemon uses TLS; the addresses that its proxy has."""
+    """Launch an agent that detects the daemon's TLS settings; yield its proxy's additional listen addresses."""
     second = f"unix://{tmp_path_factory.mktemp('second')}/second.sock"
     docker.weave("stop")
     words = ["--name", "7e:00:00:00:0d:01", "--ipalloc-init", "consensus=1", "--no-dns", "--plugin=false"]
@@ -42,16 +44,16 @@ def secured(docker: Proxied, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     docker.lab.launch("A")
 
 
-def test_containers_are_attached_and_streams_pass_on_the_way_to_a_daemon_with_tls(
-    docker: Proxied, secured: tuple[str, ...]
-) -> None:
+def test_attachment_and_streams_work_with_a_tls_daemon(docker: Proxied, secured: tuple[str, ...]) -> None:
     assert "ethwe" in run(docker, "--rm", BARE)
     assert docker.piped("run", "--rm", "-i", "--net=none", IMAGE, "cat", data=DATA) == DATA
     assert docker.piped("run", "--rm", "-i", "--net=none", IMAGE, "wc", "-c", data=DATA).split() == [b"%d" % len(DATA)]
     assert docker.piped("load", data=docker.piped("save", IMAGE, data=b"")).startswith(b"Loaded image")
 
 
-def test_clients_with_a_certificate_are_let_in_at_every_address(docker: Proxied, secured: tuple[str, ...]) -> None:
+def test_client_with_a_certificate_is_accepted_on_every_listen_address(
+    docker: Proxied, secured: tuple[str, ...]
+) -> None:
     second, *over_tcp = secured
     for address in over_tcp:
         client = ("-H", address, "--tlsverify", *docker.tls_options)
@@ -63,7 +65,7 @@ def test_clients_with_a_certificate_are_let_in_at_every_address(docker: Proxied,
     assert subprocess.run(command, input=DATA, capture_output=True, check=True, timeout=TIMEOUT_S).stdout == DATA
 
 
-def test_clients_without_a_certificate_are_not(docker: Proxied, secured: tuple[str, ...]) -> None:
+def test_client_without_a_certificate_is_rejected(docker: Proxied, secured: tuple[str, ...]) -> None:
     ca, *_ = docker.tls_options
     for words in ((), ("--tls",), ("--tlsverify", ca)):
         refused = docker.inside("-H", ADDRESSES[0], *words, "version", "-f", "{{.Server.Version}}")
@@ -71,7 +73,7 @@ def test_clients_without_a_certificate_are_not(docker: Proxied, secured: tuple[s
         assert not refused.stdout.strip()
 
 
-def test_commands_ask_a_daemon_with_tls_as_docker_s_own_client_does(docker: Proxied) -> None:
+def test_weave_cli_uses_dockers_tls_environment_variables(docker: Proxied) -> None:
     run(docker, "-d", "--name", "web", IMAGE, "sleep", "1000")
     told = {"DOCKER_HOST": TLS_ADDRESS, "DOCKER_TLS_VERIFY": "1", "DOCKER_CERT_PATH": str(docker.folder)}
     command = docker.lab.command("A", "weave", "ps", "web")

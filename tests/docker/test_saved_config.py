@@ -158,7 +158,7 @@ def test_a_launch_that_drops_the_password_warns_and_raises_an_alarm(host: System
     assert "Alarm: this host had a password" in run(host, "weave", "status")
 
 
-def test_mistakes_in_the_defaults_file_never_open_a_host_unnoticed(host: SystemdHost) -> None:
+def test_defaults_file_mistakes_never_disable_encryption_silently(host: SystemdHost) -> None:
     arguments = f"WEAVE_ARGS={' '.join(ALONE)} --nickname shop {PEER} # the first host\n"
     write_defaults(host, f"{arguments}export WEAVE_PASSWORD=hunter2\n")
     done = host.do("weave", "launch")
@@ -208,7 +208,7 @@ def test_the_preset_leaves_the_unit_disabled(host: SystemdHost) -> None:
     assert not is_enabled(host)
 
 
-def test_the_proxy_has_the_tls_and_the_group_of_a_daemon_that_starts_after_it(host: SystemdHost) -> None:
+def test_proxy_adopts_tls_and_socket_group_of_a_daemon_that_starts_later(host: SystemdHost) -> None:
     tls = ("--tlsverify", *certificates(host.disk))
     options = f"-H unix:///run/docker.sock -H tcp://127.0.0.1:2376 {' '.join(tls)} --group 4321"
     options += " --bridge=none --iptables=false --exec-opt native.cgroupdriver=cgroupfs"
@@ -247,7 +247,7 @@ def is_connected(host: SystemdHost) -> bool:
     return "established encrypted" in host.run("weave", "status", "connections")
 
 
-def test_an_upgrade_from_0_6_0_loses_nothing_and_the_way_back_stays_encrypted(
+def test_upgrade_from_0_6_0_loses_no_packets_and_a_downgrade_stays_encrypted(
     host: SystemdHost, old_weave: str, tmp_path: Path
 ) -> None:
     host.install(old_weave)
@@ -279,7 +279,7 @@ def test_an_upgrade_from_0_6_0_loses_nothing_and_the_way_back_stays_encrypted(
     eventually(lambda: "mtu 1300" in host.run("ip", "link", "show", "weave"))
 
 
-def test_a_plain_daemon_of_0_6_0_needs_its_password_once(host: SystemdHost, old_weave: str) -> None:
+def test_upgrade_of_a_0_6_0_daemon_without_systemd_needs_the_password_once(host: SystemdHost, old_weave: str) -> None:
     run(host, old_weave, "launch", *ALONE, "--no-restart", "--nickname", "shop", "--password", PASSWORD)
     assert "its key is not saved" in host.do("weave", "upgrade").stderr
     run(host, "weave", "upgrade", "--password", PASSWORD)

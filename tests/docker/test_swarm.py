@@ -51,7 +51,7 @@ def swarm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[SwarmHost]]
         wire.remove()
 
 
-def test_agents_find_each_other_in_the_swarm(swarm: list[SwarmHost]) -> None:
+def test_swarm_agents_discover_each_other_and_form_a_full_mesh(swarm: list[SwarmHost]) -> None:
     for host in swarm:
         eventually(lambda host=host: _status(host).count(" established ") == COUNT - 1)  # type: ignore[misc]
 
@@ -77,14 +77,14 @@ def test_tasks_of_a_service_reach_each_other(swarm: list[SwarmHost]) -> None:
     for host in swarm:
         for address in addresses:
             assert "0% packet loss" in host.docker("exec", _tasks(host)[0], "ping", "-c2", "-W5", address)
-    # Docker's daemons tell each other of names in their own time.
+    # Docker daemons propagate DNS names to each other asynchronously.
     look = ("docker", "exec", _tasks(first)[0], "nslookup", "web", "127.0.0.11")
     eventually(lambda: all(address in first.try_run(*look).stdout for address in addresses))
     first.docker("service", "rm", "web")
     eventually(lambda: not any(_tasks(host) for host in swarm))
 
 
-def test_the_plugin_goes_on_after_its_daemon_has_started_again(swarm: list[SwarmHost]) -> None:
+def test_managed_plugin_works_after_a_docker_daemon_restart(swarm: list[SwarmHost]) -> None:
     first, second, _ = swarm
     second.restart_daemon()
     eventually(lambda: _status(second).count(" established ") == COUNT - 1)
@@ -98,17 +98,17 @@ def test_the_plugin_goes_on_after_its_daemon_has_started_again(swarm: list[Swarm
 
 
 def _install(host: SwarmHost, number: int) -> None:
-    """Enable the plugin, before there is a swarm: the scheduler hears of plugins only now and then."""
+    """Enable the plugin before the swarm exists, because the scheduler refreshes its plugin list only periodically."""
     if number > 1:
         host.wait()
-    # All hosts have this machine's identity.
+    # All hosts share this machine's ID, so each needs an explicit peer name.
     host.docker("plugin", "set", PLUGIN, f"EXTRA_ARGS=--name 7e:00:00:00:0e:0{number}")
-    # Docker gives a plugin half a minute to start, which a machine with other things to do may exceed.
+    # Docker allows a plugin 30 seconds to start, which a busy machine may exceed.
     eventually(lambda: host.try_run("docker", "plugin", "enable", PLUGIN).returncode == 0)
 
 
 def _has_started(host: SwarmHost, name: str) -> bool:
-    """Start a container, in place of one that could not be started."""
+    """Start a container, first removing any that an earlier failed attempt left behind."""
     host.try_run("docker", "rm", "-f", name)
     return host.try_run("docker", "run", "-d", "--net", NETWORK, "--name", name, IMAGE, "sleep", "1000").returncode == 0
 

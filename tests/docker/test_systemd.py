@@ -16,7 +16,7 @@ pytestmark = NEEDS
 NAME = ("--name", "7e:00:00:00:0f:01")
 OPTIONS = (*NAME, "--ipalloc-init", "consensus=1", "--dns-listen-address", "127.0.0.1")
 ALONE = (*OPTIONS, "--docker-api=")
-"""For tests without Docker: an agent starts in half the time."""
+"""Options for tests that do not need Docker; they halve the agent's startup time."""
 RUNNING = "weave is already running; you can stop it with 'weave stop'."
 OF_0_1_0 = """
 [Service]
@@ -30,7 +30,7 @@ StateDirectory=weave
 [Install]
 WantedBy=multi-user.target
 """
-"""The unit that people copied to /etc/systemd/system."""
+"""The unit of version 0.1.0, which users copied to /etc/systemd/system."""
 
 
 @pytest.fixture
@@ -68,7 +68,7 @@ def reboot(host: SystemdHost) -> None:
     eventually(lambda: host.run("systemctl", "is-active", "weave") == "active")
 
 
-def test_after_a_reboot_all_is_there_again(host: SystemdHost) -> None:
+def test_reboot_restores_options_peers_containers_and_dns(host: SystemdHost) -> None:
     host.run("systemctl", "enable", "--now", "docker.service", "docker.socket")
     host("docker", "import", "-", "busybox", data=busybox_image())
     words = (*OPTIONS, "--nickname", 'the shop\'s "first" $HOST %n', "--password", "correct horse", "198.18.0.2")
@@ -109,7 +109,7 @@ def test_after_a_reboot_all_is_there_again(host: SystemdHost) -> None:
         assert (done.returncode, done.stdout, done.stderr.strip()) == (3, "", RUNNING)
 
 
-def test_a_killed_agent_returns_and_a_stopped_one_does_not(host: SystemdHost) -> None:
+def test_systemd_restarts_a_killed_agent_and_weave_stop_disables_the_unit(host: SystemdHost) -> None:
     first = launch(host, *ALONE)
     assert host.do("weave", "launch", *ALONE).returncode == 3, "nobody has started it but the one who asks"
     host.run("kill", "-9", first)
@@ -131,7 +131,7 @@ def test_a_killed_agent_returns_and_a_stopped_one_does_not(host: SystemdHost) ->
     assert host.agent() == "0"
 
 
-def test_a_launch_that_fails_says_why_and_leaves_all_as_it_was(host: SystemdHost) -> None:
+def test_failed_launch_reports_the_cause_and_keeps_the_previous_configuration(host: SystemdHost) -> None:
     wrong = (*ALONE, "--host", "198.18.0.77")
     done = host.do("weave", "launch", *wrong)
     assert (done.returncode, done.stdout) == (1, "")
@@ -144,7 +144,7 @@ def test_a_launch_that_fails_says_why_and_leaves_all_as_it_was(host: SystemdHost
     assert host.do("weave", "launch", *ALONE).returncode == 0, "what was launched before counts"
 
 
-def test_who_wants_no_restart_gets_none(host: SystemdHost) -> None:
+def test_no_restart_option_runs_the_agent_outside_the_systemd_unit(host: SystemdHost) -> None:
     launch(host, *ALONE)
     host.run("systemctl", "stop", "weave")
     pid = launch(host, *ALONE, "--no-restart")
@@ -156,7 +156,7 @@ def test_who_wants_no_restart_gets_none(host: SystemdHost) -> None:
     assert "the agent does not start at boot" in host.run("weave", "doctor")
 
 
-def test_an_agent_of_an_earlier_version_becomes_the_units_by_an_upgrade(host: SystemdHost) -> None:
+def test_upgrade_moves_a_standalone_agent_into_the_systemd_unit(host: SystemdHost) -> None:
     host.run("systemctl", "mask", "weave")
     launch(host, *ALONE, "198.18.0.2", env=("WEAVE_MTU=1300",))
     host.run("systemctl", "unmask", "weave")
@@ -169,7 +169,7 @@ def test_an_agent_of_an_earlier_version_becomes_the_units_by_an_upgrade(host: Sy
     assert json.loads(host.run("cat", "/etc/weave/launch"))["variables"]["WEAVE_MTU"] == "1300"
 
 
-def test_a_restart_replaces_the_agent_alone_and_a_stop_ends_all(host: SystemdHost) -> None:
+def test_unit_restart_keeps_the_helper_processes_and_unit_stop_kills_them(host: SystemdHost) -> None:
     host.run("systemctl", "start", "docker.socket")
     settings = host.disk / "etc/default/weave"
     settings.write_text(f"WEAVE_ARGS={' '.join(OPTIONS)}\nWEAVE_PASSWORD='correct horse'\n")
@@ -184,7 +184,7 @@ def test_a_restart_replaces_the_agent_alone_and_a_stop_ends_all(host: SystemdHos
         assert host.agent() not in ("0", agent)
         assert others.items() <= host.processes().items(), "they go on"
         agent = host.agent()
-    # Several times as long as the watchers wait between two looks.
+    # Wait for several of the watchers' retry intervals.
     time.sleep(3)
     assert host.run("systemctl", "is-active", "docker.service") == "inactive", "it was not started to be watched"
     host.run("systemctl", "stop", "weave")
@@ -195,7 +195,7 @@ def test_a_restart_replaces_the_agent_alone_and_a_stop_ends_all(host: SystemdHos
     assert report(host)["Name"] == NAME[1]
 
 
-def test_a_unit_of_an_earlier_version_works_and_is_reported(host: SystemdHost) -> None:
+def test_unit_file_from_0_1_0_still_works_and_is_reported_by_doctor(host: SystemdHost) -> None:
     (host.disk / "etc/default/weave").write_text(f"WEAVE_ARGS={' '.join(ALONE)}\n")
     copied = host.disk / "etc/systemd/system/weave.service"
     copied.write_text(OF_0_1_0)
@@ -212,7 +212,7 @@ def test_a_unit_of_an_earlier_version_works_and_is_reported(host: SystemdHost) -
 
 
 @pytest.mark.parametrize(("name", "boots"), [("weave.service", 1), ("network-of-containers.service", 2)])
-def test_somebody_elses_unit_may_launch_at_boot(host: SystemdHost, name: str, boots: int) -> None:
+def test_custom_unit_can_run_weave_launch_at_boot(host: SystemdHost, name: str, boots: int) -> None:
     command = f"[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=weave launch {' '.join(ALONE)}\n"
     (host.disk / "etc/systemd/system" / name).write_text(f"{command}[Install]\nWantedBy=multi-user.target\n")
     host.run("systemctl", "daemon-reload")
@@ -224,7 +224,7 @@ def test_somebody_elses_unit_may_launch_at_boot(host: SystemdHost, name: str, bo
         assert report(host)["Name"] == NAME[1]
 
 
-def test_who_has_no_unit_is_told_how_to_get_one(host: SystemdHost) -> None:
+def test_launch_without_a_unit_prints_working_commands_to_install_it(host: SystemdHost) -> None:
     (host.disk / "units/weave.service").unlink()
     host.run("systemctl", "daemon-reload")
     done = host.do("weave", "launch", *ALONE)
@@ -239,7 +239,7 @@ def test_who_has_no_unit_is_told_how_to_get_one(host: SystemdHost) -> None:
     assert is_enabled(host)
 
 
-def test_removing_the_package_leaves_nothing_that_would_start(host: SystemdHost) -> None:
+def test_package_removal_stops_and_disables_the_unit(host: SystemdHost) -> None:
     for is_running in (True, False):
         launch(host, *ALONE)
         if not is_running:
@@ -251,7 +251,7 @@ def test_removing_the_package_leaves_nothing_that_would_start(host: SystemdHost)
         assert list((host.disk / "etc/weave").iterdir()) == []
 
 
-def test_agents_of_other_places_are_none_of_systemds_business(host: SystemdHost) -> None:
+def test_agent_with_custom_directories_or_netns_does_not_use_the_unit(host: SystemdHost) -> None:
     places = ("WEAVE_RUNTIME_DIR=/run/lab", "WEAVE_DATA_DIR=/run/data")
     launch(host, *ALONE, env=places)
     assert host.agent() == "0"

@@ -22,7 +22,7 @@ from tests.support.waiting import eventually
 
 
 class Watched(Docker):
-    """A daemon whose containers survive it, and an agent."""
+    """A Docker daemon with `--live-restore`, and an agent."""
 
     def __init__(self, lab: Lab, host: str, folder: Path) -> None:
         super().__init__(lab, host, folder, "--bridge=none", "--iptables=false", "--live-restore")
@@ -40,7 +40,7 @@ class Watched(Docker):
         return done.stdout.strip()
 
     def address(self, container: str) -> str:
-        """Return the address that the agent says a container has; empty for none."""
+        """Return the container's address from `weave ps`, or an empty string if it has none."""
         lines = (line.split() for line in self.weave("ps").stdout.splitlines())
         return next((rest[1] for name, *rest in lines if container.startswith(name) and len(rest) > 1), "")
 
@@ -48,7 +48,7 @@ class Watched(Docker):
         return self.weave("dns-lookup", name).stdout.strip()
 
     def leave(self) -> None:
-        """End the daemon; its containers go on."""
+        """Stop the daemon; its containers keep running."""
         self._daemon.terminate()
         self._daemon.wait(TIMEOUT_S)
 
@@ -70,7 +70,7 @@ def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
             made.end()
 
 
-def test_a_name_follows_its_container(docker: Watched) -> None:
+def test_dns_record_follows_container_rename_pause_restart_and_kill(docker: Watched) -> None:
     one = docker.run("web")
     first = docker.address(one).partition("/")[0]
     assert docker.named("web") == first != ""
@@ -89,7 +89,7 @@ def test_a_name_follows_its_container(docker: Watched) -> None:
     assert docker.named("old") == first
 
 
-def test_an_address_is_free_when_its_container_is_removed(docker: Watched) -> None:
+def test_address_is_released_when_its_container_is_removed(docker: Watched) -> None:
     cidr = docker.address(docker.run("gone"))
     docker("kill", "gone")
     eventually(lambda: docker.named("gone") == "")
@@ -101,7 +101,7 @@ def test_an_address_is_free_when_its_container_is_removed(docker: Watched) -> No
     assert docker.address(other) == cidr
 
 
-def test_a_container_out_of_memory_is_off_the_network(docker: Watched) -> None:
+def test_container_killed_after_memory_exhaustion_is_detached(docker: Watched) -> None:
     job = docker.run("hog", "sh", "-c", "sleep 1000 & exec sleep 1000")
     assert docker.address(job)
     docker("update", "--memory", "6m", "--memory-swap", "6m", "hog")
@@ -112,7 +112,7 @@ def test_a_container_out_of_memory_is_off_the_network(docker: Watched) -> None:
     eventually(lambda: not docker.address(job))
 
 
-def test_what_happens_while_no_agent_runs_is_made_up_for(docker: Watched) -> None:
+def test_agent_catches_up_on_container_changes_made_while_it_was_stopped(docker: Watched) -> None:
     ids = {name: docker.run(name) for name in ("stays", "ends", "removed", "restarted", "renamed")}
     before = {name: docker.address(ids[name]) for name in ids}
     assert all(before.values())
@@ -136,11 +136,11 @@ def test_what_happens_while_no_agent_runs_is_made_up_for(docker: Watched) -> Non
     assert "10.9.9.3" in docker("exec", "given", "ip", "addr")
 
 
-def test_what_people_gave_a_container_outlasts_its_restart(docker: Watched) -> None:
+def test_manually_added_addresses_and_names_survive_a_container_restart(docker: Watched) -> None:
     both = docker.run("proxied"), docker("run", "-d", "--net=none", "--name", "plain", IMAGE, "sleep", "1000")
 
     def seen() -> str:
-        """Return what both have on the network, and their names."""
+        """Return the addresses and DNS records of both containers."""
         lines = (docker.weave("ps").stdout + docker.weave("status", "dns").stdout).splitlines()
         return "\n".join(sorted(line for line in lines if any(one[:12] in line for one in both)))
 
@@ -174,7 +174,7 @@ def test_what_people_gave_a_container_outlasts_its_restart(docker: Watched) -> N
     eventually(lambda: not any(one in docker.weave("report").stdout for one in both))
 
 
-def test_containers_that_outlive_their_daemon_stay_and_what_the_daemon_missed_is_found(docker: Watched) -> None:
+def test_live_restore_keeps_attachments_and_exits_during_downtime_are_detected(docker: Watched) -> None:
     stays, ends = docker.run("stays"), docker.run("ends")
     before = docker.address(stays)
     pid = docker("inspect", "-f", "{{.State.Pid}}", "ends")
@@ -211,7 +211,7 @@ def test_containers_are_watched_without_a_proxy(docker: Watched) -> None:
         docker.lab.launch("A")
 
 
-def test_a_daemon_that_systemd_has_stopped_is_started_by_users_alone(docker: Watched, tmp_path: Path) -> None:
+def test_socket_activated_daemon_is_started_by_clients_but_not_by_the_watcher(docker: Watched, tmp_path: Path) -> None:
     docker.leave()
     command, path = list(map(str, docker._daemon.args)), docker.direct.removeprefix("unix://")  # type: ignore[arg-type]
     with socket_activated(docker.lab, "A", command, path, tmp_path) as daemon:
@@ -221,7 +221,7 @@ def test_a_daemon_that_systemd_has_stopped_is_started_by_users_alone(docker: Wat
         eventually(lambda: not docker.address(one))
         before = daemon.starts()
         daemon.stop()
-        # Several times as long as the watcher waits between two looks.
+        # Wait for several of the watcher's retry intervals.
         time.sleep(3)
         assert daemon.starts() == before
     docker.come_back()

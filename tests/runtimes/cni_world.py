@@ -16,20 +16,20 @@ from tests.support.timeouts import TIMEOUT_S
 
 BINARY = Path(plugin.__file__).parent / "binary" / f"weave-net-{platform.machine()}"
 CONFIG = {"cniVersion": "1.0.0", "name": "weave", "type": "weave-net", "hairpinMode": True}
-"""As Weave Net wrote it, one plugin of a list as runtimes pass it on."""
+"""The configuration that Weave Net wrote, in the single-plugin form in which runtimes pass on a list entry."""
 NAME = f"cni{os.getpid() % 100_000}"
 TEXT = lab_file(NAME, "A", launch=consensus(1))
 
 
 class CniHost:
-    """The host."""
+    """A test host on which the CNI plugin can be invoked."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
         self._count = 0
 
     def sandbox(self) -> tuple[str, str]:
-        """Make a network namespace, as runtimes do; return a container id and its path."""
+        """Create a network namespace, as a runtime does; return a container ID and the namespace's path."""
         self._count += 1
         name = f"s{self._count}"
         self.lab.add_container("A", name)
@@ -48,7 +48,7 @@ class CniHost:
     def call(
         self, command: str, container: str = "", netns: str = "", config: object = CONFIG, **variables: str
     ) -> tuple[int, Any]:
-        """Call the plugin; return its exit status, and what it prints as JSON, None for nothing."""
+        """Invoke the plugin; return its exit status and its parsed JSON output, or None if it printed nothing."""
         given = {"CNI_COMMAND": command, "CNI_CONTAINERID": container, "CNI_NETNS": netns, "CNI_IFNAME": "eth0"}
         done = subprocess.run(
             self.lab.command("A", str(BINARY)),

@@ -26,7 +26,7 @@ def host() -> Iterator[CniHost]:
 @pytest.fixture(scope="session")
 def runtimes(host: CniHost) -> Iterator[Runtimes]:
     """Container runtimes on that host."""
-    # Podman takes no path of more than 50 characters.
+    # Podman rejects paths longer than 50 characters.
     with tempfile.TemporaryDirectory(prefix="weave-cni-") as folder:
         made = Runtimes(host, Path(folder))
         try:
@@ -53,7 +53,7 @@ def podman(host: CniHost, image: Path) -> Iterator[Podman]:
     from tests.support.download_cache import UnavailableError
 
     need("runc", "nft")
-    # Podman takes no path of more than 50 characters.
+    # Podman rejects paths longer than 50 characters.
     with tempfile.TemporaryDirectory(prefix="weave-pod-") as folder:
         try:
             made = Podman(host, Path(folder))
@@ -68,7 +68,7 @@ def podman(host: CniHost, image: Path) -> Iterator[Podman]:
 
 @pytest.fixture(scope="session")
 def web(podman: Podman) -> str:
-    """The identity of a container of Podman 5 that runs all the time: `web`, alias `www`, published at port 8098."""
+    """The ID of a long-running Podman 5 container: `web`, with the alias `www`, published on port 8098."""
     from tests.kubernetes.images import BOX, PORT
 
     words = ("--name", "web", "--network", "weave", "--network-alias", "www", "--publish", f"8098:{PORT}")

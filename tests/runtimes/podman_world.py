@@ -35,12 +35,11 @@ helper_binaries_dir = ["{programs}/lib/podman", "{programs}/bin"]
 [network]
 network_config_dir = "/etc/containers/networks"
 """
-"""What a machine without systemd and with old control groups needs, and Podman's usual places, which conda-forge
-changes."""
+"""Settings for a machine with cgroup v1 and no systemd, and Podman's standard paths, which conda-forge changes."""
 
 
 def programs() -> Path:
-    """Return the folder of Podman and what belongs to it. Raises: cache.UnavailableError."""
+    """Return the directory of Podman and its helper programs. Raises: cache.UnavailableError."""
 
     def make(path: Path) -> None:
         words = ("micromamba", "create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix", path / "env")
@@ -51,7 +50,7 @@ def programs() -> Path:
 
 
 class Podman:
-    """Podman; `setup-podman` has made its network `weave`."""
+    """Podman, with the network `weave` that `weave setup-podman` creates."""
 
     def __init__(self, host: CniHost, folder: Path) -> None:
         self.host = host
@@ -62,7 +61,7 @@ class Podman:
         self.run("weave", "setup-podman")
 
     def ask(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a command that sees these directories."""
+        """Run a command with the private directories mounted."""
         inside = ("unshare", "--mount", "--propagation", "unchanged", "sh", "-c", BINDS, str(self._folder), *words)
         environment = {
             **self.host.lab.environment("A"),
@@ -80,16 +79,16 @@ class Podman:
         )
 
     def run(self, *words: str) -> str:
-        """Return what a command says that sees these directories; it must succeed."""
+        """Run a command with the private directories mounted, and return its output; it must succeed."""
         done = self.ask(*words)
         assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}{done.stdout}"
         return done.stdout.strip()
 
     def podman(self, *words: str) -> str:
-        """Return what Podman says; it must succeed."""
+        """Run Podman and return its output; it must succeed."""
         return self.run(*self.command(*words))
 
     def command(self, *words: str) -> tuple[str, ...]:
-        """Return the command for Podman, with images and containers of its own."""
+        """Return a Podman command line that uses private image and container storage."""
         own = ("--root", f"{self._folder}/podman", "--runroot", f"{self._folder}/podman-run", "--storage-driver", "vfs")
         return (str(self._programs / "bin" / "podman"), *own, *words)

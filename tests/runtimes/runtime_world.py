@@ -38,11 +38,11 @@ runtime = "runc"
 [network]
 network_backend = "cni"
 """
-"""For Podman: what a machine without systemd and with old control groups needs, and CNI."""
+"""Podman's settings for CNI, on a machine with cgroup v1 and no systemd."""
 
 
 class Runtimes:
-    """Both of them; `setup-cni` has installed the plugin for both."""
+    """containerd and Podman, for which `weave setup-cni` has installed the plugin."""
 
     def __init__(self, host: CniHost, folder: Path) -> None:
         self.host = host
@@ -55,7 +55,7 @@ class Runtimes:
         self.run("weave", "setup-cni")
 
     def run(self, *words: str) -> str:
-        """Return what a command says that sees these directories; it must succeed."""
+        """Run a command with the private directories mounted, and return its output; it must succeed."""
         inside = ("unshare", "--mount", "--propagation", "unchanged", "sh", "-c", BINDS, str(self._folder), *words)
         done = subprocess.run(
             self.host.lab.command("A", *inside),
@@ -70,13 +70,13 @@ class Runtimes:
         return done.stdout.strip()
 
     def ctr(self, *words: str) -> str:
-        """Return what containerd's own client says."""
+        """Run `ctr`, containerd's client, and return its output."""
         if self._daemon is None:
             self._start_containerd()
         return self.run("ctr", "-a", f"{self._folder}/containerd.sock", *words)
 
     def podman(self, *words: str) -> str:
-        """Return what Podman says."""
+        """Run Podman and return its output."""
         own = ("--root", f"{self._folder}/podman", "--runroot", f"{self._folder}/podman-run", "--storage-driver", "vfs")
         return self.run("podman", *own, *words)
 
@@ -94,7 +94,7 @@ class Runtimes:
 
 
 def need(*programs: str) -> None:
-    """Skip a test, loudly, where a program is missing."""
+    """Skip the test with installation advice if a program is missing."""
     missing = [program for program in programs if shutil.which(program) is None]
     if missing:
         pytest.skip(f"{', '.join(missing)} is not installed here: run './setup.sh .venv test'")

@@ -18,7 +18,7 @@ from tests.support.waiting import eventually
 SHOW = "ip -o -4 addr show eth0; ip route; ping -c1 -w5 10.32.0.1"
 
 
-def test_add_gives_a_container_an_address_a_way_out_and_neighbours(host: CniHost) -> None:
+def test_cni_add_configures_an_address_a_default_route_and_connectivity(host: CniHost) -> None:
     (one, netns), (other, other_netns) = host.sandbox(), host.sandbox()
     result = host.good("ADD", one, netns)
     (address,) = result["ips"]
@@ -33,7 +33,7 @@ def test_add_gives_a_container_an_address_a_way_out_and_neighbours(host: CniHost
     host.inside(other_netns, "ping", "-c1", "-W5", address["address"].partition("/")[0])
 
 
-def test_del_may_come_any_number_of_times_with_everything_gone(host: CniHost) -> None:
+def test_cni_del_is_idempotent_and_tolerates_a_missing_namespace(host: CniHost) -> None:
     container, netns = host.sandbox()
     host.good("ADD", container, netns)
     for path in (netns, "", ""):
@@ -42,7 +42,7 @@ def test_del_may_come_any_number_of_times_with_everything_gone(host: CniHost) ->
     host.good("DEL", "never-seen", "/run/netns/never-there")
 
 
-def test_an_address_rests_before_another_container_gets_it(host: CniHost) -> None:
+def test_released_address_stays_reserved_for_its_previous_container(host: CniHost) -> None:
     (one, netns), (other, other_netns) = host.sandbox(), host.sandbox()
     before = host.good("ADD", one, netns)["ips"]
     host.good("DEL", one, netns)
@@ -50,7 +50,7 @@ def test_an_address_rests_before_another_container_gets_it(host: CniHost) -> Non
     assert host.good("ADD", one, netns)["ips"] == before, "the same container gets it back"
 
 
-def test_an_interface_that_is_there_is_an_error(host: CniHost) -> None:
+def test_cni_add_fails_if_the_interface_already_exists(host: CniHost) -> None:
     container, netns = host.sandbox()
     host.good("ADD", container, netns)
     status, printed = host.call("ADD", container, netns)
@@ -73,7 +73,7 @@ def test_an_interface_that_is_there_is_an_error(host: CniHost) -> None:
         ("ADD", CONFIG | {"ipam": {"subnet": "here"}}, {}, 7),
     ],
 )
-def test_errors_have_the_codes_of_the_specification(
+def test_errors_use_the_codes_of_the_cni_specification(
     host: CniHost, command: str, config: object, variables: dict[str, str], code: int
 ) -> None:
     status, printed = host.call(command, "c1", "/run/netns/c1", config, **variables)
@@ -81,7 +81,7 @@ def test_errors_have_the_codes_of_the_specification(
     assert printed["msg"].startswith("weave: ")
 
 
-def test_check_finds_what_is_missing(host: CniHost) -> None:
+def test_cni_check_detects_a_missing_route_address_or_interface(host: CniHost) -> None:
     container, netns = host.sandbox()
     config = CONFIG | {"prevResult": host.good("ADD", container, netns)}
     assert host.good("CHECK", container, netns, config=config) is None
@@ -96,12 +96,12 @@ def test_check_finds_what_is_missing(host: CniHost) -> None:
     assert host.call("CHECK", container, netns, config)[1]["code"] == 101
 
 
-def test_status_is_good_when_add_would_be(host: CniHost) -> None:
+def test_cni_status_succeeds_on_a_ready_host_and_requires_version_1_1(host: CniHost) -> None:
     assert host.good("STATUS", config=CONFIG | {"cniVersion": "1.1.0"}) is None
     assert host.call("STATUS")[1]["code"] == 1, "version 1.0.0 has no such command"
 
 
-def test_gc_removes_what_the_runtime_does_not_know_and_leaves_others_alone(host: CniHost) -> None:
+def test_cni_gc_removes_only_stale_attachments_of_its_own_network(host: CniHost) -> None:
     config = CONFIG | {"cniVersion": "1.1.0", "name": "collected"}
     kept, lost, other, by_hand = (host.sandbox() for _ in range(4))
     host.good("ADD", *kept, config=config)
@@ -116,7 +116,7 @@ def test_gc_removes_what_the_runtime_does_not_know_and_leaves_others_alone(host:
     assert "ethwe" in host.inside(by_hand[1], "ip", "link")
 
 
-def test_configurations_choose_addresses_routes_mac_and_mtu(host: CniHost) -> None:
+def test_network_configuration_sets_address_routes_mac_and_mtu(host: CniHost) -> None:
     container, netns = host.sandbox()
     routes = [{"dst": "10.0.0.0/8"}, {"dst": "192.0.2.0/24", "gw": "10.40.0.77"}]
     ipam = {"type": "weave-ipam", "subnet": "10.40.0.0/16", "routes": routes}
@@ -134,7 +134,7 @@ def test_configurations_choose_addresses_routes_mac_and_mtu(host: CniHost) -> No
     host.inside(netns, "ping", "-c1", "-W5", address["gateway"])
 
 
-def test_bandwidth_is_limited_in_both_directions_between_neighbours_too(host: CniHost) -> None:
+def test_bandwidth_limits_shape_both_directions_of_same_host_traffic(host: CniHost) -> None:
     (limited, netns), (other, other_netns) = host.sandbox(), host.sandbox()
     asked = {"ingressRate": 8_000_000, "ingressBurst": 1_000_000, "egressRate": 16_000_000, "egressBurst": 1_000_000}
     config = CONFIG | {"runtimeConfig": {"bandwidth": asked}}
@@ -149,7 +149,7 @@ def test_bandwidth_is_limited_in_both_directions_between_neighbours_too(host: Cn
     host.good("DEL", limited, netns)
 
 
-def test_a_lost_interface_comes_back_with_its_routes(host: CniHost) -> None:
+def test_deleted_interface_is_recreated_with_its_address_and_routes(host: CniHost) -> None:
     container, netns = host.sandbox()
     result = host.good("ADD", container, netns)
     host.inside(netns, "ip", "link", "del", "eth0")
@@ -157,7 +157,7 @@ def test_a_lost_interface_comes_back_with_its_routes(host: CniHost) -> None:
     assert result["ips"][0]["address"] in host.inside(netns, "ip", "addr")
 
 
-def test_ctr_starts_a_container_on_the_network_and_takes_it_off(runtimes: Runtimes, image: Path) -> None:
+def test_ctr_run_attaches_a_container_and_detaches_it_on_exit(runtimes: Runtimes, image: Path) -> None:
     need("containerd", "ctr", "runc")
     runtimes.ctr("images", "import", str(image))
     said = runtimes.ctr("run", "--rm", "--cni", BOX, "one", "/bin/sh", "-c", SHOW)
@@ -167,7 +167,7 @@ def test_ctr_starts_a_container_on_the_network_and_takes_it_off(runtimes: Runtim
     assert "default-one" not in runtimes.run("weave", "ps")
 
 
-def test_podman_publishes_ports_and_chooses_addresses(runtimes: Runtimes, image: Path) -> None:
+def test_podman_with_cni_publishes_ports_and_sets_static_ip_and_mac(runtimes: Runtimes, image: Path) -> None:
     need("podman", "runc", "iptables")
     runtimes.podman("load", "-i", str(image))
     chosen = "weave:ip=10.32.77.7,mac=02:00:00:00:77:07"

@@ -21,9 +21,9 @@ SHOW = f"ip -o -4 addr show eth0; ip route; cat /etc/resolv.conf; wget -qO- http
 
 @pytest.fixture(scope="module")
 def lost(podman: Podman) -> str:
-    """The identity of a container that vanishes without anybody tearing anything down.
+    """The ID of a container that is killed without any network teardown.
 
-    The agent notices that within five seconds; other tests run meanwhile.
+    The agent notices within five seconds; other tests run in the meantime.
     """
     name = podman.podman("run", "--detach", "--name", "lost", "--network", "weave", "--publish", "8097:80", BOX)
     assert "8097" in podman.run("nft", "list", "table", "inet", "weave-ports")
@@ -34,7 +34,7 @@ def lost(podman: Podman) -> str:
 
 
 @pytest.mark.usefixtures("lost")
-def test_containers_have_addresses_names_and_a_way_out(podman: Podman, web: str) -> None:
+def test_container_gets_an_address_a_default_route_and_dns(podman: Podman, web: str) -> None:
     said = podman.podman("run", "--rm", "--network", "weave:ip=10.32.99.9", BOX, "/bin/sh", "-c", SHOW)
     assert "inet 10.32.99.9/12 " in said
     assert "default via 10.32.0.1 dev eth0" in said
@@ -45,24 +45,24 @@ def test_containers_have_addresses_names_and_a_way_out(podman: Podman, web: str)
     assert "10.32.99.9/12" in again, "its successor gets the address at once"
 
 
-def test_the_servers_of_the_dns_option_follow_the_one_for_our_names(podman: Podman) -> None:
+def test_dns_option_servers_are_listed_after_the_weave_dns_server(podman: Podman) -> None:
     for options in (("--dns=192.0.2.53",), ("--dns=169.254.53.54", "--dns=192.0.2.53")):
         file = podman.podman("run", "--rm", "--network=weave", *options, BOX, "/bin/busybox", "cat", "/etc/resolv.conf")
         assert re.findall(r"nameserver (\S+)", file) == ["169.254.53.54", "192.0.2.53"]
 
 
-def test_published_ports_lead_to_the_container_from_everywhere(podman: Podman, web: str) -> None:
+def test_published_port_is_reachable_from_host_containers_and_localhost(podman: Podman, web: str) -> None:
     for caller in (podman.run, lambda *words: podman.podman("run", "--rm", "--network", "weave", BOX, *words)):
         assert web[:12] in caller("/bin/busybox", "wget", "-qO-", f"http://10.32.0.1:8098/{WHO}")
     assert web[:12] in podman.run("busybox", "wget", "-qO-", f"http://127.0.0.1:8098/{WHO}")
 
 
-def test_the_garbage_collection_of_cni_leaves_its_containers_alone(podman: Podman, host: CniHost, web: str) -> None:
+def test_cni_gc_does_not_remove_netavark_containers(podman: Podman, host: CniHost, web: str) -> None:
     host.good("GC", config=CONFIG | {"cniVersion": "1.1.0", "cni.dev/valid-attachments": []})
     assert "inet 10." in podman.podman("exec", web, "/bin/ip", "addr")
 
 
-def test_networks_are_joined_and_left_while_the_container_runs(podman: Podman, web: str) -> None:
+def test_network_connect_reload_and_disconnect_work_on_a_running_container(podman: Podman, web: str) -> None:
     podman.podman("network", "create", "--driver", "weave-net", "--subnet", "10.41.0.0/16", "extra")
     assert json.loads(podman.podman("network", "inspect", "extra"))[0]["subnets"][0]["gateway"] == "10.41.0.1"
     podman.podman("network", "connect", "--ip", "10.41.0.9", "extra", web)
@@ -74,20 +74,20 @@ def test_networks_are_joined_and_left_while_the_container_runs(podman: Podman, w
     podman.podman("network", "rm", "extra")
 
 
-def test_errors_reach_the_user_as_sentences(podman: Podman) -> None:
+def test_plugin_errors_are_shown_in_podmans_output(podman: Podman) -> None:
     create = podman.command("network", "create", "--driver", "weave-net", "--subnet", "10.90.0.0/16", "far")
     assert "weave: --subnet 10.90.0.0/16: range 10.90.0.0/16 out of bounds: 10.32.0.0/12" in podman.ask(*create).stderr
     run = podman.command("run", "--rm", "--network", "weave:ip=10.32.0.1", BOX, "/bin/true")
     assert "weave: address 10.32.0.1 is already owned by weave:expose" in podman.ask(*run).stderr
 
 
-def test_a_container_that_vanishes_leaves_nothing_behind(podman: Podman, host: CniHost, lost: str) -> None:
+def test_container_killed_without_teardown_is_cleaned_up(podman: Podman, host: CniHost, lost: str) -> None:
     eventually(lambda: lost[:12] not in podman.run("weave", "ps"))
     eventually(lambda: "8097" not in podman.run("nft", "list", "ruleset"))
     assert not re.search(r"^lost ", podman.run("weave", "status", "dns"), re.MULTILINE)
 
 
-def test_the_network_goes_with_its_plugin(podman: Podman) -> None:
+def test_setup_podman_remove_deletes_the_weave_network(podman: Podman) -> None:
     podman.run("weave", "setup-podman", "--remove")
     assert "weave" not in podman.podman("network", "ls", "--quiet").split()
     podman.run("weave", "setup-podman")

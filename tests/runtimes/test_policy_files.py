@@ -20,7 +20,7 @@ def large_file(folder: Path, namespace: str) -> str:
     return str(folder / namespace)
 
 
-def test_large_files_are_applied_as_long_as_the_host_has_room(host: CniHost, tmp_path: Path) -> None:
+def test_large_policy_files_are_applied_until_the_hosts_limit_is_reached(host: CniHost, tmp_path: Path) -> None:
     first = large_file(tmp_path, "first")
     assert host.run("A", "weave", "policy", "apply", first) == ""
     refused = host.lab.run("A", "weave", "policy", "apply", large_file(tmp_path, "second"), timeout_s=TIMEOUT_S)

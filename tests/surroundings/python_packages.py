@@ -25,18 +25,18 @@ TESTS = (
     *("tests/unit/datapath/sleeve/test_codec.py", "tests/unit/sim/test_cli.py::test_mistakes_are_named"),
     "tests/unit/test_reference.py",
 )
-"""Those that see most of the libraries, and of what differs between versions of Python."""
+"""The tests that best exercise the libraries and the differences between Python versions."""
 WHAT = "Python packages"
 
 
 def requirements() -> tuple[str, ...]:
-    """Return what the product asks for."""
+    """Return the project's runtime dependencies."""
     project = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]
     return tuple(project["dependencies"])
 
 
 def oldest(requirement: str) -> str:
-    """Return a requirement that only its lowest version meets: `a>=1.2,<2` becomes `a==1.2`."""
+    """Pin a requirement to its lowest allowed version: `a>=1.2,<2` becomes `a==1.2`."""
     lowest = re.fullmatch(r"([\w.-]+)>=([\w.]+)(,.*)?", requirement)
     assert lowest is not None, f"{requirement}: each dependency has a lower bound"
     return f"{lowest[1]}=={lowest[2]}"
@@ -55,7 +55,7 @@ def oldest_environment() -> Path:
 
 
 def newest_for(version: str) -> Path:
-    """Return a folder with the newest versions for another Python, such as `3.14`. Raises: UnavailableError."""
+    """Return a directory with the newest versions for another Python, such as `3.14`. Raises: UnavailableError."""
     wanted = (*requirements(), *TEST_TOOLS)
     name = f"python-{version}"
 
@@ -73,6 +73,6 @@ def _install(wanted: tuple[str, ...], *options: str | Path, python: Path | None 
         cache.run(*pip, *options, *wanted, what=WHAT)
     except cache.UnavailableError as error:
         if re.search("from versions: (?!none)", str(error)):
-            # Other versions can be had, so neither the network nor the registry is to blame.
+            # Other versions are available, so this is not a network or registry failure.
             raise LookupError(f"pyproject.toml admits what cannot be installed: {error}") from error
         raise

@@ -88,7 +88,7 @@ def servers(host: DockerHost, container: str) -> list[str]:
     return [line.split()[1] for line in host.name_servers(container) if line.startswith("nameserver")]
 
 
-def test_one_naming_rule_holds_for_every_way_onto_the_network(host: DockerHost) -> None:
+def test_proxy_plugin_and_all_containers_register_the_same_dns_names(host: DockerHost) -> None:
     def records() -> dict[str, list[str]]:
         by_address: dict[str, list[str]] = {}
         for entry in json.loads(host("weave", "status", "dns", "--json")):
@@ -112,7 +112,7 @@ def test_one_naming_rule_holds_for_every_way_onto_the_network(host: DockerHost) 
         host("docker", "rm", "-f", *containers)
 
 
-def test_projects_in_groups_never_reach_each_other_and_the_doctor_reports_the_others(host: DockerHost) -> None:
+def test_dns_groups_separate_compose_projects_and_doctor_reports_name_clashes(host: DockerHost) -> None:
     def start(project: str, service: str, *options: str) -> None:
         labels = (f"-lcom.docker.compose.project={project}", f"-lcom.docker.compose.service={service}")
         host.proxied("run", "-d", f"--name={project}-{service}-1", *labels, *options, *SLEEPING)
@@ -129,7 +129,7 @@ def test_projects_in_groups_never_reach_each_other_and_the_doctor_reports_the_ot
     assert "cache.weave.local resolves to containers of several Compose projects: blog, shop" in finding
 
 
-def test_own_hostnames_and_own_resolv_conf_files_outlast_the_agent(host: DockerHost) -> None:
+def test_own_hostname_and_custom_resolv_conf_survive_an_agent_stop(host: DockerHost) -> None:
     host("sh", "-c", f"echo nameserver {UPSTREAM} >/run/mounted.conf")
     mount, shared = "-v/run/mounted.conf:/etc/resolv.conf:ro", "-hes.weave.local"
     options = {"usual": (), "mounted": (mount,), "es1": (shared,), "es2": (shared, mount)}
@@ -153,7 +153,7 @@ def test_own_hostnames_and_own_resolv_conf_files_outlast_the_agent(host: DockerH
     assert servers(host, "tunnel") == ["127.0.0.9"]
 
 
-def test_a_container_keeps_all_its_dns_when_networks_are_connected(host: DockerHost) -> None:
+def test_dns_keeps_working_when_docker_networks_are_connected(host: DockerHost) -> None:
     def resolves(*names: str) -> bool:
         return inside(host, "web", "".join(f"ping -c1 -W1 {name} | cat; " for name in names)).count("PING") == len(
             names
@@ -171,7 +171,7 @@ def test_a_container_keeps_all_its_dns_when_networks_are_connected(host: DockerH
         eventually(lambda: resolves("db", "outside.example"))
 
 
-def test_why_and_the_doctor_name_a_published_port_whose_server_listens_on_the_hostname(host: DockerHost) -> None:
+def test_why_and_doctor_report_a_published_port_bound_to_the_overlay_address(host: DockerHost) -> None:
     for name, port, listen in (("next", 8080, "$(hostname -i)"), ("fine", 8081, "0.0.0.0")):
         script = f"exec /bin/busybox httpd -f -p {listen}:3000"
         host.proxied("run", "-d", f"--name={name}", f"-p{port}:3000", IMAGE, "sh", "-c", script)

@@ -48,12 +48,12 @@ def finds(host: DockerHost, container: str, name: str) -> bool:
 
 
 def settings(found: dict[str, Any]) -> Any:
-    """Return those of a description, without the container's id."""
+    """Return the settings from `docker inspect` output, with the container ID masked."""
     text = json.dumps([found[name] for name in ("Path", "Args", "Config", "HostConfig", "Mounts")])
     return json.loads(text.replace(found["Id"][:12], "ID"))
 
 
-def test_inspect_shows_what_it_would_without_the_proxy(host: DockerHost) -> None:
+def test_inspect_through_the_proxy_hides_the_proxys_changes(host: DockerHost) -> None:
     for number, words in enumerate(((), ("--entrypoint=sh", "--dns=127.0.0.9", "-v/tmp:/t", "-la=b", "-hown"))):
         plain = host("docker", "create", *words, *SLEEPING)
         ours = host.proxied("create", f"--name=web{number}", *words, *SLEEPING)
@@ -61,7 +61,7 @@ def test_inspect_shows_what_it_would_without_the_proxy(host: DockerHost) -> None
         assert shown == expected
 
 
-def test_a_copy_for_a_new_image_runs_the_new_program_under_its_own_name(host: DockerHost) -> None:
+def test_container_recreated_from_inspect_uses_the_new_image_and_hostname(host: DockerHost) -> None:
     for version in "12":
         file = f'FROM {IMAGE}\nENTRYPOINT ["sh", "-c", "echo {version} $(hostname -f)"]\n'
         host("env", f"DOCKER_HOST={PROXY}", "docker", "buildx", "build", f"-tapp:{version}", "-", data=file.encode())
@@ -76,7 +76,7 @@ def test_a_copy_for_a_new_image_runs_the_new_program_under_its_own_name(host: Do
         assert host.proxied("start", "-a", name) == f"2 {name}.weave.local"
 
 
-def test_compose_replaces_a_container_with_a_fixed_address_and_a_rival_is_told_why_it_ends(host: DockerHost) -> None:
+def test_static_address_survives_compose_recreate_and_a_conflict_is_logged(host: DockerHost) -> None:
     fixed = "WEAVE_CIDR=10.32.7.7/12"
     service = {"image": IMAGE, "network_mode": "bridge", "stop_signal": "SIGKILL", "environment": [fixed]}
     for command in ("sleep 1000", "sleep 1001"):
@@ -90,7 +90,7 @@ def test_compose_replaces_a_container_with_a_fixed_address_and_a_rival_is_told_w
     assert "10.32.7.7 is already owned" in host.try_run("docker", "logs", "shop-db-1").stderr
 
 
-def test_a_container_that_joins_a_network_of_docker_s_finds_the_names_of_both(host: DockerHost) -> None:
+def test_container_on_a_docker_network_too_resolves_names_on_both_networks(host: DockerHost) -> None:
     host("docker", "network", "create", "own")
     host("docker", "run", "-d", "--net=own", "--name=inner", *SLEEPING)
     host.proxied("run", "-d", "--name=web", *SLEEPING)
@@ -101,7 +101,7 @@ def test_a_container_that_joins_a_network_of_docker_s_finds_the_names_of_both(ho
     assert "network own, which weavenet does not manage" in host("weave", "why", "inner")
 
 
-def test_the_client_of_docker_29_works_through_the_proxy(host: DockerHost) -> None:
+def test_docker_29_client_works_through_the_proxy(host: DockerHost) -> None:
     words = ("micromamba", "create", "--yes", "--quiet", "--override-channels", "-c", "conda-forge", "docker-cli=29")
     try:
         with cache.locked("docker-cli"):
@@ -117,7 +117,7 @@ def test_the_client_of_docker_29_works_through_the_proxy(host: DockerHost) -> No
     assert host(*client, "inspect", "-f", "{{.Path}}", "web") == "sleep"
 
 
-def test_containers_that_bypass_the_proxy_are_named_and_with_all_containers_attached(host: DockerHost) -> None:
+def test_containers_that_bypass_the_proxy_are_attached_with_all_containers(host: DockerHost) -> None:
     host.proxied("run", "-d", "--name=web", *SLEEPING)
     host("docker", "run", "-d", "--name=lost", *SLEEPING)
     assert "'weave attach lost'" in host("weave", "why", "lost")
@@ -139,7 +139,7 @@ def test_containers_that_bypass_the_proxy_are_named_and_with_all_containers_atta
     eventually(lambda: "10.32." in host.try_run("weave", "ps", rival).stdout)
 
 
-def test_the_agent_starts_what_docker_failed_to_and_nothing_that_was_stopped(host: DockerHost) -> None:
+def test_agent_starts_containers_whose_restart_failed_but_not_stopped_ones(host: DockerHost) -> None:
     policies = {"always": "always", "unless": "unless-stopped", "stopped": "unless-stopped", "once": "no"}
     for name, policy in policies.items():
         host("docker", "run", "-d", "--net=weave", "--stop-timeout=0", f"--restart={policy}", "--name", name, *SLEEPING)
@@ -153,7 +153,7 @@ def test_the_agent_starts_what_docker_failed_to_and_nothing_that_was_stopped(hos
     assert host.running() == ["always", "unless"]
 
 
-def test_after_a_power_cut_fixed_addresses_are_left_to_their_containers(host: DockerHost) -> None:
+def test_static_addresses_stay_reserved_after_a_power_failure(host: DockerHost) -> None:
     network = ("--driver=weavemesh", "--ipam-driver=weavemesh", "--subnet=10.40.0.0/24", "few")
     host("docker", "network", "create", *network)
     # These two hold no lease, like containers that were stopped long ago.

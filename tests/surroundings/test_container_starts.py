@@ -35,7 +35,7 @@ def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DockerHost]:
         yield host
 
 
-def test_a_compose_project_of_30_services_started_before_the_quorum_comes_up_whole(newest: DockerHost) -> None:
+def test_compose_project_started_before_the_ipam_quorum_comes_up_completely(newest: DockerHost) -> None:
     def waiting() -> int:
         return len(json.loads(newest("weave", "status", "ipam", "--json"))["Waiting"])
 

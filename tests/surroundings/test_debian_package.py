@@ -58,7 +58,7 @@ def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
 
 @pytest.fixture
 def host(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[RootHost]:
-    """A host of Debian 12 that has nothing of this project but the packages' files."""
+    """A Debian 12 host that has only the package files, and no checkout of this project."""
     try:
         root = debian_12()
     except cache.UnavailableError as error:
@@ -84,12 +84,12 @@ def debian_12() -> Path:
 
 
 def apt(host: RootHost, *words: str) -> str:
-    """Run apt-get as a user's shell would, so that Python compiles into the package's own folders."""
+    """Run apt-get as a user's shell would, so that Python writes bytecode into the package's own directories."""
     settings = ("-u", "PYTHONPATH", "-u", "PYTHONPYCACHEPREFIX", "DEBIAN_FRONTEND=noninteractive")
     return host("env", *settings, "apt-get", "--yes", "--no-install-recommends", *words)
 
 
-def test_apt_installs_upgrades_and_removes_it(host: RootHost, packages: tuple[Path, Path]) -> None:
+def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, packages: tuple[Path, Path]) -> None:
     first, second = (f"{PRODUCT}/{package.name}" for package in packages)
     host("mkdir", "-p", "/var/lib/dpkg/info", "/var/lib/dpkg/updates", "/var/lib/apt/lists")
     host("cp", f"/{debian_root.INSTALLED}", "/var/lib/dpkg/status")
@@ -122,7 +122,7 @@ def newest(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[DockerHost]:
         yield made
 
 
-def test_on_the_newest_debian_ten_containers_outlive_a_purge_and_a_power_cut(newest: DockerHost) -> None:
+def test_containers_survive_a_purge_and_a_power_failure_on_the_newest_debian(newest: DockerHost) -> None:
     def have_run(count: int, *names: str) -> bool:
         return all(newest("docker", "logs", name).count("it runs") == count for name in names)
 

@@ -34,7 +34,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def other_run(log: Path, key: str) -> subprocess.Popen[str]:
-    """Start a process that makes the thing, and uses it until it ends."""
+    """Start a process that builds the cache entry and holds it until the process exits."""
     command = (sys.executable, "-c", MAKE, str(log), key)
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
@@ -43,7 +43,7 @@ def fail(_: Path) -> None:
     raise cache.UnavailableError("no network")
 
 
-def test_what_an_interrupted_run_has_left_is_made_anew(folder: Path) -> None:
+def test_incomplete_cache_entry_is_rebuilt(folder: Path) -> None:
     with pytest.raises(cache.UnavailableError):
         cache.made("thing", "a", lambda path: (path / "half").touch() or fail(path))  # type: ignore[func-returns-value]
     made = cache.made("thing", "a", lambda path: (path / "whole").touch())
@@ -51,7 +51,7 @@ def test_what_an_interrupted_run_has_left_is_made_anew(folder: Path) -> None:
     assert cache.made("thing", "a", fail) == made == folder / "thing-a"
 
 
-def test_two_runs_make_it_once_and_a_newer_one_waits_for_its_users(folder: Path, tmp_path: Path) -> None:
+def test_concurrent_runs_build_once_and_an_entry_in_use_is_not_evicted(folder: Path, tmp_path: Path) -> None:
     log = tmp_path / "log"
     with other_run(log, "1") as one, other_run(log, "1") as two:
         for run in (one, two):
@@ -64,7 +64,7 @@ def test_two_runs_make_it_once_and_a_newer_one_waits_for_its_users(folder: Path,
     assert not (folder / "thing-1").exists()
 
 
-def test_without_a_network_the_newest_of_last_month_serves(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_entry_is_used_if_the_network_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(cache.UnavailableError):
         cache.newest("thing", ("a>=1",), fail)
     made = cache.newest("thing", ("a>=1",), lambda path: (path / "old").touch())

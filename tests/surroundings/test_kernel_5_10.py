@@ -26,7 +26,7 @@ Seen = dict[str, Any]
 
 @pytest.fixture(scope="module")
 def seen(tmp_path_factory: pytest.TempPathFactory) -> Seen:
-    """Return what the guest has seen; it boots once."""
+    """Boot the guest once and return its results."""
     try:
         linux = debian_root.kernel("bullseye")
     except UnavailableError as error:
@@ -37,17 +37,17 @@ def seen(tmp_path_factory: pytest.TempPathFactory) -> Seen:
     return answer
 
 
-def test_every_program_is_loaded(seen: Seen) -> None:
+def test_every_ebpf_program_loads_on_kernel_5_10(seen: Seen) -> None:
     assert seen["kernel"].startswith("5.10.")
     assert seen["programs"] == sorted(spec.name for spec in elf.read().programs)
 
 
-def test_two_hosts_reach_each_other_also_after_a_second_launch(seen: Seen) -> None:
+def test_fastdp_connects_two_hosts_before_and_after_a_relaunch(seen: Seen) -> None:
     assert "unencrypted fastdp" in seen["plain"]["connections"]
     assert seen["plain"]["reaches"]
     assert seen["plain"]["reaches_again"]
 
 
-def test_with_a_password_the_sleeve_encrypts_and_frames_pass(seen: Seen) -> None:
+def test_password_falls_back_to_the_encrypted_sleeve_and_traffic_flows(seen: Seen) -> None:
     assert "encrypted   sleeve" in seen["password"]["connections"]
     assert seen["password"]["reaches"]

@@ -22,7 +22,7 @@ TIMEOUT_S = 900
 
 @pytest.fixture(scope="module")
 def python() -> Path:
-    """Return the interpreter that has them."""
+    """Return the interpreter of an environment with the oldest library versions."""
     try:
         return python_packages.oldest_environment()
     except UnavailableError as error:
@@ -30,7 +30,7 @@ def python() -> Path:
 
 
 def run(python: Path, *words: str | Path, **environment: str) -> None:
-    """Run something of the checkout with other libraries; it must succeed."""
+    """Run code from the checkout with the given interpreter; it must succeed."""
     command = (python, *words)
     env = {**os.environ, "PYTHONPATH": str(CHECKOUT), **environment}
     done = subprocess.run(
@@ -39,7 +39,7 @@ def run(python: Path, *words: str | Path, **environment: str) -> None:
     assert done.returncode == 0, f"{done.stdout[-8000:]}{done.stderr[-2000:]}"
 
 
-def test_the_oldest_versions_pass_the_tests_that_use_them(python: Path) -> None:
+def test_library_dependent_tests_pass_with_the_oldest_versions(python: Path) -> None:
     run(python, "-m", "pytest", "-p", "no:cacheprovider", *python_packages.TESTS)
 
 

@@ -49,7 +49,7 @@ WELL = {
     'weave_services_silent{job="weave", instance="a"}': "0",
     'weave_sleeve_deaths_total{job="weave", instance="a"}': "1",
 }
-"""A network in which nothing is wrong: series, and the value that each keeps."""
+"""The time series of a healthy network, each with its constant value."""
 WRONG = {
     "WeaveAgentDown": {'up{job="weave", instance="a"}': "0"},
     "WeaveIsolated": {'weave_connections{job="weave", instance="a", state="established"}': "0"},
@@ -62,12 +62,12 @@ WRONG = {
     "WeaveServiceSilent": {'weave_services_silent{job="weave", instance="a"}': "1"},
     "WeaveSleeveDies": {'weave_sleeve_deaths_total{job="weave", instance="a"}': "0+1"},
 }
-"""What is different when an alert is to fire, and no other one is."""
+"""For each alert, the changes that must make it fire, and no other alert."""
 
 
 @pytest.fixture(scope="module")
 def programs() -> Path:
-    """Return the folder with Prometheus and promtool."""
+    """Return the directory with Prometheus and promtool."""
     try:
         return debian_root.prometheus() / "usr" / "bin"
     except UnavailableError as error:
@@ -76,7 +76,7 @@ def programs() -> Path:
 
 @pytest.fixture(scope="module")
 def lab(programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A host with an agent and a Prometheus that has the rules and has asked the agent."""
+    """A host with an agent, and a Prometheus that has loaded the rules and scraped the agent."""
     folder = tmp_path_factory.mktemp("prometheus")
     settings = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
@@ -103,7 +103,7 @@ def get(lab: Lab, url: str) -> str:
 
 
 def result(lab: Lab, expression: str) -> list[Any]:
-    """Return what Prometheus finds for an expression; nothing until it runs."""
+    """Return the result of a PromQL query; empty until Prometheus is up."""
     said = get(lab, f"http://127.0.0.1:9090/api/v1/query?query={quote(expression)}")
     if not said.startswith("{"):
         return []
@@ -128,7 +128,7 @@ def panels(kind: str = "") -> list[str]:
     return found
 
 
-def test_each_alert_fires_for_what_it_is_about_and_for_nothing_else(programs: Path, tmp_path: Path) -> None:
+def test_each_alert_fires_only_for_its_own_condition(programs: Path, tmp_path: Path) -> None:
     assert [alert["alert"] for alert in ALERTS] == list(WRONG)
     cases = []
     for name, changes in {"": {}, **WRONG}.items():
@@ -147,13 +147,13 @@ def test_each_alert_fires_for_what_it_is_about_and_for_nothing_else(programs: Pa
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_rules_and_panels_ask_for_metrics_that_an_agent_has(lab: Lab) -> None:
+def test_rules_and_panels_use_only_metrics_that_the_agent_exports(lab: Lab) -> None:
     there = set(re.findall(r"^# TYPE (\w+)", get(lab, "http://127.0.0.1:6782/metrics"), re.MULTILINE))
     asked = set(re.findall(r"\b(?:weave|process)_\w+", " ".join([*panels(), *(alert["expr"] for alert in ALERTS)])))
     assert asked <= there
 
 
-def test_a_dashboard_of_a_new_host_shows_numbers_and_no_alert(lab: Lab) -> None:
+def test_new_host_has_data_in_every_stat_panel_and_no_active_alert(lab: Lab) -> None:
     assert [alert["name"] for alert in alerts(lab) if alert["state"] != "inactive"] == []
     numbers = panels("stat")
     assert len(numbers) == 6

@@ -25,7 +25,7 @@ Hosts = tuple[RootHost, RootHost]
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
-    """Two hosts with a cable, a daemon, an image and an agent each."""
+    """Two hosts that are connected by a veth pair, each with a Docker daemon, an image and an agent."""
     try:
         root = debian_root.newest_docker()
         packages = python_packages.newest_for(python_version(root))
@@ -51,12 +51,12 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
 
 
 def python_version(root: Path) -> str:
-    """Return such as `3.14`."""
+    """Return the Python version of a root filesystem, such as `3.14`."""
     return (root / "usr/bin/python3").readlink().name.removeprefix("python")
 
 
 def plug_together(one: str, other: str) -> None:
-    """Make two network namespaces with a cable between them."""
+    """Create two network namespaces that are connected by a veth pair."""
     script = [
         f"netns add {one}",
         f"netns add {other}",
@@ -70,7 +70,7 @@ def plug_together(one: str, other: str) -> None:
 
 
 def pings(host: RootHost, container: str, target: str) -> bool:
-    """Say whether a container gets an answer."""
+    """Return whether a container can ping a target."""
     return host.try_run("docker", "exec", container, "ping", "-c1", "-W2", target).returncode == 0
 
 
@@ -94,7 +94,7 @@ def test_the_plugins_network_spans_both_hosts(hosts: Hosts) -> None:
     eventually(lambda: pings(a, "one", address))
 
 
-def test_the_plugins_network_comes_back_and_names_are_there_from_the_first_moment(hosts: Hosts) -> None:
+def test_pruned_plugin_network_is_recreated_and_names_resolve_at_start(hosts: Hosts) -> None:
     a, _ = hosts
     a("docker", "run", "-d", "--net=weave", "--stop-timeout=0", "--name", "old", IMAGE, "sleep", "1000")
     a("docker", "stop", "old")
@@ -106,7 +106,7 @@ def test_the_plugins_network_comes_back_and_names_are_there_from_the_first_momen
     a("docker", "run", "--rm", "--net=weave", "--name=own", "--hostname=host.weave.local", IMAGE, "sh", "-c", asking)
 
 
-def test_the_newest_containerd_puts_containers_on_the_network_by_cni(hosts: Hosts) -> None:
+def test_newest_containerd_attaches_containers_through_cni(hosts: Hosts) -> None:
     a, b = hosts
     a("weave", "setup-cni")
     # Docker's own containerd serves other clients, too.
@@ -117,17 +117,17 @@ def test_the_newest_containerd_puts_containers_on_the_network_by_cni(hosts: Host
     a(*ctr, "run", "--rm", "--cni", f"docker.io/{IMAGE}", "cni", "/bin/ping", "-c1", "-w60", address)
 
 
-def test_the_doctor_finds_nothing_to_mend(hosts: Hosts) -> None:
+def test_doctor_reports_no_problems_with_the_newest_docker(hosts: Hosts) -> None:
     assert hosts[0].try_run("weave", "doctor").returncode == 0
 
 
-def test_the_newest_python_and_libraries_pass_the_tests_that_use_them(hosts: Hosts) -> None:
+def test_library_dependent_tests_pass_with_the_newest_python_and_libraries(hosts: Hosts) -> None:
     words = ("-m", "pytest", "-p", "no:cacheprovider", f"--rootdir={PRODUCT}", *python_packages.TESTS)
     done = hosts[0].try_run("env", f"--chdir={PRODUCT}", "python3", *words, timeout_s=900)
     assert done.returncode == 0, done.stdout[-8000:]
 
 
-def test_a_start_fails_with_the_reason_when_the_hosts_disagree_about_addresses(hosts: Hosts) -> None:
+def test_container_start_fails_with_the_cause_if_ipalloc_ranges_differ(hosts: Hosts) -> None:
     _, b = hosts
     b("docker", "rm", "-f", "client", "two")
     b("weave", "reset", "--force")

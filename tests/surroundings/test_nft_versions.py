@@ -39,7 +39,7 @@ spec: {podSelector: {}, policyTypes: [Egress], egress: [{to: [{ipBlock: {cidr: 1
 """
 TABLES = {f"weave-{name}" for name in ("agent-ports", "edge", "guard", "names", "policy", "ports", "services")}
 OTHER_WORDS = {"table", "inet", "theirs", "weave-notrack"}
-"""In a list of tables. `weave-notrack` exists only where the kernel encrypts."""
+"""The other words in the output of `nft list tables`. `weave-notrack` exists only if the kernel encrypts."""
 
 
 def nft_of(suite: str) -> tuple[str, ...]:
@@ -92,7 +92,7 @@ def test_all_tables_are_written_beside_the_sets_of_a_newer_nft(world: World) -> 
     assert "were not checked: inet theirs" in report
 
 
-def test_older_versions_work_beside_our_tables(world: World) -> None:
+def test_older_nft_versions_can_list_a_ruleset_with_our_tables(world: World) -> None:
     oldest, newer = nft_of("bullseye"), nft_of("trixie")
     eventually_equal(lambda: our_tables(world), TABLES)
     world.run("A", *newer, "delete", "table", "inet", "theirs")
@@ -107,7 +107,7 @@ def test_older_versions_work_beside_our_tables(world: World) -> None:
     eventually_equal(lambda: our_tables(world), TABLES)
 
 
-def test_tables_that_a_newer_nft_has_restored_are_taken_back(world: World) -> None:
+def test_tables_restored_by_a_newer_nft_are_rewritten_by_the_agent(world: World) -> None:
     newer = nft_of("trixie")
     saved = "".join(world.run("A", *newer, "list", "table", "inet", name) for name in sorted(TABLES - {"weave-ports"}))
     world.run("A", *newer, f"flush ruleset\n{FOREIGN}{saved}")

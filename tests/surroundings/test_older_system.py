@@ -28,7 +28,7 @@ INSTALL = ("sh", f"{PRODUCT}/weave", "install")
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[RootHost]]:
-    """Two hosts with a cable and Docker, which have nothing of this project but what `make image` leaves."""
+    """Two hosts with Docker, connected by a veth pair, that have only the output of `make image`."""
     try:
         root = debian_root.root("bullseye", PACKAGES)
     except UnavailableError as error:
@@ -50,14 +50,14 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[RootHost]]:
             subprocess.run(("ip", "netns", "delete", name), check=False)
 
 
-def test_it_says_what_is_missing(hosts: list[RootHost]) -> None:
+def test_script_reports_a_missing_installation_or_an_invalid_image(hosts: list[RootHost]) -> None:
     assert "is not installed" in hosts[0].try_run(f"{PRODUCT}/weave", "status").stderr
     for file in ("/nothing.tar", "/etc/passwd"):
         done = hosts[0].try_run(*INSTALL, file)
         assert (done.returncode, f"{file} is not the image" in done.stderr) == (1, True)
 
 
-def test_containers_reach_each_other_by_name_also_after_an_upgrade(hosts: list[RootHost]) -> None:
+def test_containers_reach_each_other_by_name_before_and_after_an_upgrade(hosts: list[RootHost]) -> None:
     one, two = hosts
     assert one("python3", "-V").startswith("Python 3.9.")
     for host, other in zip(hosts, reversed(ADDRESSES), strict=True):

@@ -21,16 +21,16 @@ from tests.support.labs import consensus, lab_file
 
 LAB = lab_file(f"wns{os.getpid()}", "AB", launch=consensus(2), containers=("A.a1", "B.b1"))
 PATIENCE_S = 240.0
-"""A guest beside busy processes is some twenty times slower than this machine."""
+"""On a busy machine, a guest runs about twenty times slower than the host."""
 
 
 def say(line: str) -> None:
-    """Print at once: a guest that is silent for long is taken for one that hangs."""
+    """Print and flush, because a guest that is silent for too long is assumed to hang."""
     print(f"{time.monotonic():.0f} s: {line}", flush=True)
 
 
 def reaches(lab: Lab, address: str) -> bool:
-    """Say whether the container of A gets answers from an address before long."""
+    """Return whether the container on host A can ping an address before the deadline."""
     deadline = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline:
         if lab.run("A.a1", "ping", "-c1", "-W1", address).returncode == 0:
@@ -46,7 +46,7 @@ def programs() -> list[str]:
 
 
 def see(*, password: str = "") -> dict[str, object]:
-    """Make two hosts, and return what was seen there."""
+    """Launch two hosts and return the results of the connectivity checks."""
     if password:
         os.environ["WEAVE_PASSWORD"] = password
     with Lab(parse(LAB), say=say) as lab:
@@ -64,14 +64,14 @@ def see(*, password: str = "") -> dict[str, object]:
 
 
 def main() -> None:
-    """Write down what was seen."""
+    """Run the checks and write the results."""
     out = Path(sys.argv[1])
     lab_hosts.LAUNCH_TIMEOUT_S = lab_hosts.ATTACH_TIMEOUT_S = PATIENCE_S
     seen: dict[str, object] = {"kernel": os.uname().release}
     say(f"kernel {seen['kernel']}")
     seen["plain"] = see()
     seen["password"] = see(password="seldom heard, never written")
-    # Last: it raises this process's limit of locked memory, and with it that of all that it starts.
+    # This comes last because it raises the locked-memory limit of this process and of all its later children.
     seen["programs"] = programs()
     (out / "seen.json").write_text(json.dumps(seen, indent=1))
 
