@@ -24,20 +24,23 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
         {"adapters", "core", "crdt", "aiohttp", "dnslib", "msgpack", "nacl", "prometheus_client", "spake2", "yaml"}
     ),
     "sim": frozenset({"sim", "core", "crdt"}),
-    # Nothing imports bench, so it may measure all there is.
+    # Nothing imports bench, so it may import any package that it measures.
     "bench": frozenset({"bench", "crdt", "core", "datapath", "adapters", "sim"}),
 }
 """What each package may import besides the standard library."""
 CLUSTER_ENGINE = "sim/explore/dask_cluster.py"
-"""Campaigns may run on a Dask cluster, which is an optional extra: imported only when one is asked for."""
+"""Campaigns may run on a Dask cluster. Dask is an optional extra, so it is imported only on demand."""
 COMPOSITION_ROOT = "adapters/agent/main.py"
-"""The one adapter that sees the datapath."""
+"""The only adapter that may import the datapath."""
 COMMAND = "adapters/command/cli.py"
-"""Starts the simulator's own command, which is imported only then."""
+"""May import the simulator, but only lazily, to run the simulator's command."""
 SHARED = "shared"
-"""The folder of `adapters` for what two programs need. Each other folder is one program."""
+"""The directory in `adapters` for code that several programs share. Every other directory is one program."""
 ENTRY_POINTS = (COMMAND, "adapters/command/common.py", "adapters/command/container_names.py")
-"""Must start in milliseconds: at module level only the standard library, each other, and what asks the agent."""
+"""These must start in milliseconds, so at module level they import only the standard library and each other.
+
+The agent client modules in `ASKS_AGENT` are allowed too.
+"""
 ASKS_AGENT = (
     "adapters/shared/agent_client.py",
     "adapters/shared/command_line.py",
@@ -52,13 +55,13 @@ BANNED_MODULES = frozenset((
     "sqlite3", "ssl", "subprocess", "tempfile", "threading", "time", "urllib", "uuid",
 ))
 # fmt: on
-"""Clock, randomness, input and output have no place in `crdt` and `core`."""
+"""Modules for time, randomness and I/O, which `crdt` and `core` must not import."""
 STATEMENTS = ("body", "orelse", "finalbody", "handlers", "cases")
-"""Where syntax trees hold statements; imports are nowhere else."""
+"""The AST fields that hold statements. Imports cannot appear anywhere else."""
 BANNED_CALLS = frozenset({"hash", "id", "input", "open", "print", "__import__", "breakpoint"})
-"""Answers that differ between runs, or input and output."""
+"""Built-ins that are non-deterministic or perform I/O."""
 ORDER_BLIND = frozenset({"all", "any", "frozenset", "len", "max", "min", "set", "sorted", "sum"})
-"""What may consume a set: the order of its elements cannot be seen in the result."""
+"""Functions that may consume a set, because their result does not depend on iteration order."""
 SET_METHODS = frozenset({"union", "intersection", "difference", "symmetric_difference"})
 SET_NAMES = frozenset({"set", "frozenset"})
 KEY_VIEWS = frozenset({"keys", "items"})
@@ -69,17 +72,17 @@ class Import:
     """One imported module."""
 
     line: int
-    """Where, 1-based."""
+    """The line number, starting at 1."""
     module: str
     """Dotted name; empty for a relative import."""
     names: tuple[str, ...]
-    """What is taken out of it, which may be modules; empty if it is imported itself."""
+    """The names in a `from` import, which may be modules; empty for a plain `import`."""
     is_lazy: bool
-    """Inside a function, so not carried out when the file is imported."""
+    """Whether it is inside a function, and therefore not executed when the file is imported."""
 
 
 def problems_of(path: str, source: str) -> list[str]:
-    """Return what is wrong with a file, named relative to the repository; each with path and line."""
+    """Return a file's rule violations, each with path and line. `path` is relative to the repository root."""
     tree = ast.parse(source, path)
     imports = tuple(imports_of(tree))
     package = path.split("/", 1)[0]
@@ -109,7 +112,7 @@ def imports_of(tree: ast.AST) -> Iterator[Import]:
 
 
 Problem = tuple[int, str]
-"""Line, 1-based, and what is wrong there."""
+"""A line number, starting at 1, and a description of the violation."""
 
 
 def _import_problems(path: str, package: str, imports: Sequence[Import]) -> Iterator[Problem]:
@@ -127,7 +130,7 @@ def _import_problems(path: str, package: str, imports: Sequence[Import]) -> Iter
 
 
 def _other_program(path: str, item: Import) -> str:
-    """Return the program of `adapters` that an import reaches into, beside the file's own; empty for none."""
+    """Return the name of the other program in `adapters` that an import refers to, or an empty string."""
     own = path.split("/")[1]
     reached = item.module.split(".")[1:2] or item.names
     return next((name for name in reached if name not in (own, SHARED)), "")
@@ -161,7 +164,7 @@ def _purity_problems(tree: ast.AST, imports: Sequence[Import]) -> Iterator[Probl
 
 
 def _randomness(node: ast.AST) -> Iterator[Problem]:
-    """Let `random.Random` pass as a type, and nothing else of that module."""
+    """Allow `random.Random` as a type, and no other use of the `random` module."""
     if isinstance(node, ast.ImportFrom) and node.module == "random":
         yield node.lineno, "from random import …; write `import random` and use random.Random as a type"
     elif isinstance(node, ast.Import):
@@ -175,14 +178,14 @@ def _randomness(node: ast.AST) -> Iterator[Problem]:
 
 
 class _SetSearch(ast.NodeVisitor):
-    """Finds places where the order of a set would show."""
+    """Finds code that depends on the iteration order of a set."""
 
     def __init__(self) -> None:
         self._problems: list[Problem] = []
         self._scopes: list[frozenset[str]] = []
 
     def search(self, tree: ast.AST) -> list[Problem]:
-        """Return all of them."""
+        """Return all violations in the tree."""
         self._enter(tree)
         return self._problems
 
@@ -219,7 +222,7 @@ class _SetSearch(ast.NodeVisitor):
             for argument in node.args:
                 self._consume(argument, f"{name}()")
         if name in ORDER_BLIND:
-            # The comprehension that feeds it may itself draw from a set.
+            # A generator expression that is passed to such a function may itself iterate over a set.
             for argument in node.args:
                 if isinstance(argument, ast.GeneratorExp):
                     for generator in argument.generators:
@@ -257,7 +260,7 @@ class _SetSearch(ast.NodeVisitor):
 
 
 def _set_names(scope: ast.AST, *, whole: bool) -> frozenset[str]:
-    """Return the names bound to a set directly in a scope; of a class also `self.…` in its methods."""
+    """Return the names bound to a set directly in a scope; for a class, the `self.…` attributes in its methods."""
     names: dict[str, None] = {}
     for node in _nodes_of(scope, whole=whole):
         pairs: list[tuple[ast.AST, bool]] = []

@@ -14,22 +14,22 @@ from tests.arch.house_rules import PACKAGES, Import, imports_of
 ROOT = Path(__file__).parents[2]
 
 
-def test_no_file_imports_itself_by_way_of_others() -> None:
+def test_there_are_no_import_cycles_between_modules() -> None:
     assert cycle_of(files_below(*PACKAGES), lambda module: module) == []
 
 
-def test_no_package_of_the_core_imports_itself_by_way_of_others() -> None:
-    """The single modules are left out: events, effects and the context are the language of all packages."""
+def test_there_are_no_import_cycles_between_core_subpackages() -> None:
+    """Top-level modules are excluded, because every subpackage shares the events, effects and context."""
     folders = [f"core/{path.parent.name}" for path in (ROOT / "core").glob("*/__init__.py")]
     assert len(folders) > 5
     assert cycle_of(files_below(*folders), part_of) == []
 
 
-def test_no_part_of_the_simulator_imports_itself_by_way_of_others() -> None:
+def test_there_are_no_import_cycles_between_simulator_subpackages() -> None:
     assert cycle_of(files_below("sim"), part_of) == []
 
 
-def test_a_cycle_of_parts_is_named() -> None:
+def test_cycle_detector_reports_a_cycle_between_subpackages() -> None:
     files = {
         "sim/world/a.py": "from sim.checks.b import X",
         "sim/checks/b.py": "from sim import run",
@@ -42,7 +42,7 @@ def test_a_cycle_of_parts_is_named() -> None:
     assert cycle_of(within, part_of) == []
 
 
-def test_a_cycle_of_files_is_named() -> None:
+def test_cycle_detector_reports_a_cycle_between_modules() -> None:
     files = {
         "adapters/a/x.py": "from adapters.a import y",
         "adapters/a/y.py": "if TYPE_CHECKING:\n    from adapters.b.z import Z",
@@ -54,13 +54,13 @@ def test_a_cycle_of_files_is_named() -> None:
 
 
 def files_below(*folders: str) -> dict[str, str]:
-    """Return the text of each file of these folders, by its path."""
+    """Return the source of each Python file in these directories, keyed by path."""
     paths = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
     return {path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in paths}
 
 
 def part_of(module: str) -> str:
-    """Return the folder or module right below the package: `sim.world.disk` is of `world`."""
+    """Return the subpackage or module directly below the package: `world` for `sim.world.disk`."""
     return module.split(".")[1]
 
 
@@ -70,7 +70,7 @@ def cycle_of(files: Mapping[str, str], group_of: Callable[[str], str]) -> list[s
     imported: dict[str, dict[str, None]] = {}
     for module, path in sorted(modules.items()):
         if "." not in module:
-            # It shows what the package offers, so it imports whatever it wants.
+            # A top-level `__init__.py` re-exports the package's API, so it may import anything.
             continue
         package = module.split(".")[0]
         found = [name for item in imports_of(ast.parse(files[path])) for name in _modules_of(item, modules)]

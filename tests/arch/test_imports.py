@@ -14,12 +14,12 @@ FILES = sorted(
 )
 
 
-def test_every_floor_is_there() -> None:
+def test_every_top_level_package_is_among_the_checked_files() -> None:
     for package in PACKAGES:
         assert f"{package}/__init__.py" in FILES
 
 
-def test_the_house_keeps_its_rules() -> None:
+def test_source_tree_follows_the_import_and_determinism_rules() -> None:
     problems = [problem for path in FILES for problem in problems_of(path, (ROOT / path).read_text("utf-8"))]
     assert problems == []
 
@@ -57,7 +57,7 @@ def test_the_house_keeps_its_rules() -> None:
         ("adapters/x.py", "import requests"),
     ],
 )
-def test_an_import_across_the_table_is_found(path: str, source: str) -> None:
+def test_import_that_violates_the_layering_is_reported(path: str, source: str) -> None:
     assert problems_of(path, source)
 
 
@@ -80,7 +80,7 @@ def test_an_import_across_the_table_is_found(path: str, source: str) -> None:
         ("bench/x.py", "import adapters.command.lab.command, sim.world.world, time"),
     ],
 )
-def test_an_import_within_the_table_passes(path: str, source: str) -> None:
+def test_import_that_follows_the_layering_is_accepted(path: str, source: str) -> None:
     assert problems_of(path, source) == []
 
 
@@ -110,7 +110,7 @@ def test_an_import_within_the_table_passes(path: str, source: str) -> None:
         "sorted(items, key=lambda item: id(item))",
     ],
 )
-def test_what_reaches_outside_is_found_on_the_pure_floors(package: str, source: str) -> None:
+def test_io_clocks_and_randomness_are_reported_in_pure_packages(package: str, source: str) -> None:
     assert problems_of(f"{package}/x.py", source)
     assert "banned" not in " ".join(problems_of("adapters/x.py", source)), "only the pure floors are pure"
 
@@ -141,7 +141,7 @@ def test_what_reaches_outside_is_found_on_the_pure_floors(package: str, source: 
         "any(y for y in a for y in b if list({1}))",
     ],
 )
-def test_a_set_whose_order_shows_is_found(source: str) -> None:
+def test_code_that_depends_on_set_iteration_order_is_reported(source: str) -> None:
     assert problems_of("core/x.py", source)
 
 
@@ -157,7 +157,7 @@ def test_a_set_whose_order_shows_is_found(source: str) -> None:
         "x = frozenset({1})\ny = x | {2}",
     ],
 )
-def test_what_shows_no_order_passes(source: str) -> None:
+def test_code_that_does_not_depend_on_set_order_is_accepted(source: str) -> None:
     assert problems_of("core/x.py", source) == []
 
 
@@ -169,5 +169,5 @@ def test_an_entry_point_imports_only_the_standard_library_at_module_level() -> N
         assert problems_of(path, source)
 
 
-def test_a_problem_names_file_and_line() -> None:
+def test_violation_message_includes_the_file_and_line() -> None:
     assert problems_of("core/x.py", "\nimport time") == ["core/x.py:2: time is banned here: it reaches outside"]

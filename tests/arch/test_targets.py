@@ -35,7 +35,7 @@ def test_no_prefix_is_listed_twice() -> None:
 
 @pytest.mark.parametrize("prefix", sorted({prefix for prefix in (*PREFIXES, *LONG) if not prefix.endswith("/")}))
 def test_every_listed_file_and_test_exists(prefix: str) -> None:
-    """A renamed one would silently move to the target of its directory."""
+    """A renamed file or test would silently move to the `make` target of its directory."""
     file, _, test = prefix.partition("::")
     assert f"def {test}" in (ROOT / file).read_text("utf-8")
 
@@ -51,7 +51,7 @@ def test_every_listed_file_and_test_exists(prefix: str) -> None:
         ("tests/machines/test_new.py::test_one", "test-machines"),
     ],
 )
-def test_the_longest_prefix_decides(node_id: str, target: str) -> None:
+def test_longest_matching_prefix_selects_the_make_target(node_id: str, target: str) -> None:
     assert target_of(node_id) == target
 
 

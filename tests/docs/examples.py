@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 FENCE = re.compile(r"^( *)```(.*?)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 COMMENT = re.compile(r"<!-- (not run|first)(?: on ([\w ]+))?: (.*?)\s*-->\s*\Z", re.DOTALL)
 INDENTED = re.compile(r"(?:\A|\n)\n {4,}\S")
-# What is another one on each machine and in each run.
+# Output that differs between machines and between runs.
 VARYING = (
     (re.compile(r"\b[0-9a-f]{2}(:[0-9a-f]{2}){5}\b"), "MAC"),
     (re.compile(r"\b[0-9a-f]{12}\b"), "ID"),
@@ -35,19 +35,19 @@ class Example:
     """One block that is run, or a file that is written."""
 
     line: int
-    """Where it begins in the page, from 1."""
+    """The line of the page on which the block starts, counting from 1."""
     places: tuple[str, ...]
-    """Hosts, or the checkout."""
+    """Where to run it: host names, or the checkout."""
     text: str
-    """Commands; for a file, those that write it."""
+    """The commands; for a file, the commands that write it."""
     first: tuple[tuple[str, str], ...] = ()
-    """Places and commands that come before."""
+    """Setup commands to run beforehand, as pairs of location and commands."""
     shows: str | None = None
-    """What the last place prints; None if the page does not say."""
+    """The expected output at the last location; None if the page shows none."""
 
 
 def examples(page: str, home: str) -> list[Example]:
-    """Return what is to be run of a page, in order; `home` is where, unless a block says otherwise.
+    """Return the runnable blocks of a page, in order. `home` is the location for blocks that name none.
 
     Raises: ValueError for a block that is neither run nor marked.
     """
@@ -83,7 +83,7 @@ def examples(page: str, home: str) -> list[Example]:
 
 
 def is_like(printed: str, shown: str) -> bool:
-    """Tell whether a command prints what the page shows; times, identities and `…` may differ."""
+    """Return whether the output matches what the page shows, ignoring times, IDs and anything that `…` stands for."""
     pattern = ".*".join(re.escape(part) for part in _common(shown).split("…"))
     return re.fullmatch(pattern, _common(printed), re.DOTALL) is not None
 

@@ -31,15 +31,15 @@ mount --bind "$1/docker" /var/lib/docker
 hostname "$2"
 """
 IMAGES = {"nginx": "httpd -f -p 80 -h /www", "alpine": "sh", "redis": "httpd -f -p 6379 -h /www"}
-"""Images of the manual's examples, with what their stand-ins run."""
+"""The images in the documentation's examples, with the command that each substitute runs."""
 SETTLED = """settled() {
     until weave status connections | grep -q established; do sleep 0.1; done
     while weave status dns | grep -q withheld; do sleep 0.1; done
 }
 """
-"""A command for `first`: a reader is slower than a test, and has a network by the time of the next block."""
+"""A shell function for `first` comments. It waits for the network, which is up by the time a human reader moves on."""
 BLOCK_S = 180.0
-"""Longest that a block of commands may take on a busy machine."""
+"""The timeout for one block of commands, allowing for a busy machine."""
 
 
 class _Host(Machine):
@@ -63,7 +63,7 @@ class Machines:
         self._has_docker: set[str] = set()
 
     def start(self) -> None:
-        """Make the hosts; Docker starts at the first page that needs it."""
+        """Create the hosts. Docker is started only when a page first needs it."""
         self._lab.up()
         for host in HOSTS:
             home = self._folder / host
@@ -76,7 +76,7 @@ class Machines:
             self._hosts[host] = _Host(self._lab, host, home)
 
     def end(self) -> None:
-        """Remove all of it."""
+        """Remove the hosts and their containers."""
         for host in sorted(self._has_docker):
             self.run(host, "docker ps -aq | xargs -r docker rm -f")
         self._lab.down()
@@ -84,21 +84,21 @@ class Machines:
             machine.power_off()
 
     def refresh(self, host: str) -> None:
-        """Make a host as good as new, for the next page."""
+        """Reset a host to a clean state for the next page."""
         containers = "docker ps -aq | xargs -r docker rm -f; " if host in self._has_docker else ""
         self.run(host, f"{containers}weave reset --force; ip -all netns delete; rm -rf /srv/*")
 
     def run(self, host: str, text: str) -> None:
-        """Run what prepares or cleans up a host; its success is not looked at."""
+        """Run setup or cleanup commands on a host, ignoring failures."""
         with Shell(self.command(host)) as shell:
             shell.run(text, is_strict=False)
 
     def command(self, host: str) -> tuple[str, ...]:
-        """Return what starts a shell there."""
+        """Return the command that starts a shell on a host."""
         return self._hosts[host].command("bash")
 
     def need_docker(self, host: str) -> None:
-        """Have a daemon there, with the images of the examples."""
+        """Ensure that Docker is running on a host and has the images of the examples."""
         if host in self._has_docker:
             return
         self._has_docker.add(host)
@@ -110,7 +110,7 @@ class Machines:
 
 
 class Shell:
-    """A shell that stays: what one block sets, the next one finds."""
+    """A persistent shell, so that state set by one block is visible to the next."""
 
     def __init__(self, command: tuple[str, ...], folder: Path | None = None) -> None:
         pipe = subprocess.PIPE
@@ -128,7 +128,7 @@ class Shell:
         self._process.wait()
 
     def run(self, text: str, *, is_strict: bool = True) -> str:
-        """Run some lines and return what they print. A line that fails is an AssertionError, if strict."""
+        """Run commands and return their output. With `is_strict`, a failing command raises AssertionError."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         end = f"end-{uuid.uuid4().hex}"
@@ -136,7 +136,7 @@ class Shell:
         quoted = text.replace("'", "'\\''")
         self._process.stdin.write(f"set {strictness}\neval '{quoted}' </dev/null\nset +e; echo; echo {end}\n")
         lines: list[str] = []
-        # A command that hangs ends with its shell.
+        # If a command hangs, kill its shell.
         watchdog = threading.Timer(BLOCK_S, self._process.kill)
         watchdog.start()
         try:

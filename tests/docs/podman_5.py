@@ -22,7 +22,7 @@ runroot = "/srv/podman"
 
 
 def prepare(machines: Machines, host: str) -> str:
-    """Put images on a host; return what a shell there has to run first. Raises: UnavailableError."""
+    """Import the images on a host; return the setup commands for a shell there. Raises: UnavailableError."""
     folder = programs()
     settings = {"containers.conf": CONTAINERS.format(programs=folder), "storage.conf": STORAGE}
     files = "".join(f"printf %s {shlex.quote(text)} >/srv/{name}\n" for name, text in settings.items())

@@ -21,9 +21,9 @@ ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 PAGES = (ROOT / "README.md", *sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
 CHECKOUT = "checkout"
-"""The reader's folder with the project's files, on this machine."""
+"""The location that stands for the reader's checkout of the project, on this machine."""
 PRIVATE = ("unshare", "--mount", "sh", "-c", "mount -t tmpfs tmpfs /run; mkdir -p /run/netns; exec bash")
-"""A shell whose labs nobody else sees, and that sees none of others."""
+"""A shell with a private /run, so that its labs are isolated from all others."""
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="hosts are namespaces, which need root"),
@@ -48,7 +48,7 @@ def _in_order() -> list[Path]:
 
 
 @pytest.mark.parametrize("page", _in_order(), ids=lambda page: page.stem)
-def test_examples_run_and_print_what_they_should(page: Path, request: pytest.FixtureRequest) -> None:
+def test_documentation_examples_run_and_print_the_documented_output(page: Path, request: pytest.FixtureRequest) -> None:
     home = CHECKOUT if page.parent.name == "tutorial" else HOSTS[0]
     found = examples(page.read_text("utf-8"), home)
     if not found:
@@ -72,7 +72,7 @@ def test_examples_run_and_print_what_they_should(page: Path, request: pytest.Fix
             _run(example, shells, page)
 
 
-def test_four_pasted_lines_lead_to_an_encrypted_ping(machines: Machines) -> None:
+def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machines: Machines) -> None:
     with ExitStack() as stack:
         one, two = (stack.enter_context(Shell(machines.command(host))) for host in HOSTS[:2])
         for host in HOSTS[:2]:
@@ -96,7 +96,7 @@ def test_four_pasted_lines_lead_to_an_encrypted_ping(machines: Machines) -> None
 
 
 def _check_messages(one: Shell, two: Shell, join: str) -> None:
-    """People are told more than scripts."""
+    """Check that commands print more on a terminal than in a script."""
     assert _typed(one, "weave ps") == one.run("weave ps") + "  web"
     policy = "{kind: NetworkPolicy, apiVersion: networking.k8s.io/v1, metadata: {name: a}, spec: {podSelector: {}}}"
     assert one.run(f"echo '{policy}' >a.yaml; weave policy apply a.yaml") == ""

@@ -14,20 +14,20 @@ CODE = re.compile(r"```.*?```|`[^`\n]+`", re.DOTALL)
 
 
 def links(page: Path) -> list[tuple[str, str]]:
-    """Return the files that a page links to, each with its heading's anchor or an empty text."""
+    """Return the files that a page links to, each with its anchor or an empty string."""
     found = LINK.findall(CODE.sub("", page.read_text("utf-8")))
     parts = (target.partition("#") for target in found if "://" not in target)
     return [(path, anchor) for path, _, anchor in parts]
 
 
 def anchors(page: Path) -> set[str]:
-    """Return the anchors of a page's headings, as GitHub makes them."""
+    """Return the anchors of a page's headings, as GitHub generates them."""
     text = re.sub(r"```.*?```", "", page.read_text("utf-8"), flags=re.DOTALL)
     headings = (re.sub(r"\[([^]]+)\]\([^)]*\)", r"\1", line) for line in re.findall(r"^#+ (.+)$", text, re.MULTILINE))
     return {re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in headings}
 
 
-def test_every_link_leads_to_a_page_and_to_a_heading_in_it() -> None:
+def test_every_link_resolves_to_an_existing_file_and_anchor() -> None:
     broken = []
     for page in PAGES:
         for path, anchor in links(page):

@@ -39,7 +39,7 @@ weave upgrade
 """
 
 
-def test_commands_are_run_where_the_page_says_after_what_they_take_for_granted() -> None:
+def test_block_annotations_set_hosts_setup_commands_and_expected_output() -> None:
     attach, stop, file = examples(PAGE, "host1")
     assert (attach.places, attach.text, attach.shows) == (("host1",), "weave attach shop\n", "10.…\n")
     assert attach.first == (("host1", "ip netns add shop"), ("host2", "weave launch host1"))
@@ -56,12 +56,12 @@ def test_commands_are_run_where_the_page_says_after_what_they_take_for_granted()
         ("    weave stop\n", "blocks are fenced"),
     ],
 )
-def test_a_block_that_is_neither_run_nor_marked_is_refused(block: str, problem: str) -> None:
+def test_block_that_is_neither_runnable_nor_marked_is_rejected(block: str, problem: str) -> None:
     with pytest.raises(ValueError, match=problem):
         examples(f"# A page\n\n{block}", "host1")
 
 
-def test_output_may_differ_in_times_and_identities_and_in_nothing_else() -> None:
+def test_output_comparison_ignores_only_times_ids_and_ellipses() -> None:
     shown = "64 bytes from 10.32.0.1: time=0.1 ms\n7a:9f:e4:2b:00:01(host1)  …  mtu=1376\n"
     printed = "64 bytes from 10.32.0.1: time=22 ms\n\n02:00:00:00:00:07(host1) established mtu=1376\n"
     assert is_like(printed, shown)

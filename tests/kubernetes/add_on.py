@@ -26,38 +26,38 @@ OURS = ("-l", "name=weave-net", *SYSTEM)
 
 
 class NetworkedCluster(Cluster):
-    """One to which the manifest is applied."""
+    """A cluster to which weavenet's manifest is applied."""
 
     outside_address = HEAD
 
     @property
     def outside(self) -> str:
-        """Path of the network namespace of a machine that is no node."""
+        """The path of the network namespace of a machine that is not a node."""
         return self.head.network
 
     @property
     def manifest(self) -> str:
-        """Return what users apply, with the addresses of this cluster's pods."""
+        """Return the manifest that users apply, with this cluster's pod CIDRs."""
         return MANIFEST.read_text().replace(f"value: {PODS}", f"value: {self.pods}")
 
     def install(self) -> None:
-        """Do what the manual says, and wait until all nodes are ready."""
+        """Install weavenet as documented, and wait until all nodes are ready."""
         self.kubectl("apply", "--warnings-as-errors", "-f", "-", text=self.manifest)
         eventually(self.are_agents_ready, "the agents are ready")
         eventually(lambda: all(self.is_ready(node) for node in NODES), "the nodes are ready")
         eventually(self.is_network_marked, "all nodes say that they have a network")
 
     def remove(self) -> None:
-        """Do what the manual says."""
+        """Uninstall weavenet as documented."""
         self.wait_for_followers()
         self.kubectl("delete", "-f", str(MANIFEST))
 
     def wait_for_followers(self) -> None:
-        """Wait until all agents follow their DaemonSet: after the API server was away that takes half a minute."""
+        """Wait until all agents watch their DaemonSet, which takes about 30 seconds after an API server outage."""
         eventually(lambda: self._followers() >= len(self.get("nodes")), "all agents follow their DaemonSet")
 
     def update(self, at_once: int | str = "100%") -> None:
-        """Replace the agents, so many at once; return when new ones are ready."""
+        """Roll out new agents, `at_once` at a time, and wait until they are ready."""
         strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": at_once}}
         change = json.dumps({"spec": {"updateStrategy": strategy}})
         self.kubectl("patch", "daemonset", "weave-net", *SYSTEM, "-p", change)
@@ -65,7 +65,7 @@ class NetworkedCluster(Cluster):
             self.kubectl("rollout", "restart", "daemonset/weave-net", *SYSTEM)
 
     def begin_password(self) -> None:
-        """Give one node after the other a password beside none; return when all connections are encrypted."""
+        """Enable a password with a rolling update that still accepts plaintext; wait until all connections use it."""
         values = (
             "--from-literal=weave-passwd=only-for-the-tests-of-this-cluster",
             "--from-literal=weave-old-passwd=none",
@@ -75,14 +75,14 @@ class NetworkedCluster(Cluster):
         eventually(self.is_encrypted, "all connections are encrypted")
 
     def is_encrypted(self) -> bool:
-        """Say whether each node has an encrypted connection to each other one."""
+        """Return whether every node has an encrypted connection to every other node."""
         nodes = [each["metadata"]["name"] for each in self.get("nodes")]
         shown = "".join(self.weave(node, "status", "connections") for node in nodes)
         return len(re.findall(r"established +encrypted", shown)) == len(nodes) * (len(nodes) - 1) > 0
 
     @contextmanager
     def new_agents(self) -> Iterator[None]:
-        """Wait after a `with` block until the agents from before it have ended, and others are ready."""
+        """After the `with` block, wait until the previous agents have exited and their replacements are ready."""
         nodes = [each["metadata"]["name"] for each in self.get("nodes")]
         before = {name: node for name, each in self.agents().items() if (node := each["spec"].get("nodeName")) in nodes}
         yield
@@ -96,7 +96,7 @@ class NetworkedCluster(Cluster):
         eventually(lambda: not before.keys() & self.agents().keys() and self.are_agents_ready(), "the new agents")
 
     def weave(self, node: str, *words: str) -> str:
-        """Return what the command prints in the pod of a node's agent."""
+        """Run `weave` in the agent's pod on a node, and return its output."""
         return self.kubectl("exec", self._agent_on(node), *SYSTEM, "--", "weave", *words, is_sure=False)
 
     def in_agent(self, node: str, path: str) -> Path:
@@ -106,7 +106,7 @@ class NetworkedCluster(Cluster):
         return Path(f"/proc/{machine.pid}/root/proc/{pid}/root{path}")
 
     def has_portmap(self, node: str) -> bool:
-        """Say whether a node's network configuration names the plugin for `hostPort`."""
+        """Return whether a node's CNI configuration includes `portmap`, the plugin for `hostPort`."""
         return "portmap" in (self.nodes[node].folder / "cni/10-weave.conflist").read_text()
 
     def agents(self) -> dict[str, dict[str, Any]]:
@@ -114,14 +114,14 @@ class NetworkedCluster(Cluster):
         return {each["metadata"]["name"]: each for each in self.get("pods", *OURS)}
 
     def are_agents_ready(self) -> bool:
-        """Say whether each node has an agent that is."""
+        """Return whether every node has a ready agent."""
         nodes = {each["metadata"]["name"] for each in self.get("nodes")}
         found = [each for each in self.agents().values() if has_condition(each, "Ready")]
         ready = {each["spec"]["nodeName"] for each in found if "deletionTimestamp" not in each["metadata"]}
         return bool(nodes) and ready >= nodes
 
     def is_network_marked(self) -> bool:
-        """Say whether each agent has written into its node that pods may come; it does so after its start."""
+        """Return whether every agent has set its node's `WeaveIsUp` condition, which it does after starting."""
         return all(
             any(each.get("reason") == "WeaveIsUp" for each in node["status"]["conditions"])
             for node in self.get("nodes")
@@ -132,26 +132,26 @@ class NetworkedCluster(Cluster):
         return self.kubectl("logs", self._agent_on(node), *SYSTEM, "-c", "weave")
 
     def address_of_service(self, name: str) -> str:
-        """Return its virtual address."""
+        """Return a service's cluster IP."""
         return str(self._service(name)["clusterIP"])
 
     def addresses_of_service(self, name: str) -> list[str]:
-        """Return its virtual addresses: one of each IP version that it has."""
+        """Return a service's cluster IPs, one for each of its IP families."""
         return list(self._service(name)["clusterIPs"])
 
     def node_port(self, name: str) -> int:
-        """Return its port on every node."""
+        """Return a service's node port."""
         return int(self._service(name)["ports"][0]["nodePort"])
 
     def restart_agent(self, node: str) -> None:
-        """End a node's agent, and wait until kubelet has started another one; needs no API server."""
+        """Kill a node's agent, and wait until kubelet has restarted it. This works without the API server."""
         file = self.nodes[node].folder / "run/weave/weave.pid"
         before = file.read_text()
         self.nodes[node].run("kill", before.split()[0])
         eventually(lambda: file.exists() and file.read_text() not in ("", before), f"a new agent on {node}")
 
     def restart_sandbox(self, pod: Pod) -> Pod:
-        """Kill everything in a pod, and wait until kubelet has made it anew; return it as it is now."""
+        """Kill all processes of a pod, wait until kubelet has recreated its sandbox, and return the updated pod."""
         node = self.nodes[pod.node]
         network = os.stat(pod.namespace).st_ino
         for process in Path(f"/proc/{node.pid}/root/proc").glob("[0-9]*"):
@@ -173,7 +173,7 @@ class NetworkedCluster(Cluster):
         return found[0]
 
     def remains(self, node: str) -> list[str]:
-        """Return what there is of weavenet on a node."""
+        """Return weavenet's remaining interfaces, firewall rules and files on a node."""
         machine = self.nodes[node]
         links = [link["ifname"] for link in json.loads(machine.run("ip", "-json", "link"))]
         tables = machine.run("nft", "list", "tables").splitlines()
@@ -189,12 +189,12 @@ class NetworkedCluster(Cluster):
         return name
 
     def _followers(self) -> int:
-        """Return how many clients follow single DaemonSets. Controllers follow those of the whole cluster."""
+        """Return the number of watches on individual DaemonSets, which excludes the controllers' cluster-wide ones."""
         found = FOLLOWERS.findall(self.kubectl("get", "--raw", "/metrics"))
         return sum(int(number) for scope, number in found if scope != "cluster")
 
     def _has_ended(self, name: str) -> bool:
-        """Say whether no process of an agent's pod is left."""
+        """Return whether all processes of an agent's pod have exited."""
         found = self.agents().get(name)
         if found is None:
             return True

@@ -28,13 +28,13 @@ from tests.support.namespace_machine import (
 NODES = ("node1", "node2", "node3")
 NETWORK = "10.98.0"
 HEAD = f"{NETWORK}.100"
-"""Of the control plane."""
+"""The control plane's address."""
 HEAD6 = "fd00:10:98::100"
 API = f"https://{HEAD}:6443"
 TOKEN = "only-for-tests"
 SERVICES, SERVICES6 = "10.96.0.0/16", "fd00:10:96::/112"
 PODS, PODS6 = "10.32.0.0/12", "fd00:10:32::/64"
-"""The first one is what weavenet takes unless it is told otherwise."""
+"""The IPv4 range is weavenet's default."""
 NETWORK6 = "fd00:10:98:"
 KUBECONFIG = {
     "apiVersion": "v1",
@@ -79,7 +79,7 @@ KUBELET = {
 
 
 class Cluster:
-    """Up when it is made; `end` takes it down."""
+    """A cluster that starts when it is constructed; `end` tears it down."""
 
     def __init__(
         self,
@@ -89,10 +89,10 @@ class Cluster:
         debian: Sequence[str] = (),
         proxy_mode: str = "",
     ) -> None:
-        """`images` are loaded on each node; `networks` has configurations of nodes with another network plugin.
+        """Load `images` on each node. `networks` has the CNI configurations of nodes that start with another plugin.
 
-        The nodes in `debian` have their plugins where Debian's packages do. `proxy_mode` is kube-proxy's; by default
-        the newest that the release has.
+        The nodes in `debian` keep their CNI plugins where Debian's packages do. `proxy_mode` is kube-proxy's mode; it
+        defaults to the newest that the release supports.
         """
         self._proxy_mode = {"proxy-mode": proxy_mode} if proxy_mode else {}
         self._debian = debian
@@ -109,7 +109,7 @@ class Cluster:
         self._make_switch()
         self._start_etcd()
         self.start_api_server()
-        # A machine ends with the thread that has made it.
+        # A machine is killed when the thread that created it exits, so do not create them in the pool.
         self.nodes = {name: self._machine(name) for name in NODES}
         for name, node in self.nodes.items():
             _connect(node, self.head)
@@ -127,7 +127,7 @@ class Cluster:
 
     @property
     def pods(self) -> str:
-        """Return the addresses of pods, as kube-proxy and weavenet are told."""
+        """Return the pod CIDRs, as they are passed to kube-proxy and weavenet."""
         return self._families(PODS, PODS6)
 
     def end(self) -> None:
@@ -146,18 +146,18 @@ class Cluster:
         self.kubectl("apply", "-f", "-", text=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
 
     def get(self, *words: str) -> list[dict[str, Any]]:
-        """Return objects of a kind; none while the API server does not answer."""
+        """Return the objects of a kind, or an empty list while the API server is unreachable."""
         said = self.kubectl("get", "-o", "json", *words, is_sure=False)
         found: list[dict[str, Any]] = json.loads(said)["items"] if said else []
         return found
 
     def is_ready(self, node: str) -> bool:
-        """Say whether a node is."""
+        """Return whether a node is ready."""
         found = self.get("nodes", f"--field-selector=metadata.name={node}")
         return any(has_condition(each, "Ready") for each in found)
 
     def start_api_server(self) -> None:
-        """Start it, the first time or again."""
+        """Start or restart the API server."""
         folder = self.folder
         key = f"{folder}/service-accounts.key"
         options = {
@@ -176,7 +176,7 @@ class Cluster:
         self.head.start("kube-apiserver", "kube-apiserver", *_options(options))
 
     def start_kubelet(self, name: str) -> None:
-        """Start a node's kubelet, the first time or again."""
+        """Start or restart a node's kubelet."""
         node = self.nodes[name]
         options = {
             "config": f"{node.folder}/kubelet.json",
@@ -190,11 +190,11 @@ class Cluster:
         node.start("kubelet", "kubelet", *_options(options))
 
     def wait_for_api_server(self) -> None:
-        """Wait until it answers."""
+        """Wait until the API server is ready."""
         eventually(lambda: self.kubectl("get", "--raw", "/readyz", is_sure=False) == "ok", "the API server")
 
     def _families(self, ip4: str, ip6: str) -> str:
-        """Return what holds for IPv4, and for IPv6 if the cluster has it."""
+        """Return the IPv4 value, followed by the IPv6 value if the cluster is dual-stack."""
         return f"{ip4},{ip6}" if self.release.is_dual_stack else ip4
 
     def _machine(self, name: str) -> ClusterMachine:
@@ -233,7 +233,7 @@ class Cluster:
         (node.folder / "kubelet.json").write_text(json.dumps({**KUBELET, "cgroupRoot": f"/{group}"}))
         self.start_kubelet(name)
         common = {"kubeconfig": f"{self.folder}/kubeconfig", "hostname-override": name}
-        # What it would set is the whole machine's.
+        # Keep kube-proxy from changing conntrack settings, which would affect the whole test machine.
         limits = dict.fromkeys(("max-per-core", "tcp-timeout-established", "tcp-timeout-close-wait"), "0")
         conntrack = {f"conntrack-{name}": value for name, value in limits.items()}
         options = {**common, "cluster-cidr": self.pods, **conntrack, **self.release.kube_proxy, **self._proxy_mode}
@@ -251,12 +251,12 @@ def address6_of(node: str) -> str:
 
 
 def has_condition(thing: dict[str, Any], kind: str) -> bool:
-    """Say whether a condition of a node or pod is true."""
+    """Return whether a condition of a node or pod is true."""
     return any(each["type"] == kind and each["status"] == "True" for each in thing["status"].get("conditions", ()))
 
 
 def _connect(node: ClusterMachine, switch: ClusterMachine) -> None:
-    """Plug a node into the switch."""
+    """Connect a node to the bridge with a veth pair."""
     port = f"to-{node.name}"
     ends = ("netns", str(switch.pid), "type", "veth", "peer", "name", "eth0", "netns", str(node.pid))
     subprocess.run(("ip", "link", "add", port, *ends), check=True)

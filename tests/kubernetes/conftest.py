@@ -22,17 +22,18 @@ BRIDGE = {
         }
     ],
 }
-"""Another network plugin: the reference one."""
+"""The configuration of another CNI plugin, the reference `bridge` plugin."""
 _ran: list[str] = []
-"""What has run, for the end of the report."""
+"""The Kubernetes releases that were used, for the terminal summary."""
 
 
 @pytest.fixture(scope="session")
 def network() -> Iterator[NetworkedCluster]:
-    """The cluster, with our network.
+    """The cluster, with weavenet installed.
 
-    The first node has a read-only `/usr`, as Flatcar does; the others have no `/etc/machine-id`, as those of k3d. The
-    second has Debian's configuration of containerd. The last has had another network, and a pod on it called `before`.
+    The first node has a read-only `/usr`, as on Flatcar; the others have no `/etc/machine-id`, as on k3d. The second
+    uses Debian's containerd configuration. The last previously used another CNI plugin, and still has a pod called
+    `before` on that network.
     """
     if os.geteuid() != 0:
         pytest.skip("nodes need root: nothing of Kubernetes is tested")
@@ -60,6 +61,6 @@ def network() -> Iterator[NetworkedCluster]:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Say which release has run: it depends on what the machine has."""
+    """Report which Kubernetes release was tested, because that depends on what the machine has."""
     for each in _ran:
         terminalreporter.write_line(f"The cluster was one of {each}.")

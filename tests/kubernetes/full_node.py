@@ -21,9 +21,9 @@ from tests.support.namespace_machine import eventually
 
 ONE, TWO, _ = NODES
 PODS_MAX, BATCH = 110, 10
-"""What kubelet allows by default, and how many are started or replaced together."""
+"""kubelet's default pod limit, and the number of pods that are started or replaced together."""
 AWAY_S = 25.0
-"""Longer than the plugin waits for an agent, and than kubelet then needs to notice."""
+"""Longer than the CNI plugin's wait for the agent plus the time that kubelet needs to notice."""
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def ends(network: NetworkedCluster) -> dict[str, Pod]:
 
 @pytest.fixture
 def no_loss(ends: dict[str, Pod]) -> Iterator[None]:
-    """Pings go from node to node during a test, and all must be answered."""
+    """Ping between pods on two nodes throughout a test, and require that no ping is lost."""
     ask(ends["a"].namespace, ends["b"].ip)
     pings = Pings(ends["a"].namespace, ends["b"].ip)
     pings.begin()
@@ -75,21 +75,23 @@ def test_a_node_stays_ready_and_connected_without_the_daemon_set(network: Networ
 
 
 @pytest.mark.usefixtures("no_loss")
-def test_three_nodes_begin_to_use_a_password(network: NetworkedCluster) -> None:
+def test_enabling_a_password_on_three_nodes_loses_no_packets(network: NetworkedCluster) -> None:
     network.begin_password()
 
 
-def test_the_change_of_the_password_ends_with_the_old_one(network: NetworkedCluster, ends: dict[str, Pod]) -> None:
+def test_removing_the_old_password_completes_the_password_change(
+    network: NetworkedCluster, ends: dict[str, Pod]
+) -> None:
     eventually(lambda: "all neighbours use the new password" in network.weave(ONE, "status"), "the alarm")
     network.kubectl("patch", "secret", "weave-passwd", *SYSTEM, "-p", '{"data": {"weave-old-passwd": null}}')
-    # On a kernel without ESP, packets pause while the pod restarts that encrypts them.
+    # On a kernel without ESP, encryption runs in the agent's pod, so traffic pauses while that pod restarts.
     network.update(at_once=1)
     eventually(network.is_encrypted, "all connections are encrypted")
     assert "password is being changed" not in network.weave(ONE, "status")
     assert ask(ends["a"].namespace, ends["b"].ip)[0] == "b"
 
 
-def test_a_range_of_services_within_that_of_pods_is_an_alarm(network: NetworkedCluster) -> None:
+def test_service_cidr_that_overlaps_the_pod_range_raises_an_alarm(network: NetworkedCluster) -> None:
     if "ServiceCIDR" not in network.kubectl("api-resources"):
         pytest.skip(f"Kubernetes {network.release} has one range of services")
     head = {"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR"}
@@ -98,7 +100,7 @@ def test_a_range_of_services_within_that_of_pods_is_an_alarm(network: NetworkedC
     eventually(lambda: "overlaps that of services (10.43.0.0/16)" in network.weave(TWO, "status"), "the alarm")
 
 
-def test_a_full_node_whose_agent_restarts_while_pods_come_and_go(
+def test_full_node_stays_consistent_when_the_agent_restarts_during_pod_churn(
     network: NetworkedCluster, ends: dict[str, Pod]
 ) -> None:
     for first in range(0, PODS_MAX, BATCH):

@@ -29,7 +29,7 @@ OBJECTS = "daemonsets,configmaps,clusterroles,clusterrolebindings,roles,rolebind
 
 
 class MigratingCluster(NetworkedCluster):
-    """Its pod range is `RANGE`."""
+    """A cluster whose pod CIDR is `RANGE`."""
 
     @property
     def pods(self) -> str:
@@ -45,7 +45,7 @@ class MigratingCluster(NetworkedCluster):
             self.kubectl("create", "secret", "generic", "old-password", "--from-literal=password=for-tests", *SYSTEM)
             env.append({"name": "WEAVE_PASSWORD", "valueFrom": SECRET})
         for node in self.nodes.values():
-            # kubeadm demands this, and Weave Net relies on it.
+            # kubeadm requires IP forwarding, and Weave Net relies on it.
             node.run("sysctl", "-w", "net.ipv4.ip_forward=1")
         self.apply(*objects)
         eventually(self.are_agents_ready, "the old add-on is ready")

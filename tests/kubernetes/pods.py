@@ -17,14 +17,14 @@ from tests.support.namespace_machine import ClusterMachine, eventually
 
 PAUSE_S = 0.05
 DENIED_S = 2.0
-"""After so long without an answer a connection counts as denied; a lost packet is sent again after a second."""
+"""A connection counts as denied after this timeout. It allows for one SYN retransmission, after a second."""
 ANSWER_S = 5.0
-"""For an answer of a busy machine."""
+"""The timeout for a response, allowing for a busy machine."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """One that is ready."""
+    """A pod that is ready."""
 
     name: str
     node: str
@@ -61,7 +61,7 @@ def service(name: str, selector: dict[str, str], **spec: Any) -> dict[str, Any]:
 
 
 def ready_pods(cluster: Cluster, selector: str, count: int) -> dict[str, Pod]:
-    """Wait until as many pods are ready; return them by name."""
+    """Wait until `count` pods that match the selector are ready; return them by name."""
     found: list[dict[str, Any]] = []
 
     def are_ready() -> bool:
@@ -81,10 +81,10 @@ def ready_pods(cluster: Cluster, selector: str, count: int) -> dict[str, Pod]:
 
 
 def ask(namespace: str, address: str, port: int = PORT) -> tuple[str, str]:
-    """Ask a web server from inside a network namespace; return the pod that answers, and whom it saw asking.
+    """Send an HTTP request from a network namespace; return the responding pod and the client address that it saw.
 
-    The first attempts at a new service may fail: kube-proxy refuses connections until it knows the pods, and what is
-    sent before its rules are there goes nowhere.
+    The first attempts at a new service may fail: kube-proxy refuses connections until it knows the endpoints, and
+    packets that are sent before its rules exist are lost.
     """
     said: list[str] = []
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
@@ -107,7 +107,7 @@ def ask(namespace: str, address: str, port: int = PORT) -> tuple[str, str]:
 
 
 def is_open(namespace: str, address: str, port: int) -> bool:
-    """Say whether a connection from inside a network namespace comes about. Policies drop what they deny."""
+    """Return whether a TCP connection from a network namespace succeeds. A denied connection times out."""
     with run_in(namespace, socket.socket) as client:
         client.settimeout(DENIED_S)
         try:
@@ -118,11 +118,11 @@ def is_open(namespace: str, address: str, port: int) -> bool:
 
 
 class Questions:
-    """Asks a service again and again, each time by a new connection, until the end of a `with` block."""
+    """Sends requests to a service continuously, each on a new connection, for the duration of a `with` block."""
 
     def __init__(self, namespace: str, address: str) -> None:
         self.answers: list[tuple[str, str]] = []
-        """What `ask` has returned."""
+        """The results of `ask`."""
         self._is_over = threading.Event()
         self._thread = threading.Thread(target=self._run, args=(namespace, address))
 
@@ -149,7 +149,7 @@ def datagram_socket(namespace: str, port: int = 0) -> Iterator[socket.socket]:
 
 
 def namespace_of(node: ClusterMachine, pod_name: str) -> str:
-    """Return the path of a pod's network namespace, by a process with the pod's host name; empty if there is none."""
+    """Return the path of a pod's network namespace, found through a process with its hostname; empty if none."""
     for process in Path(f"/proc/{node.pid}/root/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             if f"HOSTNAME={pod_name}".encode() in (process / "environ").read_bytes().split(b"\0"):

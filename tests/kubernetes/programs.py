@@ -23,21 +23,21 @@ from tests.support import debian_root
 from tests.support import download_cache as cache
 
 CHOICE = "WEAVE_KUBERNETES"
-"""The variable that names a release."""
+"""The environment variable that selects a release."""
 BUILT = "1.20.2"
 PARTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy")
 PACKAGES = ("kubernetes-server", "kubernetes-node", "kubernetes-client")
-"""Those of conda-forge."""
+"""The conda-forge packages."""
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 ARCHIVES = "WEAVE_KUBERNETES_ARCHIVES"
-"""The variable that names a folder with an archive."""
+"""The environment variable that names a directory with a prebuilt archive."""
 BUILD = Path(__file__).parent / "build_programs.sh"
 
 Build = Callable[[Path], None]
 
 
 def main() -> int:
-    """Make the programs ready; print where they are."""
+    """Fetch or build the binaries, and print their location."""
     try:
         found = programs(None if "--without-build" in sys.argv else _build)
     except cache.UnavailableError as error:
@@ -48,9 +48,9 @@ def main() -> int:
 
 
 def programs(build: Build | None = None) -> Programs:
-    """Return the programs of the chosen release, or of the newest that can be had.
+    """Return the binaries of the selected release, or of the newest available one.
 
-    `build` makes those of 1.20 in a folder, if nobody else has them. Raises: UnavailableError.
+    `build` builds 1.20 into a directory if no other source has it. Raises: UnavailableError.
     """
     chosen = os.environ.get(CHOICE, "")
     if chosen:
@@ -68,7 +68,7 @@ def programs(build: Build | None = None) -> Programs:
 
 
 def _packaged(release: Release) -> Programs:
-    """Return the programs of a release as conda-forge has them. Raises: UnavailableError."""
+    """Return the binaries of a release from conda-forge. Raises: UnavailableError."""
     words = tuple(f"{name}={release}" for name in PACKAGES)
 
     def make(path: Path) -> None:
@@ -83,7 +83,7 @@ def _packaged(release: Release) -> Programs:
 
 
 def _oldest(build: Build | None, lack: str = "") -> Programs:
-    """Return the programs of 1.20 from an archive, or as `build` makes them. Raises: UnavailableError."""
+    """Return the binaries of 1.20, from an archive or built by `build`. Raises: UnavailableError."""
 
     def make(path: Path) -> None:
         archive = named_archive()
@@ -107,7 +107,7 @@ def _oldest(build: Build | None, lack: str = "") -> Programs:
 
 
 def _with_tools(release: Release, found: Path, lack: str = "") -> Programs:
-    """Return programs together with those of Debian that they need. Raises: UnavailableError."""
+    """Return the binaries together with the Debian tools that they need. Raises: UnavailableError."""
     tools = debian_root.kubernetes_tools()
     folders = [found, tools / "usr/bin", tools / "usr/sbin"]
     if not release.needs_old_containerd:
@@ -123,7 +123,7 @@ def _check(folder: Path, source: str) -> None:
 
 
 def named_archive() -> Path | None:
-    """Return the archive for this machine in the folder that `ARCHIVES` names; None if there is none."""
+    """Return the archive for this architecture in the directory that `ARCHIVES` names; None if there is none."""
     folder = os.environ.get(ARCHIVES)
     file = Path(folder or ".") / f"kubernetes-{BUILT}-{ARCHITECTURES.get(platform.machine())}.tar.xz"
     return file if folder and file.exists() else None

@@ -22,12 +22,12 @@ class Release:
 
     @property
     def kubelet(self) -> dict[str, str]:
-        """Options of kubelet. Docker was the usual runtime; since 1.27 there is no such option."""
+        """kubelet's options. Older releases default to Docker as the runtime; the option was removed in 1.27."""
         return {"container-runtime": "remote"} if self < Release(1, 24) else {}
 
     @property
     def kube_proxy(self) -> dict[str, str]:
-        """Options of kube-proxy. Its mode for nftables needs no feature gate since 1.31; it does not run by itself."""
+        """kube-proxy's options. The nftables mode needs no feature gate since 1.31, but it is not the default."""
         return {} if self < Release(1, 31) else {"proxy-mode": "nftables"}
 
     @property
@@ -37,39 +37,38 @@ class Release:
 
     @property
     def finds_ports_of_sidecars(self) -> bool:
-        """Whether services know the names of ports of containers that begin before the others and stay."""
+        """Whether services can target the named ports of sidecar containers (restartable init containers)."""
         return self >= Release(1, 33)
 
     @property
     def needs_old_containerd(self) -> bool:
-        """Whether kubelet speaks only the early interface to runtimes, which containerd 2 has no more. The one of this
-        machine will do."""
+        """Whether kubelet needs the early CRI version that containerd 2 dropped, and so this machine's containerd."""
         return self < Release(1, 26)
 
     @property
     def removes_pods_late(self) -> bool:
-        """Whether kubelet removes a pod only when it collects its sandbox: once in a minute, and when it starts."""
+        """Whether kubelet removes a pod only during sandbox garbage collection: once a minute, and at startup."""
         return self < Release(1, 22)
 
 
 @dataclass(frozen=True, slots=True)
 class Programs:
-    """Those of one release."""
+    """The binaries of one release."""
 
     release: Release
     search_path: str
-    """Folders of the programs, for PATH."""
+    """The directories of the binaries, for PATH."""
     plugins: Path
-    """The folder of the reference network plugins."""
+    """The directory of the reference CNI plugins."""
     lack: str = ""
-    """Why it is not the newest release; empty if it is, or if somebody has chosen it."""
+    """Why the newest release is not used; empty if it is, or if this release was selected explicitly."""
 
 
 OLDEST, NEWEST = Release(1, 20), Release(1, 34)
 
 
 def release_of(text: str) -> Release:
-    """Return the release that somebody has named, as in `1.34`. Raises: ValueError."""
+    """Parse a release such as `1.34`. Raises: ValueError."""
     if not re.fullmatch(r"\d+\.\d+", text):
         raise ValueError(f"{text!r} is no release of Kubernetes, as in {NEWEST}")
     major, minor = map(int, text.split("."))

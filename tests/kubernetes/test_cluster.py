@@ -21,7 +21,7 @@ from tests.support.namespace_machine import eventually
 
 ONE, TWO, THREE = NODES
 MANY_LABELS = {f"zone.example.com/label-{number:04}": "x" for number in range(1_000)}
-"""More than one fact holds."""
+"""More labels than fit into one fact."""
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +36,7 @@ def pods(network: NetworkedCluster) -> dict[str, Pod]:
     return ready_pods(network, "set=fixed", len(placed))
 
 
-def test_one_manifest_makes_every_node_ready(network: NetworkedCluster) -> None:
+def test_applying_the_manifest_makes_every_node_ready(network: NetworkedCluster) -> None:
     for node in network.get("nodes"):
         conditions = {each["type"]: each for each in node["status"]["conditions"]}
         assert conditions["Ready"]["status"] == "True"
@@ -44,7 +44,7 @@ def test_one_manifest_makes_every_node_ready(network: NetworkedCluster) -> None:
     assert network.kubectl("diff", "-f", "-", text=network.manifest) == "", "the server has changed the manifest"
 
 
-def test_a_node_that_a_cloud_has_marked_as_without_network_is_marked_again(network: NetworkedCluster) -> None:
+def test_network_unavailable_condition_set_by_a_cloud_is_cleared_again(network: NetworkedCluster) -> None:
     (node,) = network.get("nodes", f"--field-selector=metadata.name={THREE}")
     (condition,) = (each for each in node["status"]["conditions"] if each["type"] == "NetworkUnavailable")
     condition.update(status="True", reason="NoRouteCreated")
@@ -53,20 +53,20 @@ def test_a_node_that_a_cloud_has_marked_as_without_network_is_marked_again(netwo
     eventually(network.is_network_marked, "all nodes say that they have a network")
 
 
-def test_agents_have_a_read_only_root_and_the_lock_of_their_nodes_iptables(network: NetworkedCluster) -> None:
+def test_agent_has_a_read_only_root_and_shares_the_nodes_xtables_lock(network: NetworkedCluster) -> None:
     assert os.statvfs(network.in_agent(ONE, "/")).f_flag & os.ST_RDONLY
     assert network.in_agent(ONE, "/run/xtables.lock").samefile(network.nodes[ONE].folder / "run/xtables.lock")
 
 
-def test_a_node_without_pods_on_the_network_reaches_them_and_leads_others_there(
+def test_node_without_overlay_pods_reaches_cluster_ips_and_serves_node_ports(
     network: NetworkedCluster, pods: dict[str, Pod]
 ) -> None:
-    # An API server on such a node calls webhooks, and load balancers send to any node.
+    # An API server on such a node connects to webhooks, and load balancers send traffic to any node.
     assert ask(network.nodes[THREE].network, network.address_of_service("a"), 80)[0] == "a"
     assert ask(network.outside, address_of(THREE), network.node_port("a"))[0] == "a"
 
 
-def test_a_node_moves_from_another_network_plugin(network: NetworkedCluster) -> None:
+def test_pod_from_a_previous_cni_plugin_joins_the_overlay_when_recreated(network: NetworkedCluster) -> None:
     (before,) = ready_pods(network, "pod=before", 1).values()
     assert before.ip.startswith("10.244."), "who runs already stays where it is"
     network.kubectl("delete", "pod", "before")
@@ -94,7 +94,7 @@ def test_pods_of_a_deployment_reach_each_other_on_all_nodes(network: NetworkedCl
         assert {ask(one.namespace, other.ip) for other in found.values()} == {(name, one.ip) for name in found}
 
 
-def test_host_ports_follow_the_plugin_portmap_on_a_node_of_debian(network: NetworkedCluster) -> None:
+def test_host_ports_work_only_with_portmap_in_debians_plugin_directory(network: NetworkedCluster) -> None:
     def start(name: str, port: int) -> None:
         described = pod(name, TWO)
         described["spec"]["containers"][0]["ports"][0]["hostPort"] = port
@@ -102,7 +102,7 @@ def test_host_ports_follow_the_plugin_portmap_on_a_node_of_debian(network: Netwo
         ready_pods(network, f"pod={name}", 1)
 
     assert network.has_portmap(TWO)
-    # This containerd does not look there.
+    # Debian's containerd does not search /opt/cni/bin.
     network.nodes[TWO].run("mv", f"{DEBIAN_PLUGINS}/portmap", "/opt/cni/bin/")
     eventually(lambda: not network.has_portmap(TWO), "a configuration without portmap")
     start("without-port", 8001)
@@ -119,7 +119,7 @@ def test_a_new_cluster_does_not_warn_of_its_missing_bridge(network: NetworkedClu
     assert not [node for node in NODES if "cannot probe for duplicate addresses" in network.log(node)]
 
 
-def test_an_update_of_the_network_loses_no_packet(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_rolling_update_of_the_agents_loses_no_packets(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     network.kubectl("delete", "configmap", "weave-net", *SYSTEM)
     far = next(each for each in ready_pods(network, "app=web", 4).values() if each.node == THREE)
     to_service = network.address_of_service("c")
@@ -144,37 +144,37 @@ def dead_node(network: NetworkedCluster) -> None:
 
 
 @pytest.mark.usefixtures("dead_node")
-def test_services_lead_to_pods_here_and_elsewhere_and_to_the_caller(
-    network: NetworkedCluster, pods: dict[str, Pod]
-) -> None:
+def test_cluster_ip_reaches_local_remote_and_hairpin_endpoints(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     caller = pods["a"]
     for name in ("b", "c"):
         assert ask(caller.namespace, network.address_of_service(name), 80) == (name, caller.ip)
-    # kube-proxy puts the host in the place of a caller that calls itself.
+    # kube-proxy masquerades hairpin traffic, so the client address is not checked here.
     assert ask(caller.namespace, network.address_of_service("a"), 80)[0] == "a"
 
 
-def test_node_ports_lead_to_pods_from_inside_and_outside(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_node_port_is_reachable_from_pods_and_from_outside_the_cluster(
+    network: NetworkedCluster, pods: dict[str, Pod]
+) -> None:
     port = network.node_port("c")
     for node in (ONE, TWO):
         for client in (network.outside, pods["a"].namespace, pods["c"].namespace):
             assert ask(client, address_of(node), port)[0] == "c"
 
 
-def test_a_service_can_keep_the_address_of_a_caller_from_outside(
+def test_external_traffic_policy_local_preserves_the_client_address(
     network: NetworkedCluster, pods: dict[str, Pod]
 ) -> None:
     network.apply(service("local", {"pod": "c"}, type="NodePort", externalTrafficPolicy="Local"))
     assert ask(network.outside, address_of(TWO), network.node_port("local")) == ("c", network.outside_address)
 
 
-def test_a_caller_stays_with_the_pod_that_has_answered_first(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_client_ip_session_affinity_keeps_a_client_on_one_pod(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     network.apply(service("steady", {"set": "fixed"}, sessionAffinity="ClientIP"))
     address = network.address_of_service("steady")
     assert len({ask(pods["c"].namespace, address, 80)[0] for _ in range(10)}) == 1
 
 
-def test_a_service_can_have_both_ip_versions(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_dual_stack_service_is_reachable_over_ipv4_and_ipv6(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     if not network.release.is_dual_stack:
         pytest.skip(f"services of Kubernetes {network.release} have one IP version")
     network.apply(service("dual", {"pod": "c"}, type="NodePort", ipFamilyPolicy="RequireDualStack"))
@@ -184,7 +184,9 @@ def test_a_service_can_have_both_ip_versions(network: NetworkedCluster, pods: di
     assert ask(network.outside, address6_of(ONE), network.node_port("dual"))[0] == "c"
 
 
-def test_a_service_leads_to_a_sidecar_by_the_name_of_its_port(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_service_forwards_to_a_named_port_of_a_sidecar_container(
+    network: NetworkedCluster, pods: dict[str, Pod]
+) -> None:
     if not network.release.finds_ports_of_sidecars:
         pytest.skip(f"services of Kubernetes {network.release} do not find ports of sidecars by their names")
     described = pod("with-sidecar", TWO)
@@ -197,7 +199,7 @@ def test_a_service_leads_to_a_sidecar_by_the_name_of_its_port(network: Networked
     assert ask(pods["a"].namespace, network.address_of_service("side"), 80)[0] == "with-sidecar"
 
 
-def test_a_headless_service_names_pods_that_answer(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_endpoints_of_a_headless_service_are_reachable(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     network.apply(service("headless", {"set": "fixed"}, clusterIP="None"))
     addresses: list[str] = []
 
@@ -211,7 +213,7 @@ def test_a_headless_service_names_pods_that_answer(network: NetworkedCluster, po
     assert {ask(pods["a"].namespace, address)[0] for address in addresses} == pods.keys()
 
 
-def test_datagrams_reach_a_service_and_so_do_its_answers(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_udp_service_forwards_requests_and_replies(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     ports = [{"name": "dns", "protocol": "UDP", "port": 53, "targetPort": 5353}]
     network.apply(service("datagrams", {"pod": "c"}, ports=ports))
     address = (network.address_of_service("datagrams"), 53)
@@ -233,7 +235,7 @@ def test_datagrams_reach_a_service_and_so_do_its_answers(network: NetworkedClust
         eventually(is_answered, "a datagram through the service")
 
 
-def test_a_network_policy_holds_for_pods_and_behind_a_service(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_network_policy_applies_to_pod_ips_and_cluster_ips(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     only_b = {"from": [{"podSelector": {"matchLabels": {"pod": "b", max(MANY_LABELS): "x"}}}]}
     spec = {"podSelector": {"matchLabels": {"pod": "c"}}, "ingress": [only_b]}
     metadata = {"name": "only-b"}
@@ -248,7 +250,7 @@ def test_a_network_policy_holds_for_pods_and_behind_a_service(network: Networked
 
 
 def cluster_policy_kind(served: str) -> dict[str, Any]:
-    """Describe the extension ClusterNetworkPolicy with two versions, of which one is served."""
+    """Describe the ClusterNetworkPolicy CRD with two versions, of which one is served."""
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     versions = [
         {"name": name, "served": name == served, "storage": name == served, "schema": schema}
@@ -263,7 +265,7 @@ def cluster_policy_kind(served: str) -> dict[str, Any]:
     }
 
 
-def test_a_cluster_policy_holds_once_its_kind_is_installed_and_in_a_newer_version(
+def test_cluster_network_policy_is_enforced_after_crd_install_and_version_change(
     network: NetworkedCluster, pods: dict[str, Pod]
 ) -> None:
     a, c = ({"pods": {"podSelector": {"matchLabels": {"pod": name}}}} for name in "ac")
@@ -283,19 +285,19 @@ def test_a_cluster_policy_holds_once_its_kind_is_installed_and_in_a_newer_versio
     eventually(lambda: is_open(pods["a"].namespace, pods["c"].ip, PORT), "the policy is gone")
 
 
-def test_kubectl_runs_commands_in_pods_and_shows_their_log(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_kubectl_exec_and_logs_work_for_overlay_pods(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     shown = network.kubectl("exec", "c", "--", "ip", "-4", "address", "show", "eth0")
     assert f"inet {pods['c'].ip}/12" in shown
     assert network.kubectl("logs", "c") == ""
 
 
 @pytest.mark.usefixtures("dead_node")
-def test_the_others_notice_that_a_node_died_and_was_deleted(network: NetworkedCluster) -> None:
-    # They take over its addresses a minute later, which the simulator waits for.
+def test_remaining_nodes_detect_that_a_dead_node_was_deleted(network: NetworkedCluster) -> None:
+    # The takeover of its addresses follows a minute later; the simulator tests cover that.
     eventually(lambda: f"nodes were deleted: {THREE};" in network.log(TWO), "word of the deleted node")
 
 
-def test_pods_go_on_and_restart_while_the_api_server_is_away_even_with_a_new_agent(
+def test_agent_and_pod_restarts_work_while_the_api_server_is_down(
     network: NetworkedCluster, pods: dict[str, Pod]
 ) -> None:
     to_service = network.address_of_service("c")
@@ -314,9 +316,7 @@ def test_pods_go_on_and_restart_while_the_api_server_is_away_even_with_a_new_age
         network.wait_for_api_server()
 
 
-def test_nodes_begin_to_use_a_password_one_by_one_and_lose_no_packet(
-    network: NetworkedCluster, pods: dict[str, Pod]
-) -> None:
+def test_rolling_out_a_password_node_by_node_loses_no_packets(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     pings = Pings(pods["a"].namespace, pods["c"].ip)
     pings.begin()
     try:

@@ -25,7 +25,7 @@ sys.stdin.read()
 """
 
 
-def test_an_archive_for_this_machine_is_taken_from_the_named_folder(
+def test_archive_for_this_architecture_is_found_in_the_configured_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("platform.machine", lambda: "x86_64")
@@ -42,7 +42,9 @@ def test_an_archive_for_this_machine_is_taken_from_the_named_folder(
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
-def test_what_a_killed_run_leaves_is_removed_by_the_next(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leftovers_of_a_killed_test_run_are_removed_by_the_next_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2]), "TMPDIR": str(tmp_path)}
     run = subprocess.Popen(

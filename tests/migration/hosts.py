@@ -37,7 +37,7 @@ CAP_SYS_RESOURCE = 24
 
 @contextmanager
 def namespace_hosts(directory: Path, count: int) -> Iterator[tuple[NamespaceHost, ...]]:
-    """Boot hosts, and end them and their switch afterwards."""
+    """Boot the hosts, and remove them and their bridge afterwards."""
     switch = f"weave-migration-{os.getpid()}"
     with ExitStack() as stack:
         _ip("netns", "add", switch)

@@ -26,7 +26,7 @@ NEEDS_WEAVE_NET = pytest.mark.skipif(
     reason="WEAVE_NET_DIR names no directory with Weave Net's script and images",
 )
 SCRIPT = "/usr/local/sbin/weave"
-"""It hides our command, as it does for users, until `weave import` renames it."""
+"""Weave Net's script shadows our command on PATH, as it does for users, until `weave import` renames it."""
 PASSWORD = "the password of Weave Net"
 PROXY = "docker -H unix:///var/run/weave/weave.sock"
 DOCKER_BRIDGE = "172.17.0.1"
@@ -127,7 +127,7 @@ class Network:
             self.wait_for(self.containers[source][0], script, f"bytes from {self.address(name)}:")
 
     def wait_for_flushes(self, count: int) -> None:
-        """Wait until the gateway has accepted so many of the connections that make Weave Net flush its flows."""
+        """Wait until the gateway has accepted `count` of the connections that make Weave Net flush its flows."""
         script = "docker logs weave-gateway 2>&1 | grep -c '127.0.0.1.*connection added'"
         eventually(lambda: int(self.hosts[0].try_run(script).stdout) >= count, script, timeout_s=self.timeout_s)
 

@@ -61,7 +61,7 @@ def test_pods_keep_their_connections_and_policies(proxy_mode: str, has_password:
         check_adopted_pods_are_managed(cluster, pods)
 
 
-def test_a_node_that_cannot_be_migrated_stays_and_the_migration_can_be_aborted() -> None:
+def test_unmigratable_node_stays_on_weave_net_and_the_migration_can_be_aborted() -> None:
     with old_cluster("iptables", has_password=False) as cluster:
         pods = cluster.start_matrix(NODES)
         routers = set(cluster.agents())
@@ -81,7 +81,7 @@ def test_a_node_that_cannot_be_migrated_stays_and_the_migration_can_be_aborted()
         cluster.check_only_weavenet_remains()
 
 
-def test_nodes_join_restart_their_pods_and_are_deleted_during_the_migration() -> None:
+def test_migration_survives_node_join_agent_restart_and_node_deletion() -> None:
     with old_cluster("iptables", has_password=True, absent=THREE) as cluster:
         pods = cluster.start_matrix((ONE, TWO))
         with cluster.probes(pods) as probes:

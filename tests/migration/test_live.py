@@ -30,7 +30,7 @@ def network(tmp_path: Path) -> Iterator[Network]:
 
 
 def populate(network: Network, environment: str = "WEAVE_NO_FASTDP=1 WEAVE_MTU=1376") -> None:
-    """Launch Weave Net, and attach containers in each way that it offers."""
+    """Launch Weave Net, and attach containers by each method that it supports."""
     host1, host2, host3 = network.hosts
     network.launch_weave_net(environment, "--hostname-from-label=name")
     on_all(network.hosts, lambda host: network.start(host, f"p{host.name[-1]}", "--restart=always"))
@@ -117,8 +117,8 @@ def test_containers_keep_addresses_names_and_connections(network: Network, order
     assert "weave-gateway" not in host1.run("docker ps -a; docker network ls")
 
 
-def test_reboots_refusals_and_cleaning(network: Network) -> None:
-    """Without WEAVE_MTU, and so with an MTU of 65535."""
+def test_migration_survives_reboots_rejects_out_of_order_steps_and_cleans_up(network: Network) -> None:
+    """Runs without WEAVE_MTU, so Weave Net uses an MTU of 65535."""
     host1, host2, host3 = network.hosts
     populate(network, "WEAVE_NO_FASTDP=1")
     assert "begin with 'weave import --first'" in host2.try_run(f"{network.weave} import").stderr
@@ -151,7 +151,7 @@ def test_reboots_refusals_and_cleaning(network: Network) -> None:
     assert "problem" not in host2.try_run("weave doctor | grep -i 'Weave Net'").stdout
 
 
-def test_a_dead_host_must_be_named(network: Network) -> None:
+def test_finishing_with_an_unreachable_host_requires_the_dead_option(network: Network) -> None:
     host1, host2, host3 = network.hosts
     populate(network)
     network.migrate(host1, "--first")
@@ -164,7 +164,7 @@ def test_a_dead_host_must_be_named(network: Network) -> None:
     assert "weave-net" not in host1.run("weave status ipam")
 
 
-def test_failures_leave_the_host_on_weave_net_and_interruptions_can_be_completed(network: Network) -> None:
+def test_failed_import_rolls_back_and_an_interrupted_one_can_be_resumed(network: Network) -> None:
     host1, host2, host3 = network.hosts
     populate(network)
     network.migrate(host1, "--first")
@@ -186,7 +186,7 @@ def test_failures_leave_the_host_on_weave_net_and_interruptions_can_be_completed
     check_carried_over(network)
 
 
-def test_all_migrated_hosts_go_back_together(network: Network) -> None:
+def test_revert_returns_all_migrated_hosts_to_weave_net(network: Network) -> None:
     host1, host2, host3 = network.hosts
     populate(network)
     network.migrate(host1, "--first")

@@ -25,7 +25,7 @@ DEBIAN_FRONTEND=noninteractive apt-get install -y ./weavenet_*.deb
 FASTDP = r"established encrypted +fastdp"
 
 
-def test_the_fast_datapath_with_ipsec(tmp_path: Path) -> None:
+def test_live_migration_from_weave_net_fastdp_with_ipsec(tmp_path: Path) -> None:
     package, image = debian_package.build(tmp_path), debian_image("bookworm")
     with virtual_machines(image, image) as hosts:
         host1, host2 = hosts
