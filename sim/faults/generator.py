@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import heapq
 import random
+from collections import Counter
 from collections.abc import Callable, Iterator
 
 from sim.action import Action, HostIndex
@@ -32,6 +33,8 @@ class Schedule:
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, Choice]] = []
         self._planned = 0
+        self.serials: Counter[str] = Counter()
+        """The last serial number of each kind. All generators share them, so that no name is used twice."""
 
     def plan(self, at_ms: int, choice: Choice) -> None:
         """Schedule a choice."""
@@ -65,7 +68,6 @@ class GeneratorContext:
         self.simulation = simulation
         self.schedule = schedule
         self.entropy = entropy
-        self._numbers: dict[str, int] = {}
 
     def host(self) -> Host | None:
         """Draw a host whose agent is running, or return None if there is none."""
@@ -95,12 +97,12 @@ class GeneratorContext:
 
     def count(self, kind: str) -> int:
         """Return how many numbers `next` has issued for a kind."""
-        return self._numbers.get(kind, 0)
+        return self.schedule.serials[kind]
 
     def next(self, kind: str) -> int:
         """Return the next serial number for a kind, starting at 1."""
-        self._numbers[kind] = self.count(kind) + 1
-        return self._numbers[kind]
+        self.schedule.serials[kind] += 1
+        return self.count(kind)
 
 
 Generator = Callable[[GeneratorContext], Iterator[Action]]
