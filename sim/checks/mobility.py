@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.attach.gratuitous_arp import BACKOFF_MS
 from core.facts.types import LinkRecord
 from core.kernel.objects import ContainerAddress
 from core.replica import Replica
@@ -20,8 +19,6 @@ from sim.world.packets import EndpointId, Plug
 
 LIMIT_US = 1_500_000
 """A cache entry that is stale at every snapshot for this long is a violation."""
-BACKOFF_US = (BACKOFF_MS[-1] - BACKOFF_MS[-2]) * 1000
-"""The longest interval between two repetitions of an announcement."""
 SWEEP_US = 65_000_000
 """Time for a periodic resync to repair changes whose notifications were lost."""
 SENDERS_MAX = 4
@@ -39,9 +36,11 @@ class MobilityChecks:
     notifications. In those cases, the entry is left to expire by itself.
 
     A slow disk extends the deadline by its delay, because a host reports misdirected frames in a replicated record, and
-    must write that record to disk before sending it. If a path lost the latest announcement, and the holder's agent
-    has seen no link change since, the path has recovered before any host detected the failure. The deadline then allows
-    for the next repetition.
+    must write that record to disk before sending it.
+
+    There is also no deadline while the holder's agent cannot know that its latest announcement was lost: a path failed
+    briefly, or another host has outdated broadcast trees, and the agent has seen no link change since. Its next
+    scheduled repetition, or expiry, corrects the entry.
     """
 
     def __init__(self, simulation: Simulation) -> None:
@@ -69,13 +68,13 @@ class MobilityChecks:
         for host, plug, ip in self._flows():
             flow = (host.index, plug.endpoint, ip)
             holder = self._lost_holder(host, plug, ip)
-            if holder is None:
+            if holder is None or self._was_lost_undetected(holder[0], host, ip):
                 continue
             other, target = holder
             # A new holder, or a restart of either agent, restarts the deadline.
             episode = (other.index, target.endpoint, target.ifindex, other.life, host.life)
             before, since_us = self._lost.get(flow, (None, 0))
-            lost[flow] = (episode, since_us if before == episode else self._start_us(other, ip))
+            lost[flow] = (episode, since_us if before == episode else max(now_us, self._written_us))
             if now_us - lost[flow][1] > LIMIT_US:
                 cached = self._traffic.neighbours.look_up(host, plug, ip)
                 raise Violation(
@@ -84,11 +83,15 @@ class MobilityChecks:
                 )
         self._lost = lost
 
-    def _start_us(self, holder: Host, ip: str) -> int:
-        """Return when the deadline begins for a cache entry that has just been found stale."""
-        lost_us = self._traffic.lost_announcements.get(ip, -1)
-        is_undetected = lost_us >= self._links_changed[holder.index][1]
-        return max(self._simulation.world.now_us, self._written_us, lost_us + BACKOFF_US if is_undetected else 0)
+    def _was_lost_undetected(self, holder: Host, host: Host, ip: str) -> bool:
+        """Return whether the latest announcement was lost between two hosts, with no link change since."""
+        if holder is host or ip not in self._traffic.announcements:
+            return False
+        sent_us, trace = self._traffic.announcements[ip]
+        has_left = any(source == holder.index for source, _ in trace.hops) or any(
+            (drop.host, drop.why) == (holder.index, "cut") for drop in trace.drops
+        )
+        return has_left and host.index not in trace.arrivals and sent_us >= self._links_changed[holder.index][1]
 
     def _note_link_changes(self) -> None:
         """Record which agents have seen a link change since the previous snapshot."""

@@ -37,8 +37,8 @@ class Traffic:
         self.neighbours = NeighbourCaches(hosts, self.send, clock)
         self.talked: dict[int, dict[int, None]] = {}
         """Per host, the short ids to which it has sent frames since its agent last polled."""
-        self.lost_announcements: dict[str, int] = {}
-        """Per IP address, when its latest announcement was sent, if a failed path lost it."""
+        self.announcements: dict[str, tuple[int, PacketTrace]] = {}
+        """Per IP address, when its latest announcement was sent, and what became of it."""
         self._clock = clock
         self._tunnels = tunnels
         self._network = network
@@ -62,9 +62,7 @@ class Traffic:
         for ip in _ips(addresses or host.kernel.addresses_of(place)) or ("",):
             trace = self.send(host, plug, EVERYBODY, _arp(ip, ip))
             self.neighbours.announced(trace, mac, ip)
-            self.lost_announcements.pop(ip, None)
-            if any(drop.why == "cut" for drop in trace.drops):
-                self.lost_announcements[ip] = self._clock()
+            self.announcements[ip] = (self._clock(), trace)
 
     def answers(self, host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:
         """Probe for addresses, and return each one that a reachable container has, with its MAC address."""

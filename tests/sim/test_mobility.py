@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -102,3 +103,28 @@ def test_an_address_that_moved_during_a_partition_is_announced_after_a_restart()
         (37_000, actions.Heal()),
     )
     assert not play(scenario).violation
+
+
+def test_neighbour_cache_is_corrected_after_an_undetected_path_failure() -> None:
+    scenario = story(
+        2,
+        70,
+        (15_000, actions.Attach(A, "client")),
+        (15_000, actions.Attach(B, "one")),
+        (15_000, actions.Attach(B, "two")),
+        (35_000, actions.Move(B, "one", "10.2.1.1/24")),
+        (40_000, actions.Clog(B, A, 5_000)),
+        (40_100, actions.Move(B, "two", "10.2.1.1/24")),
+    )
+    # A TCP stream counts as down only after about ten seconds.
+    run = Run(replace(scenario, tcp_only=((A, B), (B, A))))
+    client, holder = run.world.hosts
+
+    def is_correct_at(at_ms: int) -> bool:
+        run.until(at_ms)
+        sender = client.kernel.tables().plug_of(("client", "ethwe"))
+        target = holder.kernel.tables().plug_of(("two", "ethwe"))
+        return run.world.traffic.neighbours.look_up(client, sender, "10.2.1.1") == target.mac
+
+    assert not is_correct_at(46_000)
+    assert is_correct_at(47_500)
