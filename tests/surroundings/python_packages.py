@@ -22,7 +22,7 @@ TESTS = (
         "tests/unit/adapters/agent/web_ui/test_page_routes.py",
     ),
     *("tests/unit/adapters/agent/mesh/test_sealed.py", "tests/unit/adapters/agent/mesh/test_transport_secure.py"),
-    *("tests/unit/datapath/sleeve/test_codec.py", "tests/unit/sim/test_cli.py::test_mistakes_are_named"),
+    *("tests/unit/datapath/sleeve/test_codec.py", "tests/unit/sim/test_cli.py::test_usage_errors_are_explained"),
     "tests/unit/test_reference.py",
 )
 """The tests that best exercise the libraries and the differences between Python versions."""

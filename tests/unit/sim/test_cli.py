@@ -231,7 +231,7 @@ def test_scenario_file_in_utf16_with_crlf_is_replayed(folder: Path) -> None:
         (["record", "no/where", "1"], "cannot write no/where: No such file or directory"),
     ],
 )
-def test_mistakes_are_named(capsys: pytest.CaptureFixture[str], words: list[str], message: str) -> None:
+def test_usage_errors_are_explained(capsys: pytest.CaptureFixture[str], words: list[str], message: str) -> None:
     assert cli.main(words) == 1
     assert message in capsys.readouterr().err
 

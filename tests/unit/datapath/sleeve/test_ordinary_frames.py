@@ -277,7 +277,7 @@ def test_authenticated_but_malformed_datagrams_do_not_crash_the_receiver(ends: t
 
 
 @pytest.mark.parametrize("machine", ["x86_64", "aarch64"])
-def test_it_is_what_the_compiler_makes_of_its_source(machine: str, tmp_path: Path) -> None:
+def test_committed_library_is_reproducible_from_its_source(machine: str, tmp_path: Path) -> None:
     if shutil.which(f"{machine}-linux-gnu-gcc") is None:
         pytest.skip(f"there is no compiler for {machine}")
     version = subprocess.run((f"{machine}-linux-gnu-gcc", "-dumpversion"), capture_output=True, text=True, check=True)

@@ -30,7 +30,7 @@ def test_shim_is_a_statically_linked_elf_for_its_architecture(machine: str, kind
 
 
 @pytest.mark.parametrize("machine", MACHINES)
-def test_a_shim_is_what_the_compiler_makes_of_its_source(machine: str, tmp_path: Path) -> None:
+def test_committed_shim_is_reproducible_from_its_source(machine: str, tmp_path: Path) -> None:
     if shutil.which(f"{machine}-linux-gnu-gcc") is None:
         pytest.skip(f"there is no compiler for {machine}")
     version = subprocess.run((f"{machine}-linux-gnu-gcc", "-dumpversion"), capture_output=True, text=True, check=True)
