@@ -75,8 +75,8 @@ def test_completion_script_runs_in_its_shell(tmp_path: Path, shell: str) -> None
     (tmp_path / "weave").chmod(0o755)
     ask = {
         "bash": "COMP_WORDS=(weave status con); COMP_CWORD=2; _weave; echo ${COMPREPLY[@]}",
-        # zsh's completion needs a terminal, so check only that the script loads.
-        "zsh": "echo connections",
+        # zsh's completion system needs a terminal, so a stub of `_describe` prints the candidates.
+        "zsh": "function _describe { print -r -- ${${(P)2}%%:*} }; words=(weave status con); CURRENT=3; _weave",
         "fish": "complete -C 'weave status con'",
     }
     before = "function compdef { }\n" if shell == "zsh" else ""

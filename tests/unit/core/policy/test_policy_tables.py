@@ -100,4 +100,6 @@ def test_previous_agents_rules_for_deleted_classes_are_removed() -> None:
         tables.set_policy("p", policy_of({**head, "spec": {"podSelector": {}, "ingress": rules}}))
         tables.set_workload(WEB, Workload("default", addresses=(address_of("10.32.0.1"),)), is_local=True)
         tables.refresh()
-    assert {entry.key for entry in later.take_change().removed} == earlier.entries.keys() - later.entries.keys()
+    obsolete = earlier.entries.keys() - later.entries.keys()
+    assert obsolete
+    assert {entry.key for entry in later.take_change().removed} == obsolete

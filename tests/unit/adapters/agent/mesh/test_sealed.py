@@ -67,7 +67,10 @@ def test_replayed_reordered_reflected_truncated_or_foreign_frame_is_rejected(wha
     if what == "repeated":
         assert other.open(first) == b"first"
         other, bad = other, first
-    elif what in ("left out", "reordered"):
+    elif what == "left out":
+        assert other.open(first) == b"first"
+        bad = one.seal(b"third")
+    elif what == "reordered":
         bad = second
     elif what == "sent back":
         other, bad = one, first

@@ -45,7 +45,7 @@ def test_install_does_not_overwrite_a_foreign_or_invalid_network(text: str, said
         install(tmp_path / "plugins", tmp_path, "")
     assert (tmp_path / "weave.json").read_text() == text
     assert not (tmp_path / "plugins").exists()
-    if said.startswith("a network"):
+    if said.startswith("already has"):
         remove(tmp_path / "plugins", tmp_path)
         assert (tmp_path / "weave.json").read_text() == text
 
