@@ -1,7 +1,7 @@
 #!/bin/sh
-# First process of the guest: makes it usable, runs one Python script, writes its exit status down, and powers off.
-# The kernel's command line gives weave_python (interpreter), weave_modules (folder), weave_here (this folder), weave_script
-# and weave_out. The file `began` there says that the guest is ready, and the script is about to begin.
+# Process 1 of the guest: sets the system up, runs one Python script, records its exit status, and powers off.
+# Kernel parameters: weave_python (the interpreter), weave_modules (the module directory), weave_here (this directory),
+# weave_script and weave_out (the output directory). The file `began` in weave_out signals that the script is starting.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C PYTHONDONTWRITEBYTECODE=1
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
@@ -11,7 +11,7 @@ mountpoint -q /dev || mount -t devtmpfs devtmpfs /dev
 mkdir -p /run/netns
 ip link set lo up
 {
-    # jitterentropy_rng measures the processor's clock first, and often finds it too regular. Random numbers come without it, too.
+    # jitterentropy_rng often rejects the guest's CPU timer as too regular. The guest has random numbers without it.
     python3 -S -E "$weave_here/modules.py" "$weave_modules" drbg hmac sha512_generic 'jitterentropy_rng?' esp4 esp6 xfrm_user gcm seqiv \
         ghash-generic ctr veth bridge vxlan tun cls_bpf sch_ingress nf_tables nft_xfrm nft_fib_inet act_mirred &&
         touch "$weave_out/began" &&
