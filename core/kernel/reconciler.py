@@ -295,6 +295,9 @@ class Reconciler(Component):
                 self._failures.pop(op, None)
                 self._uncertain.pop(op.object.key, None)
                 self._remember(op)
+                if op.verb is Verb.CHANGE and isinstance(op.object, ContainerVeth):
+                    # If the pair was deleted unnoticed, this has recreated it without its addresses and its policy.
+                    self._to_look_at |= Part((op.object.host_ifname,))
 
     def work(self) -> None:
         """Start the next dump or comparison if one is wanted and none is in progress. Ends each `apply`."""

@@ -114,6 +114,16 @@ def test_periodic_sweep_repairs_unreported_kernel_changes(host: Looked) -> None:
     assert host.looks == [], "it looks at everything"
 
 
+def test_interface_is_dumped_after_a_change_that_may_have_recreated_it(host: Looked) -> None:
+    pair = host.pair_of("c7")
+    before = {item.key for item in host.kernel.observe()}
+    host.kernel.lose(pair)
+    # An address in another subnet changes the veth pair's subnet membership.
+    host.asks(lambda request: AttachRequested(request, "c7", "ethwe", "/run/netns/c7", ("10.2.1.7/24",), True))
+    assert set(host.looks) == {Part((pair.host_ifname,))}
+    assert before <= {item.key for item in host.kernel.observe()}
+
+
 def test_after_a_failure_only_the_interface_concerned_is_dumped(host: Looked) -> None:
     pair = host.pair_of("c5")
     host.kernel.lose(pair)
