@@ -1,4 +1,4 @@
-"""Looks up the three kinds of replicated DNS records (A/AAAA, SRV, TXT), and selects those to remove."""
+"""Looks up the replicated DNS records (A/AAAA, SRV, TXT), and matches them against a request to remove records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Turns off transmit checksum offload, and with it segmentation offload, on an interface that sends to Weave Net.
+"""Turns off an interface's transmit checksum and segmentation offloads, as a migration from Weave Net requires.
 
 Weave Net, the overlay that weavenet replaces, can capture frames with pcap and forward them unchanged. Their checksums
 must then be complete, and they must fit the MTU. This matters in two places during a migration: on the link to Weave

@@ -1,4 +1,4 @@
-"""Runs `ip`, queries Docker, waits for conditions and prints progress for `weave import` (migration from Weave Net)."""
+"""Helpers for `weave import` (migration from Weave Net): running `ip`, querying Docker, polling, printing progress."""
 
 from __future__ import annotations
 

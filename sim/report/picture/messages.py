@@ -1,4 +1,7 @@
-"""Draws messages in a simulation's event diagram: an arrow if delivered, a bundle for a burst, and a stub if lost."""
+"""Draws the messages between hosts as arrows in a simulation's SVG event diagram.
+
+Messages in quick succession share one arrow, and the arrow of a lost message ends short of its destination.
+"""
 
 from __future__ import annotations
 
