@@ -66,6 +66,7 @@ def ensure_bridge(wanted: Bridge, programs: Programs) -> None:
         changes.set_link(index, mtu=wanted.mtu)
     ipv6.refuse_router_advertisements(wanted.name)
     if not link.is_up:
+        ipv6.skip_duplicate_address_detection(wanted.name)
         changes.set_link(index, state="up")
 
 

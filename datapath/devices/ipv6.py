@@ -29,6 +29,15 @@ def accepts_router_advertisements(ifname: str) -> bool:
     return (SETTINGS / ifname).exists() and _get(ifname, "accept_ra") != "0"
 
 
+def skip_duplicate_address_detection(ifname: str) -> None:
+    """Make the link-local address usable as soon as the interface comes up. Raises: OSError.
+
+    While that address is tentative, the kernel cannot resolve the neighbours to which it forwards packets.
+    """
+    if (SETTINGS / ifname).exists():
+        _set(ifname, "accept_dad", "0")
+
+
 def disable(ifname: str) -> None:
     """Disable IPv6, so that the interface gets no link-local address. Raises: OSError."""
     if (SETTINGS / ifname).exists():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import os
 import subprocess
@@ -31,6 +32,7 @@ from core.kernel.objects import (
 from core.kernel.subnets import Membership
 from core.types import ShortId
 from datapath.bpf import syscall
+from datapath.devices import ipv6
 from datapath.driver import KernelDriver
 
 T = TypeVar("T")
@@ -153,6 +155,7 @@ def cable(one: Host, other: Host, subnet: int, *, is_ipv6: bool = False) -> tupl
     sh("ip", "link", "add", near, "netns", one.name, "type", "veth", "peer", "name", far, "netns", other.name)
     for host, device, address in ((one, near, addresses[0]), (other, far, addresses[1])):
         sh("ip", "-n", host.name, "addr", "add", f"{address}/{length}", "dev", device, *["nodad"] * is_ipv6)
+        host.run(functools.partial(ipv6.skip_duplicate_address_detection, device))
         sh("ip", "-n", host.name, "link", "set", device, "up")
     return addresses
 

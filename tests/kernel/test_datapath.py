@@ -35,6 +35,7 @@ from datapath.checks import kernel_features
 from datapath.devices import bridge_and_vxlan
 from datapath.driver import KernelDriver
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, line_of_three, pair, sh
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 PROBE = str(Path(__file__).parents[2] / "bench" / "probe.py")
@@ -204,6 +205,19 @@ def test_created_kernel_objects_are_read_back_unchanged(host: Host) -> None:
     wanted = (*devices(9), *endpoint(container, 9, "10.32.0.9/12"))
     host.create(*wanted)
     assert sorted(host.observe(), key=creation_order) == sorted(wanted, key=creation_order)
+
+
+def test_bridge_skips_duplicate_address_detection_of_its_link_local_address() -> None:
+    """While that address is tentative, the kernel cannot resolve the neighbours to which it forwards IPv6 packets."""
+    host = Host(1)
+    try:
+        # Detection would outlast the test.
+        assert host.sh("sysctl", "-qw", "net.ipv6.conf.default.dad_transmits=1000").returncode == 0
+        host.create(*devices(host.number))
+        show = ("ip", "-6", "addr", "show", "weave", "scope", "link", "-tentative")
+        eventually(lambda: "fe80::" in host.sh(*show).stdout, "a usable link-local address")
+    finally:
+        host.remove()
 
 
 def test_container_is_unreachable_while_its_interface_is_down(line: tuple[Host, Host, Host]) -> None:

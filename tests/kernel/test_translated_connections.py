@@ -27,7 +27,6 @@ from tests.kernel.kube_proxy_rules import Service, by_iptables, by_nftables
 from tests.kernel.services_world import GATE, GATE_SIX, RANGE, WAIT_S, World, said
 from tests.kernel.sleeve_world import await_carrier
 from tests.kernel.tap_relay import TapRelay
-from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 RANGE_SIX = "fd00:32::/64"
@@ -71,15 +70,9 @@ def made() -> Iterator[World]:
         for protocol in PROTOCOLS:
             world.serve(world.far, OUTSIDE, 8000, protocol)
             world.serve(world.far, OUTSIDE_SIX, 8000, protocol)
-        await_link_local_address(world.a, "weave")
         yield world
     finally:
         world.remove()
-
-
-def await_link_local_address(place: Namespace, device: str) -> None:
-    """Wait for duplicate address detection of the link-local address. Until then, the kernel resolves no neighbours."""
-    eventually_equal(lambda: place.sh("ip", "-6", "addr", "show", "dev", device, "tentative").stdout, "")
 
 
 def load(place: Namespace, script: str, *words: str) -> None:
