@@ -167,8 +167,8 @@ class MigrationPart(AgentPart):
         if self._retained is None:
             # They may be records of a host that is being migrated, such as this one.
             self._retained = RetainedRecords()
-            self._retained.update(sorted(copies | at_gateway), (), now_ms)
-        theirs = set(self._retained.update(sorted(old), deleted | ours, now_ms))
+            self._retained.update(sorted(copies | (at_gateway - ours)), (), (), now_ms)
+        theirs = set(self._retained.update(sorted(old), deleted, ours, now_ms))
         added = (NameAdd(COPIED_RECORDS, name, (address,)) for name, address in sorted(theirs - copies))
         removed = (NameRemove(COPIED_RECORDS, name, (address,)) for name, address in sorted(copies - theirs))
         await asyncio.gather(*map(self._command, added), *map(self._command, removed))

@@ -31,6 +31,9 @@ NICKNAME_MAX = 64
 RETAIN_MS = 60_000
 """How long a record stays that has vanished from Weave Net without a tombstone. Weave Net drops all records of a router
 that stops, and a host that is being migrated registers its own again within seconds."""
+HANDOVER_MS = 10_000
+"""How long a copy stays after its migrated host has registered the original. Gossip does not order the facts of
+different hosts, so a third host could otherwise lose the copy before it has the original, and answer NXDOMAIN."""
 
 Range = tuple[int, int]
 DnsRecord = tuple[str, str]
@@ -127,9 +130,15 @@ class RetainedRecords:
     def __init__(self) -> None:
         self._until_ms: dict[DnsRecord, int] = {}
 
-    def update(self, live: Iterable[DnsRecord], settled: Collection[DnsRecord], now_ms: int) -> tuple[DnsRecord, ...]:
-        """Return the records to serve. `settled` are those with a tombstone, or that a migrated host now has itself."""
-        kept = {one: until for one, until in self._until_ms.items() if now_ms < until and one not in settled}
+    def update(
+        self, live: Iterable[DnsRecord], deleted: Collection[DnsRecord], migrated: Collection[DnsRecord], now_ms: int
+    ) -> tuple[DnsRecord, ...]:
+        """Return the records to serve. `deleted` have a tombstone, and `migrated` are registered by migrated hosts."""
+        kept = {
+            record: min(until_ms, now_ms + HANDOVER_MS) if record in migrated else until_ms
+            for record, until_ms in self._until_ms.items()
+            if now_ms < until_ms and record not in deleted
+        }
         self._until_ms = kept | dict.fromkeys(live, now_ms + RETAIN_MS)
         return tuple(self._until_ms)
 

@@ -15,7 +15,7 @@ from adapters.shared.options.settings import parse
 from adapters.shared.weave_net import firewall
 from adapters.shared.weave_net.report import parse_report
 from adapters.shared.weave_net.router_options import RouterOptions, identity_options
-from core.membership.migration import RETAIN_MS, OldPeer, RetainedRecords, conflicting_routers, remaining
+from core.membership.migration import HANDOVER_MS, RETAIN_MS, OldPeer, RetainedRecords, conflicting_routers, remaining
 from core.types import address_of
 
 RECORDED = Path(__file__).parents[3] / "docker" / "weave_net"
@@ -149,9 +149,18 @@ def test_finishing_needs_each_unreachable_owner_to_be_named() -> None:
 def test_vanished_dns_records_are_retained_for_a_while_and_deleted_ones_are_not() -> None:
     moving, ended = ("moving.weave.local.", "10.32.0.1"), ("ended.weave.local.", "10.32.0.2")
     records = RetainedRecords()
-    assert records.update([moving, ended], (), 0) == (moving, ended)
-    assert records.update([], [ended], RETAIN_MS - 1) == (moving,)
-    assert records.update([], (), RETAIN_MS) == ()
+    assert records.update([moving, ended], (), (), 0) == (moving, ended)
+    assert records.update([], [ended], (), RETAIN_MS - 1) == (moving,)
+    assert records.update([], (), (), RETAIN_MS) == ()
+
+
+def test_dns_record_of_a_migrated_host_is_retained_until_gossip_has_spread_the_original() -> None:
+    moved, new = ("moved.weave.local.", "10.32.0.1"), ("new.weave.local.", "10.32.0.2")
+    records = RetainedRecords()
+    records.update([moved], (), (), 0)
+    for now_ms in (1_000, 1_000 + HANDOVER_MS - 1):
+        assert records.update([], (), [moved, new], now_ms) == (moved,)
+    assert records.update([], (), [moved, new], 1_000 + HANDOVER_MS) == ()
 
 
 @pytest.mark.parametrize(
