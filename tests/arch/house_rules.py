@@ -39,9 +39,9 @@ SHARED = "shared"
 ENTRY_POINTS = (COMMAND, "adapters/command/common.py", "adapters/command/container_names.py")
 """These must start in milliseconds, so at module level they import only the standard library and each other.
 
-The agent client modules in `ASKS_AGENT` are allowed too.
+The agent client modules in `AGENT_CLIENT` are allowed too.
 """
-ASKS_AGENT = (
+AGENT_CLIENT = (
     "adapters/shared/agent_client.py",
     "adapters/shared/command_line.py",
     "adapters/shared/http_message.py",
@@ -60,7 +60,7 @@ STATEMENTS = ("body", "orelse", "finalbody", "handlers", "cases")
 """The AST fields that hold statements. Imports cannot appear anywhere else."""
 BANNED_CALLS = frozenset({"hash", "id", "input", "open", "print", "__import__", "breakpoint"})
 """Built-ins that are non-deterministic or perform I/O."""
-ORDER_BLIND = frozenset({"all", "any", "frozenset", "len", "max", "min", "set", "sorted", "sum"})
+ORDER_INDEPENDENT = frozenset({"all", "any", "frozenset", "len", "max", "min", "set", "sorted", "sum"})
 """Functions that may consume a set, because their result does not depend on iteration order."""
 SET_METHODS = frozenset({"union", "intersection", "difference", "symmetric_difference"})
 SET_NAMES = frozenset({"set", "frozenset"})
@@ -86,29 +86,29 @@ def problems_of(path: str, source: str) -> list[str]:
     tree = ast.parse(source, path)
     imports = tuple(imports_of(tree))
     package = path.split("/", 1)[0]
-    found = list(_import_problems(path, package, imports))
+    problems = list(_import_problems(path, package, imports))
     if path in ENTRY_POINTS:
-        found.extend(_entry_point_problems(imports))
+        problems.extend(_entry_point_problems(imports))
     if package in PURE:
-        found.extend(_purity_problems(tree, imports))
-    return [f"{path}:{line}: {what}" for line, what in sorted(found)]
+        problems.extend(_purity_problems(tree, imports))
+    return [f"{path}:{line}: {message}" for line, message in sorted(problems)]
 
 
 def imports_of(tree: ast.AST) -> Iterator[Import]:
     """Yield every import of a file, in any order."""
-    left: list[tuple[ast.AST, bool]] = [(tree, False)]
-    while left:
-        around, is_lazy = left.pop()
-        is_lazy = is_lazy or isinstance(around, ast.FunctionDef | ast.AsyncFunctionDef)
+    pending: list[tuple[ast.AST, bool]] = [(tree, False)]
+    while pending:
+        parent, is_lazy = pending.pop()
+        is_lazy = is_lazy or isinstance(parent, ast.FunctionDef | ast.AsyncFunctionDef)
         for field in STATEMENTS:
-            for node in getattr(around, field, ()):
+            for node in getattr(parent, field, ()):
                 if isinstance(node, ast.Import):
                     yield from (Import(node.lineno, alias.name, (), is_lazy) for alias in node.names)
                 elif isinstance(node, ast.ImportFrom):
                     names = tuple(alias.name for alias in node.names)
                     yield Import(node.lineno, "" if node.level else node.module or "", names, is_lazy)
                 else:
-                    left.append((node, is_lazy))
+                    pending.append((node, is_lazy))
 
 
 Problem = tuple[int, str]
@@ -132,8 +132,8 @@ def _import_problems(path: str, package: str, imports: Sequence[Import]) -> Iter
 def _other_program(path: str, item: Import) -> str:
     """Return the name of the other program in `adapters` that an import refers to, or an empty string."""
     own = path.split("/")[1]
-    reached = item.module.split(".")[1:2] or item.names
-    return next((name for name in reached if name not in (own, SHARED)), "")
+    imported = item.module.split(".")[1:2] or item.names
+    return next((name for name in imported if name not in (own, SHARED)), "")
 
 
 def _is_exception(path: str, top: str, item: Import) -> bool:
@@ -147,8 +147,8 @@ def _is_exception(path: str, top: str, item: Import) -> bool:
 def _entry_point_problems(imports: Sequence[Import]) -> Iterator[Problem]:
     for item in imports:
         path = item.module.replace(".", "/")
-        is_quick = any(file in ENTRY_POINTS + ASKS_AGENT for file in (f"{path}.py", f"{path}/__init__.py"))
-        if not item.is_lazy and not is_quick and item.module.split(".", 1)[0] not in sys.stdlib_module_names:
+        is_lightweight = any(file in ENTRY_POINTS + AGENT_CLIENT for file in (f"{path}.py", f"{path}/__init__.py"))
+        if not item.is_lazy and not is_lightweight and item.module.split(".", 1)[0] not in sys.stdlib_module_names:
             yield item.line, f"{item.module} is imported at module level; this file must start in milliseconds"
 
 
@@ -221,7 +221,7 @@ class _SetSearch(ast.NodeVisitor):
         if name in ("dict", "enumerate", "filter", "iter", "join", "list", "map", "next", "reversed", "tuple", "zip"):
             for argument in node.args:
                 self._consume(argument, f"{name}()")
-        if name in ORDER_BLIND:
+        if name in ORDER_INDEPENDENT:
             # A generator expression that is passed to such a function may itself iterate over a set.
             for argument in node.args:
                 if isinstance(argument, ast.GeneratorExp):

@@ -20,13 +20,13 @@ def test_there_are_no_import_cycles_between_modules() -> None:
 
 def test_there_are_no_import_cycles_between_core_subpackages() -> None:
     """Top-level modules are excluded, because every subpackage shares the events, effects and context."""
-    folders = [f"core/{path.parent.name}" for path in (ROOT / "core").glob("*/__init__.py")]
-    assert len(folders) > 5
-    assert cycle_of(files_below(*folders), part_of) == []
+    directories = [f"core/{path.parent.name}" for path in (ROOT / "core").glob("*/__init__.py")]
+    assert len(directories) > 5
+    assert cycle_of(files_below(*directories), subpackage_of) == []
 
 
 def test_there_are_no_import_cycles_between_simulator_subpackages() -> None:
-    assert cycle_of(files_below("sim"), part_of) == []
+    assert cycle_of(files_below("sim"), subpackage_of) == []
 
 
 def test_cycle_detector_reports_a_cycle_between_subpackages() -> None:
@@ -36,10 +36,10 @@ def test_cycle_detector_reports_a_cycle_between_subpackages() -> None:
         "sim/run.py": "def f():\n    import sim.world.c",
         "sim/cli.py": "import sim.run",
     }
-    assert cycle_of(files, part_of) == ["checks", "run", "world", "checks"]
-    assert cycle_of({**files, "sim/run.py": "import core.types"}, part_of) == []
+    assert cycle_of(files, subpackage_of) == ["checks", "run", "world", "checks"]
+    assert cycle_of({**files, "sim/run.py": "import core.types"}, subpackage_of) == []
     within = {"sim/world/a.py": "from sim.world.b import X", "sim/world/b.py": "import sim.world.a"}
-    assert cycle_of(within, part_of) == []
+    assert cycle_of(within, subpackage_of) == []
 
 
 def test_cycle_detector_reports_a_cycle_between_modules() -> None:
@@ -53,13 +53,13 @@ def test_cycle_detector_reports_a_cycle_between_modules() -> None:
     assert cycle_of({**files, "adapters/b/z.py": "from adapters.a import other"}, lambda module: module) == []
 
 
-def files_below(*folders: str) -> dict[str, str]:
+def files_below(*directories: str) -> dict[str, str]:
     """Return the source of each Python file in these directories, keyed by path."""
-    paths = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
+    paths = [path for directory in directories for path in (ROOT / directory).rglob("*.py")]
     return {path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in paths}
 
 
-def part_of(module: str) -> str:
+def subpackage_of(module: str) -> str:
     """Return the subpackage or module directly below the package: `world` for `sim.world.disk`."""
     return module.split(".")[1]
 
@@ -73,28 +73,28 @@ def cycle_of(files: Mapping[str, str], group_of: Callable[[str], str]) -> list[s
             # A top-level `__init__.py` re-exports the package's API, so it may import anything.
             continue
         package = module.split(".")[0]
-        found = [name for item in imports_of(ast.parse(files[path])) for name in _modules_of(item, modules)]
-        groups = (group_of(name) for name in found if name.startswith(f"{package}."))
+        targets = [name for item in imports_of(ast.parse(files[path])) for name in _modules_of(item, modules)]
+        groups = (group_of(name) for name in targets if name.startswith(f"{package}."))
         imported.setdefault(group_of(module), {}).update(dict.fromkeys(groups))
 
     searched: dict[str, None] = {}
 
-    def search(trail: list[str]) -> list[str]:
-        if trail[-1] in searched:
+    def search(stack: list[str]) -> list[str]:
+        if stack[-1] in searched:
             return []
-        for group in sorted(imported.get(trail[-1], ())):
-            if group in trail[:-1]:
-                return [*trail[trail.index(group) :], group]
-            found = search([*trail, group]) if group != trail[-1] else []
-            if found:
-                return found
-        searched[trail[-1]] = None
+        for group in sorted(imported.get(stack[-1], ())):
+            if group in stack[:-1]:
+                return [*stack[stack.index(group) :], group]
+            cycle = search([*stack, group]) if group != stack[-1] else []
+            if cycle:
+                return cycle
+        searched[stack[-1]] = None
         return []
 
-    return next((found for group in sorted(imported) if (found := search([group]))), [])
+    return next((cycle for group in sorted(imported) if (cycle := search([group]))), [])
 
 
 def _modules_of(item: Import, modules: Mapping[str, str]) -> Iterator[str]:
     """Yield the modules that an import loads."""
     yield item.module
-    yield from (name for name in (f"{item.module}.{one}" for one in item.names) if name in modules)
+    yield from (name for name in (f"{item.module}.{member}" for member in item.names) if name in modules)

@@ -112,7 +112,7 @@ def test_import_that_follows_the_layering_is_accepted(path: str, source: str) ->
 )
 def test_io_clocks_and_randomness_are_reported_in_pure_packages(package: str, source: str) -> None:
     assert problems_of(f"{package}/x.py", source)
-    assert "banned" not in " ".join(problems_of("adapters/x.py", source)), "only the pure floors are pure"
+    assert "banned" not in " ".join(problems_of("adapters/x.py", source)), "the ban applies only to the pure packages"
 
 
 @pytest.mark.parametrize(
