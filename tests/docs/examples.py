@@ -36,78 +36,78 @@ class Example:
 
     line: int
     """The line of the page on which the block starts, counting from 1."""
-    places: tuple[str, ...]
+    locations: tuple[str, ...]
     """Where to run it: host names, or the checkout."""
     text: str
     """The commands; for a file, the commands that write it."""
-    first: tuple[tuple[str, str], ...] = ()
+    setup: tuple[tuple[str, str], ...] = ()
     """Setup commands to run beforehand, as pairs of location and commands."""
-    shows: str | None = None
+    expected_output: str | None = None
     """The expected output at the last location; None if the page shows none."""
 
 
-def examples(page: str, home: str) -> list[Example]:
-    """Return the runnable blocks of a page, in order. `home` is the location for blocks that name none.
+def examples(page: str, default_location: str) -> list[Example]:
+    """Return the runnable blocks of a page, in order. `default_location` is the location for blocks that name none.
 
     Raises: ValueError for a block that is neither run nor marked.
     """
-    found: list[Example] = []
+    blocks: list[Example] = []
     end = 0
     is_python = False
     for block in FENCE.finditer(page):
         line = page.count("\n", 0, block.start()) + 1
-        language, *words = block[2].split() or [""]
+        language, *args = block[2].split() or [""]
         text = re.sub(f"^{block[1]}", "", block[3], flags=re.MULTILINE)
         between, end = page[end : block.start()], block.end()
         comments = _comments(between)
         if any(kind == "not run" for kind, _, _ in comments):
             continue
-        first = tuple((place or home, commands) for _, place, commands in comments)
+        setup = tuple((location or default_location, commands) for _, location, commands in comments)
         if language == "sh":
-            found.append(Example(line, tuple(words) or (home,), text, first=first))
+            blocks.append(Example(line, tuple(args) or (default_location,), text, setup=setup))
         elif language == "text" and is_python:
             continue
         elif language == "text":
-            if not found or found[-1].shows is not None:
+            if not blocks or blocks[-1].expected_output is not None:
                 raise ValueError(f"line {line}: there is no command that prints this")
-            found[-1] = _with_output(found[-1], text)
-        elif words:
-            written = f"cat > {words[0]} <<'END'\n{text}END\n"
-            found.append(Example(line, tuple(words[1:]) or (home,), written, first=first))
+            blocks[-1] = _with_output(blocks[-1], text)
+        elif args:
+            script = f"cat > {args[0]} <<'END'\n{text}END\n"
+            blocks.append(Example(line, tuple(args[1:]) or (default_location,), script, setup=setup))
         elif language != "python":
             raise ValueError(f"line {line}: a block needs a language: sh, text, or that of a file with its name")
         is_python = language == "python"
     if INDENTED.search(FENCE.sub("", page)):
         raise ValueError("blocks are fenced, not indented, so that they can be marked")
-    return found
+    return blocks
 
 
-def is_like(printed: str, shown: str) -> bool:
+def output_matches(actual: str, expected: str) -> bool:
     """Return whether the output matches what the page shows, ignoring times, IDs and anything that `…` stands for."""
-    pattern = ".*".join(re.escape(part) for part in _common(shown).split("…"))
-    return re.fullmatch(pattern, _common(printed), re.DOTALL) is not None
+    pattern = ".*".join(re.escape(part) for part in _normalize(expected).split("…"))
+    return re.fullmatch(pattern, _normalize(actual), re.DOTALL) is not None
 
 
 def _comments(between: str) -> list[tuple[str, str, str]]:
-    """Return the comments directly above a block, the topmost first: kind, place and text."""
-    found: list[tuple[str, str, str]] = []
+    """Return the comments directly above a block, the topmost first: kind, location and text."""
+    comments: list[tuple[str, str, str]] = []
     while comment := COMMENT.search(between):
         # The shortest match may begin too early, at another comment.
         start = between.rindex("<!-- ", 0, comment.end())
         comment = COMMENT.search(between, start)
         assert comment is not None
-        found.insert(0, (comment[1], comment[2] or "", comment[3]))
+        comments.insert(0, (comment[1], comment[2] or "", comment[3]))
         between = between[:start]
-    return found
+    return comments
 
 
-def _with_output(example: Example, shows: str) -> Example:
-    return replace(example, shows=shows)
+def _with_output(example: Example, expected_output: str) -> Example:
+    return replace(example, expected_output=expected_output)
 
 
-def _common(text: str) -> str:
+def _normalize(text: str) -> str:
     lines = [line.strip() for line in text.strip().splitlines()]
     text = "\n".join(line for line in lines if line)
-    for pattern, word in VARYING:
-        text = pattern.sub(word, text)
+    for pattern, placeholder in VARYING:
+        text = pattern.sub(placeholder, text)
     return text

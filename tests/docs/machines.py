@@ -25,7 +25,7 @@ HOSTS = ("host1", "host2", "host3")
 MOUNTS = """
 mount -t overlay overlay -o "lowerdir=/etc,upperdir=$1/etc,workdir=$1/work" /etc
 mkdir -p /var/lib/docker /var/lib/weave /srv
-for folder in /run /srv /var/lib/weave /var/tmp; do mount -t tmpfs tmpfs "$folder"; done
+for path in /run /srv /var/lib/weave /var/tmp; do mount -t tmpfs tmpfs "$path"; done
 mkdir -p /run/lock /run/netns
 mount --bind "$1/docker" /var/lib/docker
 hostname "$2"
@@ -38,7 +38,7 @@ SETTLED = """settled() {
 }
 """
 """A shell function for `first` comments. It waits for the network, which is up by the time a human reader moves on."""
-BLOCK_S = 180.0
+BLOCK_TIMEOUT_S = 180.0
 """The timeout for one block of commands, allowing for a busy machine."""
 
 
@@ -56,9 +56,9 @@ class _Host(Machine):
 class Machines:
     """The three hosts, from `start` to `end`."""
 
-    def __init__(self, folder: Path, name: str) -> None:
+    def __init__(self, directory: Path, name: str) -> None:
         self._lab = quiet_lab(lab_file(name, HOSTS, launch=None, links=tuple(combinations(HOSTS, 2))))
-        self._folder = folder
+        self._directory = directory
         self._hosts: dict[str, _Host] = {}
         self._has_docker: set[str] = set()
 
@@ -66,7 +66,7 @@ class Machines:
         """Create the hosts. Docker is started only when a page first needs it."""
         self._lab.up()
         for host in HOSTS:
-            home = self._folder / host
+            home = self._directory / host
             for name in ("etc", "work", "docker"):
                 (home / name).mkdir(parents=True)
             others = [f"{self._lab.address(other, host)} {other}\n" for other in HOSTS if other != host]
@@ -103,7 +103,7 @@ class Machines:
             return
         self._has_docker.add(host)
         machine = self._hosts[host]
-        machine.spawn("dockerd", log=self._folder / host / "dockerd.log")
+        machine.spawn("dockerd", log=self._directory / host / "dockerd.log")
         eventually(lambda: machine.succeeds("docker", "version"), f"Docker on {host}", timeout_s=SLOW_TIMEOUT_S)
         for name, program in IMAGES.items():
             machine("docker", "import", "-c", f"CMD {program}", "-", name, data=busybox_image())
@@ -112,10 +112,10 @@ class Machines:
 class Shell:
     """A persistent shell, so that state set by one block is visible to the next."""
 
-    def __init__(self, command: tuple[str, ...], folder: Path | None = None) -> None:
+    def __init__(self, command: tuple[str, ...], directory: Path | None = None) -> None:
         pipe = subprocess.PIPE
         self._process = subprocess.Popen(
-            command, cwd=folder, text=True, bufsize=1, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT
+            command, cwd=directory, text=True, bufsize=1, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT
         )
         assert self._process.stdin is not None
         self._process.stdin.write(SETTLED)
@@ -137,7 +137,7 @@ class Shell:
         self._process.stdin.write(f"set {strictness}\neval '{quoted}' </dev/null\nset +e; echo; echo {end}\n")
         lines: list[str] = []
         # If a command hangs, kill its shell.
-        watchdog = threading.Timer(BLOCK_S, self._process.kill)
+        watchdog = threading.Timer(BLOCK_TIMEOUT_S, self._process.kill)
         watchdog.start()
         try:
             for line in self._process.stdout:

@@ -23,19 +23,19 @@ runroot = "/srv/podman"
 
 def prepare(machines: Machines, host: str) -> str:
     """Import the images on a host; return the setup commands for a shell there. Raises: UnavailableError."""
-    folder = programs()
-    settings = {"containers.conf": CONTAINERS.format(programs=folder), "storage.conf": STORAGE}
+    directory = programs()
+    settings = {"containers.conf": CONTAINERS.format(programs=directory), "storage.conf": STORAGE}
     files = "".join(f"printf %s {shlex.quote(text)} >/srv/{name}\n" for name, text in settings.items())
     variables = (
-        f"CONTAINERS_CONF=/srv/containers.conf CONTAINERS_STORAGE_CONF=/srv/storage.conf PATH={folder}/bin:$PATH"
+        f"CONTAINERS_CONF=/srv/containers.conf CONTAINERS_STORAGE_CONF=/srv/storage.conf PATH={directory}/bin:$PATH"
     )
-    first = f"{files}export PODMAN_IGNORE_CGROUPSV1_WARNING=1 {variables}\n"
+    setup = f"{files}export PODMAN_IGNORE_CGROUPSV1_WARNING=1 {variables}\n"
     for name, program in IMAGES.items():
-        words = f"{first}podman import --quiet --change 'CMD {program}' - docker.io/library/{name}:latest"
-        subprocess.run((*machines.command(host), "-c", words), input=busybox_image(), capture_output=True, check=True)
-    return first
+        script = f"{setup}podman import --quiet --change 'CMD {program}' - docker.io/library/{name}:latest"
+        subprocess.run((*machines.command(host), "-c", script), input=busybox_image(), capture_output=True, check=True)
+    return setup
 
 
-def end(machines: Machines, host: str, first: str) -> None:
+def end(machines: Machines, host: str, setup: str) -> None:
     """Remove the containers."""
-    machines.run(host, f"{first}podman rm --all --force --time 0")
+    machines.run(host, f"{setup}podman rm --all --force --time 0")

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.launch.token import decode
-from tests.docs.examples import Example, examples, is_like
+from tests.docs.examples import Example, examples, output_matches
 from tests.docs.machines import HOSTS, Machines, Shell
 
 ROOT = Path(__file__).parents[2]
@@ -34,12 +34,12 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
-    made = Machines(tmp_path_factory.mktemp("machines"), f"wnm{os.getpid()}")
+    hosts = Machines(tmp_path_factory.mktemp("machines"), f"wnm{os.getpid()}")
     try:
-        made.start()
-        yield made
+        hosts.start()
+        yield hosts
     finally:
-        made.end()
+        hosts.end()
 
 
 def _in_order() -> list[Path]:
@@ -49,97 +49,97 @@ def _in_order() -> list[Path]:
 
 @pytest.mark.parametrize("page", _in_order(), ids=lambda page: page.stem)
 def test_documentation_examples_run_and_print_the_documented_output(page: Path, request: pytest.FixtureRequest) -> None:
-    home = CHECKOUT if page.parent.name == "tutorial" else HOSTS[0]
-    found = examples(page.read_text("utf-8"), home)
-    if not found:
+    default_location = CHECKOUT if page.parent.name == "tutorial" else HOSTS[0]
+    blocks = examples(page.read_text("utf-8"), default_location)
+    if not blocks:
         return
     with ExitStack() as stack:
         shells = {}
-        if _is_used(CHECKOUT, found):
+        if _is_used(CHECKOUT, blocks):
             shells[CHECKOUT] = stack.enter_context(Shell(PRIVATE, ROOT))
             stack.callback(shells[CHECKOUT].run, "weave lab down", is_strict=False)
         for host in HOSTS:
-            if not _is_used(host, found):
+            if not _is_used(host, blocks):
                 continue
             machines: Machines = request.getfixturevalue("machines")
-            if any("docker" in text for place, text in _commands(found) if place == host):
+            if any("docker" in text for location, text in _commands(blocks) if location == host):
                 machines.need_docker(host)
             stack.callback(machines.refresh, host)
             shells[host] = stack.enter_context(Shell(machines.command(host)))
-            if any("setup-podman" in text for place, text in _commands(found) if place == host):
-                _give_podman_5(machines, host, shells[host], stack)
-        for example in found:
+            if any("setup-podman" in text for location, text in _commands(blocks) if location == host):
+                _set_up_podman_5(machines, host, shells[host], stack)
+        for example in blocks:
             _run(example, shells, page)
 
 
 def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machines: Machines) -> None:
     with ExitStack() as stack:
-        one, two = (stack.enter_context(Shell(machines.command(host))) for host in HOSTS[:2])
+        host1, host2 = (stack.enter_context(Shell(machines.command(host))) for host in HOSTS[:2])
         for host in HOSTS[:2]:
             machines.need_docker(host)
             stack.callback(machines.refresh, host)
-        join, start, _ = re.findall(r"^  (\w.*)", _typed(one, "weave launch --secure"), re.MULTILINE)
-        assert re.search("It is (connected to host1|not connected yet)", _typed(two, join))
-        _typed(one, start)
-        two.run("settled")
-        assert "1 packets received" in _typed(two, "docker $(weave config) run --rm alpine ping -c1 web")
+        join, start, _ = re.findall(r"^  (\w.*)", _run_on_tty(host1, "weave launch --secure"), re.MULTILINE)
+        assert re.search("It is (connected to host1|not connected yet)", _run_on_tty(host2, join))
+        _run_on_tty(host1, start)
+        host2.run("settled")
+        assert "1 packets received" in _run_on_tty(host2, "docker $(weave config) run --rm alpine ping -c1 web")
 
-        agent = two.run("read pid _ </run/weave/weave.pid; cat /proc/$pid/cmdline /proc/$pid/environ")
+        agent = host2.run("read pid _ </run/weave/weave.pid; cat /proc/$pid/cmdline /proc/$pid/environ")
         assert not [secret for secret in (join.split()[-1], decode(join.split()[-1])[0]) if secret in agent]
-        two.run("docker run -d --name lost nginx")
-        here, there = json.loads(two.run("weave ls --json"))
-        assert (there["NickName"], there["Encrypted"], there["Containers"][0]["Name"]) == ("host1", True, "web")
-        assert [item["Name"] for item in here["NotAttached"]] == ["lost"]
-        assert re.search(r"weave attach lost.*\n\nhost1 \(connected.*\n  web +10\S+ +web.weave", two.run("weave ls"))
-        assert "weave attach lost" in two.run("weave doctor")
-        _check_messages(one, two, join)
+        host2.run("docker run -d --name lost nginx")
+        local, remote = json.loads(host2.run("weave ls --json"))
+        assert (remote["NickName"], remote["Encrypted"], remote["Containers"][0]["Name"]) == ("host1", True, "web")
+        assert [item["Name"] for item in local["NotAttached"]] == ["lost"]
+        assert re.search(r"weave attach lost.*\n\nhost1 \(connected.*\n  web +10\S+ +web.weave", host2.run("weave ls"))
+        assert "weave attach lost" in host2.run("weave doctor")
+        _check_messages(host1, host2, join)
 
 
-def _check_messages(one: Shell, two: Shell, join: str) -> None:
+def _check_messages(host1: Shell, host2: Shell, join: str) -> None:
     """Check that commands print more on a terminal than in a script."""
-    assert _typed(one, "weave ps") == one.run("weave ps") + "  web"
+    assert _run_on_tty(host1, "weave ps") == host1.run("weave ps") + "  web"
     policy = "{kind: NetworkPolicy, apiVersion: networking.k8s.io/v1, metadata: {name: a}, spec: {podSelector: {}}}"
-    assert one.run(f"echo '{policy}' >a.yaml; weave policy apply a.yaml") == ""
-    assert re.fullmatch(r"enforced on \d of 2 hosts.*", _typed(one, "weave policy apply a.yaml"))
-    assert "eval $(weave env --restore)" in _typed(one, "weave stop")
-    assert "host1 (not connected" in two.run("weave ls")
-    assert one.run("weave launch --secure 2>/dev/null") == join, "the password is kept"
-    assert two.run("weave stop") == ""
-    assert two.run("weave launch host1 2>/dev/null").isdigit()
-    assert "eval $(weave env --restore)" in _typed(one, "weave reset --force")
-    one.run("test ! -e /var/lib/weave/token")
+    assert host1.run(f"echo '{policy}' >a.yaml; weave policy apply a.yaml") == ""
+    assert re.fullmatch(r"enforced on \d of 2 hosts.*", _run_on_tty(host1, "weave policy apply a.yaml"))
+    assert "eval $(weave env --restore)" in _run_on_tty(host1, "weave stop")
+    assert "host1 (not connected" in host2.run("weave ls")
+    assert host1.run("weave launch --secure 2>/dev/null") == join, "the password is kept"
+    assert host2.run("weave stop") == ""
+    assert host2.run("weave launch host1 2>/dev/null").isdigit()
+    assert "eval $(weave env --restore)" in _run_on_tty(host1, "weave reset --force")
+    host1.run("test ! -e /var/lib/weave/token")
 
 
-def _typed(shell: Shell, line: str) -> str:
+def _run_on_tty(shell: Shell, line: str) -> str:
     """Run a line on a terminal."""
     return shell.run(f"script --quiet --return --command {shlex.quote(line)} /dev/null")
 
 
-def _give_podman_5(machines: Machines, host: str, shell: Shell, stack: ExitStack) -> None:
+def _set_up_podman_5(machines: Machines, host: str, shell: Shell, stack: ExitStack) -> None:
     from tests.docs import podman_5
 
     try:
-        first = podman_5.prepare(machines, host)
+        setup = podman_5.prepare(machines, host)
     except podman_5.UnavailableError as error:
         pytest.skip(f"examples for Podman 5 are not run: {error}")
-    stack.callback(podman_5.end, machines, host, first)
-    shell.run(first)
+    stack.callback(podman_5.end, machines, host, setup)
+    shell.run(setup)
 
 
 def _run(example: Example, shells: dict[str, Shell], page: Path) -> None:
-    for place, text in example.first:
-        shells[place].run(text)
-    for place in example.places:
-        printed = shells[place].run(example.text)
-    if example.shows is not None:
+    for location, text in example.setup:
+        shells[location].run(text)
+    for location in example.locations:
+        output = shells[location].run(example.text)
+    if example.expected_output is not None:
         where = f"{page.name}, line {example.line}"
-        assert is_like(printed, example.shows), f"{where}:\n{example.text}\nprints\n{printed}"
+        assert output_matches(output, example.expected_output), f"{where}:\n{example.text}\nprints\n{output}"
 
 
-def _commands(found: list[Example]) -> list[tuple[str, str]]:
-    own = [(place, example.text) for example in found for place in example.places]
-    return [*(first for example in found for first in example.first), *own]
+def _commands(blocks: list[Example]) -> list[tuple[str, str]]:
+    commands = [(location, example.text) for example in blocks for location in example.locations]
+    return [*(setup for example in blocks for setup in example.setup), *commands]
 
 
-def _is_used(place: str, found: list[Example]) -> bool:
-    return any(place == used for used, _ in _commands(found))
+def _is_used(location: str, blocks: list[Example]) -> bool:
+    return any(location == used for used, _ in _commands(blocks))

@@ -15,8 +15,8 @@ CODE = re.compile(r"```.*?```|`[^`\n]+`", re.DOTALL)
 
 def links(page: Path) -> list[tuple[str, str]]:
     """Return the files that a page links to, each with its anchor or an empty string."""
-    found = LINK.findall(CODE.sub("", page.read_text("utf-8")))
-    parts = (target.partition("#") for target in found if "://" not in target)
+    targets = LINK.findall(CODE.sub("", page.read_text("utf-8")))
+    parts = (target.partition("#") for target in targets if "://" not in target)
     return [(path, anchor) for path, _, anchor in parts]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.docs.examples import examples, is_like
+from tests.docs.examples import examples, output_matches
 
 PAGE = """
 # A page
@@ -41,10 +41,10 @@ weave upgrade
 
 def test_block_annotations_set_hosts_setup_commands_and_expected_output() -> None:
     attach, stop, file = examples(PAGE, "host1")
-    assert (attach.places, attach.text, attach.shows) == (("host1",), "weave attach shop\n", "10.…\n")
-    assert attach.first == (("host1", "ip netns add shop"), ("host2", "weave launch host1"))
-    assert (stop.places, stop.text, stop.shows) == (("host2", "host3"), "weave stop\n", None)
-    assert file.places == ("host3",)
+    assert (attach.locations, attach.text, attach.expected_output) == (("host1",), "weave attach shop\n", "10.…\n")
+    assert attach.setup == (("host1", "ip netns add shop"), ("host2", "weave launch host1"))
+    assert (stop.locations, stop.text, stop.expected_output) == (("host2", "host3"), "weave stop\n", None)
+    assert file.locations == ("host3",)
     assert "[lab]" in file.text
 
 
@@ -62,8 +62,8 @@ def test_block_that_is_neither_runnable_nor_marked_is_rejected(block: str, probl
 
 
 def test_output_comparison_ignores_only_times_ids_and_ellipses() -> None:
-    shown = "64 bytes from 10.32.0.1: time=0.1 ms\n7a:9f:e4:2b:00:01(host1)  …  mtu=1376\n"
-    printed = "64 bytes from 10.32.0.1: time=22 ms\n\n02:00:00:00:00:07(host1) established mtu=1376\n"
-    assert is_like(printed, shown)
-    assert not is_like(printed.replace("1376", "1276"), shown)
-    assert not is_like(f"{printed}one more line\n", shown)
+    expected = "64 bytes from 10.32.0.1: time=0.1 ms\n7a:9f:e4:2b:00:01(host1)  …  mtu=1376\n"
+    actual = "64 bytes from 10.32.0.1: time=22 ms\n\n02:00:00:00:00:07(host1) established mtu=1376\n"
+    assert output_matches(actual, expected)
+    assert not output_matches(actual.replace("1376", "1276"), expected)
+    assert not output_matches(f"{actual}one more line\n", expected)

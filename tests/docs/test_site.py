@@ -41,7 +41,7 @@ def test_the_menu_lists_every_page_and_nothing_is_loaded_from_other_servers(site
     assert pages <= menu
     loaded = re.findall(r'<(?:script|link|img)[^>]+(?:src|href)="([^"]+)"', first)
     assert loaded
-    assert not [each for each in loaded if "//" in each]
+    assert not [url for url in loaded if "//" in url]
     assert "README.html" in (site / "index.html").read_text("utf-8")
 
 
