@@ -35,38 +35,38 @@ class CniHost:
         self.lab.add_container("A", name)
         return f"{self._count:064x}", str(self.lab.namespace("A", name).path)
 
-    def run(self, place: str, *words: str) -> str:
-        """Return what a command prints; it must succeed."""
-        done = self.lab.run(place, *words, timeout_s=TIMEOUT_S)
-        assert done.returncode == 0, f"{place}: {' '.join(words)}: {done.stderr}{done.stdout}"
-        return done.stdout.strip()
+    def run(self, location: str, *args: str) -> str:
+        """Run a command and return its output; it must succeed."""
+        result = self.lab.run(location, *args, timeout_s=TIMEOUT_S)
+        assert result.returncode == 0, f"{location}: {' '.join(args)}: {result.stderr}{result.stdout}"
+        return result.stdout.strip()
 
-    def inside(self, netns: str, *words: str) -> str:
-        """Return what a command prints in a network namespace; it must succeed."""
-        return self.run("A", "nsenter", f"--net={netns}", "--", *words)
+    def inside(self, netns: str, *args: str) -> str:
+        """Run a command in a network namespace and return its output; it must succeed."""
+        return self.run("A", "nsenter", f"--net={netns}", "--", *args)
 
-    def call(
+    def invoke(
         self, command: str, container: str = "", netns: str = "", config: object = CONFIG, **variables: str
     ) -> tuple[int, Any]:
         """Invoke the plugin; return its exit status and its parsed JSON output, or None if it printed nothing."""
-        given = {"CNI_COMMAND": command, "CNI_CONTAINERID": container, "CNI_NETNS": netns, "CNI_IFNAME": "eth0"}
-        done = subprocess.run(
+        defaults = {"CNI_COMMAND": command, "CNI_CONTAINERID": container, "CNI_NETNS": netns, "CNI_IFNAME": "eth0"}
+        result = subprocess.run(
             self.lab.command("A", str(BINARY)),
             input=config if isinstance(config, str) else json.dumps(config),
-            env={**self.lab.environment("A"), **{k: v for k, v in (given | variables).items() if v}},
+            env={**self.lab.environment("A"), **{k: v for k, v in (defaults | variables).items() if v}},
             capture_output=True,
             text=True,
             check=False,
             timeout=TIMEOUT_S,
         )
-        assert not done.stderr
-        return done.returncode, json.loads(done.stdout) if done.stdout else None
+        assert not result.stderr
+        return result.returncode, json.loads(result.stdout) if result.stdout else None
 
-    def good(self, command: str, container: str = "", netns: str = "", **more: Any) -> Any:
-        """Call the plugin, which must succeed; return what it prints."""
-        status, printed = self.call(command, container, netns, **more)
-        assert status == 0, printed
-        return printed
+    def must_invoke(self, command: str, container: str = "", netns: str = "", **kwargs: Any) -> Any:
+        """Invoke the plugin, which must succeed; return its parsed output."""
+        status, output = self.invoke(command, container, netns, **kwargs)
+        assert status == 0, output
+        return output
 
 
 def lab() -> Lab:

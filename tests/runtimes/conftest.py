@@ -19,20 +19,20 @@ if TYPE_CHECKING:
 @pytest.fixture(scope="session")
 def host() -> Iterator[CniHost]:
     """A host with an agent."""
-    with lab() as made:
-        yield CniHost(made)
+    with lab() as running_lab:
+        yield CniHost(running_lab)
 
 
 @pytest.fixture(scope="session")
 def runtimes(host: CniHost) -> Iterator[Runtimes]:
     """Container runtimes on that host."""
     # Podman rejects paths longer than 50 characters.
-    with tempfile.TemporaryDirectory(prefix="weave-cni-") as folder:
-        made = Runtimes(host, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="weave-cni-") as directory:
+        runtime = Runtimes(host, Path(directory))
         try:
-            yield made
+            yield runtime
         finally:
-            made.end()
+            runtime.end()
 
 
 @pytest.fixture(scope="session")
@@ -54,16 +54,16 @@ def podman(host: CniHost, image: Path) -> Iterator[Podman]:
 
     need("runc", "nft")
     # Podman rejects paths longer than 50 characters.
-    with tempfile.TemporaryDirectory(prefix="weave-pod-") as folder:
+    with tempfile.TemporaryDirectory(prefix="weave-pod-") as directory:
         try:
-            made = Podman(host, Path(folder))
+            runtime = Podman(host, Path(directory))
         except UnavailableError as error:
             pytest.skip(f"nothing of Podman 5 is tested: {error}")
-        made.podman("load", "--quiet", "--input", str(image))
+        runtime.podman("load", "--quiet", "--input", str(image))
         try:
-            yield made
+            yield runtime
         finally:
-            made.podman("rm", "--all", "--force", "--time", "0")
+            runtime.podman("rm", "--all", "--force", "--time", "0")
 
 
 @pytest.fixture(scope="session")
@@ -71,5 +71,5 @@ def web(podman: Podman) -> str:
     """The ID of a long-running Podman 5 container: `web`, with the alias `www`, published on port 8098."""
     from tests.kubernetes.images import BOX, PORT
 
-    words = ("--name", "web", "--network", "weave", "--network-alias", "www", "--publish", f"8098:{PORT}")
-    return podman.podman("run", "--detach", *words, BOX)
+    options = ("--name", "web", "--network", "weave", "--network-alias", "www", "--publish", f"8098:{PORT}")
+    return podman.podman("run", "--detach", *options, BOX)

@@ -15,9 +15,9 @@ from tests.support.timeouts import TIMEOUT_S
 PACKAGES = ("podman=5.8", "netavark=1.17", "aardvark-dns")
 BINDS = """
 mount --make-private /
-for place in /etc/containers/networks /usr/local/libexec/netavark; do
-    mkdir -p "$place"
-    mount --bind "$0/$(basename "$place")" "$place"
+for path in /etc/containers/networks /usr/local/libexec/netavark; do
+    mkdir -p "$path"
+    mount --bind "$0/$(basename "$path")" "$path"
 done
 exec "$@"
 """
@@ -42,8 +42,8 @@ def programs() -> Path:
     """Return the directory of Podman and its helper programs. Raises: cache.UnavailableError."""
 
     def make(path: Path) -> None:
-        words = ("micromamba", "create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix", path / "env")
-        cache.run(*words, *PACKAGES, what="Podman 5")
+        args = ("micromamba", "create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix", path / "env")
+        cache.run(*args, *PACKAGES, what="Podman 5")
 
     with cache.locked("podman"):
         return cache.made("podman", cache.key_of(PACKAGES), make) / "env"
@@ -52,24 +52,24 @@ def programs() -> Path:
 class Podman:
     """Podman, with the network `weave` that `weave setup-podman` creates."""
 
-    def __init__(self, host: CniHost, folder: Path) -> None:
+    def __init__(self, host: CniHost, directory: Path) -> None:
         self.host = host
-        self._folder, self._programs = folder, programs()
+        self._directory, self._programs = directory, programs()
         for name in ("networks", "netavark"):
-            (folder / name).mkdir()
-        (folder / "containers.conf").write_text(CONTAINERS.format(programs=self._programs))
+            (directory / name).mkdir()
+        (directory / "containers.conf").write_text(CONTAINERS.format(programs=self._programs))
         self.run("weave", "setup-podman")
 
-    def ask(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def try_run(self, *args: str) -> subprocess.CompletedProcess[str]:
         """Run a command with the private directories mounted."""
-        inside = ("unshare", "--mount", "--propagation", "unchanged", "sh", "-c", BINDS, str(self._folder), *words)
+        unshare = ("unshare", "--mount", "--propagation", "unchanged", "sh", "-c", BINDS, str(self._directory), *args)
         environment = {
             **self.host.lab.environment("A"),
-            "CONTAINERS_CONF": str(self._folder / "containers.conf"),
+            "CONTAINERS_CONF": str(self._directory / "containers.conf"),
             "PODMAN_IGNORE_CGROUPSV1_WARNING": "1",
         }
         return subprocess.run(
-            self.host.lab.command("A", *inside),
+            self.host.lab.command("A", *unshare),
             env=environment,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -78,17 +78,24 @@ class Podman:
             timeout=TIMEOUT_S,
         )
 
-    def run(self, *words: str) -> str:
+    def run(self, *args: str) -> str:
         """Run a command with the private directories mounted, and return its output; it must succeed."""
-        done = self.ask(*words)
-        assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}{done.stdout}"
-        return done.stdout.strip()
+        result = self.try_run(*args)
+        assert result.returncode == 0, f"{' '.join(args)}: {result.stderr}{result.stdout}"
+        return result.stdout.strip()
 
-    def podman(self, *words: str) -> str:
+    def podman(self, *args: str) -> str:
         """Run Podman and return its output; it must succeed."""
-        return self.run(*self.command(*words))
+        return self.run(*self.command(*args))
 
-    def command(self, *words: str) -> tuple[str, ...]:
+    def command(self, *args: str) -> tuple[str, ...]:
         """Return a Podman command line that uses private image and container storage."""
-        own = ("--root", f"{self._folder}/podman", "--runroot", f"{self._folder}/podman-run", "--storage-driver", "vfs")
-        return (str(self._programs / "bin" / "podman"), *own, *words)
+        storage = (
+            "--root",
+            f"{self._directory}/podman",
+            "--runroot",
+            f"{self._directory}/podman-run",
+            "--storage-driver",
+            "vfs",
+        )
+        return (str(self._programs / "bin" / "podman"), *storage, *args)

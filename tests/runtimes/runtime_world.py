@@ -22,11 +22,11 @@ exec "$@"
 """/run/netns stays shared, as on a real host: Podman mounts namespaces there."""
 CONTAINERD = """
 version = 2
-root = "{folder}/root"
-state = "{folder}/state"
+root = "{directory}/root"
+state = "{directory}/state"
 disabled_plugins = ["io.containerd.grpc.v1.cri"]
 [grpc]
-address = "{folder}/containerd.sock"
+address = "{directory}/containerd.sock"
 """
 CONTAINERS = """
 [containers]
@@ -44,41 +44,48 @@ network_backend = "cni"
 class Runtimes:
     """containerd and Podman, for which `weave setup-cni` has installed the plugin."""
 
-    def __init__(self, host: CniHost, folder: Path) -> None:
+    def __init__(self, host: CniHost, directory: Path) -> None:
         self.host = host
-        self._folder = folder
+        self._directory = directory
         self._daemon: subprocess.Popen[bytes] | None = None
         for name in ("networks", "plugins"):
-            (folder / name).mkdir()
-        (folder / "containerd.toml").write_text(CONTAINERD.format(folder=folder))
-        (folder / "containers.conf").write_text(CONTAINERS)
+            (directory / name).mkdir()
+        (directory / "containerd.toml").write_text(CONTAINERD.format(directory=directory))
+        (directory / "containers.conf").write_text(CONTAINERS)
         self.run("weave", "setup-cni")
 
-    def run(self, *words: str) -> str:
+    def run(self, *args: str) -> str:
         """Run a command with the private directories mounted, and return its output; it must succeed."""
-        inside = ("unshare", "--mount", "--propagation", "unchanged", "sh", "-c", BINDS, str(self._folder), *words)
-        done = subprocess.run(
-            self.host.lab.command("A", *inside),
-            env={**self.host.lab.environment("A"), "CONTAINERS_CONF": str(self._folder / "containers.conf")},
+        unshare = ("unshare", "--mount", "--propagation", "unchanged", "sh", "-c", BINDS, str(self._directory), *args)
+        result = subprocess.run(
+            self.host.lab.command("A", *unshare),
+            env={**self.host.lab.environment("A"), "CONTAINERS_CONF": str(self._directory / "containers.conf")},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             check=False,
             timeout=TIMEOUT_S,
         )
-        assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}{done.stdout}"
-        return done.stdout.strip()
+        assert result.returncode == 0, f"{' '.join(args)}: {result.stderr}{result.stdout}"
+        return result.stdout.strip()
 
-    def ctr(self, *words: str) -> str:
+    def ctr(self, *args: str) -> str:
         """Run `ctr`, containerd's client, and return its output."""
         if self._daemon is None:
             self._start_containerd()
-        return self.run("ctr", "-a", f"{self._folder}/containerd.sock", *words)
+        return self.run("ctr", "-a", f"{self._directory}/containerd.sock", *args)
 
-    def podman(self, *words: str) -> str:
+    def podman(self, *args: str) -> str:
         """Run Podman and return its output."""
-        own = ("--root", f"{self._folder}/podman", "--runroot", f"{self._folder}/podman-run", "--storage-driver", "vfs")
-        return self.run("podman", *own, *words)
+        storage = (
+            "--root",
+            f"{self._directory}/podman",
+            "--runroot",
+            f"{self._directory}/podman-run",
+            "--storage-driver",
+            "vfs",
+        )
+        return self.run("podman", *storage, *args)
 
     def end(self) -> None:
         """Stop the daemon."""
@@ -87,10 +94,10 @@ class Runtimes:
             self._daemon.wait(TIMEOUT_S)
 
     def _start_containerd(self) -> None:
-        command = self.host.lab.command("A", "containerd", "--config", f"{self._folder}/containerd.toml")
-        with (self._folder / "containerd.log").open("w") as log:
+        command = self.host.lab.command("A", "containerd", "--config", f"{self._directory}/containerd.toml")
+        with (self._directory / "containerd.log").open("w") as log:
             self._daemon = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        eventually((self._folder / "containerd.sock").exists)
+        eventually((self._directory / "containerd.sock").exists)
 
 
 def need(*programs: str) -> None:

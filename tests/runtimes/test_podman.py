@@ -27,20 +27,20 @@ def lost(podman: Podman) -> str:
     """
     name = podman.podman("run", "--detach", "--name", "lost", "--network", "weave", "--publish", "8097:80", BOX)
     assert "8097" in podman.run("nft", "list", "table", "inet", "weave-ports")
-    shown = "{{.NetworkSettings.SandboxKey}} {{.State.ConmonPid}} {{.State.Pid}}"
-    netns, *pids = podman.podman("inspect", "--format", shown, name).split()
+    template = "{{.NetworkSettings.SandboxKey}} {{.State.ConmonPid}} {{.State.Pid}}"
+    netns, *pids = podman.podman("inspect", "--format", template, name).split()
     podman.run("sh", "-c", f"kill -9 {' '.join(pids)}; umount {netns}; rm {netns}")
     return name
 
 
 @pytest.mark.usefixtures("lost")
 def test_container_gets_an_address_a_default_route_and_dns(podman: Podman, web: str) -> None:
-    said = podman.podman("run", "--rm", "--network", "weave:ip=10.32.99.9", BOX, "/bin/sh", "-c", SHOW)
-    assert "inet 10.32.99.9/12 " in said
-    assert "default via 10.32.0.1 dev eth0" in said
-    assert "nameserver 169.254.53.53\n" in said
-    assert "search weave.local\n" in said
-    assert said.endswith(f"{web[:12]} [::ffff:10.32.99.9]"), "by its alias"
+    output = podman.podman("run", "--rm", "--network", "weave:ip=10.32.99.9", BOX, "/bin/sh", "-c", SHOW)
+    assert "inet 10.32.99.9/12 " in output
+    assert "default via 10.32.0.1 dev eth0" in output
+    assert "nameserver 169.254.53.53\n" in output
+    assert "search weave.local\n" in output
+    assert output.endswith(f"{web[:12]} [::ffff:10.32.99.9]"), "the server is reached by its alias"
     again = podman.podman("run", "--rm", "--network", "weave:ip=10.32.99.9", BOX, "/bin/ip", "addr", "show", "eth0")
     assert "10.32.99.9/12" in again, "its successor gets the address at once"
 
@@ -52,13 +52,13 @@ def test_dns_option_servers_are_listed_after_the_weave_dns_server(podman: Podman
 
 
 def test_published_port_is_reachable_from_host_containers_and_localhost(podman: Podman, web: str) -> None:
-    for caller in (podman.run, lambda *words: podman.podman("run", "--rm", "--network", "weave", BOX, *words)):
-        assert web[:12] in caller("/bin/busybox", "wget", "-qO-", f"http://10.32.0.1:8098/{WHO}")
+    for run_client in (podman.run, lambda *args: podman.podman("run", "--rm", "--network", "weave", BOX, *args)):
+        assert web[:12] in run_client("/bin/busybox", "wget", "-qO-", f"http://10.32.0.1:8098/{WHO}")
     assert web[:12] in podman.run("busybox", "wget", "-qO-", f"http://127.0.0.1:8098/{WHO}")
 
 
 def test_cni_gc_does_not_remove_netavark_containers(podman: Podman, host: CniHost, web: str) -> None:
-    host.good("GC", config=CONFIG | {"cniVersion": "1.1.0", "cni.dev/valid-attachments": []})
+    host.must_invoke("GC", config=CONFIG | {"cniVersion": "1.1.0", "cni.dev/valid-attachments": []})
     assert "inet 10." in podman.podman("exec", web, "/bin/ip", "addr")
 
 
@@ -76,9 +76,11 @@ def test_network_connect_reload_and_disconnect_work_on_a_running_container(podma
 
 def test_plugin_errors_are_shown_in_podmans_output(podman: Podman) -> None:
     create = podman.command("network", "create", "--driver", "weave-net", "--subnet", "10.90.0.0/16", "far")
-    assert "weave: --subnet 10.90.0.0/16: range 10.90.0.0/16 out of bounds: 10.32.0.0/12" in podman.ask(*create).stderr
+    assert (
+        "weave: --subnet 10.90.0.0/16: range 10.90.0.0/16 out of bounds: 10.32.0.0/12" in podman.try_run(*create).stderr
+    )
     run = podman.command("run", "--rm", "--network", "weave:ip=10.32.0.1", BOX, "/bin/true")
-    assert "weave: address 10.32.0.1 is already owned by weave:expose" in podman.ask(*run).stderr
+    assert "weave: address 10.32.0.1 is already owned by weave:expose" in podman.try_run(*run).stderr
 
 
 def test_container_killed_without_teardown_is_cleaned_up(podman: Podman, host: CniHost, lost: str) -> None:

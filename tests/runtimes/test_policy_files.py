@@ -11,13 +11,13 @@ from tests.support.timeouts import TIMEOUT_S
 COUNT = 300
 
 
-def large_file(folder: Path, namespace: str) -> str:
+def large_file(directory: Path, namespace: str) -> str:
     """Write policies of 600 KB."""
     selector = {"matchLabels": {f"{'k' * 200}.example/{number}": "v" * 60 for number in range(7)}}
     head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "spec": {"podSelector": selector}}
     policies = ({**head, "metadata": {"name": f"p{number}", "namespace": namespace}} for number in range(COUNT))
-    (folder / namespace).write_text("\n---\n".join(map(json.dumps, policies)))
-    return str(folder / namespace)
+    (directory / namespace).write_text("\n---\n".join(map(json.dumps, policies)))
+    return str(directory / namespace)
 
 
 def test_large_policy_files_are_applied_until_the_hosts_limit_is_reached(host: CniHost, tmp_path: Path) -> None:
