@@ -6,19 +6,19 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.docker.proxied import Proxied, text_for
+from tests.docker.proxied import Proxied, proxy_lab_file
 from tests.support.labs import quiet_lab
 
 
 @pytest.fixture(scope="session")
 def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proxied]:
     """The shared daemon and its proxy. Modules that need a different daemon override this fixture."""
-    folder = tmp_path_factory.mktemp("docker")
-    text = text_for(folder)
+    directory = tmp_path_factory.mktemp("docker")
+    text = proxy_lab_file(directory)
     # The agent starts first and waits for the daemon.
     with quiet_lab(text) as lab:
-        made = Proxied(lab, "A", folder)
+        daemon = Proxied(lab, "A", directory)
         try:
-            yield made
+            yield daemon
         finally:
-            made.end()
+            daemon.end()

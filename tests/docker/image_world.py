@@ -8,16 +8,21 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-MAKE_S = 300.0
+BUILD_TIMEOUT_S = 300.0
 """Allows for about 20 MB of downloads if the cache is empty."""
 
 
 @functools.cache
-def made_image() -> Path:
+def agent_image() -> Path:
     """Return the path of the image archive, building it unless it is up to date."""
-    done = subprocess.run(
-        (sys.executable, "packaging/image.py"), cwd=ROOT, capture_output=True, text=True, timeout=MAKE_S, check=False
+    result = subprocess.run(
+        (sys.executable, "packaging/image.py"),
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=BUILD_TIMEOUT_S,
+        check=False,
     )
-    assert done.returncode == 0, done.stderr
+    assert result.returncode == 0, result.stderr
     (image,) = (ROOT / "build").glob("weave-*.tar")
     return image

@@ -29,34 +29,34 @@ TLS_ADDRESS = "tcp://127.0.0.1:2376"
 class Proxied(Docker):
     """A daemon with a proxy in front of it."""
 
-    def __init__(self, lab: Lab, host: str, folder: Path) -> None:
-        self.tls_options = certificates(folder)
-        own = ("-H", TLS_ADDRESS, "--tlsverify", *self.tls_options)
-        super().__init__(lab, host, folder, "--bridge=none", "--iptables=false", *own)
-        self.folder = folder
-        self.proxy = f"unix://{folder}/proxy.sock"
+    def __init__(self, lab: Lab, host: str, directory: Path) -> None:
+        self.tls_options = certificates(directory)
+        tls_listener = ("-H", TLS_ADDRESS, "--tlsverify", *self.tls_options)
+        super().__init__(lab, host, directory, "--bridge=none", "--iptables=false", *tls_listener)
+        self.directory = directory
+        self.proxy = f"unix://{directory}/proxy.sock"
         self._import_bare()
         self.socket = self.proxy
 
-    def directly(self, *words: str) -> str:
+    def run_direct(self, *args: str) -> str:
         """Run a Docker command against the daemon, bypassing the proxy, and return its output."""
-        done = subprocess.run(("docker", "-H", self.direct, *words), capture_output=True, text=True, check=True)
-        return done.stdout.strip()
+        result = subprocess.run(("docker", "-H", self.direct, *args), capture_output=True, text=True, check=True)
+        return result.stdout.strip()
 
-    def piped(self, *words: str, data: bytes) -> bytes:
+    def run_with_stdin(self, *args: str, data: bytes) -> bytes:
         """Run a Docker command with `data` on stdin, and return its output."""
-        command = ("docker", "-H", self.socket, *words)
+        command = ("docker", "-H", self.socket, *args)
         return subprocess.run(command, input=data, capture_output=True, check=True, timeout=TIMEOUT_S).stdout
 
-    def inside(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def run_in_netns(self, *args: str) -> subprocess.CompletedProcess[str]:
         """Run the Docker CLI in the host's network namespace, where the TCP listeners are reachable."""
-        return self.lab.run(self.host, "docker", *words, timeout_s=TIMEOUT_S)
+        return self.lab.run(self.host, "docker", *args, timeout_s=TIMEOUT_S)
 
     def ps(self) -> str:
         """Return the output of `weave ps`."""
         return self.weave("ps").stdout
 
-    def connected(self) -> socket.socket:
+    def open_connection(self) -> socket.socket:
         """Return a connection to the proxy."""
         client = socket.socket(socket.AF_UNIX)
         client.settimeout(TIMEOUT_S)
@@ -75,8 +75,8 @@ class Proxied(Docker):
 
     def kill_daemon(self) -> None:
         """Kill the daemon with SIGKILL; its containers keep running."""
-        containerd = (self.folder / "exec" / "containerd" / "containerd.pid").read_text()
-        os.kill(int((self.folder / "pid").read_text()), signal.SIGKILL)
+        containerd = (self.directory / "exec" / "containerd" / "containerd.pid").read_text()
+        os.kill(int((self.directory / "pid").read_text()), signal.SIGKILL)
         self._daemon.wait(TIMEOUT_S)
         # containerd exits with its parent. Until it has been reaped, the next daemon would hang waiting for it.
         eventually(lambda: not Path(f"/proc/{containerd}").exists())
@@ -91,17 +91,17 @@ class Proxied(Docker):
             with tarfile.open(fileobj=file, mode="w") as tar:
                 tar.add("/bin/busybox", "busybox")
             data = file.getvalue()
-        self.piped("import", "-c", 'ENTRYPOINT ["/busybox"]', "-c", 'CMD ["ip", "addr"]', "-", BARE, data=data)
+        self.run_with_stdin("import", "-c", 'ENTRYPOINT ["/busybox"]', "-c", 'CMD ["ip", "addr"]', "-", BARE, data=data)
 
 
-def run(docker: Docker, *words: str) -> str:
+def run(docker: Docker, *args: str) -> str:
     """Run a new container and return its output."""
-    return docker("run", "--net=none", *words)
+    return docker("run", "--net=none", *args)
 
 
-def certificates(folder: Path) -> list[str]:
+def certificates(directory: Path) -> list[str]:
     """Create a self-signed certificate that serves as CA, client and server certificate; return the TLS options."""
-    ca, key, cert = (str(folder / name) for name in ("ca.pem", "key.pem", "cert.pem"))
+    ca, key, cert = (str(directory / name) for name in ("ca.pem", "key.pem", "cert.pem"))
     command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost"
     names = ("-addext", "subjectAltName=IP:127.0.0.1")
     subprocess.run((*command.split(), *names, "-keyout", key, "-out", cert), check=True, capture_output=True)
@@ -109,31 +109,31 @@ def certificates(folder: Path) -> list[str]:
     return [f"--tlscacert={ca}", f"--tlscert={cert}", f"--tlskey={key}"]
 
 
-def text_for(folder: Path) -> str:
+def proxy_lab_file(directory: Path) -> str:
     """Return the lab's file."""
     launch = ("--name", "7e:00:00:00:0d:01", *consensus(1), "--dns-listen-address", "127.0.0.1", "--proxy")
-    launch += ("--plugin=false", "--docker-api", f"unix://{folder}/docker.sock", "--docker-bridge", "lo")
-    launch += ("--no-detect-tls", "-H", f"unix://{folder}/proxy.sock", "-H", "tcp://127.0.0.1:12375")
+    launch += ("--plugin=false", "--docker-api", f"unix://{directory}/docker.sock", "--docker-bridge", "lo")
+    launch += ("--no-detect-tls", "-H", f"unix://{directory}/proxy.sock", "-H", "tcp://127.0.0.1:12375")
     return lab_file(f"{NAME}p", "A", launch=launch)
 
 
 def request(docker: Proxied, method: str, target: str, body: bytes = b"") -> tuple[int, bytes]:
     """Send a request to the proxy, and return the status and body of the response."""
     head = f"{method} {target} HTTP/1.1\r\nHost: d\r\nContent-Type: application/json\r\nConnection: close\r\n"
-    with docker.connected() as client:
+    with docker.open_connection() as client:
         client.sendall(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-        answer = HTTPResponse(client)
-        answer.begin()
-        return answer.status, answer.read()
+        response = HTTPResponse(client)
+        response.begin()
+        return response.status, response.read()
 
 
 def proxies(docker: Proxied) -> list[str]:
     """Return the process ids of this host's proxies."""
-    own = docker.lab.run("A", "readlink", "/proc/self/ns/net").stdout.strip()
-    found = subprocess.run(
+    netns = docker.lab.run("A", "readlink", "/proc/self/ns/net").stdout.strip()
+    output = subprocess.run(
         ("pgrep", "-f", "adapters.docker_proxy( |$)"), capture_output=True, text=True, check=False
     ).stdout
-    return [pid for pid in found.split() if _namespace(pid) == own]
+    return [pid for pid in output.split() if _namespace(pid) == netns]
 
 
 def _namespace(pid: str) -> str:

@@ -16,13 +16,13 @@ from tests.support.machine import Machine
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-PLACES = ("/run", "/var/lib", "/etc/docker")
+PRIVATE_DIRECTORIES = ("/run", "/var/lib", "/etc/docker")
 """The directories that are private to each host."""
 ENVIRONMENT = ("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1",)
 """There is no registry."""
 
 
-class Wire:
+class Switch:
     """A bridge that connects the hosts."""
 
     def __init__(self, name: str) -> None:
@@ -42,34 +42,34 @@ class SwarmHost(Machine):
 
     namespaces = ("--mount", "--uts")
 
-    def __init__(self, wire: Wire, number: int, folder: Path, like: SwarmHost | None = None) -> None:
+    def __init__(self, switch: Switch, number: int, directory: Path, template: SwarmHost | None = None) -> None:
         """Create the host. `number` starts at 1 and is the last octet of its address.
 
-        The plugins of `like`, which must not be enabled yet, are copied because creating them is slow.
+        The plugins of `template`, which must not be enabled yet, are copied because creating them is slow.
         """
-        super().__init__(f"{wire.name}-{number}", ENVIRONMENT)
+        super().__init__(f"{switch.name}-{number}", ENVIRONMENT)
         self.address = f"198.18.7.{number}"
         _ip("netns", "add", self.name)
-        peer = ("peer", "name", f"h{number}", "netns", wire.name)
+        peer = ("peer", "name", f"h{number}", "netns", switch.name)
         _ip("-n", self.name, "link", "add", "eth0", "type", "veth", *peer)
-        _ip("-n", wire.name, "link", "set", f"h{number}", "master", "wire", "up")
-        for words in (("addr", "add", f"{self.address}/24", "dev", "eth0"), ("link", "set", "eth0", "up")):
-            _ip("-n", self.name, *words)
+        _ip("-n", switch.name, "link", "set", f"h{number}", "master", "wire", "up")
+        for args in (("addr", "add", f"{self.address}/24", "dev", "eth0"), ("link", "set", "eth0", "up")):
+            _ip("-n", self.name, *args)
         _ip("-n", self.name, "link", "set", "lo", "up")
-        for place in PLACES:
-            Path(place).mkdir(parents=True, exist_ok=True)
-        setup = "\n".join((*(f"mount -t tmpfs none {place}" for place in PLACES), f"hostname {self.name}"))
+        for path in PRIVATE_DIRECTORIES:
+            Path(path).mkdir(parents=True, exist_ok=True)
+        setup = "\n".join((*(f"mount -t tmpfs none {path}" for path in PRIVATE_DIRECTORIES), f"hostname {self.name}"))
         # `ip netns exec` would mount a new /sys, without the cgroup filesystems.
         self._power_on(setup, wrapper=("nsenter", f"--net=/run/netns/{self.name}"))
-        if like is not None:
+        if template is not None:
             self._plugins.parent.mkdir()
-            subprocess.run(("cp", "-a", like._plugins, self._plugins), check=True)
-        self._log = folder / f"log{number}"
+            subprocess.run(("cp", "-a", template._plugins, self._plugins), check=True)
+        self._log = directory / f"log{number}"
         self._daemon = self._start_daemon()
 
-    def docker(self, *words: str, data: bytes = b"") -> str:
+    def docker(self, *args: str, data: bytes = b"") -> str:
         """Run a Docker command and return its output."""
-        return self("docker", *words, data=data)
+        return self("docker", *args, data=data)
 
     def wait(self) -> None:
         """Wait until the daemon responds, and import the test image."""
@@ -78,7 +78,7 @@ class SwarmHost(Machine):
 
     def restart_daemon(self) -> None:
         """Restart the daemon gracefully."""
-        self._end_daemon()
+        self._stop_daemon()
         self._daemon = self._start_daemon()
         eventually(lambda: self.succeeds("docker", "version"))
 
@@ -87,9 +87,9 @@ class SwarmHost(Machine):
         containers = self.try_run("docker", "ps", "-aq").stdout.split()
         if containers:
             self.try_run("docker", "rm", "-f", *containers)
-        self._end_daemon()
+        self._stop_daemon()
         self.power_off()
-        for pid in _inhabitants(self.name):
+        for pid in _pids_in(self.name):
             os.kill(pid, signal.SIGKILL)
         _ip("netns", "delete", self.name)
 
@@ -100,15 +100,15 @@ class SwarmHost(Machine):
     def _start_daemon(self) -> subprocess.Popen[bytes]:
         return self.spawn("dockerd", "-H", "unix:///run/docker.sock", log=self._log)
 
-    def _end_daemon(self) -> None:
+    def _stop_daemon(self) -> None:
         self._daemon.terminate()
         self._daemon.wait(TIMEOUT_S)
 
 
-def _inhabitants(namespace: str) -> list[int]:
-    found = subprocess.run(("ip", "netns", "pids", namespace), capture_output=True, text=True, check=True).stdout
-    return [int(pid) for pid in found.split()]
+def _pids_in(namespace: str) -> list[int]:
+    output = subprocess.run(("ip", "netns", "pids", namespace), capture_output=True, text=True, check=True).stdout
+    return [int(pid) for pid in output.split()]
 
 
-def _ip(*words: str) -> None:
-    subprocess.run(("ip", *words), check=True)
+def _ip(*args: str) -> None:
+    subprocess.run(("ip", *args), check=True)

@@ -23,14 +23,16 @@ from tests.support.timeouts import BOOT_TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
 SYSTEMD = Path("/lib/systemd/systemd")
-GROUPS = next(
+CGROUP_ROOT = next(
     (path for path in map(Path, ("/sys/fs/cgroup/unified", "/sys/fs/cgroup")) if (path / "cgroup.procs").exists()), None
 )
 """The mount point of the cgroup v2 hierarchy, in which systemd tracks the processes of its units."""
 NEEDS = [
     pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"),
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed: its unit is not tested"),
-    pytest.mark.skipif(GROUPS is None, reason="there are no control groups of version 2: systemd's unit is not tested"),
+    pytest.mark.skipif(
+        CGROUP_ROOT is None, reason="there are no control groups of version 2: systemd's unit is not tested"
+    ),
 ]
 WEAVE = str(Path(sys.executable).with_name("weave"))
 UNIT = "system.slice/weave.service"
@@ -43,7 +45,7 @@ mount -t sysfs sysfs /sys
 mount -t bpf bpf /sys/fs/bpf
 mount -t tmpfs tmpfs /run
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
-for place in /etc /var/lib; do mount --bind "$1$place" $place; done
+for path in /etc /var/lib; do mount --bind "$1$path" $path; done
 mount -t tmpfs tmpfs /usr/local/bin
 ln -s "$2" /usr/local/bin/weave
 ip link set lo up
@@ -58,7 +60,7 @@ DOCKER = {
     "ExecStart=dockerd -H fd:// --bridge=none --iptables=false --exec-opt native.cgroupdriver=cgroupfs\n"
     "[Install]\nWantedBy=multi-user.target\n",
 }
-LASTING = ("adapters.dns_server", "adapters.docker_proxy", "adapters.docker_plugin", "datapath.sleeve")
+HELPER_MODULES = ("adapters.dns_server", "adapters.docker_proxy", "adapters.docker_plugin", "datapath.sleeve")
 
 
 eventually = partial(waiting.eventually, timeout_s=BOOT_TIMEOUT_S)
@@ -70,28 +72,30 @@ class SystemdHost(Machine):
     namespaces = (*Machine.namespaces, "--cgroup")
     timeout_s = BOOT_TIMEOUT_S
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder.name, ENVIRONMENT)
-        self.disk = folder
-        for place in ("units", "etc/systemd/system", "etc/default", "var/lib"):
-            (folder / place).mkdir(parents=True)
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory.name, ENVIRONMENT)
+        self.disk = directory
+        for subdirectory in ("units", "etc/systemd/system", "etc/default", "var/lib"):
+            (directory / subdirectory).mkdir(parents=True)
         for name in ETC:
             path = Path("/etc", name)
             if path.is_dir():
-                shutil.copytree(path, folder / "etc" / name, symlinks=True)
+                shutil.copytree(path, directory / "etc" / name, symlinks=True)
             elif path.exists():
-                shutil.copy(path, folder / "etc")
-        (folder / "etc/resolv.conf").write_text("nameserver 127.0.0.9\n")
-        (folder / "etc/machine-id").write_text(f"{'0' * 31}1\n")
-        shutil.copy(ROOT / "packaging" / "weave.service", folder / "units")
+                shutil.copy(path, directory / "etc")
+        (directory / "etc/resolv.conf").write_text("nameserver 127.0.0.9\n")
+        (directory / "etc/machine-id").write_text(f"{'0' * 31}1\n")
+        shutil.copy(ROOT / "packaging" / "weave.service", directory / "units")
         for name in TARGETS:
             self.add_unit(f"{name}.target", "[Unit]\nDefaultDependencies=no\n")
         for name, text in DOCKER.items():
             self.add_unit(name, text)
         # There is no journal.
-        self.add_unit("service.d/log.conf", f"[Service]\nStandardOutput=append:{folder}/log\nStandardError=inherit\n")
+        self.add_unit(
+            "service.d/log.conf", f"[Service]\nStandardOutput=append:{directory}/log\nStandardError=inherit\n"
+        )
         self._weave = WEAVE
-        self._group = Path(str(GROUPS), f"weavenet-test-{os.getpid()}")
+        self._group = Path(str(CGROUP_ROOT), f"weavenet-test-{os.getpid()}")
 
     def add_unit(self, name: str, text: str) -> None:
         """Write a unit file or a drop-in."""
@@ -102,8 +106,8 @@ class SystemdHost(Machine):
     def boot(self) -> None:
         """Start systemd, and wait until it has started the enabled units."""
         self._group.mkdir()
-        in_group = ("sh", "-c", f'echo $$ > {self._group}/cgroup.procs; exec "$@"', "sh")
-        self._power_on(SETUP, self.disk, self._weave, init=INIT, wrapper=in_group, log=self.disk / "console")
+        in_cgroup = ("sh", "-c", f'echo $$ > {self._group}/cgroup.procs; exec "$@"', "sh")
+        self._power_on(SETUP, self.disk, self._weave, init=INIT, wrapper=in_cgroup, log=self.disk / "console")
         eventually(lambda: self.run("systemctl", "is-active", "multi-user.target") == "active")
 
     def install(self, weave: str) -> None:
@@ -111,7 +115,7 @@ class SystemdHost(Machine):
         self._weave = weave
         self.run("ln", "-sf", weave, "/usr/local/bin/weave")
 
-    def run_package_script(self, name: str, *words: str) -> subprocess.CompletedProcess[str]:
+    def run_package_script(self, name: str, *args: str) -> subprocess.CompletedProcess[str]:
         """Run a maintainer script of the Debian package for the command that is installed."""
         script = (ROOT / "packaging/debian" / name).read_text().replace("home=/usr/lib/weavenet\n", "home=/run/deb\n")
         assert "/usr/lib" not in script
@@ -120,7 +124,7 @@ class SystemdHost(Machine):
         self.run(
             "sh", "-c", f"""echo 'exec {sys.executable} "$@"' > /run/deb/bin/python3; chmod +x /run/deb/bin/python3"""
         )
-        return self.do("sh", "-c", script, name, *words)
+        return self.do("sh", "-c", script, name, *args)
 
     def crash(self) -> None:
         """Kill all processes at once, and discard the host's kernel state."""
@@ -130,21 +134,21 @@ class SystemdHost(Machine):
     def _is_gone(self) -> bool:
         """Remove the cgroups; return False if a process has not exited yet."""
         try:
-            for folder, _, _ in os.walk(self._group, topdown=False):
-                os.rmdir(folder)
+            for directory, _, _ in os.walk(self._group, topdown=False):
+                os.rmdir(directory)
         except OSError:
             return False
         return True
 
-    def do(self, *words: str, env: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
+    def do(self, *args: str, env: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
         """Run a command as if from a login shell. `env` contains `NAME=VALUE` entries."""
         # The command runs in the cgroup of the test process, not in one of the host's units.
-        return self.try_run(*env, *words)
+        return self.try_run(*env, *args)
 
-    def run(self, *words: str) -> str:
+    def run(self, *args: str) -> str:
         """Run a command; return its stdout, or its stderr if stdout is empty."""
-        done = self.do(*words)
-        return done.stdout.strip() or done.stderr.strip()
+        result = self.do(*args)
+        return result.stdout.strip() or result.stderr.strip()
 
     def agent(self) -> str:
         """Return the process id of the unit's agent; "0" if there is none."""
@@ -152,7 +156,7 @@ class SystemdHost(Machine):
 
     def processes(self) -> dict[str, str]:
         """Return the Python module of each helper process in the unit's cgroup, keyed by PID."""
-        found = {}
+        modules = {}
         try:
             pids = (self._group / UNIT / "cgroup.procs").read_text().split()
         except FileNotFoundError:
@@ -160,8 +164,8 @@ class SystemdHost(Machine):
         for pid in pids:
             # Short-lived children of the agent may already have exited.
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
-                module = next((word for word in words if word in LASTING), "")
+                args = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+                module = next((arg for arg in args if arg in HELPER_MODULES), "")
                 if module:
-                    found[pid] = module
-        return found
+                    modules[pid] = module
+        return modules

@@ -44,13 +44,13 @@ class Activated:
 
 
 @contextmanager
-def socket_activated(lab: Lab, host: str, daemon: Sequence[str], path: str, folder: Path) -> Iterator[Activated]:
+def socket_activated(lab: Lab, host: str, daemon: Sequence[str], path: str, directory: Path) -> Iterator[Activated]:
     """Listen on a daemon's socket on its behalf. The command `daemon` must write a `pid` file next to the socket."""
-    python = folder / "systemd"
+    python = directory / "systemd"
     shutil.copy(Path(sys.executable).resolve(), python)
-    program = [word.replace(f"unix://{path}", "fd://") for word in daemon]
+    program = [arg.replace(f"unix://{path}", "fd://") for arg in daemon]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-    log = folder / "systemd.log"
+    log = directory / "systemd.log"
     with log.open("w") as output:
         command = lab.command(host, str(python), __file__, path, *program)
         process = subprocess.Popen(command, stdout=output, stderr=output, env=environment)
@@ -76,12 +76,12 @@ def main() -> None:
             select.select([listener], [], [])
             print(STARTED, flush=True)
             # With `exec`, the program keeps the shell's PID, so LISTEN_PID matches.
-            inside = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@"'
-            with subprocess.Popen(("sh", "-c", inside, *program), pass_fds=(FIRST_FD,)) as running:
+            script = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@"'
+            with subprocess.Popen(("sh", "-c", script, *program), pass_fds=(FIRST_FD,)) as child:
                 try:
-                    running.wait()
+                    child.wait()
                 finally:
-                    running.terminate()
+                    child.terminate()
     finally:
         Path(path).unlink(missing_ok=True)
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from adapters.command.lab.hosts import Lab
+from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
-from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
@@ -22,27 +22,27 @@ TWO = lab_file(NAME, "AB", launch=consensus(2), attached=("B.b1",))
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with quiet_lab(TWO) as made:
-        yield made
+    with quiet_lab(TWO) as running_lab:
+        yield running_lab
 
 
 @pytest.fixture(scope="module")
 def docker(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Docker]:
-    made = Docker(lab, "A", tmp_path_factory.mktemp("docker"))
-    yield made
-    made.end()
+    daemon = Docker(lab, "A", tmp_path_factory.mktemp("docker"))
+    yield daemon
+    daemon.end()
 
 
 def test_a_container_is_attached_by_name_and_listed_by_id(lab: Lab, docker: Docker) -> None:
     container = docker("run", "-d", "--net=none", "--name", "web", IMAGE, "sleep", "1000")
-    done = docker.weave("attach", "web")
-    assert done.returncode == 0, done.stderr
-    address = done.stdout.strip()
-    assert docker.weave("attach", container[:12]).stdout.strip() == address, "by id it is the same one"
-    listed = docker.weave("ps").stdout
-    assert re.search(rf"^{container[:12]} [0-9a-f:]{{17}} {address}/12$", listed, re.M), listed
-    shown = lab.run("B.b1", "ip", "-4", "-o", "addr", "show", "dev", "ethwe").stdout
-    other = shown.split("inet ")[1].split("/")[0]
+    result = docker.weave("attach", "web")
+    assert result.returncode == 0, result.stderr
+    address = result.stdout.strip()
+    assert docker.weave("attach", container[:12]).stdout.strip() == address, "attaching by ID returns the same address"
+    ps_output = docker.weave("ps").stdout
+    assert re.search(rf"^{container[:12]} [0-9a-f:]{{17}} {address}/12$", ps_output, re.M), ps_output
+    output = lab.run("B.b1", "ip", "-4", "-o", "addr", "show", "dev", "ethwe").stdout
+    other = output.split("inet ")[1].split("/")[0]
     assert "3 packets received" in docker("exec", "web", "ping", "-c3", "-W2", other)
     docker("run", "-d", "--net=container:web", "--name", "side", IMAGE, "sleep", "1000")
     assert docker.weave("ps", "side").stdout == docker.weave("ps", "web").stdout.replace("web", "side") != ""
@@ -65,7 +65,7 @@ def test_stopped_container_is_detached_and_gets_its_address_back_on_reattach(doc
     assert "not running" in refused.stderr
     eventually(lambda: container[:12] not in docker.weave("ps").stdout)
     docker("start", "job")
-    assert docker.weave("attach", "job").stdout.strip() == first, "its address waited for it"
+    assert docker.weave("attach", "job").stdout.strip() == first, "its address stayed reserved"
 
 
 def test_attaching_a_host_network_container_is_rejected(docker: Docker) -> None:
@@ -78,9 +78,9 @@ def test_attaching_a_host_network_container_is_rejected(docker: Docker) -> None:
 def test_attach_rewrites_etc_hosts_and_ps_lists_the_container_by_name(docker: Docker) -> None:
     name = "a-rather-long-name"
     docker("run", "-d", "--net=none", "--name", name, "--hostname", "job.example", IMAGE, "sleep", "1000")
-    done = docker.weave("attach", "--rewrite-hosts", "--add-host", "db:10.9.9.9", name)
-    assert (done.returncode, done.stderr) == (0, "")
-    address = done.stdout.strip()
+    result = docker.weave("attach", "--rewrite-hosts", "--add-host", "db:10.9.9.9", name)
+    assert (result.returncode, result.stderr) == (0, "")
+    address = result.stdout.strip()
     assert re.fullmatch(rf"{name[:12]} [0-9a-f:]{{17}} {address}/12\n", docker.weave("ps", name, "nobody").stdout)
     hosts = docker("exec", name, "cat", "/etc/hosts")
     assert f"{address:<15} job.example job\n" in hosts
@@ -91,12 +91,12 @@ def test_attach_rewrites_etc_hosts_and_ps_lists_the_container_by_name(docker: Do
 def test_attach_bridge_connects_a_docker_bridge_to_the_overlay(
     lab: Lab, docker: Docker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    words = ("--subnet", "172.30.0.0/16", "-o", "com.docker.network.bridge.name=dbridge")
-    docker("network", "create", "--driver=bridge", *words, "other")
+    options = ("--subnet", "172.30.0.0/16", "-o", "com.docker.network.bridge.name=dbridge")
+    docker("network", "create", "--driver=bridge", *options, "other")
     docker("run", "-d", "--net=other", "--ip=172.30.0.7", "--name", "inside", IMAGE, "sleep", "1000")
     monkeypatch.setenv("DOCKER_BRIDGE", "dbridge")
-    asked = docker.weave("docker-bridge-ip")
-    assert (asked.returncode, asked.stdout) == (0, "172.30.0.1")
+    bridge_ip = docker.weave("docker-bridge-ip")
+    assert (bridge_ip.returncode, bridge_ip.stdout) == (0, "172.30.0.1")
     assert docker.weave("attach-bridge").returncode == 0
     path = str(lab.namespace("B", "b1").path)
     assert lab.run("B", "weave", "attach", "172.30.0.9/16", path, timeout_s=TIMEOUT_S).returncode == 0

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from tests.docker.orphans import WatchedHost, orphans
+from tests.docker.orphans import CheckedHost, orphans
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.support import debian_root
 from tests.support.busybox import IMAGE
@@ -66,30 +66,30 @@ services:
 networks: {{front: , back: }}
 """
 SLEEPER = "weavenet-test/sleeper:1"
-PARTS = ("dockerd", "containerd", "containerd-shim-runc-v2", "docker-proxy", "docker-init")
+BINARIES = ("dockerd", "containerd", "containerd-shim-runc-v2", "docker-proxy", "docker-init")
 """Binaries of the newest Docker that run with Debian 12's libraries. `runc` does not, so the local one is used."""
 ADDRESS = r"10\.\d+\.\d+\.\d+"
 
 
-class Composed(Docker):
+class ComposeHost(Docker):
     """A daemon with Docker's own bridge, a proxy, and a Compose file."""
 
-    def __init__(self, lab: Lab, host: str, folder: Path, service: str) -> None:
-        (folder / host).mkdir()
-        super().__init__(lab, host, folder / host, "--iptables=false", "--ip-masq=false")
-        self._file = folder / host / "docker-compose.yml"
+    def __init__(self, lab: Lab, host: str, directory: Path, service: str) -> None:
+        (directory / host).mkdir()
+        super().__init__(lab, host, directory / host, "--iptables=false", "--ip-masq=false")
+        self._file = directory / host / "docker-compose.yml"
         self._file.write_text(FILE.format(service=service, image=IMAGE))
         runtime = Path(lab.environment(host)["WEAVE_RUNTIME_DIR"])
         self._environment = {**os.environ, "DOCKER_HOST": f"unix://{runtime}/weave.sock", "PYTHONPATH": ""}
 
-    def compose(self, *words: str) -> str:
-        done = self.tried(*words)
-        assert done.returncode == 0, done.stderr
-        return done.stdout + done.stderr
+    def compose(self, *args: str) -> str:
+        result = self.try_compose(*args)
+        assert result.returncode == 0, result.stderr
+        return result.stdout + result.stderr
 
-    def tried(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def try_compose(self, *args: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            ("docker-compose", "-p", "shop", "-f", str(self._file), *words),
+            ("docker-compose", "-p", "shop", "-f", str(self._file), *args),
             capture_output=True,
             text=True,
             check=False,
@@ -101,38 +101,38 @@ class Composed(Docker):
 class NewestDocker(Docker):
     """The newest daemon, a proxy, and Compose 2 with a project."""
 
-    def __init__(self, lab: Lab, folder: Path, root: Path) -> None:
-        programs = folder / "programs"
+    def __init__(self, lab: Lab, directory: Path, root: Path) -> None:
+        programs = directory / "programs"
         programs.mkdir()
-        for name in PARTS:
+        for name in BINARIES:
             (programs / name).symlink_to(next(root.glob(f"usr/*bin/{name}")))
-        starter = folder / "dockerd"
-        starter.write_text(f'#!/bin/sh\nPATH={programs}:$PATH exec dockerd "$@"\n')
-        starter.chmod(0o755)
-        self.program = str(starter)
+        wrapper = directory / "dockerd"
+        wrapper.write_text(f'#!/bin/sh\nPATH={programs}:$PATH exec dockerd "$@"\n')
+        wrapper.chmod(0o755)
+        self.program = str(wrapper)
         # The containerd image store is the default in Docker 29.
-        super().__init__(lab, "C", folder, "--log-level=warn", "--feature=containerd-snapshotter=true")
+        super().__init__(lab, "C", directory, "--log-level=warn", "--feature=containerd-snapshotter=true")
         self._ctr, self._compose = (root / "usr/bin" / name for name in ("ctr", "docker-compose"))
-        self._file = folder / "compose.yaml"
+        self._file = directory / "compose.yaml"
         self._file.write_text(PROJECT.format(image=SLEEPER))
         runtime = Path(lab.environment("C")["WEAVE_RUNTIME_DIR"])
         self._environment = {**os.environ, "DOCKER_HOST": f"unix://{runtime}/weave.sock"}
 
-    def compose(self, *words: str) -> str:
+    def compose(self, *args: str) -> str:
         """Run Compose, which must succeed, and return its output."""
-        command = (self._compose, "-p", "shop", "-f", self._file, *words)
-        done = subprocess.run(command, capture_output=True, text=True, check=False, env=self._environment)
-        assert done.returncode == 0, done.stderr
-        return done.stdout + done.stderr
+        command = (self._compose, "-p", "shop", "-f", self._file, *args)
+        result = subprocess.run(command, capture_output=True, text=True, check=False, env=self._environment)
+        assert result.returncode == 0, result.stderr
+        return result.stdout + result.stderr
 
     def make_image_without_layers(self) -> None:
         """Create a runnable image for which `inspect` shows no command, by deleting its layers after unpacking."""
         self("create", "--name=origin", IMAGE, "sleep", "1000")
         self("commit", "origin", SLEEPER)
         self("rm", "origin")
-        content = (self._ctr, "-a", f"{self._folder}/exec/containerd/containerd.sock", "-n", "moby", "content")
-        listed = subprocess.run((*content, "ls"), capture_output=True, text=True, check=True).stdout
-        layers = [line.split()[0] for line in listed.splitlines() if "containerd.io/uncompressed=" in line]
+        content = (self._ctr, "-a", f"{self._directory}/exec/containerd/containerd.sock", "-n", "moby", "content")
+        listing = subprocess.run((*content, "ls"), capture_output=True, text=True, check=True).stdout
+        layers = [line.split()[0] for line in listing.splitlines() if "containerd.io/uncompressed=" in line]
         subprocess.run((*content, "rm", *layers), capture_output=True, check=True)
         assert self("image", "inspect", "-f", "{{json .Config.Cmd}}", SLEEPER) == "null"
 
@@ -144,84 +144,86 @@ class NewestDocker(Docker):
 @pytest.fixture
 def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewestDocker]:
     # Keep the name short: the daemon creates deeply nested sockets, and socket paths are limited to 108 bytes.
-    folder = tmp_path_factory.mktemp("new")
+    directory = tmp_path_factory.mktemp("new")
     try:
         root = debian_root.newest_docker()
     except UnavailableError as error:
         pytest.skip(f"COMPOSE 2 IS NOT TESTED: {error}")
-    text = lab_file(f"{NAME}d", "C", launch=(*consensus(1), "--proxy", "--docker-api", f"unix://{folder}/docker.sock"))
+    text = lab_file(
+        f"{NAME}d", "C", launch=(*consensus(1), "--proxy", "--docker-api", f"unix://{directory}/docker.sock")
+    )
     with quiet_lab(text) as lab:
-        made = NewestDocker(lab, folder, root)
+        daemon = NewestDocker(lab, directory, root)
         try:
-            made.make_image_without_layers()
-            yield made
+            daemon.make_image_without_layers()
+            yield daemon
         finally:
             # On shutdown, the daemon waits five seconds for clients that are still subscribed to its events.
-            made.weave("stop")
-            made.end()
+            daemon.weave("stop")
+            daemon.end()
 
 
 @pytest.fixture(scope="module")
-def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Composed, Composed]]:
-    folder = tmp_path_factory.mktemp("compose")
-    tables = {host: HostTable(launch=("--docker-api", f"unix://{folder}/{host}/docker.sock")) for host in "AB"}
+def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[ComposeHost, ComposeHost]]:
+    directory = tmp_path_factory.mktemp("compose")
+    tables = {host: HostTable(launch=("--docker-api", f"unix://{directory}/{host}/docker.sock")) for host in "AB"}
     text = lab_file(f"{NAME}c", tables, launch=(*consensus(2), "--proxy"))
     with quiet_lab(text) as lab:
-        made = [Composed(lab, "A", folder, "web")]
+        daemons = [ComposeHost(lab, "A", directory, "web")]
         try:
-            made.append(Composed(lab, "B", folder, "client"))
-            yield made[0], made[1]
+            daemons.append(ComposeHost(lab, "B", directory, "client"))
+            yield daemons[0], daemons[1]
         finally:
-            for host in made:
+            for host in daemons:
                 host.end()
 
 
 @pytest.fixture
-def watched_hosts(hosts: tuple[Composed, Composed]) -> Sequence[WatchedHost]:
+def checked_hosts(hosts: tuple[ComposeHost, ComposeHost]) -> Sequence[CheckedHost]:
     return hosts
 
 
-def test_compose_services_on_two_hosts_resolve_and_reach_each_other(hosts: tuple[Composed, Composed]) -> None:
-    one, two = hosts
-    one.compose("up", "-d", "--scale", "web=2")
-    two.compose("up", "-d")
-    webs = {line.split()[2] for line in one.weave("ps").stdout.splitlines()[1:]}
+def test_compose_services_on_two_hosts_resolve_and_reach_each_other(hosts: tuple[ComposeHost, ComposeHost]) -> None:
+    host_a, host_b = hosts
+    host_a.compose("up", "-d", "--scale", "web=2")
+    host_b.compose("up", "-d")
+    webs = {line.split()[2] for line in host_a.weave("ps").stdout.splitlines()[1:]}
     expected = {cidr.partition("/")[0] for cidr in webs}
     assert len(expected) == 2
 
-    def found(name: str) -> set[str]:
-        shown = two.compose("exec", "-T", "client", "busybox", "nslookup", name)
-        return set(re.findall(rf"Address(?: \d)?:\s+({ADDRESS})", shown))
+    def resolve(name: str) -> set[str]:
+        output = host_b.compose("exec", "-T", "client", "busybox", "nslookup", name)
+        return set(re.findall(rf"Address(?: \d)?:\s+({ADDRESS})", output))
 
-    eventually(lambda: set(two.weave("dns-lookup", "web").stdout.split()) == expected)
-    assert found("web.weave.local") == expected
-    assert "3 packets received" in two.compose("exec", "-T", "client", "ping", "-c3", "-W2", "web")
+    eventually(lambda: set(host_b.weave("dns-lookup", "web").stdout.split()) == expected)
+    assert resolve("web.weave.local") == expected
+    assert "3 packets received" in host_b.compose("exec", "-T", "client", "ping", "-c3", "-W2", "web")
     ping = ("exec", "-T", "web", "ping", "-c3", "-W2", "client")
-    eventually(lambda: "3 packets received" in one.tried(*ping).stdout)
-    assert "up-to-date" in one.compose("up", "-d", "--scale", "web=2"), "Compose sees the containers that it wants"
-    one.compose("up", "-d", "--scale", "web=1")
-    eventually(lambda: len(two.weave("dns-lookup", "web").stdout.split()) == 1)
-    run = two.compose("run", "-T", "--rm", "client", "hostname", "-i")
+    eventually(lambda: "3 packets received" in host_a.try_compose(*ping).stdout)
+    assert "up-to-date" in host_a.compose("up", "-d", "--scale", "web=2"), "Compose finds nothing to recreate"
+    host_a.compose("up", "-d", "--scale", "web=1")
+    eventually(lambda: len(host_b.weave("dns-lookup", "web").stdout.split()) == 1)
+    run = host_b.compose("run", "-T", "--rm", "client", "hostname", "-i")
     assert re.search(ADDRESS, run)
-    one.compose("down")
-    two.compose("down")
-    eventually(lambda: two.weave("dns-lookup", "web").stdout == "")
+    host_a.compose("down")
+    host_b.compose("down")
+    eventually(lambda: host_b.weave("dns-lookup", "web").stdout == "")
 
 
 @pytest.mark.skipif(bool(debian_root.why_none()), reason=f"COMPOSE 2 IS NOT TESTED: {debian_root.why_none()}")
 def test_compose_networks_links_and_health_checks_work_through_the_proxy(newest: NewestDocker) -> None:
     newest.compose("up", "-d", "--wait")
-    _project_works(newest)
-    assert not re.search("Creat|Start", newest.compose("up", "-d")), "Compose sees the containers that it wants"
+    _check_project_connectivity(newest)
+    assert not re.search("Creat|Start", newest.compose("up", "-d")), "Compose finds nothing to recreate"
     newest.compose("restart", "-t0", "cache", "db")
-    _project_works(newest)
+    _check_project_connectivity(newest)
     newest.compose("down")
     eventually(lambda: orphans(newest) == [])
 
 
-def _project_works(docker: NewestDocker) -> None:
-    assert docker.reaches("web", "database"), "a link on a network of the project's"
+def _check_project_connectivity(docker: NewestDocker) -> None:
+    assert docker.reaches("web", "database"), "a link on a project network"
     assert docker.reaches("client", "web")
     assert not docker.reaches("client", "db"), "they have no network in common"
     assert docker.reaches("worker", "store"), "a link on Docker's own bridge"
-    assert docker.reaches("worker", "cache.shop"), "on our network"
+    assert docker.reaches("worker", "cache.shop"), "a name on the overlay network"

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.test_plugin import Networked, plugin_lab
-from tests.docker.test_plugin import nothing_is_left as nothing_is_left
+from tests.docker.test_plugin import PluginHost, plugin_lab
+from tests.docker.test_plugin import no_leaks as no_leaks
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME
 from tests.support.docker_daemon import pytestmark as docker_marks
@@ -40,51 +40,53 @@ networks:
 """
 
 
-def compose(host: Networked, *words: str) -> str:
+def compose(host: PluginHost, *args: str) -> str:
     """Run docker-compose directly against a host's daemon, and return its output."""
-    done = subprocess.run(
-        ("docker-compose", "-p", "shop", "-f", str(host.folder / "docker-compose.yml"), *words),
+    result = subprocess.run(
+        ("docker-compose", "-p", "shop", "-f", str(host.work_dir / "docker-compose.yml"), *args),
         capture_output=True,
         text=True,
         check=False,
         env={**os.environ, "DOCKER_HOST": host.socket, "PYTHONPATH": ""},
         timeout=TIMEOUT_S,
     )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 @pytest.fixture(scope="module")
-def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Networked, Networked]]:
-    folders = {host: tmp_path_factory.mktemp(host) for host in "AB"}
-    text = plugin_lab(f"{NAME}ng", folders, "0.0.0.0:53")
+def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[PluginHost, PluginHost]]:
+    work_dirs = {host: tmp_path_factory.mktemp(host) for host in "AB"}
+    text = plugin_lab(f"{NAME}ng", work_dirs, "0.0.0.0:53")
     with quiet_lab(text) as lab:
-        made = [Networked(lab, host, folder) for host, folder in folders.items()]
+        daemons = [PluginHost(lab, host, work_dir) for host, work_dir in work_dirs.items()]
         try:
-            for docker, service in zip(made, ("web", "client"), strict=True):
-                file = Path(docker.folder / "docker-compose.yml")
+            for docker, service in zip(daemons, ("web", "client"), strict=True):
+                file = Path(docker.work_dir / "docker-compose.yml")
                 file.write_text(FILE.format(service=service, image=IMAGE))
                 eventually(lambda: docker.try_to("network", "inspect", "weave").returncode == 0)  # noqa: B023
-            yield made[0], made[1]
+            yield daemons[0], daemons[1]
         finally:
-            for docker in made:
+            for docker in daemons:
                 docker.end()
 
 
-def test_compose_services_on_the_plugin_network_resolve_and_reach_each_other(pair: tuple[Networked, Networked]) -> None:
-    one, two = pair
-    compose(one, "up", "-d", "--scale", "web=2")
-    compose(two, "up", "-d")
-    names = one("ps", "--format", "{{.Names}}").split()
-    expected = {one.address(name) for name in names}
+def test_compose_services_on_the_plugin_network_resolve_and_reach_each_other(
+    pair: tuple[PluginHost, PluginHost],
+) -> None:
+    host_a, host_b = pair
+    compose(host_a, "up", "-d", "--scale", "web=2")
+    compose(host_b, "up", "-d")
+    names = host_a("ps", "--format", "{{.Names}}").split()
+    expected = {host_a.address(name) for name in names}
     assert len(expected) == 2
-    eventually(lambda: set(two.weave("dns-lookup", "web").stdout.split()) == expected)
-    shown = compose(two, "exec", "-T", "client", "busybox", "nslookup", "web.weave.local")
-    assert set(re.findall(r"Address(?: \d)?:\s+(10\.\d+\.\d+\.\d+)", shown)) == expected
-    assert "3 packets received" in compose(two, "exec", "-T", "client", "ping", "-c3", "-W2", "web")
-    one("rename", names[0], "other")
-    eventually(lambda: two.weave("dns-lookup", "other").stdout.strip() == one.address("other"))
-    assert two.weave("dns-lookup", names[0]).stdout == ""
-    one("rm", "-f", "other")
-    eventually(lambda: len(two.weave("dns-lookup", "web").stdout.split()) == 1)
-    assert one("inspect", "-f", "{{.State.Running}}", names[1]) == "true"
+    eventually(lambda: set(host_b.weave("dns-lookup", "web").stdout.split()) == expected)
+    output = compose(host_b, "exec", "-T", "client", "busybox", "nslookup", "web.weave.local")
+    assert set(re.findall(r"Address(?: \d)?:\s+(10\.\d+\.\d+\.\d+)", output)) == expected
+    assert "3 packets received" in compose(host_b, "exec", "-T", "client", "ping", "-c3", "-W2", "web")
+    host_a("rename", names[0], "other")
+    eventually(lambda: host_b.weave("dns-lookup", "other").stdout.strip() == host_a.address("other"))
+    assert host_b.weave("dns-lookup", names[0]).stdout == ""
+    host_a("rm", "-f", "other")
+    eventually(lambda: len(host_b.weave("dns-lookup", "web").stdout.split()) == 1)
+    assert host_a("inspect", "-f", "{{.State.Running}}", names[1]) == "true"

@@ -14,7 +14,7 @@ import pytest
 
 from adapters.agent.subcommands.docker_containers import SHIM_KEPT
 from adapters.command.lab.hosts import Lab
-from tests.docker.image_world import made_image
+from tests.docker.image_world import agent_image
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
@@ -31,19 +31,19 @@ TWO = lab_file(LAB, {"A": NO_AGENT, "B": {"launch": ("--no-dns", *consensus(2))}
 class Host(Docker):
     """Host A, with a Docker daemon into which the agent's image is loaded."""
 
-    def __init__(self, lab: Lab, folder: Path) -> None:
-        super().__init__(lab, "A", folder)
+    def __init__(self, lab: Lab, directory: Path) -> None:
+        super().__init__(lab, "A", directory)
         self.lab = lab
         self.home = Path(lab.environment("A")["WEAVE_RUNTIME_DIR"]).parent
-        self("load", "-q", "-i", str(made_image()))
+        self("load", "-q", "-i", str(agent_image()))
 
-    def launch(self, *words: str) -> str:
+    def launch(self, *args: str) -> str:
         peer = self.lab.address("B", "A")
-        done = self.weave("launch", "--container", "--no-dns", "--plugin=false", "--name", PEER, *words, peer)
+        result = self.weave("launch", "--container", "--no-dns", "--plugin=false", "--name", PEER, *args, peer)
         # A slow launch prints progress messages that name what it is waiting for.
-        others = [line for line in done.stderr.splitlines() if not line.startswith("weave: ")]
-        assert (done.returncode, others) == (0, []), done.stderr
-        return done.stdout.strip()
+        others = [line for line in result.stderr.splitlines() if not line.startswith("weave: ")]
+        assert (result.returncode, others) == (0, []), result.stderr
+        return result.stdout.strip()
 
     def restart_daemon(self) -> None:
         self._daemon.terminate()
@@ -57,18 +57,18 @@ class Host(Docker):
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with quiet_lab(TWO) as made:
-        yield made
+    with quiet_lab(TWO) as running_lab:
+        yield running_lab
 
 
 @pytest.fixture(scope="module")
 def host(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
-    made = Host(lab, tmp_path_factory.mktemp("docker"))
+    daemon = Host(lab, tmp_path_factory.mktemp("docker"))
     try:
-        yield made
+        yield daemon
     finally:
-        made.weave("stop")
-        made.end()
+        daemon.weave("stop")
+        daemon.end()
 
 
 @pytest.fixture
@@ -78,15 +78,15 @@ def agent(host: Host) -> str:
 
 
 def test_up_to_date_image_is_not_rebuilt() -> None:
-    image = made_image()
+    image = agent_image()
     before = image.stat().st_mtime_ns
-    made_image.cache_clear()
-    assert made_image().stat().st_mtime_ns == before
+    agent_image.cache_clear()
+    assert agent_image().stat().st_mtime_ns == before
 
 
 def test_image_contains_the_agent_and_ebpf_object_but_no_shell() -> None:
     names: list[str] = []
-    with tarfile.open(made_image()) as image:
+    with tarfile.open(agent_image()) as image:
         for member in image:
             if member.name.endswith("layer.tar"):
                 with tarfile.open(fileobj=image.extractfile(member)) as layer:
@@ -100,10 +100,10 @@ def test_image_contains_the_agent_and_ebpf_object_but_no_shell() -> None:
 def test_cli_commands_work_with_the_agent_in_an_unprivileged_container(host: Host, lab: Lab, agent: str) -> None:
     assert re.fullmatch("[0-9a-f]{64}", agent)
     eventually(host.established)
-    here = host.weave("attach", str(lab.namespace("A", "a1").path)).stdout.strip()
-    there = lab.attach("B", "b1")
-    assert "3 received" in lab.run("A.a1", "ping", "-c3", "-i0.2", "-W2", "-q", there).stdout
-    assert here in host.weave("ps").stdout
+    local_ip = host.weave("attach", str(lab.namespace("A", "a1").path)).stdout.strip()
+    remote_ip = lab.attach("B", "b1")
+    assert "3 received" in lab.run("A.a1", "ping", "-c3", "-i0.2", "-W2", "-q", remote_ip).stdout
+    assert local_ip in host.weave("ps").stdout
     assert f"export DOCKER_HOST=unix://{host.home}/run/weave.sock" in host.weave("env").stdout
     again = host.weave("launch", "--container")
     assert (again.returncode, again.stdout) == (3, "")
@@ -116,35 +116,35 @@ def test_cli_commands_work_with_the_agent_in_an_unprivileged_container(host: Hos
     assert "weave" not in host("ps", "-a", "--format", "{{.Names}}").split()
     assert "not running" in host.weave("stop").stderr
     host.launch()
-    assert here in host.weave("ps").stdout, "what was attached is known after a stop and a launch"
-    assert host.weave("detach", str(lab.namespace("A", "a1").path)).stdout.strip() == here
+    assert local_ip in host.weave("ps").stdout, "attachments survive a stop and a launch"
+    assert host.weave("detach", str(lab.namespace("A", "a1").path)).stdout.strip() == local_ip
 
 
 def test_containerised_agents_proxy_attaches_sibling_containers(host: Host, agent: str) -> None:
     proxy = f"unix://{host.home}/run/weave.sock"
     command = ("docker", "-H", proxy, "run", "--rm", "--net=none", "--hostname", "web", IMAGE)
-    shown = subprocess.run((*command, "cat", "/etc/hosts"), capture_output=True, text=True, check=True).stdout
-    assert "created by Weave" in shown, "the daemon's files are seen"
-    shown = subprocess.run((*command, "ip", "addr"), capture_output=True, text=True, check=True).stdout
-    assert re.search(r"inet 10\.\d+\.\d+\.\d+/12 .*ethwe", shown)
+    output = subprocess.run((*command, "cat", "/etc/hosts"), capture_output=True, text=True, check=True).stdout
+    assert "created by Weave" in output, "the agent can access the daemon's files"
+    output = subprocess.run((*command, "ip", "addr"), capture_output=True, text=True, check=True).stdout
+    assert re.search(r"inet 10\.\d+\.\d+\.\d+/12 .*ethwe", output)
 
 
 def test_docker_restart_restarts_the_agent_container_without_packet_loss(host: Host, lab: Lab, agent: str) -> None:
     eventually(host.established)
     host.weave("attach", str(lab.namespace("A", "a1").path))
-    there = lab.attach("B", "b1")
-    eventually(lambda: lab.run("A.a1", "ping", "-c1", "-W1", there).returncode == 0)
-    pinging = lab.start("A.a1", "ping", "-i0.02", "-W5", "-q", there)
+    remote_ip = lab.attach("B", "b1")
+    eventually(lambda: lab.run("A.a1", "ping", "-c1", "-W1", remote_ip).returncode == 0)
+    ping_process = lab.start("A.a1", "ping", "-i0.02", "-W5", "-q", remote_ip)
     assert host.weave("connect", "192.0.2.9").returncode == 0
     host.restart_daemon()
     eventually(host.established)
-    assert "192.0.2.9\n" in host.weave("status", "targets").stdout, "not the list of the launch"
+    assert "192.0.2.9\n" in host.weave("status", "targets").stdout, "peers added after the launch are kept"
     assert host.weave("forget", "192.0.2.9").returncode == 0
-    pinging.send_signal(2)
-    said = pinging.communicate(timeout=TIMEOUT_S)[0]
-    sent, received = (int(number) for number in re.findall(r"(\d+) (?:packets transmitted|received)", said))
+    ping_process.send_signal(2)
+    output = ping_process.communicate(timeout=TIMEOUT_S)[0]
+    sent, received = (int(number) for number in re.findall(r"(\d+) (?:packets transmitted|received)", output))
     assert sent > 50
-    assert received >= sent - 1, "the last one may still be under way"
+    assert received >= sent - 1, "the last packet may still be in flight"
     assert host("ps", "-q", "--no-trunc") == agent, "it is the same container"
     host.weave("detach", str(lab.namespace("A", "a1").path))
 
@@ -153,9 +153,9 @@ def test_password_is_not_exposed_and_a_missing_key_prevents_a_plaintext_start(ho
     host.weave("stop")
     agent = host.launch("--password", PASSWORD)
     assert PASSWORD not in host("inspect", agent)
-    titles = b"".join(path.read_bytes() for path in _titles())
-    assert PASSWORD.replace(" ", "\0").encode() not in titles
-    assert PASSWORD.encode() not in titles
+    cmdlines = b"".join(path.read_bytes() for path in _cmdline_files())
+    assert PASSWORD.replace(" ", "\0").encode() not in cmdlines
+    assert PASSWORD.encode() not in cmdlines
     key = host.home / "data" / "key"
     assert "Encryption: enabled" in host.weave("status").stdout
     assert key.stat().st_mode & 0o777 == 0o600
@@ -167,11 +167,11 @@ def test_password_is_not_exposed_and_a_missing_key_prevents_a_plaintext_start(ho
     host("restart", "-t", "5", "weave")
     eventually(lambda: "stop and launch again with the password" in _logs(host))
     assert "weave is not running" in host.weave("status").stderr
-    assert host.weave("stop").returncode == 0, "also one that cannot start"
+    assert host.weave("stop").returncode == 0, "an agent that cannot start can be stopped too"
 
 
 @pytest.mark.parametrize(
-    ("words", "environment", "message"),
+    ("args", "environment", "message"),
     [
         (("--container", "--nonsense"), {}, "unrecognized arguments: --nonsense"),
         (("--container",), {"WEAVE_VERSION": "none"}, "there is no image weavenet/weave:none"),
@@ -181,13 +181,13 @@ def test_password_is_not_exposed_and_a_missing_key_prevents_a_plaintext_start(ho
     ],
 )
 def test_failed_container_launch_reports_the_cause_and_cleans_up(
-    host: Host, lab: Lab, words: tuple[str, ...], environment: dict[str, str], message: str
+    host: Host, lab: Lab, args: tuple[str, ...], environment: dict[str, str], message: str
 ) -> None:
-    told = {**lab.environment("A"), "DOCKER_HOST": host.socket, **environment}
-    command = lab.command("A", "weave", "launch", "--name", PEER, *words)
-    done = subprocess.run(command, capture_output=True, text=True, env=told, timeout=TIMEOUT_S, check=False)
-    assert (done.returncode, done.stdout) == (1, "")
-    assert message in done.stderr
+    variables = {**lab.environment("A"), "DOCKER_HOST": host.socket, **environment}
+    command = lab.command("A", "weave", "launch", "--name", PEER, *args)
+    result = subprocess.run(command, capture_output=True, text=True, env=variables, timeout=TIMEOUT_S, check=False)
+    assert (result.returncode, result.stdout) == (1, "")
+    assert message in result.stderr
     assert not host("ps", "-aq")
     assert not (host.home / "run" / "weave.container").exists()
 
@@ -204,27 +204,27 @@ def test_launch_does_not_replace_an_unrelated_container_named_weave(host: Host) 
 def test_launch_loads_the_agent_image_if_docker_does_not_have_it(host: Host) -> None:
     host.weave("stop")
     host("rmi", *host("image", "ls", "-q", "weavenet/weave").split())
-    done = host.weave("launch", "--container", "--no-dns", "--plugin=false", "--name", PEER)
-    assert done.returncode == 0, done.stderr
-    assert str(made_image()) in done.stderr
+    result = host.weave("launch", "--container", "--no-dns", "--plugin=false", "--name", PEER)
+    assert result.returncode == 0, result.stderr
+    assert str(agent_image()) in result.stderr
     host.weave("stop")
 
 
 def test_reset_removes_the_agent_container_interfaces_and_state(host: Host, lab: Lab) -> None:
     host.launch("--no-restart")
     eventually(host.established)
-    until = time.monotonic() + TIMEOUT_S
-    while (done := host.weave("reset")).returncode and time.monotonic() < until:
-        assert "later" in done.stderr
+    deadline = time.monotonic() + TIMEOUT_S
+    while (result := host.weave("reset")).returncode and time.monotonic() < deadline:
+        assert "later" in result.stderr
         time.sleep(0.2)
-    assert (done.returncode, done.stderr) == (0, "")
-    assert SHIM_KEPT.format(host.home / "data" / "shim") in done.stdout
+    assert (result.returncode, result.stderr) == (0, "")
+    assert SHIM_KEPT.format(host.home / "data" / "shim") in result.stdout
     assert not host("ps", "-aq")
     assert "weave" not in lab.run("A", "ip", "-br", "link").stdout
     assert sorted(path.name for path in (host.home / "data").iterdir()) == ["journal.db.lock", "shim"]
 
 
-def _titles() -> Iterator[Path]:
+def _cmdline_files() -> Iterator[Path]:
     for process in Path("/proc").iterdir():
         if process.name.isdigit():
             try:
@@ -235,5 +235,5 @@ def _titles() -> Iterator[Path]:
 
 
 def _logs(host: Host) -> str:
-    done = host.try_to("logs", "weave")
-    return done.stdout + done.stderr
+    result = host.try_to("logs", "weave")
+    return result.stdout + result.stderr

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from core.kernel.ifnames_and_macs import host_ifname
+from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
-from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
@@ -24,7 +24,7 @@ from tests.support.waiting import eventually
 ONE = lab_file(f"{NAME}i", "A", launch=None)
 REPORT = Path(__file__).parent / "weave_net" / "report.json"
 PEER = "8a:3e:3e:3e:3e:3e"
-OLD = (
+WEAVE_NET_DEVICES = (
     f"link add weave address {PEER} type bridge",
     "link set weave up",
     "link add vethwe-bridge type veth peer name vethwe-datapath",
@@ -32,28 +32,28 @@ OLD = (
     "link add vxlan-6784 type vxlan external dstport 6784",
 )
 """The devices that Weave Net's bridged fastdp mode leaves behind, except for the datapath device itself."""
-PAIR = (
+VETH_COMMANDS = (
     "link add vethwepl{pid} mtu 1376 type veth peer name vethwepg{pid} mtu 1376",
     "link set vethwepl{pid} master weave up",
     "link set vethwepg{pid} netns {pid} name ethwe",
 )
-INSIDE = ("addr add {cidr} brd + dev ethwe", "link set ethwe up", "route add 224.0.0.0/4 dev ethwe")
+CONTAINER_COMMANDS = ("addr add {cidr} brd + dev ethwe", "link set ethwe up", "route add 224.0.0.0/4 dev ethwe")
 
 
-class Old(Docker):
+class WeaveNetHost(Docker):
     """A host in the state in which Weave Net leaves it."""
 
     def ip(self, line: str, pid: str = "") -> None:
-        words = ("ip", *line.split())
-        command = ("nsenter", f"--net=/proc/{pid}/ns/net", "--", *words) if pid else self.lab.command(self.host, *words)
+        args = ("ip", *line.split())
+        command = ("nsenter", f"--net=/proc/{pid}/ns/net", "--", *args) if pid else self.lab.command(self.host, *args)
         subprocess.run(command, check=True)
 
     def attach_as_weave_net(self, name: str, cidr: str) -> tuple[str, str]:
         """Return a container's id and its line of `weave ps`."""
         pid = self("inspect", "-f", "{{.State.Pid}}", name)
-        for line in PAIR:
+        for line in VETH_COMMANDS:
             self.ip(line.format(pid=pid))
-        for line in INSIDE:
+        for line in CONTAINER_COMMANDS:
             self.ip(line.format(cidr=cidr), pid)
         container = self("inspect", "-f", "{{.Id}}", name)
         mac = self("exec", name, "cat", "/sys/class/net/ethwe/address")
@@ -61,18 +61,20 @@ class Old(Docker):
 
 
 @pytest.fixture(scope="module")
-def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Old]:
+def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WeaveNetHost]:
     with quiet_lab(ONE) as lab:
-        made = Old(lab, "A", tmp_path_factory.mktemp("import"))
+        daemon = WeaveNetHost(lab, "A", tmp_path_factory.mktemp("import"))
         try:
-            yield made
+            yield daemon
         finally:
-            made.end()
-            made.weave("stop")
+            daemon.end()
+            daemon.weave("stop")
 
 
-def test_import_keeps_interfaces_addresses_and_connections_of_running_containers(docker: Old, tmp_path: Path) -> None:
-    for line in OLD:
+def test_import_keeps_interfaces_addresses_and_connections_of_running_containers(
+    docker: WeaveNetHost, tmp_path: Path
+) -> None:
+    for line in WEAVE_NET_DEVICES:
         docker.ip(line)
     docker("run", "-d", "--net=none", "--name", "web", "-h", "web.weave.local", IMAGE, "sleep", "1000")
     docker("run", "-d", "--net=none", "--name", "db", IMAGE, "busybox", "nc", "-ll", "-p", "80", "-e", "cat")
@@ -86,36 +88,38 @@ def test_import_keeps_interfaces_addresses_and_connections_of_running_containers
     ps.write_text(f"weave:expose {PEER} 10.47.255.254/12\r\n{first}{second}{third}0123456789ab {PEER} 10.32.0.3/12\n")
     index = docker("exec", "web", "cat", "/sys/class/net/ethwe/ifindex")
     # The timeout keeps the test from hanging if the connection is lost.
-    talk = ("timeout", str(TIMEOUT_S), "docker", "-H", docker.direct, "exec", "-i", "web")
-    talk += ("busybox", "nc", "10.32.0.9", "80")
-    with subprocess.Popen(talk, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
+    netcat = ("timeout", str(TIMEOUT_S), "docker", "-H", docker.direct, "exec", "-i", "web")
+    netcat += ("busybox", "nc", "10.32.0.9", "80")
+    with subprocess.Popen(netcat, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
         assert client.stdin is not None
         assert client.stdout is not None
         client.stdin.write(b"before\n")
         client.stdin.flush()
         assert client.stdout.readline() == b"before\n"
 
-        tried = docker.weave("import", "--dry-run", str(report), str(ps))
-        assert "would be taken over" in tried.stderr
-        taken = host_ifname(web, "ethwe")
-        docker.ip(f"link add {taken} type bridge")
+        dry_run = docker.weave("import", "--dry-run", str(report), str(ps))
+        assert "would be taken over" in dry_run.stderr
+        conflicting = host_ifname(web, "ethwe")
+        docker.ip(f"link add {conflicting} type bridge")
         failed = docker.weave("import", str(report), str(ps))
-        assert re.search(rf"^{web[:12]} 10.32.0.5/12: not taken over, .*{taken}", failed.stderr, re.M), failed.stderr
+        assert re.search(rf"^{web[:12]} 10.32.0.5/12: not taken over, .*{conflicting}", failed.stderr, re.M), (
+            failed.stderr
+        )
         client.stdin.write(b"between\n")
         client.stdin.flush()
-        assert client.stdout.readline() == b"between\n", "what failed half way is as it was"
+        assert client.stdout.readline() == b"between\n", "a failed takeover is rolled back"
         assert docker("exec", "web", "cat", "/sys/class/net/ethwe/address") == first.split()[1]
-        docker.ip(f"link del {taken}")
-        done = docker.weave("import", str(report), str(ps))
-        assert done.returncode == 1, "one container is not there any more"
-        assert re.search(r"^0123456789ab 10.32.0.3/12: not taken over", done.stderr, re.M)
-        assert "weave expose 10.47.255.254/12" in done.stderr
+        docker.ip(f"link del {conflicting}")
+        result = docker.weave("import", str(report), str(ps))
+        assert result.returncode == 1, "one container no longer exists"
+        assert re.search(r"^0123456789ab 10.32.0.3/12: not taken over", result.stderr, re.M)
+        assert "weave expose 10.47.255.254/12" in result.stderr
         again = docker.weave("import", str(report), str(ps))
-        assert again.stdout == done.stdout, "twice is as good as once"
-        launch, rest = shlex.split(done.stdout)[1:2], shlex.split(done.stdout)[2:]
+        assert again.stdout == result.stdout, "the import is idempotent"
+        launch, rest = shlex.split(result.stdout)[1:2], shlex.split(result.stdout)[2:]
         assert rest[:4] == ["--name", PEER, "--nickname", "nicknamington"]
-        own = ("--dns-listen-address", "127.0.0.1", "--docker-api", docker.direct)
-        launched = docker.weave(*launch, *own, *rest)
+        options = ("--dns-listen-address", "127.0.0.1", "--docker-api", docker.direct)
+        launched = docker.weave(*launch, *options, *rest)
         assert launched.returncode == 0, launched.stderr
 
         eventually(lambda: len(docker.weave("ps").stdout.splitlines()) == 3)
@@ -123,11 +127,11 @@ def test_import_keeps_interfaces_addresses_and_connections_of_running_containers
         client.stdin.flush()
         assert client.stdout.readline() == b"after\n", "the connection has survived"
         client.stdin.close()
-    shown = docker.weave("ps").stdout
-    assert re.search(rf"^{web[:12]} [0-9a-f:]+ 10.32.0.5/12$", shown, re.M), shown
-    assert re.search(rf"^{db[:12]} [0-9a-f:]+ 10.32.0.9/12$", shown, re.M), shown
+    ps_output = docker.weave("ps").stdout
+    assert re.search(rf"^{web[:12]} [0-9a-f:]+ 10.32.0.5/12$", ps_output, re.M), ps_output
+    assert re.search(rf"^{db[:12]} [0-9a-f:]+ 10.32.0.9/12$", ps_output, re.M), ps_output
     assert docker("exec", "web", "cat", "/sys/class/net/ethwe/ifindex") == index, "it is the same interface"
-    assert docker.weave("attach", "web").stdout == "10.32.0.5\n", "its address is its own"
+    assert docker.weave("attach", "web").stdout == "10.32.0.5\n", "it keeps its address"
     docker("run", "-d", "--net=none", "--name", "new", IMAGE, "sleep", "1000")
     assert docker.weave("attach", "new").stdout.strip() not in ("10.32.0.5", "10.32.0.9", "")
     docker.weave("import", "--names", str(report))
@@ -141,7 +145,7 @@ def test_import_keeps_interfaces_addresses_and_connections_of_running_containers
     eventually(lambda: "10.32.0.5/12" not in docker.weave("ps").stdout)
 
 
-def test_cli_output_shows_container_names_instead_of_ids(docker: Old) -> None:
+def test_cli_output_shows_container_names_instead_of_ids(docker: WeaveNetHost) -> None:
     docker("run", "-d", "--net=none", "--name", "shown", IMAGE, "sleep", "1000")
     assert docker.weave("detach", "shown").stderr.startswith("shown has no interface ethwe on the network")
     address = docker.weave("attach", "shown").stdout.strip()
@@ -149,6 +153,6 @@ def test_cli_output_shows_container_names_instead_of_ids(docker: Old) -> None:
     assert (entry["Container"], entry["Addresses"]) == ("shown", [f"{address}/12"])
     why = docker.weave("why", address).stdout
     assert why.startswith(f"{address} is held by shown on nicknamington\n")
-    told = (why, *(docker.weave(*words.split()).stdout for words in ("why shown", f"at -0s why {address}")))
-    assert not re.search("[0-9a-f]{64}", "".join(told))
+    outputs = (why, *(docker.weave(*args.split()).stdout for args in ("why shown", f"at -0s why {address}")))
+    assert not re.search("[0-9a-f]{64}", "".join(outputs))
     assert docker.weave("completion", "--words", "attach", "sho").stdout == "shown\tcontainer\n"

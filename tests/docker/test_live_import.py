@@ -55,9 +55,9 @@ def network(tmp_path: Path) -> Iterator[Network]:
     if not Path("/usr/bin/python3").exists():
         pytest.skip("the stand-in for Weave Net needs Debian's python3")
     with namespace_hosts(tmp_path, 2) as hosts:
-        made = Network(hosts, "weave")
-        on_all(hosts, lambda host: start_stand_in(made, host, tmp_path))
-        yield made
+        migration = Network(hosts, "weave")
+        on_all(hosts, lambda host: start_stand_in(migration, host, tmp_path))
+        yield migration
 
 
 def start_stand_in(network: Network, host: Host, directory: Path) -> None:
@@ -66,15 +66,15 @@ def start_stand_in(network: Network, host: Host, directory: Path) -> None:
     container = host.run("set -e" + ATTACH.format(name=name, cidr=cidr))
     network.remember(host, name)
     report = json.loads((RECORDED / f"report-{host.name}.json").read_text())
-    own = report["Router"]["Name"]
+    peer_name = report["Router"]["Name"]
     entries = report["DNS"]["Entries"]
     entries[:] = [entry for entry in entries if entry["Hostname"][:2] in ("p1", "p2", "p3", "pr")]
-    next(entry for entry in entries if entry["Origin"] == own)["ContainerID"] = container
+    next(entry for entry in entries if entry["Origin"] == peer_name)["ContainerID"] = container
     if host.name == "host2":
         links = [{"Name": peer["Name"], "Address": "", "Established": True} for peer in report["Router"]["Peers"]]
         link = {"Name": "02:00:00:00:00:99", "Address": "192.0.2.1:40000", "Established": True}
         report["Router"]["Peers"][0]["Connections"].append(link)
-        links = [{**one, "Address": "192.0.2.9:6783"} for one in links]
+        links = [{**connection, "Address": "192.0.2.9:6783"} for connection in links]
         report["Router"]["Peers"].append({"Name": link["Name"], "NickName": "weavenet-gateway", "Connections": links})
     (directory / f"{host.name}.json").write_text(json.dumps(report))
     host.upload(directory / f"{host.name}.json", "/run/report.json")

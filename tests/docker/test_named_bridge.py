@@ -17,7 +17,7 @@ __all__ = ["pytestmark"]
 GATEWAY = "172.30.0.1"
 
 
-def is_answered(netns: str, port: int) -> bool:
+def is_reachable(netns: str, port: int) -> bool:
     with run_in(netns, socket.socket) as client:
         client.settimeout(1)
         return client.connect_ex((GATEWAY, port)) in (0, 111)
@@ -30,8 +30,8 @@ def test_a_container_on_a_named_bridge_does_not_reach_the_agent(tmp_path_factory
         try:
             assert docker.weave("launch", "--no-dns").returncode == 0
             docker("network", "create", "-o", "com.docker.network.bridge.name=shop", f"--subnet={GATEWAY}/24", "shop")
-            guest = docker("run", "-d", "--net=shop", IMAGE, "sleep", "600")
-            netns = f"/proc/{docker('inspect', '-f', '{{.State.Pid}}', guest)}/ns/net"
-            eventually(lambda: (is_answered(netns, 6783), is_answered(netns, 6785)) == (False, True))
+            container = docker("run", "-d", "--net=shop", IMAGE, "sleep", "600")
+            netns = f"/proc/{docker('inspect', '-f', '{{.State.Pid}}', container)}/ns/net"
+            eventually(lambda: (is_reachable(netns, 6783), is_reachable(netns, 6785)) == (False, True))
         finally:
             docker.end()

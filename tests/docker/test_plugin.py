@@ -39,18 +39,18 @@ def plugin_lab(name: str, directories: dict[str, Path], dns_address: str) -> str
     return lab_file(name, hosts, launch=(*consensus(2), "--plugin"))
 
 
-class Networked(Docker):
+class PluginHost(Docker):
     """A daemon that sees the plugins of its own host only."""
 
-    def __init__(self, lab: Lab, host: str, folder: Path) -> None:
-        (folder / "run" / "plugins").mkdir(parents=True, exist_ok=True)
+    def __init__(self, lab: Lab, host: str, work_dir: Path) -> None:
+        (work_dir / "run" / "plugins").mkdir(parents=True, exist_ok=True)
         self.lab = lab
         self.host = host
-        self.folder = folder
-        super().__init__(lab, host, folder)
+        self.work_dir = work_dir
+        super().__init__(lab, host, work_dir)
 
     @property
-    def lab_folder(self) -> Path:
+    def lab_directory(self) -> Path:
         return directory(self.lab.file.name, self.host)
 
     def restart(self) -> None:
@@ -67,35 +67,42 @@ class Networked(Docker):
     def end(self) -> None:
         super().end()
         for path in ("exec/netns/default", "run"):
-            subprocess.run(("umount", "--lazy", f"{self.folder}/{path}"), capture_output=True, check=False)
+            subprocess.run(("umount", "--lazy", f"{self.work_dir}/{path}"), capture_output=True, check=False)
 
     def _start(self) -> None:
-        words = ("--data-root", f"{self.folder}/data", "--exec-root", "/run/docker", "--pidfile", f"{self.folder}/pid")
-        daemon = " ".join(("exec dockerd", *words, "-H", self.socket, "--bridge=none --iptables=false"))
-        inside = f"mkdir -p /run/docker && mount --bind {self.folder}/run /run/docker && {daemon}"
-        command = self.lab.command(self.host, "unshare", "-m", "--propagation", "private", "sh", "-c", inside)
+        args = (
+            "--data-root",
+            f"{self.work_dir}/data",
+            "--exec-root",
+            "/run/docker",
+            "--pidfile",
+            f"{self.work_dir}/pid",
+        )
+        daemon = " ".join(("exec dockerd", *args, "-H", self.socket, "--bridge=none --iptables=false"))
+        script = f"mkdir -p /run/docker && mount --bind {self.work_dir}/run /run/docker && {daemon}"
+        command = self.lab.command(self.host, "unshare", "-m", "--propagation", "private", "sh", "-c", script)
         self._daemon = subprocess.Popen(command, stdout=self._log, stderr=self._log)
         eventually(lambda: self.try_to("version").returncode == 0)
 
 
 @pytest.fixture(scope="module")
-def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Networked, Networked]]:
-    folders = {host: tmp_path_factory.mktemp(host) for host in "AB"}
-    text = plugin_lab(f"{NAME}g", folders, "0.0.0.0")
+def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[PluginHost, PluginHost]]:
+    work_dirs = {host: tmp_path_factory.mktemp(host) for host in "AB"}
+    text = plugin_lab(f"{NAME}g", work_dirs, "0.0.0.0")
     # The agents start first and wait for the daemons.
     with quiet_lab(text) as lab:
-        made = [Networked(lab, host, folder) for host, folder in folders.items()]
+        daemons = [PluginHost(lab, host, work_dir) for host, work_dir in work_dirs.items()]
         try:
-            for docker in made:
+            for docker in daemons:
                 eventually(lambda: docker.try_to("network", "inspect", "weave").returncode == 0)  # noqa: B023
-            yield made[0], made[1]
+            yield daemons[0], daemons[1]
         finally:
-            for docker in made:
+            for docker in daemons:
                 docker.end()
 
 
 @pytest.fixture(autouse=True)
-def nothing_is_left(pair: tuple[Networked, Networked]) -> Iterator[None]:
+def no_leaks(pair: tuple[PluginHost, PluginHost]) -> Iterator[None]:
     yield
     for docker in pair:
         ids = docker("ps", "-aq").split()
@@ -109,18 +116,18 @@ def nothing_is_left(pair: tuple[Networked, Networked]) -> Iterator[None]:
         assert len(docker.weave("ps").stdout.splitlines()) == 1
 
 
-def run(docker: Docker, name: str, *words: str) -> str:
+def run(docker: Docker, name: str, *args: str) -> str:
     # As PID 1, sleep ignores SIGTERM.
-    return docker("run", "-d", "--stop-timeout=1", "--name", name, *words, IMAGE, "sleep", "1000")
+    return docker("run", "-d", "--stop-timeout=1", "--name", name, *args, IMAGE, "sleep", "1000")
 
 
-def test_plugin_containers_on_two_hosts_reach_each_other_and_get_dns_names(pair: tuple[Networked, Networked]) -> None:
+def test_plugin_containers_on_two_hosts_reach_each_other_and_get_dns_names(pair: tuple[PluginHost, PluginHost]) -> None:
     a, b = pair
     web = run(a, "web", "--net=weave", "--network-alias", "api.weave.local")
     run(b, "job", "--net=weave", "--hostname", "job.weave.local")
     address = a.address("web")
-    for words, shown in (((), web[:12]), (("web",), "web")):
-        assert re.search(rf"^{shown} [0-9a-f:]{{17}} {address}/", a.weave("ps", *words).stdout, re.M)
+    for args, expected in (((), web[:12]), (("web",), "web")):
+        assert re.search(rf"^{expected} [0-9a-f:]{{17}} {address}/", a.weave("ps", *args).stdout, re.M)
     assert a.pings("web", b.address("job"))
     assert b.pings("job", address)
     assert "224.0.0.0/4 dev ethwe0" in a("exec", "web", "ip", "route")
@@ -132,31 +139,31 @@ def test_plugin_containers_on_two_hosts_reach_each_other_and_get_dns_names(pair:
     assert "10." not in b.weave("dns-lookup", "web").stdout
 
 
-def test_custom_network_supports_subnet_ip_range_and_static_addresses(pair: tuple[Networked, Networked]) -> None:
-    words = ("network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh")
-    own = ("--subnet", "10.40.1.0/24", "--ip-range", "10.40.1.128/25", "--gateway", "10.40.1.9", "mine")
+def test_custom_network_supports_subnet_ip_range_and_static_addresses(pair: tuple[PluginHost, PluginHost]) -> None:
+    args = ("network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh")
+    options = ("--subnet", "10.40.1.0/24", "--ip-range", "10.40.1.128/25", "--gateway", "10.40.1.9", "mine")
     for docker in pair:
-        docker(*words, *own)
-        own = tuple(word for word in own if word not in ("--gateway", "10.40.1.9"))
+        docker(*args, *options)
+        options = tuple(option for option in options if option not in ("--gateway", "10.40.1.9"))
     a, b = pair
     run(a, "one", "--net=mine")
     run(b, "two", "--net=mine")
     run(a, "three", "--net=mine", "--ip", "10.40.1.7")
-    given = [IPv4Address(a.address("one", "mine")), IPv4Address(b.address("two", "mine"))]
-    assert given[0] != given[1]
-    assert all(address in IPv4Network("10.40.1.128/25") for address in given)
+    allocated = [IPv4Address(a.address("one", "mine")), IPv4Address(b.address("two", "mine"))]
+    assert allocated[0] != allocated[1]
+    assert all(address in IPv4Network("10.40.1.128/25") for address in allocated)
     assert a.address("three", "mine") == "10.40.1.7"
     assert "10.40.1.0/24 dev ethwe0" in a("exec", "three", "ip", "route")
-    assert "224.0.0.0/4" not in a("exec", "three", "ip", "route"), "only who asks for it has multicast"
+    assert "224.0.0.0/4" not in a("exec", "three", "ip", "route"), "the multicast route is opt-in"
     assert b.pings("two", "10.40.1.7")
-    twice = b.try_to("run", "--rm", "--net=mine", "--ip", "10.40.1.7", IMAGE, "true")
-    assert twice.returncode == 125
-    assert "10.40.1.7" in twice.stderr
+    duplicate = b.try_to("run", "--rm", "--net=mine", "--ip", "10.40.1.7", IMAGE, "true")
+    assert duplicate.returncode == 125
+    assert "10.40.1.7" in duplicate.stderr
     assert a.pings("one", "10.40.1.7")
     a("network", "disconnect", "mine", "three")
     assert not b.pings("two", "10.40.1.7")
     run(b, "four", "--net=mine", "--ip", "10.40.1.7")
-    assert a.pings("one", "10.40.1.7"), "who had it before is not asked"
+    assert a.pings("one", "10.40.1.7"), "traffic goes to the new owner of the address"
     a("network", "connect", "--ip", "10.40.1.8", "mine", "three")
     assert b.pings("two", "10.40.1.8")
     for docker in pair:
@@ -164,24 +171,24 @@ def test_custom_network_supports_subnet_ip_range_and_static_addresses(pair: tupl
         docker("network", "rm", "mine")
 
 
-def test_own_names_resolve_at_start_and_the_default_subnet_can_be_reused(pair: tuple[Networked, Networked]) -> None:
+def test_own_names_resolve_at_start_and_the_default_subnet_can_be_reused(pair: tuple[PluginHost, PluginHost]) -> None:
     a, _ = pair
     host = a.weave("expose").stdout.partition("/")[0].strip()
     try:
-        asking = f"for name in own host api; do busybox nslookup $name.weave.local {host} || exit 1; done"
-        own = ("--name", "own", "--hostname", "host.weave.local", "--network-alias", "api")
-        answers = a("run", "--rm", "--net=weave", *own, IMAGE, "sh", "-c", asking)
-        assert all(f"Name:\t{name}.weave.local" in answers for name in ("own", "host", "api"))
-        words = ("network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh")
-        refused = a.try_to(*words, "mine")
+        lookups = f"for name in own host api; do busybox nslookup $name.weave.local {host} || exit 1; done"
+        options = ("--name", "own", "--hostname", "host.weave.local", "--network-alias", "api")
+        output = a("run", "--rm", "--net=weave", *options, IMAGE, "sh", "-c", lookups)
+        assert all(f"Name:\t{name}.weave.local" in output for name in ("own", "host", "api"))
+        args = ("network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh")
+        refused = a.try_to(*args, "mine")
         # Docker 27 and later accept a subnet to which the host already has a route.
         assert refused.returncode == 0 or "--subnet 10.32.0.0/12" in refused.stderr
-        a(*words, "--subnet", "10.32.0.0/12", "mine-too")
+        a(*args, "--subnet", "10.32.0.0/12", "mine-too")
     finally:
         a.weave("hide")
 
 
-def test_weave_network_is_recreated_after_docker_network_prune(pair: tuple[Networked, Networked]) -> None:
+def test_weave_network_is_recreated_after_docker_network_prune(pair: tuple[PluginHost, PluginHost]) -> None:
     a, b = pair
     run(a, "old", "--net=weave", "--network-alias", "api", "--ip", "10.32.9.9")
     run(b, "far", "--net=weave")
@@ -195,18 +202,18 @@ def test_weave_network_is_recreated_after_docker_network_prune(pair: tuple[Netwo
 
 
 def test_agent_outage_fails_docker_run_quickly_and_keeps_traffic_flowing(
-    pair: tuple[Networked, Networked],
+    pair: tuple[PluginHost, PluginHost],
 ) -> None:
     a, b = pair
     run(a, "stays", "--net=weave")
     run(a, "goes", "--net=weave")
     run(b, "far", "--net=weave")
-    pid = int((a.lab_folder / "run" / "weave.pid").read_text().split()[0])
+    pid = int((a.lab_directory / "run" / "weave.pid").read_text().split()[0])
     kill(pid)
-    began = time.monotonic()
+    start_s = time.monotonic()
     refused = a.try_to("run", "--rm", "--net=weave", IMAGE, "true")
     a("rm", "-f", "goes")
-    assert time.monotonic() - began < HANG_S
+    assert time.monotonic() - start_s < HANG_S
     assert "weave launch" in refused.stderr
     assert b.pings("far", a.address("stays"))
     a.lab.launch("A")
@@ -216,21 +223,21 @@ def test_agent_outage_fails_docker_run_quickly_and_keeps_traffic_flowing(
     assert b.pings("far", a.address("new"))
 
 
-def test_docker_restart_reconnects_containers_with_their_network_options(pair: tuple[Networked, Networked]) -> None:
+def test_docker_restart_reconnects_containers_with_their_network_options(pair: tuple[PluginHost, PluginHost]) -> None:
     a, b = pair
     run(a, "always", "--net=weave", "--restart=always")
     run(b, "far", "--net=weave")
-    began = time.monotonic()
+    start_s = time.monotonic()
     a.restart()
-    assert time.monotonic() - began < HANG_S
+    assert time.monotonic() - start_s < HANG_S
     eventually(lambda: a("inspect", "-f", "{{.State.Running}}", "always") == "true")
     assert b.pings("far", a.address("always"))
-    assert "224.0.0.0/4 dev ethwe0" in a("exec", "always", "ip", "route"), "what was wanted of the network is known"
+    assert "224.0.0.0/4 dev ethwe0" in a("exec", "always", "ip", "route"), "the network's options are restored"
     eventually(lambda: a.address("always") in b.weave("dns-lookup", "always").stdout)
 
 
 def test_plugin_does_not_start_a_stopped_socket_activated_daemon(
-    pair: tuple[Networked, Networked], tmp_path: Path
+    pair: tuple[PluginHost, PluginHost], tmp_path: Path
 ) -> None:
     a, _ = pair
     a._daemon.terminate()
@@ -249,27 +256,27 @@ def test_plugin_does_not_start_a_stopped_socket_activated_daemon(
 
 
 def test_stop_removes_the_network_and_plugin_sockets_and_launch_restores_them(
-    pair: tuple[Networked, Networked],
+    pair: tuple[PluginHost, PluginHost],
 ) -> None:
     a, _ = pair
     run(a, "again", "--net=weave")
     a("kill", "again")
     assert a.weave("stop").returncode == 0
     assert a.try_to("network", "inspect", "weave").returncode != 0
-    assert not list((a.folder / "run" / "plugins").iterdir())
-    assert not (a.lab_folder / "run" / "plugin.pid").exists()
+    assert not list((a.work_dir / "run" / "plugins").iterdir())
+    assert not (a.lab_directory / "run" / "plugin.pid").exists()
     a.lab.launch("A")
-    shown = json.loads(a("network", "inspect", "weave"))[0]
-    assert (shown["Driver"], shown["IPAM"]["Driver"]) == ("weavemesh", "weavemesh")
-    assert shown["Options"] == {"works.weave.multicast": "true"}
+    inspected = json.loads(a("network", "inspect", "weave"))[0]
+    assert (inspected["Driver"], inspected["IPAM"]["Driver"]) == ("weavemesh", "weavemesh")
+    assert inspected["Options"] == {"works.weave.multicast": "true"}
     status = a.weave("status").stdout
     assert "Service: plugin (legacy)" in status
     assert "DriverName: weave" in status
     eventually(lambda: a.try_to("start", "again").returncode == 0)
     a("rm", "-f", "again")
     assert a.weave("reset", "--force").returncode == 0
-    assert not list((a.folder / "run" / "plugins").iterdir())
-    assert not (a.lab_folder / "data" / "plugin.json").exists()
+    assert not list((a.work_dir / "run" / "plugins").iterdir())
+    assert not (a.lab_directory / "data" / "plugin.json").exists()
     a.lab.launch("A")
     assert a.try_to("network", "inspect", "weave").returncode == 0
 

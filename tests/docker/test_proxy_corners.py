@@ -9,8 +9,8 @@ import json
 import re
 import subprocess
 
+from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
-from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.docker.proxied import ADDRESS, Proxied, request, run
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import pytestmark as pytestmark
@@ -19,16 +19,16 @@ from tests.support.waiting import eventually
 COMMITTED = "weavenet-test/committed:1"
 
 
-def mounts(docker: Proxied, *words: str) -> str:
-    return docker("run", "--rm", *words, IMAGE, "cat", "/proc/mounts")
+def mounts(docker: Proxied, *args: str) -> str:
+    return docker("run", "--rm", *args, IMAGE, "cat", "/proc/mounts")
 
 
 def test_host_and_container_network_modes_are_not_attached(docker: Proxied) -> None:
     assert " /w " not in mounts(docker, "--net=host")
     run(docker, "-d", "--name", "job", IMAGE, "sleep", "1000")
     assert " /w " not in mounts(docker, "--net=container:job")
-    own = docker("exec", "job", "ip", "-o", "addr", "show", "ethwe")
-    assert docker("run", "--rm", "--net=container:job", IMAGE, "ip", "-o", "addr", "show", "ethwe") == own
+    addresses = docker("exec", "job", "ip", "-o", "addr", "show", "ethwe")
+    assert docker("run", "--rm", "--net=container:job", IMAGE, "ip", "-o", "addr", "show", "ethwe") == addresses
     assert len(re.findall("^[0-9a-f]{12} ", docker.ps(), re.M)) == 1
 
 
@@ -36,7 +36,7 @@ def test_legacy_start_request_with_host_networking_does_not_wait_for_ethwe(docke
     docker("create", "--net=none", "--name", "old", IMAGE, "sleep", "1000")
     body = json.dumps({"NetworkMode": "host"}).encode()
     assert request(docker, "POST", "/v1.20/containers/old/start", body)[0] == 204
-    eventually(lambda: "/w/w" not in docker.directly("top", "old"))
+    eventually(lambda: "/w/w" not in docker.run_direct("top", "old"))
     assert "ethwe" not in docker("exec", "old", "ip", "link")
 
 
@@ -65,14 +65,14 @@ def test_committed_image_runs_with_and_without_attachment(docker: Proxied) -> No
 
 
 def test_docker_init_stays_pid_1_and_the_command_waits_for_the_network(docker: Proxied) -> None:
-    said = run(docker, "--rm", "--init", IMAGE, "sh", "-c", "cat /proc/1/cmdline; ip addr show ethwe")
-    assert said.startswith("/sbin/docker-init\0"), said
-    assert re.search(rf"inet {ADDRESS}/12", said)
+    output = run(docker, "--rm", "--init", IMAGE, "sh", "-c", "cat /proc/1/cmdline; ip addr show ethwe")
+    assert output.startswith("/sbin/docker-init\0"), output
+    assert re.search(rf"inet {ADDRESS}/12", output)
 
 
 def test_docker_health_check_sees_the_overlay_interface(docker: Proxied) -> None:
-    words = ("--health-cmd", "ip addr show ethwe", "--health-interval", "200ms", "--health-retries", "1000")
-    run(docker, "-d", "--name", "well", *words, IMAGE, "sleep", "1000")
+    args = ("--health-cmd", "ip addr show ethwe", "--health-interval", "200ms", "--health-retries", "1000")
+    run(docker, "-d", "--name", "well", *args, IMAGE, "sleep", "1000")
     eventually(lambda: docker("inspect", "-f", "{{.State.Health.Status}}", "well") == "healthy")
 
 
@@ -96,8 +96,8 @@ def test_restarted_container_keeps_its_hosts_file_dns_record_and_resolver(docker
 
 
 def test_start_rejected_by_the_daemon_leaks_no_address(docker: Proxied) -> None:
-    words = ("--net=none", "--name", "bad", "--device", "/dev/no-such-device", "-e", "WEAVE_CIDR=net:10.40.9.0/30")
-    refused = docker.try_to("run", *words, IMAGE, "true")
+    args = ("--net=none", "--name", "bad", "--device", "/dev/no-such-device", "-e", "WEAVE_CIDR=net:10.40.9.0/30")
+    refused = docker.try_to("run", *args, IMAGE, "true")
     assert "no-such-device" in refused.stderr
     for _ in range(2):
         run(docker, "-d", "-e", "WEAVE_CIDR=net:10.40.9.0/30", IMAGE, "sleep", "1000")
@@ -107,29 +107,29 @@ def test_duplicate_container_name_or_address_is_reported_to_the_client(docker: P
     run(docker, "-d", "--name", "one", "-e", "WEAVE_CIDR=10.40.1.1/24", IMAGE, "sleep", "1000")
     clash = docker.try_to("run", "-d", "--net=none", "--name", "one", IMAGE, "sleep", "1000")
     assert 'Conflict. The container name "/one" is already in use' in clash.stderr
-    for words in (("--rm",), ("-d", "--name", "two")):
-        taken = docker.try_to("run", *words, "--net=none", "-e", "WEAVE_CIDR=10.40.1.1/24", IMAGE, "sleep", "1000")
+    for args in (("--rm",), ("-d", "--name", "two")):
+        taken = docker.try_to("run", *args, "--net=none", "-e", "WEAVE_CIDR=10.40.1.1/24", IMAGE, "sleep", "1000")
         assert taken.returncode != 0
         assert "10.40.1.1" in taken.stderr
-    assert docker.directly("inspect", "-f", "{{.State.Running}}", "two") == "false"
+    assert docker.run_direct("inspect", "-f", "{{.State.Running}}", "two") == "false"
     assert "10.40.1.1" in docker("exec", "one", "ip", "addr")
 
 
 def test_exhausted_subnet_fails_the_start_and_is_named_in_the_error(docker: Proxied) -> None:
-    words = ("-d", "-e", "WEAVE_CIDR=net:10.40.9.0/30", IMAGE, "sleep", "1000")
+    args = ("-d", "-e", "WEAVE_CIDR=net:10.40.9.0/30", IMAGE, "sleep", "1000")
     for _ in range(2):
-        run(docker, *words)
-    full = docker.try_to("run", "--net=none", "--name", "third", *words)
+        run(docker, *args)
+    full = docker.try_to("run", "--net=none", "--name", "third", *args)
     assert full.returncode != 0
     assert "10.40.9.0/30" in full.stderr
-    assert docker.directly("inspect", "-f", "{{.State.Running}}", "third") == "false"
+    assert docker.run_direct("inspect", "-f", "{{.State.Running}}", "third") == "false"
 
 
 def test_create_request_with_an_absolute_uri_is_intercepted(docker: Proxied) -> None:
     body = json.dumps({"Image": IMAGE, "Cmd": ["true"], "HostConfig": {"NetworkMode": "none"}}).encode()
-    status, answer = request(docker, "POST", "http://docker/v1.41/containers/create?name=far", body)
-    assert status == 201, answer
-    assert docker.directly("inspect", "-f", "{{json .Config.Entrypoint}}", "far") == '["/w/w"]'
+    status, response = request(docker, "POST", "http://docker/v1.41/containers/create?name=far", body)
+    assert status == 201, response
+    assert docker.run_direct("inspect", "-f", "{{json .Config.Entrypoint}}", "far") == '["/w/w"]'
     assert docker("inspect", "-f", "{{json .Config.Entrypoint}}", "far") == "null"
 
 
@@ -138,8 +138,8 @@ def test_concurrent_start_kill_restart_and_remove_leave_no_orphans(docker: Proxi
     for name in names:
         docker("create", "--net=none", "--name", name, IMAGE, "sleep", "1000")
     clients = [
-        subprocess.Popen(("docker", "-H", socket, *words), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        for socket, words in (
+        subprocess.Popen(("docker", "-H", socket, *args), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        for socket, args in (
             (docker.proxy, ("start", *names)),
             (docker.direct, ("kill", *names)),
             (docker.proxy, ("restart", "-t", "0", *names)),

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
-from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.docker.proxied import BARE, Proxied, proxies, request, run
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import pytestmark as pytestmark
@@ -27,16 +27,16 @@ BUILD = (
 )
 
 
-def answer_to(docker: Proxied, data: bytes) -> tuple[int, str]:
+def send_raw(docker: Proxied, data: bytes) -> tuple[int, str]:
     """Send raw bytes, and return the status and error message of the response."""
-    with docker.connected() as client:
+    with docker.open_connection() as client:
         # The proxy may respond and close the connection before everything has been sent.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             client.sendall(data)
-        found = b""
-        while piece := client.recv(65536):
-            found += piece
-    head, _, body = found.partition(b"\r\n\r\n")
+        response = b""
+        while chunk := client.recv(65536):
+            response += chunk
+    head, _, body = response.partition(b"\r\n\r\n")
     return int(head.split()[1]), str(json.loads(body)["message"])
 
 
@@ -60,16 +60,16 @@ def answer_to(docker: Proxied, data: bytes) -> tuple[int, str]:
 def test_invalid_request_gets_a_docker_style_json_error(
     docker: Proxied, data: bytes, status: int, message: str
 ) -> None:
-    found = answer_to(docker, data)
-    assert found[0] == status, found
-    assert message in found[1]
+    response = send_raw(docker, data)
+    assert response[0] == status, response
+    assert message in response[1]
 
 
 def test_clients_that_disconnect_abruptly_leak_no_file_descriptors(docker: Proxied) -> None:
     docker("create", "--net=none", "--name", "started", IMAGE, "sleep", "1000")
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", "while true; do echo tick; sleep 0.1; done")
     before = open_files(docker)
-    beginnings = (
+    partial_requests = (
         POST + b"Content-Length: 1000\r\n\r\n{",
         b"POST /v1.41/containers/cre",
         BUILD + b"8\r\nhalf",
@@ -81,54 +81,54 @@ def test_clients_that_disconnect_abruptly_leak_no_file_descriptors(docker: Proxi
         b"POST /v1.41/session HTTP/1.1\r\nHost: d\r\nUpgrade: h2c\r\nConnection: Upgrade\r\n\r\n",
         b"GET /v1.41/events HTTP/1.1\r\nHost: d\r\n\r\n",
     )
-    for data in beginnings:
-        for is_answered in (False, True):
-            with docker.connected() as client:
+    for data in partial_requests:
+        for awaits_response in (False, True):
+            with docker.open_connection() as client:
                 client.sendall(data)
-                if is_answered and b"\r\n\r\n" in data and b"half" not in data and not data.endswith(b"{"):
+                if awaits_response and b"\r\n\r\n" in data and b"half" not in data and not data.endswith(b"{"):
                     client.recv(1)
     eventually(lambda: open_files(docker) <= before)
-    assert "ethwe" in docker("exec", "started", "ip", "link"), "who asked for it has gone, it runs all the same"
+    assert "ethwe" in docker("exec", "started", "ip", "link"), "it is attached although the client disconnected"
 
 
 def test_proxy_recovers_from_a_daemon_restart_under_load_without_hanging(docker: Proxied) -> None:
-    done: list[subprocess.CompletedProcess[str]] = []
-    is_over = threading.Event()
+    results: list[subprocess.CompletedProcess[str]] = []
+    stop = threading.Event()
 
     def load() -> None:
-        while not is_over.is_set():
-            done.append(docker.try_to("run", "--rm", "--net=none", BARE))
+        while not stop.is_set():
+            results.append(docker.try_to("run", "--rm", "--net=none", BARE))
 
     threads = [threading.Thread(target=load) for _ in range(3)]
     for thread in threads:
         thread.start()
-    eventually(lambda: len(done) >= 3)
+    eventually(lambda: len(results) >= 3)
     docker.stop_daemon()
-    count = len(done)
-    eventually(lambda: len(done) > count + 3)
+    count = len(results)
+    eventually(lambda: len(results) > count + 3)
     docker.start_daemon()
-    count = len(done)
-    eventually(lambda: sum(result.returncode == 0 for result in done[count:]) >= 3)
-    is_over.set()
+    count = len(results)
+    eventually(lambda: sum(result.returncode == 0 for result in results[count:]) >= 3)
+    stop.set()
     for thread in threads:
         thread.join(TIMEOUT_S)
         assert not thread.is_alive(), "a client hangs"
-    for result in done:
+    for result in results:
         if result.returncode == 0:
             assert "ethwe" in result.stdout, result
         else:
             assert result.stderr or result.returncode in KILLED, result
-    assert any("Cannot connect to the Docker daemon" in result.stderr for result in done)
+    assert any("Cannot connect to the Docker daemon" in result.stderr for result in results)
 
 
 def test_containers_are_reattached_or_cleaned_up_after_the_daemon_is_killed(docker: Proxied) -> None:
     # The next daemon stops the leftover containers, and would wait ten seconds for any that ignore SIGTERM.
-    words = ("-d", "--stop-signal", "KILL")
-    run(docker, *words, "--name", "always", "--restart", "always", IMAGE, "sleep", "1000")
-    run(docker, *words, "--name", "once", IMAGE, "sleep", "1000")
+    options = ("-d", "--stop-signal", "KILL")
+    run(docker, *options, "--name", "always", "--restart", "always", IMAGE, "sleep", "1000")
+    run(docker, *options, "--name", "once", IMAGE, "sleep", "1000")
     pid = docker("inspect", "-f", "{{.State.Pid}}", "always")
     docker.kill_daemon()
-    assert len(docker.ps().splitlines()) == 3, "they go on, and so does their network"
+    assert len(docker.ps().splitlines()) == 3, "the containers keep running and stay attached"
     assert "Cannot connect to the Docker daemon" in docker.try_to("start", "once").stderr
     docker.start_daemon()
     eventually(lambda: docker("inspect", "-f", "{{.State.Pid}}", "always") not in (pid, "0"))
@@ -139,17 +139,17 @@ def test_containers_are_reattached_or_cleaned_up_after_the_daemon_is_killed(dock
 
 def test_pipelined_requests_on_one_connection_are_all_answered(docker: Proxied) -> None:
     ping = b"GET /_ping HTTP/1.1\r\nHost: d\r\n\r\n"
-    with docker.connected() as client:
+    with docker.open_connection() as client:
         client.sendall(ping * 50 + b"GET /_ping HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n")
-        found = b""
-        while piece := client.recv(65536):
-            found += piece
-    assert found.count(b"HTTP/1.1 200 OK") == 51
+        response = b""
+        while chunk := client.recv(65536):
+            response += chunk
+    assert response.count(b"HTTP/1.1 200 OK") == 51
     assert request(docker, "GET", "/v1.41/containers/none/json")[0] == 404
 
 
 def is_running(docker: Proxied, name: str) -> bool:
-    return docker.directly("inspect", "-f", "{{.State.Running}}", name) == "true"
+    return docker.run_direct("inspect", "-f", "{{.State.Running}}", name) == "true"
 
 
 def open_files(docker: Proxied) -> int:

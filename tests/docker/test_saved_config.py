@@ -17,7 +17,7 @@ from adapters.shared.password import fingerprints, stretched
 from core.version import VERSION
 from tests.docker.proxied import certificates
 from tests.docker.systemd_host import NEEDS, ROOT, WEAVE, SystemdHost, eventually
-from tests.docker.test_systemd import ALONE, OPTIONS, is_enabled, launch, reboot, report, targets
+from tests.docker.test_systemd import NO_DOCKER, OPTIONS, is_enabled, launch, reboot, report, targets
 from tests.docker.test_systemd import host as host
 from tests.support.releases import VERSION_0_6_0, released_weave
 from tests.unit.adapters.shared.test_etc_default_weave import LOSE_THE_PASSWORD, WORK
@@ -29,10 +29,10 @@ NEIGHBOUR = ("nsenter", "--net=/run/netns/neighbour", "env", "WEAVE_RUNTIME_DIR=
 """Runs a command on a second host, whose agent is a plain daemon."""
 
 
-def run(host: SystemdHost, *words: str) -> str:
-    done = host.do(*words)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout.strip()
+def run(host: SystemdHost, *args: str) -> str:
+    result = host.do(*args)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout.strip()
 
 
 def write_defaults(host: SystemdHost, text: str) -> None:
@@ -61,8 +61,8 @@ def crash(host: SystemdHost) -> None:
 
 
 def upgrade(host: SystemdHost) -> None:
-    pid, done = host.agent(), host.run_package_script("postinst", "configure", VERSION)
-    assert "incomplete" not in done.stdout, done.stderr
+    pid, result = host.agent(), host.run_package_script("postinst", "configure", VERSION)
+    assert "incomplete" not in result.stdout, result.stderr
     assert host.agent() != pid
 
 
@@ -85,7 +85,7 @@ SOURCES = {
 def test_every_source_of_a_password_survives_every_kind_of_restart(host: SystemdHost, source: str) -> None:
     if source == "defaults file":
         write_defaults(host, f"WEAVE_PASSWORD='{PASSWORD}'\n")
-    printed = launch(host, *ALONE, "--nickname", "shop", *SOURCES[source], env=("WEAVE_MTU=1300",))
+    printed = launch(host, *NO_DOCKER, "--nickname", "shop", *SOURCES[source], env=("WEAVE_MTU=1300",))
     password = decode(printed.split()[-1])[0] if source == "--secure" else PASSWORD
     for restart in RESTARTS:
         restart(host)
@@ -115,7 +115,7 @@ def test_every_source_of_a_password_survives_every_kind_of_restart(host: Systemd
 
 
 def test_a_plain_daemon_keeps_its_key_until_it_is_changed(host: SystemdHost) -> None:
-    line = launch(host, *ALONE, "--no-restart", "--data-dir=/var/lib/other", "--secure")
+    line = launch(host, *NO_DOCKER, "--no-restart", "--data-dir=/var/lib/other", "--secure")
     assert run(host, "weave", "token") == line
     run(host, "weave", "stop")
     host.crash()
@@ -133,7 +133,7 @@ def test_a_plain_daemon_keeps_its_key_until_it_is_changed(host: SystemdHost) -> 
     assert host.do("weave", "token").stdout == ""
     run(host, "weave", "set-password", "--password", PASSWORD)
     run(host, "weave", "stop")
-    launch(host, *ALONE, "--no-restart", "--data-dir=/var/lib/other")
+    launch(host, *NO_DOCKER, "--no-restart", "--data-dir=/var/lib/other")
     assert key_in_use(host) == fingerprints(stretched(PASSWORD))
     run(host, "weave", "reset", "--force")
     assert run(host, "find", "/var/lib/weave", "/var/lib/other", "-name", "key", "-o", "-type", "l") == ""
@@ -143,28 +143,28 @@ def test_the_peers_of_a_launch_survive_an_immediate_stop(host: SystemdHost) -> N
     # The replica writes no facts while it waits for these peers, which never respond.
     run(host, "sh", "-ec", "ip link add eth0 up type veth; ip link set veth0 up; ip address add 198.18.0.1/24 dev eth0")
     peers = [f"198.18.0.{number}" for number in range(100, 140)]
-    launch(host, *ALONE, *peers)
+    launch(host, *NO_DOCKER, *peers)
     stop_and_resume(host)
     assert sorted(targets(host)) == peers
 
 
 def test_a_launch_that_drops_the_password_warns_and_raises_an_alarm(host: SystemdHost) -> None:
-    launch(host, *ALONE, "--password", PASSWORD)
+    launch(host, *NO_DOCKER, "--password", PASSWORD)
     run(host, "weave", "stop")
-    done = host.do("weave", "launch", *ALONE)
-    assert (done.returncode, report(host)["Encryption"]) == (0, False)
-    assert "WARNING: this host had a password" in done.stderr
+    result = host.do("weave", "launch", *NO_DOCKER)
+    assert (result.returncode, report(host)["Encryption"]) == (0, False)
+    assert "WARNING: this host had a password" in result.stderr
     run(host, "systemctl", "restart", "weave")
     assert "Alarm: this host had a password" in run(host, "weave", "status")
 
 
 def test_defaults_file_mistakes_never_disable_encryption_silently(host: SystemdHost) -> None:
-    arguments = f"WEAVE_ARGS={' '.join(ALONE)} --nickname shop {PEER} # the first host\n"
+    arguments = f"WEAVE_ARGS={' '.join(NO_DOCKER)} --nickname shop {PEER} # the first host\n"
     write_defaults(host, f"{arguments}export WEAVE_PASSWORD=hunter2\n")
-    done = host.do("weave", "launch")
-    assert (done.returncode, host.agent()) == (1, "0")
-    assert "/etc/default/weave, line 2" in done.stderr
-    assert "hunter2" not in done.stderr
+    result = host.do("weave", "launch")
+    assert (result.returncode, host.agent()) == (1, "0")
+    assert "/etc/default/weave, line 2" in result.stderr
+    assert "hunter2" not in result.stderr
 
     write_defaults(host, f"{arguments}WEAVE_PASSWORD=hunter2\n")
     assert "is running on shop. Traffic between hosts is encrypted." in run(
@@ -194,8 +194,11 @@ def test_the_defaults_file_is_read_as_systemd_reads_it(host: SystemdHost) -> Non
     for text in (*WORK, *LOSE_THE_PASSWORD):
         write_defaults(host, text)
         run(host, "systemctl", "start", "env")
-        both = (json.loads(run(host, "cat", "/run/env")), Defaults(text).variables)
-        actual, predicted = ({name: value for name, value in one.items() if name.startswith("WEAVE_")} for one in both)
+        environments = (json.loads(run(host, "cat", "/run/env")), Defaults(text).variables)
+        actual, predicted = (
+            {name: value for name, value in environment.items() if name.startswith("WEAVE_")}
+            for environment in environments
+        )
         assert predicted == actual, text
 
 
@@ -252,20 +255,20 @@ def test_upgrade_from_0_6_0_loses_no_packets_and_a_downgrade_stays_encrypted(
 ) -> None:
     host.install(old_weave)
     start_neighbour(host)
-    launch(host, *ALONE, "--nickname", "shop", "--password", PASSWORD, PEER, env=("WEAVE_MTU=1300",))
+    launch(host, *NO_DOCKER, "--nickname", "shop", "--password", PASSWORD, PEER, env=("WEAVE_MTU=1300",))
     run(host, "sh", "-ec", "ip netns add a; ip netns add b; weave attach a")
     address = run(host, *NEIGHBOUR, "weave", "attach", "b")
     ping = ("ip", "netns", "exec", "a", "ping", "-n")
     eventually(lambda: host.do(*ping, "-c1", "-W1", address).returncode == 0)
 
     replies = tmp_path / "replies"
-    pinging = run(host, "sh", "-c", f"{' '.join(ping)} -i 0.02 {address} >{replies} 2>&1 & echo $!")
+    ping_pid = run(host, "sh", "-c", f"{' '.join(ping)} -i 0.02 {address} >{replies} 2>&1 & echo $!")
     host.install(WEAVE)
     assert "this is not its password" in host.do("weave", "upgrade", "--password=mistyped").stderr
     assert f"0.6.0 -> {VERSION}; 1 of 1 connections are back" in run(host, "weave", "upgrade")
     size = replies.stat().st_size
     eventually(lambda: replies.stat().st_size > size + 8192)
-    run(host, "kill", pinging)
+    run(host, "kill", ping_pid)
     numbers = sorted({int(number) for number in re.findall(r"bytes from .* icmp_seq=(\d+) ", replies.read_text())})
     assert numbers == list(range(1, numbers[-1] + 1)), "no ping is lost"
 
@@ -280,7 +283,7 @@ def test_upgrade_from_0_6_0_loses_no_packets_and_a_downgrade_stays_encrypted(
 
 
 def test_upgrade_of_a_0_6_0_daemon_without_systemd_needs_the_password_once(host: SystemdHost, old_weave: str) -> None:
-    run(host, old_weave, "launch", *ALONE, "--no-restart", "--nickname", "shop", "--password", PASSWORD)
+    run(host, old_weave, "launch", *NO_DOCKER, "--no-restart", "--nickname", "shop", "--password", PASSWORD)
     assert "its key is not saved" in host.do("weave", "upgrade").stderr
     run(host, "weave", "upgrade", "--password", PASSWORD)
     stop_and_resume(host)

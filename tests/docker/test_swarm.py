@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.image_world import MAKE_S, ROOT
-from tests.docker.swarm_world import SwarmHost, Wire
+from tests.docker.image_world import BUILD_TIMEOUT_S, ROOT
+from tests.docker.swarm_world import SwarmHost, Switch
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.waiting import eventually
@@ -24,19 +24,23 @@ COUNT = 3
 
 @pytest.fixture(scope="module")
 def swarm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[SwarmHost]]:
-    made = subprocess.run(
-        (sys.executable, "packaging/docker_plugin.py"), cwd=ROOT, capture_output=True, timeout=MAKE_S, check=False
+    build = subprocess.run(
+        (sys.executable, "packaging/docker_plugin.py"),
+        cwd=ROOT,
+        capture_output=True,
+        timeout=BUILD_TIMEOUT_S,
+        check=False,
     )
-    assert made.returncode == 0, made.stderr
-    folder = tmp_path_factory.mktemp("swarm")
-    wire = Wire(f"wns{os.getpid()}")
+    assert build.returncode == 0, build.stderr
+    directory = tmp_path_factory.mktemp("swarm")
+    switch = Switch(f"wns{os.getpid()}")
     hosts: list[SwarmHost] = []
     try:
-        hosts.append(first := SwarmHost(wire, 1, folder))
+        hosts.append(first := SwarmHost(switch, 1, directory))
         first.wait()
         first.docker("plugin", "create", PLUGIN, str(ROOT / "build" / "docker-plugin"))
         for number in range(2, COUNT + 1):
-            hosts.append(SwarmHost(wire, number, folder, like=first))
+            hosts.append(SwarmHost(switch, number, directory, template=first))
         with ThreadPoolExecutor() as pool:
             list(pool.map(_install, hosts, range(1, COUNT + 1)))
         first.docker("swarm", "init", "--advertise-addr", first.address)
@@ -48,7 +52,7 @@ def swarm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[SwarmHost]]
     finally:
         with ThreadPoolExecutor() as pool:
             list(pool.map(SwarmHost.remove, hosts))
-        wire.remove()
+        switch.remove()
 
 
 def test_swarm_agents_discover_each_other_and_form_a_full_mesh(swarm: list[SwarmHost]) -> None:
@@ -61,16 +65,25 @@ def test_containers_on_an_attachable_network_reach_each_other(swarm: list[SwarmH
         host.docker("run", "-d", "--net", NETWORK, "--name", f"box{number}", IMAGE, "sleep", "1000")
     for number, host in enumerate(swarm):
         other = f"box{(number + 1) % COUNT}"
-        said = host.docker("exec", f"box{number}", "ping", "-c3", "-W5", other)
-        assert "0% packet loss" in said, f"by name, from {number} to {other}"
+        output = host.docker("exec", f"box{number}", "ping", "-c3", "-W5", other)
+        assert "0% packet loss" in output, f"by name, from {number} to {other}"
     for number, host in enumerate(swarm):
         host.docker("rm", "-f", f"box{number}")
 
 
 def test_tasks_of_a_service_reach_each_other(swarm: list[SwarmHost]) -> None:
     first = swarm[0]
-    words = ("--endpoint-mode", "dnsrr", "--no-resolve-image", "--stop-signal", "KILL", "--mode", "global", "--detach")
-    first.docker("service", "create", "--name", "web", "--network", NETWORK, *words, IMAGE, "sleep", "1000")
+    options = (
+        "--endpoint-mode",
+        "dnsrr",
+        "--no-resolve-image",
+        "--stop-signal",
+        "KILL",
+        "--mode",
+        "global",
+        "--detach",
+    )
+    first.docker("service", "create", "--name", "web", "--network", NETWORK, *options, IMAGE, "sleep", "1000")
     eventually(lambda: all(_tasks(host) for host in swarm))
     addresses = [_address(host) for host in swarm]
     assert len(set(addresses)) == COUNT
@@ -78,8 +91,8 @@ def test_tasks_of_a_service_reach_each_other(swarm: list[SwarmHost]) -> None:
         for address in addresses:
             assert "0% packet loss" in host.docker("exec", _tasks(host)[0], "ping", "-c2", "-W5", address)
     # Docker daemons propagate DNS names to each other asynchronously.
-    look = ("docker", "exec", _tasks(first)[0], "nslookup", "web", "127.0.0.11")
-    eventually(lambda: all(address in first.try_run(*look).stdout for address in addresses))
+    lookup = ("docker", "exec", _tasks(first)[0], "nslookup", "web", "127.0.0.11")
+    eventually(lambda: all(address in first.try_run(*lookup).stdout for address in addresses))
     first.docker("service", "rm", "web")
     eventually(lambda: not any(_tasks(host) for host in swarm))
 
@@ -124,5 +137,5 @@ def _tasks(host: SwarmHost) -> list[str]:
 
 
 def _address(host: SwarmHost) -> str:
-    form = f"{{{{(index .NetworkSettings.Networks {NETWORK!r}).IPAddress}}}}".replace("'", '"')
-    return host.docker("inspect", "-f", form, _tasks(host)[0])
+    address_format = f"{{{{(index .NetworkSettings.Networks {NETWORK!r}).IPAddress}}}}".replace("'", '"')
+    return host.docker("inspect", "-f", address_format, _tasks(host)[0])

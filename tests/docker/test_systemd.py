@@ -15,10 +15,10 @@ from tests.support.busybox import busybox_image
 pytestmark = NEEDS
 NAME = ("--name", "7e:00:00:00:0f:01")
 OPTIONS = (*NAME, "--ipalloc-init", "consensus=1", "--dns-listen-address", "127.0.0.1")
-ALONE = (*OPTIONS, "--docker-api=")
+NO_DOCKER = (*OPTIONS, "--docker-api=")
 """Options for tests that do not need Docker; they halve the agent's startup time."""
-RUNNING = "weave is already running; you can stop it with 'weave stop'."
-OF_0_1_0 = """
+ALREADY_RUNNING = "weave is already running; you can stop it with 'weave stop'."
+UNIT_0_1_0 = """
 [Service]
 Type=notify
 EnvironmentFile=-/etc/default/weave
@@ -35,19 +35,19 @@ WantedBy=multi-user.target
 
 @pytest.fixture
 def host(tmp_path: Path) -> Iterator[SystemdHost]:
-    made = SystemdHost(tmp_path / "disk")
-    made.boot()
+    machine = SystemdHost(tmp_path / "disk")
+    machine.boot()
     try:
-        yield made
+        yield machine
     finally:
-        made.crash()
+        machine.crash()
 
 
-def launch(host: SystemdHost, *words: str, env: tuple[str, ...] = ()) -> str:
+def launch(host: SystemdHost, *args: str, env: tuple[str, ...] = ()) -> str:
     """Launch an agent; return its process id."""
-    done = host.do("weave", "launch", *words, env=env)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+    result = host.do("weave", "launch", *args, env=env)
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
 def report(host: SystemdHost) -> dict[str, object]:
@@ -71,13 +71,13 @@ def reboot(host: SystemdHost) -> None:
 def test_reboot_restores_options_peers_containers_and_dns(host: SystemdHost) -> None:
     host.run("systemctl", "enable", "--now", "docker.service", "docker.socket")
     host("docker", "import", "-", "busybox", data=busybox_image())
-    words = (*OPTIONS, "--nickname", 'the shop\'s "first" $HOST %n', "--password", "correct horse", "198.18.0.2")
-    launch(host, *words, env=("WEAVE_MTU=1300",))
+    args = (*OPTIONS, "--nickname", 'the shop\'s "first" $HOST %n', "--password", "correct horse", "198.18.0.2")
+    launch(host, *args, env=("WEAVE_MTU=1300",))
     host.run("sh", "-c", "eval $(weave env); docker run -d --restart=always --name web busybox sleep 10000")
     container = host.run("weave", "ps", "web")
     assert "10.32.0.1/12" in container
-    rights = host.run("grep", "-E", "^(CapBnd|NoNewPrivs|Seccomp):", f"/proc/{host.agent()}/status").split()
-    assert rights == ["CapBnd:", "0000008000a834e3", "NoNewPrivs:", "1", "Seccomp:", "2"]
+    privileges = host.run("grep", "-E", "^(CapBnd|NoNewPrivs|Seccomp):", f"/proc/{host.agent()}/status").split()
+    assert privileges == ["CapBnd:", "0000008000a834e3", "NoNewPrivs:", "1", "Seccomp:", "2"]
     host.run("weave", "connect", "198.18.0.3")
     host.run("weave", "forget", "198.18.0.2")
     before = report(host)
@@ -87,8 +87,8 @@ def test_reboot_restores_options_peers_containers_and_dns(host: SystemdHost) -> 
         if holder == "the daemon":
             # There is no socket yet when the agent starts.
             host.run("systemctl", "disable", "docker.socket")
-            own = DOCKER["docker.service"].replace("Requires=docker.socket\n", "")
-            host.add_unit("docker.service", own.replace("fd://", "unix:///run/docker.sock"))
+            unit = DOCKER["docker.service"].replace("Requires=docker.socket\n", "")
+            host.add_unit("docker.service", unit.replace("fd://", "unix:///run/docker.sock"))
         reboot(host)
         eventually(lambda: "10.32.0.1/12" in host.run(*show))
         assert "mtu 1300" in host.run(*show)
@@ -102,25 +102,25 @@ def test_reboot_restores_options_peers_containers_and_dns(host: SystemdHost) -> 
     assert not any(b"horse" in file.read_bytes() for file in files), "only the derived key is kept"
     assert {path.stat().st_mode & 0o777 for path in (host.disk / "etc/weave").iterdir()} == {0o600}
 
-    again = host.do("weave", "launch", *words, env=("WEAVE_MTU=1300",))
+    again = host.do("weave", "launch", *args, env=("WEAVE_MTU=1300",))
     assert (again.returncode, again.stdout.strip()) == (0, host.agent()), "a script that launches at boot succeeds"
-    for other in ((*words, "--no-dns"), words[:-1], ("--password", "battery", *words)):
-        done = host.do("weave", "launch", *other)
-        assert (done.returncode, done.stdout, done.stderr.strip()) == (3, "", RUNNING)
+    for other in ((*args, "--no-dns"), args[:-1], ("--password", "battery", *args)):
+        result = host.do("weave", "launch", *other)
+        assert (result.returncode, result.stdout, result.stderr.strip()) == (3, "", ALREADY_RUNNING)
 
 
 def test_systemd_restarts_a_killed_agent_and_weave_stop_disables_the_unit(host: SystemdHost) -> None:
-    first = launch(host, *ALONE)
-    assert host.do("weave", "launch", *ALONE).returncode == 3, "nobody has started it but the one who asks"
+    first = launch(host, *NO_DOCKER)
+    assert host.do("weave", "launch", *NO_DOCKER).returncode == 3, "a repeated manual launch is an error"
     host.run("kill", "-9", first)
     eventually(lambda: host.agent() not in ("0", first))
-    assert launch(host, *ALONE) == host.agent()
-    assert launch(host, *ALONE, "--resume") == host.agent()
+    assert launch(host, *NO_DOCKER) == host.agent()
+    assert launch(host, *NO_DOCKER, "--resume") == host.agent()
     assert host.do("weave", "stop").returncode == 0
     assert not is_enabled(host)
     assert host.processes() == {}
     assert list((host.disk / "etc/weave").iterdir()) == []
-    launch(host, *ALONE, "--nickname", "other")
+    launch(host, *NO_DOCKER, "--nickname", "other")
     assert "has two passwords" in host.run("weave", "set-password", "--password=new", "--old-password=none")
     reboot(host)
     assert report(host)["NickName"] == "other"
@@ -132,22 +132,22 @@ def test_systemd_restarts_a_killed_agent_and_weave_stop_disables_the_unit(host: 
 
 
 def test_failed_launch_reports_the_cause_and_keeps_the_previous_configuration(host: SystemdHost) -> None:
-    wrong = (*ALONE, "--host", "198.18.0.77")
-    done = host.do("weave", "launch", *wrong)
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "198.18.0.77" in done.stderr
+    wrong = (*NO_DOCKER, "--host", "198.18.0.77")
+    result = host.do("weave", "launch", *wrong)
+    assert (result.returncode, result.stdout) == (1, "")
+    assert "198.18.0.77" in result.stderr
     assert not is_enabled(host)
-    launch(host, *ALONE)
+    launch(host, *NO_DOCKER)
     host.run("systemctl", "stop", "weave")
     assert host.do("weave", "launch", *wrong).returncode == 1
     reboot(host)
-    assert host.do("weave", "launch", *ALONE).returncode == 0, "what was launched before counts"
+    assert host.do("weave", "launch", *NO_DOCKER).returncode == 0, "the previous launch options are kept"
 
 
 def test_no_restart_option_runs_the_agent_outside_the_systemd_unit(host: SystemdHost) -> None:
-    launch(host, *ALONE)
+    launch(host, *NO_DOCKER)
     host.run("systemctl", "stop", "weave")
-    pid = launch(host, *ALONE, "--no-restart")
+    pid = launch(host, *NO_DOCKER, "--no-restart")
     assert host.agent() == "0"
     assert not is_enabled(host)
     host.run("weave", "upgrade", "--force")
@@ -158,11 +158,11 @@ def test_no_restart_option_runs_the_agent_outside_the_systemd_unit(host: Systemd
 
 def test_upgrade_moves_a_standalone_agent_into_the_systemd_unit(host: SystemdHost) -> None:
     host.run("systemctl", "mask", "weave")
-    launch(host, *ALONE, "198.18.0.2", env=("WEAVE_MTU=1300",))
+    launch(host, *NO_DOCKER, "198.18.0.2", env=("WEAVE_MTU=1300",))
     host.run("systemctl", "unmask", "weave")
     host.run("weave", "connect", "198.18.0.3")
-    done = host.do("weave", "upgrade", "--force")
-    assert done.returncode == 0, done.stderr
+    result = host.do("weave", "upgrade", "--force")
+    assert result.returncode == 0, result.stderr
     assert is_enabled(host)
     reboot(host)
     assert sorted(targets(host)) == ["198.18.0.2", "198.18.0.3"]
@@ -175,30 +175,30 @@ def test_unit_restart_keeps_the_helper_processes_and_unit_stop_kills_them(host: 
     settings.write_text(f"WEAVE_ARGS={' '.join(OPTIONS)}\nWEAVE_PASSWORD='correct horse'\n")
     assert host.run("systemctl", "enable", "--now", "weave").startswith("Created symlink")
     assert report(host)["Encryption"]
-    wanted = {"adapters.dns_server", "adapters.docker_proxy", "adapters.docker_plugin"}
-    eventually(lambda: wanted <= set(host.processes().values()))
-    agent, others = host.agent(), {pid: module for pid, module in host.processes().items() if module in wanted}
+    expected = {"adapters.dns_server", "adapters.docker_proxy", "adapters.docker_plugin"}
+    eventually(lambda: expected <= set(host.processes().values()))
+    agent, others = host.agent(), {pid: module for pid, module in host.processes().items() if module in expected}
     for command in (("weave", "upgrade", "--force"), ("systemctl", "restart", "weave")):
-        done = host.do(*command)
-        assert done.returncode == 0, done.stderr
+        result = host.do(*command)
+        assert result.returncode == 0, result.stderr
         assert host.agent() not in ("0", agent)
-        assert others.items() <= host.processes().items(), "they go on"
+        assert others.items() <= host.processes().items(), "the helper processes keep running"
         agent = host.agent()
     # Wait for several of the watchers' retry intervals.
     time.sleep(3)
-    assert host.run("systemctl", "is-active", "docker.service") == "inactive", "it was not started to be watched"
+    assert host.run("systemctl", "is-active", "docker.service") == "inactive", "the watchers did not start Docker"
     host.run("systemctl", "stop", "weave")
     assert host.processes() == {}
-    assert is_enabled(host), "only until the next boot"
+    assert is_enabled(host), "the unit starts again at the next boot"
     launch(host, "--nickname", "other")
-    assert report(host)["Encryption"], "what the file says holds for every launch"
+    assert report(host)["Encryption"], "the defaults file applies to every launch"
     assert report(host)["Name"] == NAME[1]
 
 
 def test_unit_file_from_0_1_0_still_works_and_is_reported_by_doctor(host: SystemdHost) -> None:
-    (host.disk / "etc/default/weave").write_text(f"WEAVE_ARGS={' '.join(ALONE)}\n")
+    (host.disk / "etc/default/weave").write_text(f"WEAVE_ARGS={' '.join(NO_DOCKER)}\n")
     copied = host.disk / "etc/systemd/system/weave.service"
-    copied.write_text(OF_0_1_0)
+    copied.write_text(UNIT_0_1_0)
     host.run("systemctl", "daemon-reload")
     host.run("systemctl", "enable", "--now", "weave")
     assert "/etc/systemd/system/weave.service" in host.run("weave", "doctor")
@@ -213,7 +213,7 @@ def test_unit_file_from_0_1_0_still_works_and_is_reported_by_doctor(host: System
 
 @pytest.mark.parametrize(("name", "boots"), [("weave.service", 1), ("network-of-containers.service", 2)])
 def test_custom_unit_can_run_weave_launch_at_boot(host: SystemdHost, name: str, boots: int) -> None:
-    command = f"[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=weave launch {' '.join(ALONE)}\n"
+    command = f"[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=weave launch {' '.join(NO_DOCKER)}\n"
     (host.disk / "etc/systemd/system" / name).write_text(f"{command}[Install]\nWantedBy=multi-user.target\n")
     host.run("systemctl", "daemon-reload")
     host.run("systemctl", "enable", name)
@@ -227,36 +227,36 @@ def test_custom_unit_can_run_weave_launch_at_boot(host: SystemdHost, name: str, 
 def test_launch_without_a_unit_prints_working_commands_to_install_it(host: SystemdHost) -> None:
     (host.disk / "units/weave.service").unlink()
     host.run("systemctl", "daemon-reload")
-    done = host.do("weave", "launch", *ALONE)
-    assert done.stdout.strip().isdigit()
-    assert "will not start again when the host boots" in done.stderr
+    result = host.do("weave", "launch", *NO_DOCKER)
+    assert result.stdout.strip().isdigit()
+    assert "will not start again when the host boots" in result.stderr
     assert "cp " in host.run("weave", "doctor")
-    commands = [line for line in done.stderr.splitlines() if line.startswith("  ")]
+    commands = [line for line in result.stderr.splitlines() if line.startswith("  ")]
     host.run("sh", "-ec", "\n".join(commands))
-    assert launch(host, *ALONE) == host.agent()
+    assert launch(host, *NO_DOCKER) == host.agent()
     host.run("weave", "stop")
-    assert launch(host, *ALONE) == host.agent()
+    assert launch(host, *NO_DOCKER) == host.agent()
     assert is_enabled(host)
 
 
 def test_package_removal_stops_and_disables_the_unit(host: SystemdHost) -> None:
     for is_running in (True, False):
-        launch(host, *ALONE)
+        launch(host, *NO_DOCKER)
         if not is_running:
             host.run("systemctl", "stop", "weave")
-        done = host.run_package_script("prerm", "remove")
-        assert done.returncode == 0, done.stderr
+        result = host.run_package_script("prerm", "remove")
+        assert result.returncode == 0, result.stderr
         assert host.agent() == "0"
         assert not is_enabled(host)
         assert list((host.disk / "etc/weave").iterdir()) == []
 
 
 def test_agent_with_custom_directories_or_netns_does_not_use_the_unit(host: SystemdHost) -> None:
-    places = ("WEAVE_RUNTIME_DIR=/run/lab", "WEAVE_DATA_DIR=/run/data")
-    launch(host, *ALONE, env=places)
+    directories = ("WEAVE_RUNTIME_DIR=/run/lab", "WEAVE_DATA_DIR=/run/data")
+    launch(host, *NO_DOCKER, env=directories)
     assert host.agent() == "0"
-    host.do("weave", "stop", env=places)
+    host.do("weave", "stop", env=directories)
     command = ("unshare", "--net", "sh", "-c", 'ip link set lo up; weave launch "$@"; weave stop', "sh")
-    done = host.do(*command, *ALONE)
-    assert done.stdout.strip().isdigit(), done.stderr
+    result = host.do(*command, *NO_DOCKER)
+    assert result.stdout.strip().isdigit(), result.stderr
     assert not is_enabled(host)

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab.hosts import Lab
+from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
-from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.docker.systemd_socket import socket_activated
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME, Docker
@@ -21,87 +21,87 @@ from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 
-class Watched(Docker):
+class LiveRestoreDocker(Docker):
     """A Docker daemon with `--live-restore`, and an agent."""
 
-    def __init__(self, lab: Lab, host: str, folder: Path) -> None:
-        super().__init__(lab, host, folder, "--bridge=none", "--iptables=false", "--live-restore")
-        self.proxy = f"unix://{folder}/proxy.sock"
+    def __init__(self, lab: Lab, host: str, directory: Path) -> None:
+        super().__init__(lab, host, directory, "--bridge=none", "--iptables=false", "--live-restore")
+        self.proxy = f"unix://{directory}/proxy.sock"
 
-    def run(self, name: str, *words: str) -> str:
+    def run(self, name: str, *args: str) -> str:
         """Run a container through the proxy; return its id."""
-        program = words or ("sleep", "1000")
-        done = subprocess.run(
+        program = args or ("sleep", "1000")
+        result = subprocess.run(
             ("docker", "-H", self.proxy, "run", "-d", "--net=none", "--name", name, IMAGE, *program),
             capture_output=True,
             text=True,
             check=True,
         )
-        return done.stdout.strip()
+        return result.stdout.strip()
 
     def address(self, container: str) -> str:
         """Return the container's address from `weave ps`, or an empty string if it has none."""
         lines = (line.split() for line in self.weave("ps").stdout.splitlines())
         return next((rest[1] for name, *rest in lines if container.startswith(name) and len(rest) > 1), "")
 
-    def named(self, name: str) -> str:
+    def lookup(self, name: str) -> str:
         return self.weave("dns-lookup", name).stdout.strip()
 
-    def leave(self) -> None:
+    def stop_daemon(self) -> None:
         """Stop the daemon; its containers keep running."""
         self._daemon.terminate()
         self._daemon.wait(TIMEOUT_S)
 
-    def come_back(self) -> None:
+    def start_daemon(self) -> None:
         self._daemon = subprocess.Popen(self._daemon.args, stdout=self._log, stderr=self._log)
         eventually(lambda: self.try_to("version").returncode == 0)
 
 
 @pytest.fixture(scope="module")
-def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
-    folder = tmp_path_factory.mktemp("watch")
-    launch = (*consensus(1), "--dns-listen-address", "127.0.0.1", "--docker-api", f"unix://{folder}/docker.sock")
-    text = lab_file(f"{NAME}w", "A", launch=(*launch, "--proxy=true", "-H", f"unix://{folder}/proxy.sock"))
+def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LiveRestoreDocker]:
+    directory = tmp_path_factory.mktemp("watch")
+    launch = (*consensus(1), "--dns-listen-address", "127.0.0.1", "--docker-api", f"unix://{directory}/docker.sock")
+    text = lab_file(f"{NAME}w", "A", launch=(*launch, "--proxy=true", "-H", f"unix://{directory}/proxy.sock"))
     with quiet_lab(text) as lab:
-        made = Watched(lab, "A", folder)
+        daemon = LiveRestoreDocker(lab, "A", directory)
         try:
-            yield made
+            yield daemon
         finally:
-            made.end()
+            daemon.end()
 
 
-def test_dns_record_follows_container_rename_pause_restart_and_kill(docker: Watched) -> None:
-    one = docker.run("web")
-    first = docker.address(one).partition("/")[0]
-    assert docker.named("web") == first != ""
+def test_dns_record_follows_container_rename_pause_restart_and_kill(docker: LiveRestoreDocker) -> None:
+    first_id = docker.run("web")
+    first = docker.address(first_id).partition("/")[0]
+    assert docker.lookup("web") == first != ""
     docker("rename", "web", "old")
-    eventually(lambda: docker.named("old") == first and docker.named("web") == "")
-    two = docker.run("web")
-    second = docker.address(two).partition("/")[0]
-    assert docker.named("web") == second != first
+    eventually(lambda: docker.lookup("old") == first and docker.lookup("web") == "")
+    second_id = docker.run("web")
+    second = docker.address(second_id).partition("/")[0]
+    assert docker.lookup("web") == second != first
     docker("pause", "web")
-    assert docker.named("web") == second
+    assert docker.lookup("web") == second
     docker("unpause", "web")
     docker("restart", "-t", "0", "web")
-    eventually(lambda: docker.address(two).partition("/")[0] == second == docker.named("web"))
+    eventually(lambda: docker.address(second_id).partition("/")[0] == second == docker.lookup("web"))
     docker("kill", "web")
-    eventually(lambda: docker.named("web") == "")
-    assert docker.named("old") == first
+    eventually(lambda: docker.lookup("web") == "")
+    assert docker.lookup("old") == first
 
 
-def test_address_is_released_when_its_container_is_removed(docker: Watched) -> None:
+def test_address_is_released_when_its_container_is_removed(docker: LiveRestoreDocker) -> None:
     cidr = docker.address(docker.run("gone"))
     docker("kill", "gone")
-    eventually(lambda: docker.named("gone") == "")
+    eventually(lambda: docker.lookup("gone") == "")
     refused = docker.weave("attach", cidr, "/proc/1/ns/net")
-    assert refused.returncode == 1, "it may come back"
+    assert refused.returncode == 1, "the address is reserved while the container can restart"
     docker("rm", "gone")
     other = docker("run", "-d", "--net=none", "--name", "other", IMAGE, "sleep", "1000")
     eventually(lambda: docker.weave("attach", cidr, "other").returncode == 0)
     assert docker.address(other) == cidr
 
 
-def test_container_killed_after_memory_exhaustion_is_detached(docker: Watched) -> None:
+def test_container_killed_after_memory_exhaustion_is_detached(docker: LiveRestoreDocker) -> None:
     job = docker.run("hog", "sh", "-c", "sleep 1000 & exec sleep 1000")
     assert docker.address(job)
     docker("update", "--memory", "6m", "--memory-swap", "6m", "hog")
@@ -112,11 +112,11 @@ def test_container_killed_after_memory_exhaustion_is_detached(docker: Watched) -
     eventually(lambda: not docker.address(job))
 
 
-def test_agent_catches_up_on_container_changes_made_while_it_was_stopped(docker: Watched) -> None:
+def test_agent_catches_up_on_container_changes_made_while_it_was_stopped(docker: LiveRestoreDocker) -> None:
     ids = {name: docker.run(name) for name in ("stays", "ends", "removed", "restarted", "renamed")}
     before = {name: docker.address(ids[name]) for name in ids}
     assert all(before.values())
-    given = docker("run", "-d", "--net=none", "--name", "given", IMAGE, "sleep", "1000")
+    manual = docker("run", "-d", "--net=none", "--name", "given", IMAGE, "sleep", "1000")
     assert docker.weave("attach", "10.9.9.3/24", "given").returncode == 0
     assert docker.weave("dns-add", "given", "-h", "by-hand").returncode == 0
     docker.weave("stop")
@@ -127,24 +127,24 @@ def test_agent_catches_up_on_container_changes_made_while_it_was_stopped(docker:
     docker("restart", "-t", "0", "given")
     docker("rename", "renamed", "fresh")
     docker.lab.launch("A")
-    eventually(lambda: docker.named("fresh") != "" and docker.named("renamed") == "")
+    eventually(lambda: docker.lookup("fresh") != "" and docker.lookup("renamed") == "")
     eventually(lambda: not docker.address(ids["ends"]) and not docker.address(ids["removed"]))
-    assert docker.named("ends") == docker.named("removed") == ""
+    assert docker.lookup("ends") == docker.lookup("removed") == ""
     for name in ("stays", "restarted", "renamed"):
         eventually(lambda name=name: docker.address(ids[name]) == before[name])  # type: ignore[misc]
-    eventually(lambda: docker.address(given) == "10.9.9.3/24" and docker.named("by-hand") == "10.9.9.3")
+    eventually(lambda: docker.address(manual) == "10.9.9.3/24" and docker.lookup("by-hand") == "10.9.9.3")
     assert "10.9.9.3" in docker("exec", "given", "ip", "addr")
 
 
-def test_manually_added_addresses_and_names_survive_a_container_restart(docker: Watched) -> None:
+def test_manually_added_addresses_and_names_survive_a_container_restart(docker: LiveRestoreDocker) -> None:
     both = docker.run("proxied"), docker("run", "-d", "--net=none", "--name", "plain", IMAGE, "sleep", "1000")
 
-    def seen() -> str:
+    def snapshot() -> str:
         """Return the addresses and DNS records of both containers."""
         lines = (docker.weave("ps").stdout + docker.weave("status", "dns").stdout).splitlines()
-        return "\n".join(sorted(line for line in lines if any(one[:12] in line for one in both)))
+        return "\n".join(sorted(line for line in lines if any(container[:12] in line for container in both)))
 
-    for words in (
+    for args in (
         ("attach", "10.9.9.1/24", "10.9.8.1/24", "proxied"),
         ("attach", "10.9.9.2/24", "fd00:9::2/64", "--mac", "02:00:00:00:00:77", "plain"),
         ("detach", "10.9.8.1/24", "proxied"),
@@ -153,57 +153,59 @@ def test_manually_added_addresses_and_names_survive_a_container_restart(docker: 
         ("dns-add", "10.9.9.2", "plain", "-h", "off"),
         ("dns-remove", "plain", "-h", "off"),
     ):
-        done = docker.weave(*words)
-        assert done.returncode == 0, done.stderr
-    before = seen()
+        result = docker.weave(*args)
+        assert result.returncode == 0, result.stderr
+    before = snapshot()
     assert f"{both[1][:12]} 02:00:00:00:00:77 10.9.9.2/24 fd00:9::2/64" in before
     assert before.count("www") == before.count("shop") == 2
     docker("restart", "-t", "0", "proxied", "plain")
-    eventually(lambda: seen() == before)
+    eventually(lambda: snapshot() == before)
     docker("kill", "proxied", "plain")
-    eventually(lambda: seen() == "")
-    assert docker.weave("detach", "10.9.9.1/24", "proxied").stdout == "10.9.9.1\n", "it does not come back either"
+    eventually(lambda: snapshot() == "")
+    assert docker.weave("detach", "10.9.9.1/24", "proxied").stdout == "10.9.9.1\n", (
+        "a stopped container can be detached"
+    )
     docker("start", "proxied", "plain")
     eventually(
         lambda: (
-            seen()
+            snapshot()
             == "\n".join(line.replace(" 10.9.9.1/24", "") for line in before.splitlines() if "10.9.9.1 " not in line)
         )
     )
     docker("rm", "-f", "proxied", "plain")
-    eventually(lambda: not any(one in docker.weave("report").stdout for one in both))
+    eventually(lambda: not any(container in docker.weave("report").stdout for container in both))
 
 
-def test_live_restore_keeps_attachments_and_exits_during_downtime_are_detected(docker: Watched) -> None:
+def test_live_restore_keeps_attachments_and_exits_during_downtime_are_detected(docker: LiveRestoreDocker) -> None:
     stays, ends = docker.run("stays"), docker.run("ends")
     before = docker.address(stays)
     pid = docker("inspect", "-f", "{{.State.Pid}}", "ends")
-    docker.leave()
+    docker.stop_daemon()
     subprocess.run(("kill", "-9", pid), check=True)
     assert docker.address(stays) == before
-    docker.come_back()
-    eventually(lambda: docker.address(ends) == "" and docker.named("ends") == "")
+    docker.start_daemon()
+    eventually(lambda: docker.address(ends) == "" and docker.lookup("ends") == "")
     assert docker.address(stays) == before
-    assert docker.named("stays") == before.partition("/")[0]
+    assert docker.lookup("stays") == before.partition("/")[0]
     docker("kill", "stays")
     eventually(lambda: docker.address(stays) == "")
 
 
-def test_containers_are_watched_without_a_proxy(docker: Watched) -> None:
+def test_containers_are_watched_without_a_proxy(docker: LiveRestoreDocker) -> None:
     docker.weave("stop")
-    words = ("--name", "7e:00:00:00:0e:01", "--ipalloc-init", "consensus=1", "--proxy=false")
-    words += ("--docker-api", docker.direct, "--dns-listen-address", "127.0.0.1")
-    launched = docker.weave("launch", *words)
+    args = ("--name", "7e:00:00:00:0e:01", "--ipalloc-init", "consensus=1", "--proxy=false")
+    args += ("--docker-api", docker.direct, "--dns-listen-address", "127.0.0.1")
+    launched = docker.weave("launch", *args)
     assert launched.returncode == 0, launched.stderr
     try:
         assert docker.weave("env").stdout == ""
         for name in ("one", "two"):
             docker("run", "-d", "--net=none", "--name", name, "-h", f"{name}.weave.local", IMAGE, "sleep", "1000")
         first, second = (docker.weave("attach", name).stdout.strip() for name in ("one", "two"))
-        assert docker.named("one") == first
+        assert docker.lookup("one") == first
         docker("rm", "-f", "one")
-        eventually(lambda: docker.named("one") == "")
-        assert docker.named("two") == second
+        eventually(lambda: docker.lookup("one") == "")
+        assert docker.lookup("two") == second
         eventually(lambda: docker.weave("attach", f"{first}/12", "two").returncode == 0)
         docker("rm", "-f", "two")
     finally:
@@ -211,17 +213,19 @@ def test_containers_are_watched_without_a_proxy(docker: Watched) -> None:
         docker.lab.launch("A")
 
 
-def test_socket_activated_daemon_is_started_by_clients_but_not_by_the_watcher(docker: Watched, tmp_path: Path) -> None:
-    docker.leave()
+def test_socket_activated_daemon_is_started_by_clients_but_not_by_the_watcher(
+    docker: LiveRestoreDocker, tmp_path: Path
+) -> None:
+    docker.stop_daemon()
     command, path = list(map(str, docker._daemon.args)), docker.direct.removeprefix("unix://")  # type: ignore[arg-type]
     with socket_activated(docker.lab, "A", command, path, tmp_path) as daemon:
-        one = docker.run("web")
-        assert docker.address(one), "a client of the proxy starts the daemon"
+        container = docker.run("web")
+        assert docker.address(container), "a client of the proxy starts the daemon"
         docker("kill", "web")
-        eventually(lambda: not docker.address(one))
+        eventually(lambda: not docker.address(container))
         before = daemon.starts()
         daemon.stop()
         # Wait for several of the watcher's retry intervals.
         time.sleep(3)
         assert daemon.starts() == before
-    docker.come_back()
+    docker.start_daemon()

@@ -19,10 +19,10 @@ from tests.support.namespace_machine import eventually
 
 MANIFEST = Path(__file__).parents[2] / "packaging" / "kubernetes" / "weavenet.yaml"
 SYSTEM = ("--namespace=kube-system",)
-FOLLOWERS = re.compile(
+DAEMON_SET_WATCHES = re.compile(
     r'^apiserver_longrunning.*resource="daemonsets",scope="(\w+)".*verb="WATCH".* (\d+)$', re.MULTILINE
 )
-OURS = ("-l", "name=weave-net", *SYSTEM)
+AGENT_PODS = ("-l", "name=weave-net", *SYSTEM)
 
 
 class NetworkedCluster(Cluster):
@@ -45,16 +45,16 @@ class NetworkedCluster(Cluster):
         self.kubectl("apply", "--warnings-as-errors", "-f", "-", text=self.manifest)
         eventually(self.are_agents_ready, "the agents are ready")
         eventually(lambda: all(self.is_ready(node) for node in NODES), "the nodes are ready")
-        eventually(self.is_network_marked, "all nodes say that they have a network")
+        eventually(self.is_network_marked, "the WeaveIsUp condition on all nodes")
 
     def remove(self) -> None:
         """Uninstall weavenet as documented."""
-        self.wait_for_followers()
+        self.wait_for_watches()
         self.kubectl("delete", "-f", str(MANIFEST))
 
-    def wait_for_followers(self) -> None:
+    def wait_for_watches(self) -> None:
         """Wait until all agents watch their DaemonSet, which takes about 30 seconds after an API server outage."""
-        eventually(lambda: self._followers() >= len(self.get("nodes")), "all agents follow their DaemonSet")
+        eventually(lambda: self._count_watches() >= len(self.get("nodes")), "all agents watch their DaemonSet")
 
     def update(self, at_once: int | str = "100%") -> None:
         """Roll out new agents, `at_once` at a time, and wait until they are ready."""
@@ -64,7 +64,7 @@ class NetworkedCluster(Cluster):
         with self.new_agents():
             self.kubectl("rollout", "restart", "daemonset/weave-net", *SYSTEM)
 
-    def begin_password(self) -> None:
+    def enable_password(self) -> None:
         """Enable a password with a rolling update that still accepts plaintext; wait until all connections use it."""
         values = (
             "--from-literal=weave-passwd=only-for-the-tests-of-this-cluster",
@@ -76,28 +76,28 @@ class NetworkedCluster(Cluster):
 
     def is_encrypted(self) -> bool:
         """Return whether every node has an encrypted connection to every other node."""
-        nodes = [each["metadata"]["name"] for each in self.get("nodes")]
-        shown = "".join(self.weave(node, "status", "connections") for node in nodes)
-        return len(re.findall(r"established +encrypted", shown)) == len(nodes) * (len(nodes) - 1) > 0
+        nodes = [item["metadata"]["name"] for item in self.get("nodes")]
+        output = "".join(self.weave(node, "status", "connections") for node in nodes)
+        return len(re.findall(r"established +encrypted", output)) == len(nodes) * (len(nodes) - 1) > 0
 
     @contextmanager
     def new_agents(self) -> Iterator[None]:
         """After the `with` block, wait until the previous agents have exited and their replacements are ready."""
-        nodes = [each["metadata"]["name"] for each in self.get("nodes")]
-        before = {name: node for name, each in self.agents().items() if (node := each["spec"].get("nodeName")) in nodes}
+        nodes = [item["metadata"]["name"] for item in self.get("nodes")]
+        before = {name: node for name, item in self.agents().items() if (node := item["spec"].get("nodeName")) in nodes}
         yield
-        left = dict(before)
-        while left:
-            eventually(lambda: any(map(self._has_ended, left)), f"the end of one of {', '.join(left)}")
-            for node in [left.pop(name) for name in tuple(left) if self._has_ended(name)]:
+        pending = dict(before)
+        while pending:
+            eventually(lambda: any(map(self._has_exited, pending)), f"the exit of one of {', '.join(pending)}")
+            for node in [pending.pop(name) for name in tuple(pending) if self._has_exited(name)]:
                 if self.release.removes_pods_late:
                     self.nodes[node].stop("kubelet")
                     self.start_kubelet(node)
         eventually(lambda: not before.keys() & self.agents().keys() and self.are_agents_ready(), "the new agents")
 
-    def weave(self, node: str, *words: str) -> str:
+    def weave(self, node: str, *args: str) -> str:
         """Run `weave` in the agent's pod on a node, and return its output."""
-        return self.kubectl("exec", self._agent_on(node), *SYSTEM, "--", "weave", *words, is_sure=False)
+        return self.kubectl("exec", self._agent_on(node), *SYSTEM, "--", "weave", *args, is_sure=False)
 
     def in_agent(self, node: str, path: str) -> Path:
         """Return a file as a node's agent sees it."""
@@ -111,19 +111,19 @@ class NetworkedCluster(Cluster):
 
     def agents(self) -> dict[str, dict[str, Any]]:
         """Return the agents' pods by name."""
-        return {each["metadata"]["name"]: each for each in self.get("pods", *OURS)}
+        return {pod["metadata"]["name"]: pod for pod in self.get("pods", *AGENT_PODS)}
 
     def are_agents_ready(self) -> bool:
         """Return whether every node has a ready agent."""
-        nodes = {each["metadata"]["name"] for each in self.get("nodes")}
-        found = [each for each in self.agents().values() if has_condition(each, "Ready")]
-        ready = {each["spec"]["nodeName"] for each in found if "deletionTimestamp" not in each["metadata"]}
+        nodes = {item["metadata"]["name"] for item in self.get("nodes")}
+        ready_pods = [item for item in self.agents().values() if has_condition(item, "Ready")]
+        ready = {item["spec"]["nodeName"] for item in ready_pods if "deletionTimestamp" not in item["metadata"]}
         return bool(nodes) and ready >= nodes
 
     def is_network_marked(self) -> bool:
         """Return whether every agent has set its node's `WeaveIsUp` condition, which it does after starting."""
         return all(
-            any(each.get("reason") == "WeaveIsUp" for each in node["status"]["conditions"])
+            any(condition.get("reason") == "WeaveIsUp" for condition in node["status"]["conditions"])
             for node in self.get("nodes")
         )
 
@@ -160,51 +160,52 @@ class NetworkedCluster(Cluster):
                     node.run("kill", f"-{signal.SIGKILL.value}", process.name, is_sure=False)
             except OSError:
                 continue
-        found: list[Pod] = []
+        restarted: list[Pod] = []
 
-        def is_back() -> bool:
+        def has_restarted() -> bool:
             namespace = namespace_of(node, pod.name)
             if not namespace or os.stat(namespace).st_ino == network:
                 return False
-            found[:] = [replace(pod, namespace=namespace, ip=_address(namespace))]
+            restarted[:] = [replace(pod, namespace=namespace, ip=_address(namespace))]
             return True
 
-        eventually(is_back, f"{pod.name} runs again")
-        return found[0]
+        eventually(has_restarted, f"{pod.name} runs again")
+        return restarted[0]
 
-    def remains(self, node: str) -> list[str]:
+    def remaining_state(self, node: str) -> list[str]:
         """Return weavenet's remaining interfaces, firewall rules and files on a node."""
         machine = self.nodes[node]
         links = [link["ifname"] for link in json.loads(machine.run("ip", "-json", "link"))]
         tables = machine.run("nft", "list", "tables").splitlines()
         rules = machine.run("iptables-save").splitlines()
-        found = [each for each in (*links, *tables, *rules) if "weave" in each or "vxlan" in each]
+        leftovers = [line for line in (*links, *tables, *rules) if "weave" in line or "vxlan" in line]
         files = ("/run/weave", "/var/lib/weave", "/opt/cni/bin/weave-net", "/etc/cni/net.d/10-weave.conflist")
         return (
-            found + machine.run("find", *files, f"{DEBIAN_PLUGINS}/weave-net", "-type", "f", is_sure=False).splitlines()
+            leftovers
+            + machine.run("find", *files, f"{DEBIAN_PLUGINS}/weave-net", "-type", "f", is_sure=False).splitlines()
         )
 
     def _agent_on(self, node: str) -> str:
-        (name,) = (name for name, each in self.agents().items() if each["spec"].get("nodeName") == node)
+        (name,) = (name for name, pod in self.agents().items() if pod["spec"].get("nodeName") == node)
         return name
 
-    def _followers(self) -> int:
+    def _count_watches(self) -> int:
         """Return the number of watches on individual DaemonSets, which excludes the controllers' cluster-wide ones."""
-        found = FOLLOWERS.findall(self.kubectl("get", "--raw", "/metrics"))
-        return sum(int(number) for scope, number in found if scope != "cluster")
+        counts = DAEMON_SET_WATCHES.findall(self.kubectl("get", "--raw", "/metrics"))
+        return sum(int(number) for scope, number in counts if scope != "cluster")
 
-    def _has_ended(self, name: str) -> bool:
+    def _has_exited(self, name: str) -> bool:
         """Return whether all processes of an agent's pod have exited."""
-        found = self.agents().get(name)
-        if found is None:
+        pod = self.agents().get(name)
+        if pod is None:
             return True
-        tasks = self.nodes[found["spec"]["nodeName"]].run("ctr", "--namespace=k8s.io", "tasks", "list", "--quiet")
-        ids = [each.get("containerID", "") for each in found["status"]["containerStatuses"]]
-        return not any(each and each.partition("://")[2] in tasks for each in ids)
+        tasks = self.nodes[pod["spec"]["nodeName"]].run("ctr", "--namespace=k8s.io", "tasks", "list", "--quiet")
+        ids = [status.get("containerID", "") for status in pod["status"]["containerStatuses"]]
+        return not any(uri and uri.partition("://")[2] in tasks for uri in ids)
 
     def _service(self, name: str) -> dict[str, Any]:
-        (found,) = self.get("services", f"--field-selector=metadata.name={name}")
-        spec: dict[str, Any] = found["spec"]
+        (service,) = self.get("services", f"--field-selector=metadata.name={name}")
+        spec: dict[str, Any] = service["spec"]
         return spec
 
 

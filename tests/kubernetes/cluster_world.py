@@ -69,7 +69,7 @@ KUBELET = {
     "authorization": {"mode": "AlwaysAllow"},
     "cgroupDriver": "cgroupfs",
     "enforceNodeAllocatable": [],
-    "evictionHard": {f"{what}": "0%" for what in ("memory.available", "nodefs.available", "imagefs.available")},
+    "evictionHard": {f"{signal}": "0%" for signal in ("memory.available", "nodefs.available", "imagefs.available")},
     "failSwapOn": False,
     "imageGCHighThresholdPercent": 100,
     "maxPods": 150,
@@ -97,14 +97,14 @@ class Cluster:
         self._proxy_mode = {"proxy-mode": proxy_mode} if proxy_mode else {}
         self._debian = debian
         remove_leftovers()
-        self.folder, self._lock = new_folder()
+        self.directory, self._lock = new_folder()
         self._search_path = programs.search_path
         self.release = programs.release
-        (self.folder / "kubeconfig").write_text(json.dumps(KUBECONFIG))
-        (self.folder / "tokens").write_text(f"{TOKEN},admin,admin,system:masters\n")
-        key = ("openssl", "genrsa", "-out", f"{self.folder}/service-accounts.key", "2048")
+        (self.directory / "kubeconfig").write_text(json.dumps(KUBECONFIG))
+        (self.directory / "tokens").write_text(f"{TOKEN},admin,admin,system:masters\n")
+        key = ("openssl", "genrsa", "-out", f"{self.directory}/service-accounts.key", "2048")
         subprocess.run(key, capture_output=True, check=True)
-        make_images(self.folder / "images.tar")
+        make_images(self.directory / "images.tar")
         self.head = self._machine("head")
         self._make_switch()
         self._start_etcd()
@@ -117,13 +117,13 @@ class Cluster:
             if name in networks:
                 (node.folder / "cni" / "20-before.conflist").write_text(json.dumps(networks[name]))
         with ThreadPoolExecutor() as pool:
-            nodes = [pool.submit(self._start_node, name, (self.folder / "images.tar", *images)) for name in NODES]
+            nodes = [pool.submit(self._start_node, name, (self.directory / "images.tar", *images)) for name in NODES]
             self.wait_for_api_server()
             self._start_controllers()
-            for each in nodes:
-                each.result()
+            for future in nodes:
+                future.result()
         eventually(lambda: len(self.get("nodes")) == len(NODES), "the nodes in the API")
-        eventually(lambda: self.get("serviceaccounts"), "the account that pods have")
+        eventually(lambda: self.get("serviceaccounts"), "the default service account")
 
     @property
     def pods(self) -> str:
@@ -131,47 +131,49 @@ class Cluster:
         return self._families(PODS, PODS6)
 
     def end(self) -> None:
-        """Take everything down."""
+        """Kill all machines, and remove the cluster's directory."""
         for machine in (*self.nodes.values(), self.head):
             machine.die()
-        remove(self.folder)
+        remove(self.directory)
         os.close(self._lock)
 
-    def kubectl(self, *words: str, text: str | None = None, is_sure: bool = True) -> str:
-        """Run kubectl; return what it prints."""
-        return self.head.run("kubectl", "--kubeconfig", f"{self.folder}/kubeconfig", *words, text=text, is_sure=is_sure)
+    def kubectl(self, *args: str, text: str | None = None, is_sure: bool = True) -> str:
+        """Run kubectl, and return its output."""
+        return self.head.run(
+            "kubectl", "--kubeconfig", f"{self.directory}/kubeconfig", *args, text=text, is_sure=is_sure
+        )
 
     def apply(self, *objects: dict[str, Any]) -> None:
         """Create or change objects."""
         self.kubectl("apply", "-f", "-", text=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
 
-    def get(self, *words: str) -> list[dict[str, Any]]:
+    def get(self, *args: str) -> list[dict[str, Any]]:
         """Return the objects of a kind, or an empty list while the API server is unreachable."""
-        said = self.kubectl("get", "-o", "json", *words, is_sure=False)
-        found: list[dict[str, Any]] = json.loads(said)["items"] if said else []
-        return found
+        stdout = self.kubectl("get", "-o", "json", *args, is_sure=False)
+        items: list[dict[str, Any]] = json.loads(stdout)["items"] if stdout else []
+        return items
 
     def is_ready(self, node: str) -> bool:
         """Return whether a node is ready."""
-        found = self.get("nodes", f"--field-selector=metadata.name={node}")
-        return any(has_condition(each, "Ready") for each in found)
+        items = self.get("nodes", f"--field-selector=metadata.name={node}")
+        return any(has_condition(item, "Ready") for item in items)
 
     def start_api_server(self) -> None:
         """Start or restart the API server."""
-        folder = self.folder
-        key = f"{folder}/service-accounts.key"
+        directory = self.directory
+        key = f"{directory}/service-accounts.key"
         options = {
             "advertise-address": HEAD,
             "allow-privileged": "true",
             "authorization-mode": "RBAC",
-            "cert-dir": f"{folder}/api",
+            "cert-dir": f"{directory}/api",
             "etcd-servers": ETCD,
             "kubelet-preferred-address-types": "InternalIP",
             "service-account-issuer": "https://kubernetes.default",
             "service-account-key-file": key,
             "service-account-signing-key-file": key,
             "service-cluster-ip-range": self._families(SERVICES, SERVICES6),
-            "token-auth-file": f"{folder}/tokens",
+            "token-auth-file": f"{directory}/tokens",
         }
         self.head.start("kube-apiserver", "kube-apiserver", *_options(options))
 
@@ -182,7 +184,7 @@ class Cluster:
             "config": f"{node.folder}/kubelet.json",
             "container-runtime-endpoint": "unix:///run/containerd/containerd.sock",
             "hostname-override": name,
-            "kubeconfig": f"{self.folder}/kubeconfig",
+            "kubeconfig": f"{self.directory}/kubeconfig",
             "node-ip": self._families(address_of(name), address6_of(name)),
             "root-dir": "/var/lib/kubelet",
             **self.release.kubelet,
@@ -198,7 +200,7 @@ class Cluster:
         return f"{ip4},{ip6}" if self.release.is_dual_stack else ip4
 
     def _machine(self, name: str) -> ClusterMachine:
-        return ClusterMachine(self.folder / name, name, self._search_path)
+        return ClusterMachine(self.directory / name, name, self._search_path)
 
     def _make_switch(self) -> None:
         self.head.run("ip", "link", "add", "switch", "type", "bridge")
@@ -213,10 +215,10 @@ class Cluster:
 
     def _start_controllers(self) -> None:
         """Start the controllers and the scheduler; the API server has written its certificate by now."""
-        common = {"kubeconfig": f"{self.folder}/kubeconfig", "leader-elect": "false"}
+        common = {"kubeconfig": f"{self.directory}/kubeconfig", "leader-elect": "false"}
         accounts = {
-            "root-ca-file": f"{self.folder}/api/apiserver.crt",
-            "service-account-private-key-file": f"{self.folder}/service-accounts.key",
+            "root-ca-file": f"{self.directory}/api/apiserver.crt",
+            "service-account-private-key-file": f"{self.directory}/service-accounts.key",
         }
         self.head.start("controllers", "kube-controller-manager", *_options({**common, **accounts}))
         self.head.start("scheduler", "kube-scheduler", *_options(common))
@@ -228,11 +230,11 @@ class Cluster:
         eventually(lambda: node.succeeds("ctr", "version"), f"containerd on {name}")
         for image in images:
             node.run("ctr", "--namespace=k8s.io", "images", "import", str(image))
-        group = f"{self.folder.name}-{name}"
+        group = f"{self.directory.name}-{name}"
         make_control_group(group)
         (node.folder / "kubelet.json").write_text(json.dumps({**KUBELET, "cgroupRoot": f"/{group}"}))
         self.start_kubelet(name)
-        common = {"kubeconfig": f"{self.folder}/kubeconfig", "hostname-override": name}
+        common = {"kubeconfig": f"{self.directory}/kubeconfig", "hostname-override": name}
         # Keep kube-proxy from changing conntrack settings, which would affect the whole test machine.
         limits = dict.fromkeys(("max-per-core", "tcp-timeout-established", "tcp-timeout-close-wait"), "0")
         conntrack = {f"conntrack-{name}": value for name, value in limits.items()}
@@ -250,9 +252,12 @@ def address6_of(node: str) -> str:
     return f"{NETWORK6}:{NODES.index(node) + 1}"
 
 
-def has_condition(thing: dict[str, Any], kind: str) -> bool:
+def has_condition(resource: dict[str, Any], kind: str) -> bool:
     """Return whether a condition of a node or pod is true."""
-    return any(each["type"] == kind and each["status"] == "True" for each in thing["status"].get("conditions", ()))
+    return any(
+        condition["type"] == kind and condition["status"] == "True"
+        for condition in resource["status"].get("conditions", ())
+    )
 
 
 def _connect(node: ClusterMachine, switch: ClusterMachine) -> None:

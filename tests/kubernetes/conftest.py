@@ -23,7 +23,7 @@ BRIDGE = {
     ],
 }
 """The configuration of another CNI plugin, the reference `bridge` plugin."""
-_ran: list[str] = []
+_tested_releases: list[str] = []
 """The Kubernetes releases that were used, for the terminal summary."""
 
 
@@ -37,30 +37,32 @@ def network() -> Iterator[NetworkedCluster]:
     """
     if os.geteuid() != 0:
         pytest.skip("nodes need root: nothing of Kubernetes is tested")
-    from tests.docker.image_world import made_image
+    from tests.docker.image_world import agent_image
     from tests.kubernetes.programs import programs
     from tests.support.download_cache import UnavailableError
 
     try:
-        found = programs()
+        binaries = programs()
     except UnavailableError as error:
         pytest.skip(f"nothing of Kubernetes is tested: {error}")
-    _ran.append(f"Kubernetes {found.release}{found.lack and f', because {found.lack}'}")
+    _tested_releases.append(
+        f"Kubernetes {binaries.release}{binaries.fallback_reason and f', because {binaries.fallback_reason}'}"
+    )
     last = NODES[-1]
-    made = NetworkedCluster(found, (made_image(),), {last: BRIDGE}, debian=NODES[1:2])
+    cluster = NetworkedCluster(binaries, (agent_image(),), {last: BRIDGE}, debian=NODES[1:2])
     try:
-        made.nodes[NODES[0]].run("mount", "-o", "remount,bind,ro", "/usr")
+        cluster.nodes[NODES[0]].run("mount", "-o", "remount,bind,ro", "/usr")
         for name in NODES[1:]:
-            made.nodes[name].run("sh", "-c", "umount /etc/machine-id && rm /etc/machine-id")
-        made.apply(pod("before", last))
-        ready_pods(made, "pod=before", 1)
-        made.install()
-        yield made
+            cluster.nodes[name].run("sh", "-c", "umount /etc/machine-id && rm /etc/machine-id")
+        cluster.apply(pod("before", last))
+        ready_pods(cluster, "pod=before", 1)
+        cluster.install()
+        yield cluster
     finally:
-        made.end()
+        cluster.end()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Report which Kubernetes release was tested, because that depends on what the machine has."""
-    for each in _ran:
-        terminalreporter.write_line(f"The cluster was one of {each}.")
+    for release_name in _tested_releases:
+        terminalreporter.write_line(f"The cluster was one of {release_name}.")

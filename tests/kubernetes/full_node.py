@@ -16,28 +16,28 @@ from tests.kernel.packets_each_ms import Pings
 from tests.kubernetes.add_on import SYSTEM, NetworkedCluster
 from tests.kubernetes.cluster_world import NODES
 from tests.kubernetes.images import BOX
-from tests.kubernetes.pods import Pod, ask, pod, ready_pods
+from tests.kubernetes.pods import Pod, http_get, pod, ready_pods
 from tests.support.namespace_machine import eventually
 
 ONE, TWO, _ = NODES
 PODS_MAX, BATCH = 110, 10
 """kubelet's default pod limit, and the number of pods that are started or replaced together."""
-AWAY_S = 25.0
+OUTAGE_S = 25.0
 """Longer than the CNI plugin's wait for the agent plus the time that kubelet needs to notice."""
 
 
 @pytest.fixture(scope="module")
-def ends(network: NetworkedCluster) -> dict[str, Pod]:
+def endpoints(network: NetworkedCluster) -> dict[str, Pod]:
     """Pod a on the first node, b on the second."""
     network.apply(pod("a", ONE, set="ends"), pod("b", TWO, set="ends"))
     return ready_pods(network, "set=ends", 2)
 
 
 @pytest.fixture
-def no_loss(ends: dict[str, Pod]) -> Iterator[None]:
+def no_loss(endpoints: dict[str, Pod]) -> Iterator[None]:
     """Ping between pods on two nodes throughout a test, and require that no ping is lost."""
-    ask(ends["a"].namespace, ends["b"].ip)
-    pings = Pings(ends["a"].namespace, ends["b"].ip)
+    http_get(endpoints["a"].namespace, endpoints["b"].ip)
+    pings = Pings(endpoints["a"].namespace, endpoints["b"].ip)
     pings.begin()
     yield
     pings.end()
@@ -47,14 +47,14 @@ def no_loss(ends: dict[str, Pod]) -> Iterator[None]:
 def quiet_pods(numbers: range) -> Iterator[dict[str, Any]]:
     """Describe pods on the first node, without probes."""
     for number in numbers:
-        described = pod(f"p{number}", ONE, set="many")
-        described["spec"]["containers"] = [{"name": "web", "image": BOX}]
-        yield described
+        pod_manifest = pod(f"p{number}", ONE, set="many")
+        pod_manifest["spec"]["containers"] = [{"name": "web", "image": BOX}]
+        yield pod_manifest
 
 
 @pytest.mark.usefixtures("no_loss")
 def test_pods_keep_their_network_when_the_manifest_is_replaced_by_force(network: NetworkedCluster) -> None:
-    network.wait_for_followers()
+    network.wait_for_watches()
     with network.new_agents():
         network.kubectl("replace", "--force", "-f", "-", text=network.manifest)
 
@@ -64,11 +64,11 @@ def test_a_node_stays_ready_and_connected_without_the_daemon_set(network: Networ
     # With Debian's portmap, the runtime would use a version of CNI that has no STATUS.
     network.nodes[ONE].run("rm", "/opt/cni/bin/portmap")
     eventually(lambda: not network.has_portmap(ONE), "a configuration without portmap")
-    network.wait_for_followers()
+    network.wait_for_watches()
     network.kubectl("delete", "daemonset", "weave-net", *SYSTEM)
-    eventually(lambda: not network.agents(), "the end of the agents")
-    until_s = time.monotonic() + AWAY_S
-    while time.monotonic() < until_s:
+    eventually(lambda: not network.agents(), "the agents have exited")
+    deadline_s = time.monotonic() + OUTAGE_S
+    while time.monotonic() < deadline_s:
         assert network.is_ready(ONE)
         time.sleep(1)
     network.install()
@@ -76,11 +76,11 @@ def test_a_node_stays_ready_and_connected_without_the_daemon_set(network: Networ
 
 @pytest.mark.usefixtures("no_loss")
 def test_enabling_a_password_on_three_nodes_loses_no_packets(network: NetworkedCluster) -> None:
-    network.begin_password()
+    network.enable_password()
 
 
 def test_removing_the_old_password_completes_the_password_change(
-    network: NetworkedCluster, ends: dict[str, Pod]
+    network: NetworkedCluster, endpoints: dict[str, Pod]
 ) -> None:
     eventually(lambda: "all neighbours use the new password" in network.weave(ONE, "status"), "the alarm")
     network.kubectl("patch", "secret", "weave-passwd", *SYSTEM, "-p", '{"data": {"weave-old-passwd": null}}')
@@ -88,7 +88,7 @@ def test_removing_the_old_password_completes_the_password_change(
     network.update(at_once=1)
     eventually(network.is_encrypted, "all connections are encrypted")
     assert "password is being changed" not in network.weave(ONE, "status")
-    assert ask(ends["a"].namespace, ends["b"].ip)[0] == "b"
+    assert http_get(endpoints["a"].namespace, endpoints["b"].ip)[0] == "b"
 
 
 def test_service_cidr_that_overlaps_the_pod_range_raises_an_alarm(network: NetworkedCluster) -> None:
@@ -101,7 +101,7 @@ def test_service_cidr_that_overlaps_the_pod_range_raises_an_alarm(network: Netwo
 
 
 def test_full_node_stays_consistent_when_the_agent_restarts_during_pod_churn(
-    network: NetworkedCluster, ends: dict[str, Pod]
+    network: NetworkedCluster, endpoints: dict[str, Pod]
 ) -> None:
     for first in range(0, PODS_MAX, BATCH):
         network.apply(*quiet_pods(range(first, first + BATCH)))
@@ -110,8 +110,8 @@ def test_full_node_stays_consistent_when_the_agent_restarts_during_pod_churn(
         network.kubectl("delete", "pod", "--wait=false", *(f"p{number}" for number in range(first, first + BATCH)))
         network.apply(*quiet_pods(range(PODS_MAX + first, PODS_MAX + first + BATCH)))
         network.restart_agent(ONE)
-        found = ready_pods(network, "set=many", PODS_MAX)
-    assert [ask(ends["b"].namespace, one.ip)[0] for one in found.values()] == list(found)
+        pods = ready_pods(network, "set=many", PODS_MAX)
+    assert [http_get(endpoints["b"].namespace, target.ip)[0] for target in pods.values()] == list(pods)
     # Pod a and the node itself have a line, too.
-    eventually(lambda: len(network.weave(ONE, "ps").splitlines()) == PODS_MAX + 2, "the end of the old interfaces")
+    eventually(lambda: len(network.weave(ONE, "ps").splitlines()) == PODS_MAX + 2, "the old interfaces are removed")
     assert not re.findall(r".*[0-9a-f]{64}.*", network.log(ONE))

@@ -17,7 +17,7 @@ from pathlib import Path
 
 BOX, PAUSE = "docker.io/weavenet-test/box:1", "docker.io/weavenet-test/pause:1"
 PORT = 8080
-WHO = """#!/bin/sh
+WHO_CGI = """#!/bin/sh
 printf 'Content-Type: text/plain\\r\\n\\r\\n%s %s\\n' "$(hostname)" "$REMOTE_ADDR"
 """
 COMMANDS = {BOX: ["/bin/httpd", "-f", "-p", str(PORT), "-h", "/www"], PAUSE: ["/bin/sleep", "1000000"]}
@@ -52,7 +52,7 @@ def _layer() -> bytes:
                 link = tarfile.TarInfo(f"bin/{program}")
                 link.type, link.linkname = tarfile.SYMTYPE, "busybox"
                 tar.addfile(link)
-        _add(tar, "www/cgi-bin/who", WHO.encode())
+        _add(tar, "www/cgi-bin/who", WHO_CGI.encode())
     return layer.getvalue()
 
 

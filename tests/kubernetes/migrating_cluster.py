@@ -18,7 +18,7 @@ from typing import Any
 
 from tests.kubernetes.add_on import MANIFEST, SYSTEM, NetworkedCluster
 from tests.kubernetes.cluster_world import PODS6, has_condition
-from tests.kubernetes.pods import Pod, ask, ready_pods
+from tests.kubernetes.pods import Pod, http_get, ready_pods
 from tests.kubernetes.probe_matrix import ProbeMatrix, matrix_objects, quiet_pod
 from tests.support.namespace_machine import eventually
 
@@ -37,7 +37,7 @@ class MigratingCluster(NetworkedCluster):
 
     def install_old(self, objects: list[dict[str, Any]], *, has_password: bool) -> None:
         """Apply the old add-on's manifest with this cluster's settings."""
-        (daemon_set,) = (one for one in objects if one["kind"] == "DaemonSet")
+        (daemon_set,) = (item for item in objects if item["kind"] == "DaemonSet")
         values = {"IPALLOC_RANGE": RANGE, "WEAVE_MTU": str(MTU), "NO_MASQ_LOCAL": "0", "CHECKPOINT_DISABLE": "1"}
         env = daemon_set["spec"]["template"]["spec"]["containers"][0]["env"]
         env += [{"name": name, "value": value} for name, value in values.items()]
@@ -50,16 +50,16 @@ class MigratingCluster(NetworkedCluster):
         self.apply(*objects)
         eventually(self.are_agents_ready, "the old add-on is ready")
 
-    def migrate(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def migrate(self, *args: str) -> subprocess.CompletedProcess[str]:
         """Run `migrate.py`."""
-        env = {"KUBECONFIG": f"{self.folder}/kubeconfig", "HOME": str(self.head.folder)}
+        env = {"KUBECONFIG": f"{self.directory}/kubeconfig", "HOME": str(self.head.folder)}
         env["PATH"] = f"{self._search_path}:{os.environ['PATH']}"
-        command = ("nsenter", f"--net={self.outside}", sys.executable, "-I", MANIFEST.with_name("migrate.py"), *words)
+        command = ("nsenter", f"--net={self.outside}", sys.executable, "-I", MANIFEST.with_name("migrate.py"), *args)
         return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
 
-    def must_migrate(self, *words: str) -> str:
+    def must_migrate(self, *args: str) -> str:
         """Run `migrate.py`, which must succeed; return its output."""
-        result = self.migrate(*words, *(("--timeout=180",) if words[0] == "move" else ()))
+        result = self.migrate(*args, *(("--timeout=180",) if args[0] == "move" else ()))
         assert result.returncode == 0, result.stderr + self.kubectl("logs", "-l", "name=weave-net", "--prefix", *SYSTEM)
         return result.stdout
 
@@ -70,45 +70,45 @@ class MigratingCluster(NetworkedCluster):
 
     def probes(self, pods: dict[str, Pod]) -> ProbeMatrix:
         """Return the probe matrix of these pods."""
-        services = {one["metadata"]["name"]: one["spec"]["clusterIP"] for one in self.get("services")}
+        services = {service["metadata"]["name"]: service["spec"]["clusterIP"] for service in self.get("services")}
         return ProbeMatrix(pods, {name: address for name, address in services.items() if name in pods})
 
     def identities(self) -> dict[str, object]:
         """Return what changes if a pod of the matrix is restarted, or it or a node is renumbered."""
         show = ("ip", "-brief", "-4", "address", "show", "weave")
         return {name: node.run(*show).split()[2:] for name, node in self.nodes.items()} | {
-            one["metadata"]["name"]: (one["status"]["podIP"], one["status"]["containerStatuses"][0]["containerID"])
-            for one in self.get("pods", "-l", "set=matrix")
+            pod["metadata"]["name"]: (pod["status"]["podIP"], pod["status"]["containerStatuses"][0]["containerID"])
+            for pod in self.get("pods", "-l", "set=matrix")
         }
 
     def check_new_pod(self, name: str, node: str, pods: dict[str, Pod]) -> None:
         """Create a client, which must get an address of its own and reach all servers."""
         self.apply(quiet_pod(name, node, role="client", set="new"))
         (new,) = ready_pods(self, f"pod={name}", 1).values()
-        running = [one for one in self.get("pods") if has_condition(one, "Ready")]
-        assert [one["metadata"]["name"] for one in running if one["status"]["podIP"] == new.ip] == [name]
-        for server in (one for one in pods.values() if one.name.startswith("server")):
-            assert ask(new.namespace, server.ip) == (server.name, new.ip)
+        running = [pod for pod in self.get("pods") if has_condition(pod, "Ready")]
+        assert [pod["metadata"]["name"] for pod in running if pod["status"]["podIP"] == new.ip] == [name]
+        for server in (pod for pod in pods.values() if pod.name.startswith("server")):
+            assert http_get(new.namespace, server.ip) == (server.name, new.ip)
 
     @contextlib.contextmanager
     def creating_pods(self, pods: dict[str, Pod]) -> Iterator[None]:
         """Create and delete pods on one node after the other, for the duration of a `with` block."""
-        is_over = threading.Event()
+        stop = threading.Event()
 
         def churn() -> None:
-            for number, node in zip(count(), cycle(sorted({one.node for one in pods.values()}))):
+            for number, node in zip(count(), cycle(sorted({pod.node for pod in pods.values()}))):
                 self.check_new_pod(f"new-{number}", node, pods)
                 self.kubectl("delete", "pod", f"new-{number - 4}", "--ignore-not-found", "--wait=false")
-                if is_over.wait(1):
+                if stop.wait(1):
                     return
 
         with ThreadPoolExecutor(1) as pool:
-            work = pool.submit(churn)
+            future = pool.submit(churn)
             try:
                 yield
             finally:
-                is_over.set()
-            work.result()
+                stop.set()
+            future.result()
 
     def has_flushed_flows(self) -> bool:
         """Return whether the gateway has accepted a connection that makes Weave Net flush its flows."""
@@ -123,7 +123,7 @@ class MigratingCluster(NetworkedCluster):
 
     def check_only_weavenet_remains(self) -> None:
         """The cluster has the objects of the ordinary manifest, and the nodes have nothing of Weave Net."""
-        names = {one["metadata"]["name"] for one in self.get(OBJECTS, *SYSTEM)}
+        names = {item["metadata"]["name"] for item in self.get(OBJECTS, *SYSTEM)}
         assert {name for name in names if "weave" in name} == {"weave-net"}
         for node in self.get("nodes"):
             name = node["metadata"]["name"]
@@ -136,24 +136,34 @@ class MigratingCluster(NetworkedCluster):
     def _leftovers(self, node: str) -> list[str]:
         script = "ip -br link; iptables-legacy-save; nft list tables; ls /opt/cni/bin /var/lib/weave"
         script += "; ! command -v ipset >/dev/null || ipset list -n | sed 's/^/ipset /'"
-        marks = ("vethwe-bridge", "vethwe-gateway", "vethwe-uplink", "WEAVE", "NFLOG", "weave-import", "weave-gateway")
-        marks += ("weave-plugin", "weave-ipam", "weave-netdata", "ipset weave")
-        return [line for line in self.nodes[node].run("sh", "-c", script).splitlines() if any(m in line for m in marks)]
+        markers = (
+            "vethwe-bridge",
+            "vethwe-gateway",
+            "vethwe-uplink",
+            "WEAVE",
+            "NFLOG",
+            "weave-import",
+            "weave-gateway",
+        )
+        markers += ("weave-plugin", "weave-ipam", "weave-netdata", "ipset weave")
+        return [
+            line for line in self.nodes[node].run("sh", "-c", script).splitlines() if any(m in line for m in markers)
+        ]
 
     def cni(self, command: str, pod: Pod) -> str:
         """Invoke CHECK for a pod, or GC without it, as the runtime would; return the plugin's output."""
         node = self.nodes[pod.node]
         caches = [json.loads(file.read_text()) for file in Path(f"/proc/{node.pid}/root/var/lib/cni/results").iterdir()]
-        caches = [one for one in caches if one["ifName"] == "eth0"]
-        (own,) = (one for one in caches if ["K8S_POD_NAME", pod.name] in one["cniArgs"])
-        valid = [{"containerID": one["containerId"], "ifname": "eth0"} for one in caches if one is not own]
-        config = {"cniVersion": "1.1.0", "name": "weave", "type": "weave-net", "prevResult": own["result"]}
+        caches = [entry for entry in caches if entry["ifName"] == "eth0"]
+        (attachment,) = (entry for entry in caches if ["K8S_POD_NAME", pod.name] in entry["cniArgs"])
+        valid = [{"containerID": entry["containerId"], "ifname": "eth0"} for entry in caches if entry is not attachment]
+        config = {"cniVersion": "1.1.0", "name": "weave", "type": "weave-net", "prevResult": attachment["result"]}
         inode = str(os.stat(pod.namespace).st_ino)
         netns = node.run("find", "/var/run/netns/", "-type", "f", "-exec", "stat", "-c", "%i %n", "{}", "+").split()
-        env = {"COMMAND": command, "CONTAINERID": own["containerId"], "IFNAME": "eth0", "PATH": "/opt/cni/bin"}
-        words = [f"CNI_{key}={value}" for key, value in {**env, "NETNS": netns[netns.index(inode) + 1]}.items()]
+        env = {"COMMAND": command, "CONTAINERID": attachment["containerId"], "IFNAME": "eth0", "PATH": "/opt/cni/bin"}
+        args = [f"CNI_{key}={value}" for key, value in {**env, "NETNS": netns[netns.index(inode) + 1]}.items()]
         text = json.dumps({**config, "cni.dev/valid-attachments": valid})
-        return node.run("env", *words, "/opt/cni/bin/weave-net", text=text, is_sure=False)
+        return node.run("env", *args, "/opt/cni/bin/weave-net", text=text, is_sure=False)
 
 
 def migrate_under_probes(cluster: MigratingCluster, pods: dict[str, Pod], dead: str = "") -> list[str]:
@@ -164,11 +174,11 @@ def migrate_under_probes(cluster: MigratingCluster, pods: dict[str, Pod], dead: 
     first, second, third = cluster.nodes
     before, lines = cluster.identities(), []
     with cluster.probes(pods) as probes, cluster.creating_pods(pods):
-        for node, words in ((first, ("move", first)), (second, ("move", second)), (third, ("move", "--all"))):
+        for node, args in ((first, ("move", first)), (second, ("move", second)), (third, ("move", "--all"))):
             since_s = time.monotonic()
-            cluster.must_migrate(*words)
+            cluster.must_migrate(*args)
             probes.check()
-            own, others = (probes.longest_pause(since_s, node, is_involved=one) for one in (True, False))
+            own, others = (probes.longest_pause(since_s, node, is_involved=involved) for involved in (True, False))
             lines.append(f"{node}: {own:.2f} s, other nodes {others:.2f} s, load {os.getloadavg()[0]:.1f}")
             assert node not in cluster.old_peers()
             if node == first:

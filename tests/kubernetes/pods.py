@@ -15,10 +15,10 @@ from tests.kubernetes.cluster_world import Cluster, has_condition
 from tests.kubernetes.images import BOX, PORT
 from tests.support.namespace_machine import ClusterMachine, eventually
 
-PAUSE_S = 0.05
-DENIED_S = 2.0
+REQUEST_INTERVAL_S = 0.05
+DENIED_TIMEOUT_S = 2.0
 """A connection counts as denied after this timeout. It allows for one SYN retransmission, after a second."""
-ANSWER_S = 5.0
+RESPONSE_TIMEOUT_S = 5.0
 """The timeout for a response, allowing for a busy machine."""
 
 
@@ -41,10 +41,10 @@ def pod(name: str, node: str, **labels: str) -> dict[str, Any]:
 
 def pod_spec() -> dict[str, Any]:
     """Describe what runs in a pod, with the probes of a usual application."""
-    ask = {"httpGet": {"path": "/cgi-bin/who", "port": "web"}, "periodSeconds": 1, "timeoutSeconds": 5}
-    alive = {"tcpSocket": {"port": "web"}, "periodSeconds": 2, "timeoutSeconds": 5, "failureThreshold": 5}
+    readiness = {"httpGet": {"path": "/cgi-bin/who", "port": "web"}, "periodSeconds": 1, "timeoutSeconds": 5}
+    liveness = {"tcpSocket": {"port": "web"}, "periodSeconds": 2, "timeoutSeconds": 5, "failureThreshold": 5}
     ports = [{"name": "web", "containerPort": PORT}]
-    container = {"name": "web", "image": BOX, "ports": ports, "readinessProbe": ask, "livenessProbe": alive}
+    container = {"name": "web", "image": BOX, "ports": ports, "readinessProbe": readiness, "livenessProbe": liveness}
     return {"containers": [container], "terminationGracePeriodSeconds": 0}
 
 
@@ -62,54 +62,54 @@ def service(name: str, selector: dict[str, str], **spec: Any) -> dict[str, Any]:
 
 def ready_pods(cluster: Cluster, selector: str, count: int) -> dict[str, Pod]:
     """Wait until `count` pods that match the selector are ready; return them by name."""
-    found: list[dict[str, Any]] = []
+    items: list[dict[str, Any]] = []
 
     def are_ready() -> bool:
-        found[:] = [each for each in cluster.get("pods", "-l", selector) if "deletionTimestamp" not in each["metadata"]]
-        return len(found) == count and all(has_condition(each, "Ready") for each in found)
+        items[:] = [item for item in cluster.get("pods", "-l", selector) if "deletionTimestamp" not in item["metadata"]]
+        return len(items) == count and all(has_condition(item, "Ready") for item in items)
 
     eventually(are_ready, f"{count} pods with {selector} are ready")
     return {
-        each["metadata"]["name"]: Pod(
-            each["metadata"]["name"],
-            each["spec"]["nodeName"],
-            each["status"]["podIP"],
-            namespace_of(cluster.nodes[each["spec"]["nodeName"]], each["metadata"]["name"]),
+        item["metadata"]["name"]: Pod(
+            item["metadata"]["name"],
+            item["spec"]["nodeName"],
+            item["status"]["podIP"],
+            namespace_of(cluster.nodes[item["spec"]["nodeName"]], item["metadata"]["name"]),
         )
-        for each in found
+        for item in items
     }
 
 
-def ask(namespace: str, address: str, port: int = PORT) -> tuple[str, str]:
+def http_get(namespace: str, address: str, port: int = PORT) -> tuple[str, str]:
     """Send an HTTP request from a network namespace; return the responding pod and the client address that it saw.
 
     The first attempts at a new service may fail: kube-proxy refuses connections until it knows the endpoints, and
     packets that are sent before its rules exist are lost.
     """
-    said: list[str] = []
+    fields: list[str] = []
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
 
-    def is_answered() -> bool:
+    def has_responded() -> bool:
         with (
             run_in(namespace, lambda: socket.socket(family)) as client,
             contextlib.suppress(ConnectionRefusedError, TimeoutError),
         ):
-            client.settimeout(ANSWER_S)
+            client.settimeout(RESPONSE_TIMEOUT_S)
             client.connect((address, port))
             client.sendall(b"GET /cgi-bin/who HTTP/1.0\r\n\r\n")
-            with client.makefile("rb") as answer:
-                said[:] = answer.read().decode().split("\r\n\r\n")[1].split()
-        return bool(said)
+            with client.makefile("rb") as response:
+                fields[:] = response.read().decode().split("\r\n\r\n")[1].split()
+        return bool(fields)
 
-    eventually(is_answered, f"an answer of {address}:{port}")
-    name, caller = said
-    return name, caller.removeprefix("[::ffff:").removesuffix("]")
+    eventually(has_responded, f"a response from {address}:{port}")
+    name, client_address = fields
+    return name, client_address.removeprefix("[::ffff:").removesuffix("]")
 
 
 def is_open(namespace: str, address: str, port: int) -> bool:
     """Return whether a TCP connection from a network namespace succeeds. A denied connection times out."""
     with run_in(namespace, socket.socket) as client:
-        client.settimeout(DENIED_S)
+        client.settimeout(DENIED_TIMEOUT_S)
         try:
             client.connect((address, port))
         except TimeoutError:
@@ -117,35 +117,35 @@ def is_open(namespace: str, address: str, port: int) -> bool:
         return True
 
 
-class Questions:
+class RequestLoop:
     """Sends requests to a service continuously, each on a new connection, for the duration of a `with` block."""
 
     def __init__(self, namespace: str, address: str) -> None:
-        self.answers: list[tuple[str, str]] = []
-        """The results of `ask`."""
-        self._is_over = threading.Event()
+        self.responses: list[tuple[str, str]] = []
+        """The results of `http_get`."""
+        self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, args=(namespace, address))
 
-    def __enter__(self) -> Questions:
+    def __enter__(self) -> RequestLoop:
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._is_over.set()
+        self._stop.set()
         self._thread.join()
 
     def _run(self, namespace: str, address: str) -> None:
-        while not self._is_over.wait(PAUSE_S):
-            self.answers.append(ask(namespace, address, 80))
+        while not self._stop.wait(REQUEST_INTERVAL_S):
+            self.responses.append(http_get(namespace, address, 80))
 
 
 @contextlib.contextmanager
 def datagram_socket(namespace: str, port: int = 0) -> Iterator[socket.socket]:
     """Open a UDP socket inside a network namespace."""
-    with run_in(namespace, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as opened:
-        opened.settimeout(ANSWER_S)
-        opened.bind(("", port))
-        yield opened
+    with run_in(namespace, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as sock:
+        sock.settimeout(RESPONSE_TIMEOUT_S)
+        sock.bind(("", port))
+        yield sock
 
 
 def namespace_of(node: ClusterMachine, pod_name: str) -> str:

@@ -45,9 +45,9 @@ class Flow(NamedTuple):
 
 def quiet_pod(name: str, node: str, **labels: str) -> dict[str, Any]:
     """Describe a pod without kubelet's probes."""
-    described = pod(name, node, **labels)
-    described["spec"]["containers"] = [{"name": "web", "image": BOX}]
-    return described
+    manifest = pod(name, node, **labels)
+    manifest["spec"]["containers"] = [{"name": "web", "image": BOX}]
+    return manifest
 
 
 def matrix_objects(nodes: tuple[str, ...]) -> Iterator[dict[str, Any]]:
@@ -76,10 +76,10 @@ class ProbeMatrix:
         self._receivers: list[socket.socket] = []
         self._pings: dict[Flow, socket.socket] = {}
         self._streams: dict[Flow, tuple[socket.socket, socket.socket]] = {}
-        self._is_over = threading.Event()
+        self._stop = threading.Event()
         self.broken: dict[Flow, str] = {}
         self.allowed, self.denied = list[Flow](), list[Flow]()
-        self._targets = {(name, "direct"): one.ip for name, one in pods.items()}
+        self._targets = {(name, "direct"): pod.ip for name, pod in pods.items()}
         self._targets |= {(name, "service"): address for name, address in services.items()}
 
     def __enter__(self) -> ProbeMatrix:
@@ -88,7 +88,7 @@ class ProbeMatrix:
             thread = threading.Thread(target=self._run)
             thread.start()
             stack.callback(thread.join)
-            stack.callback(self._is_over.set)
+            stack.callback(self._stop.set)
             eventually(self._is_settled, "the policies are enforced")
             for flow in self.denied:
                 self._arrivals[flow] = []
@@ -176,7 +176,7 @@ class ProbeMatrix:
         return self._stack.enter_context(sock)
 
     def _run(self) -> None:
-        while not self._is_over.wait(INTERVAL_S):
+        while not self._stop.wait(INTERVAL_S):
             now_s = time.monotonic()
             for sock, payload, address in self._senders:
                 with contextlib.suppress(OSError):

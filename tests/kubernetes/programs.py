@@ -22,10 +22,10 @@ from tests.kubernetes.releases import NEWEST, OLDEST, Programs, Release, release
 from tests.support import debian_root
 from tests.support import download_cache as cache
 
-CHOICE = "WEAVE_KUBERNETES"
+RELEASE_VARIABLE = "WEAVE_KUBERNETES"
 """The environment variable that selects a release."""
 BUILT = "1.20.2"
-PARTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy")
+COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy")
 PACKAGES = ("kubernetes-server", "kubernetes-node", "kubernetes-client")
 """The conda-forge packages."""
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -39,11 +39,12 @@ Build = Callable[[Path], None]
 def main() -> int:
     """Fetch or build the binaries, and print their location."""
     try:
-        found = programs(None if "--without-build" in sys.argv else _build)
+        binaries = programs(None if "--without-build" in sys.argv else _build)
     except cache.UnavailableError as error:
         print(f"kubernetes: {error}", file=sys.stderr)
         return 1
-    print(f"kubernetes: {found.release} is in {found.search_path}{found.lack and f' ({found.lack})'}")
+    reason = binaries.fallback_reason
+    print(f"kubernetes: {binaries.release} is in {binaries.search_path}{reason and f' ({reason})'}")
     return 0
 
 
@@ -52,12 +53,12 @@ def programs(build: Build | None = None) -> Programs:
 
     `build` builds 1.20 into a directory if no other source has it. Raises: UnavailableError.
     """
-    chosen = os.environ.get(CHOICE, "")
-    if chosen:
+    selected = os.environ.get(RELEASE_VARIABLE, "")
+    if selected:
         try:
-            release = release_of(chosen)
+            release = release_of(selected)
         except ValueError as error:
-            raise cache.UnavailableError(f"{CHOICE}: {error}") from error
+            raise cache.UnavailableError(f"{RELEASE_VARIABLE}: {error}") from error
         if shutil.which("micromamba") is None and release == OLDEST:
             return _oldest(build)
         return _packaged(release)
@@ -69,20 +70,20 @@ def programs(build: Build | None = None) -> Programs:
 
 def _packaged(release: Release) -> Programs:
     """Return the binaries of a release from conda-forge. Raises: UnavailableError."""
-    words = tuple(f"{name}={release}" for name in PACKAGES)
+    specs = tuple(f"{name}={release}" for name in PACKAGES)
 
     def make(path: Path) -> None:
         create = ("micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge")
-        cache.run(*create, "--prefix", path, *words, what=f"Kubernetes {release}")
+        cache.run(*create, "--prefix", path, *specs, what=f"Kubernetes {release}")
         _check(path / "bin", f"Kubernetes {release} of conda-forge")
 
     name = f"kubernetes-{release}"
     with cache.locked(name):
-        found = cache.made(name, cache.key_of((*words, platform.machine())), make)
-    return _with_tools(release, found / "bin")
+        prefix = cache.made(name, cache.key_of((*specs, platform.machine())), make)
+    return _with_tools(release, prefix / "bin")
 
 
-def _oldest(build: Build | None, lack: str = "") -> Programs:
+def _oldest(build: Build | None, fallback_reason: str = "") -> Programs:
     """Return the binaries of 1.20, from an archive or built by `build`. Raises: UnavailableError."""
 
     def make(path: Path) -> None:
@@ -94,39 +95,39 @@ def _oldest(build: Build | None, lack: str = "") -> Programs:
         else:
             raise cache.UnavailableError(
                 f"there are no programs of Kubernetes {BUILT}: 'make kubernetes' builds them in some minutes, or name "
-                f"a folder with kubernetes-{BUILT}-*.tar.xz in {ARCHIVES}"
+                f"a directory with kubernetes-{BUILT}-*.tar.xz in {ARCHIVES}"
             )
         _check(path, str(archive or BUILD))
 
     try:
         with cache.locked("kubernetes"):
-            found = cache.made("kubernetes", cache.key_of((BUILT, platform.machine())), make)
+            bin_dir = cache.made("kubernetes", cache.key_of((BUILT, platform.machine())), make)
     except cache.UnavailableError as error:
-        raise cache.UnavailableError("; ".join(filter(None, (lack, str(error))))) from error
-    return _with_tools(OLDEST, found, lack)
+        raise cache.UnavailableError("; ".join(filter(None, (fallback_reason, str(error))))) from error
+    return _with_tools(OLDEST, bin_dir, fallback_reason)
 
 
-def _with_tools(release: Release, found: Path, lack: str = "") -> Programs:
+def _with_tools(release: Release, bin_dir: Path, fallback_reason: str = "") -> Programs:
     """Return the binaries together with the Debian tools that they need. Raises: UnavailableError."""
     tools = debian_root.kubernetes_tools()
-    folders = [found, tools / "usr/bin", tools / "usr/sbin"]
+    directories = [bin_dir, tools / "usr/bin", tools / "usr/sbin"]
     if not release.needs_old_containerd:
-        folders.append(debian_root.newest_containerd() / "usr/bin")
-    return Programs(release, os.pathsep.join(map(str, folders)), tools / "usr/lib/cni", lack)
+        directories.append(debian_root.newest_containerd() / "usr/bin")
+    return Programs(release, os.pathsep.join(map(str, directories)), tools / "usr/lib/cni", fallback_reason)
 
 
-def _check(folder: Path, source: str) -> None:
+def _check(directory: Path, source: str) -> None:
     """Raises: UnavailableError if a program is missing."""
-    missing = [part for part in PARTS if not os.access(folder / part, os.X_OK)]
+    missing = [component for component in COMPONENTS if not os.access(directory / component, os.X_OK)]
     if missing:
         raise cache.UnavailableError(f"{source} has no {', '.join(missing)}")
 
 
 def named_archive() -> Path | None:
     """Return the archive for this architecture in the directory that `ARCHIVES` names; None if there is none."""
-    folder = os.environ.get(ARCHIVES)
-    file = Path(folder or ".") / f"kubernetes-{BUILT}-{ARCHITECTURES.get(platform.machine())}.tar.xz"
-    return file if folder and file.exists() else None
+    directory = os.environ.get(ARCHIVES)
+    file = Path(directory or ".") / f"kubernetes-{BUILT}-{ARCHITECTURES.get(platform.machine())}.tar.xz"
+    return file if directory and file.exists() else None
 
 
 def _build(path: Path) -> None:

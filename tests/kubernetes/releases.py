@@ -60,7 +60,7 @@ class Programs:
     """The directories of the binaries, for PATH."""
     plugins: Path
     """The directory of the reference CNI plugins."""
-    lack: str = ""
+    fallback_reason: str = ""
     """Why the newest release is not used; empty if it is, or if this release was selected explicitly."""
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.image_world import made_image
+from tests.docker.image_world import agent_image
 from tests.kubernetes import stand_in
 from tests.kubernetes.cluster_world import NODES
 from tests.kubernetes.migrating_cluster import MigratingCluster, check_adopted_pods_are_managed, migrate_under_probes
@@ -25,12 +25,12 @@ def cluster(tmp_path: Path) -> Iterator[MigratingCluster]:
     if os.geteuid() != 0:
         pytest.skip("nodes need root")
     try:
-        found = programs()
+        binaries = programs()
     except UnavailableError as error:
         pytest.skip(f"Kubernetes is not available: {error}")
-    image = made_image()
+    image = agent_image()
     stand_in.make_image(image, tmp_path / "stand-in.tar")
-    cluster = MigratingCluster(found, (image, tmp_path / "stand-in.tar"), {})
+    cluster = MigratingCluster(binaries, (image, tmp_path / "stand-in.tar"), {})
     try:
         cluster.install_old(stand_in.manifest(), has_password=True)
         stand_in.list_peers(cluster)

@@ -14,7 +14,7 @@ import pytest
 from tests.kubernetes.programs import ARCHIVES, BUILT, named_archive
 from tests.support.namespace_machine import PREFIX, eventually, remove_leftovers
 
-MAKE = """
+START_MACHINE = """
 import sys
 from tests.support.namespace_machine import ClusterMachine, new_folder
 folder, lock = new_folder()
@@ -33,7 +33,7 @@ def test_archive_for_this_architecture_is_found_in_the_configured_directory(
     (tmp_path / f"kubernetes-{BUILT}-arm64.tar.xz").touch()
     archive = tmp_path / f"kubernetes-{BUILT}-amd64.tar.xz"
     monkeypatch.setenv(ARCHIVES, str(tmp_path))
-    assert named_archive() is None, "another architecture's is of no use"
+    assert named_archive() is None, "an archive for another architecture is ignored"
     archive.touch()
     assert named_archive() == archive
     monkeypatch.delenv(ARCHIVES)
@@ -48,15 +48,15 @@ def test_leftovers_of_a_killed_test_run_are_removed_by_the_next_run(
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2]), "TMPDIR": str(tmp_path)}
     run = subprocess.Popen(
-        (sys.executable, "-c", MAKE), stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, text=True
+        (sys.executable, "-c", START_MACHINE), stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, text=True
     )
     assert run.stdout is not None
-    folder, pid = run.stdout.readline().split()
+    directory, pid = run.stdout.readline().split()
     remove_leftovers()
-    assert Path(folder).exists(), "it is in use"
+    assert Path(directory).exists(), "it is in use"
     run.send_signal(signal.SIGKILL)
     run.communicate()
-    assert Path(folder).name.startswith(PREFIX)
-    eventually(lambda: not Path(f"/proc/{pid}").exists(), "the end of the machine")
+    assert Path(directory).name.startswith(PREFIX)
+    eventually(lambda: not Path(f"/proc/{pid}").exists(), "the machine has exited")
     remove_leftovers()
-    assert not Path(folder).exists()
+    assert not Path(directory).exists()

@@ -153,7 +153,7 @@ class VirtualMachine:
         self._qemu = self._start(*self._in_namespace, *qemu)
 
     def wait_until_booted(self, previous_boot_id: str = "") -> None:
-        """Wait until SSH answers and systemd has finished starting units."""
+        """Wait until SSH responds and systemd has finished starting units."""
         try:
             eventually(lambda: self._boot_id() not in ("", previous_boot_id), "SSH", timeout_s=EMULATION_TIMEOUT_S)
         except AssertionError as error:

@@ -59,8 +59,8 @@ class NamespaceHost:
         self._boots = 0
         self._host = host = SystemdHost(directory / self.name)
         host._group = host._group.with_name(f"{host._group.name}-{self.name}")
-        for place in ("opt", "sbin", "var/lib/dbus"):
-            (host.disk / place).mkdir()
+        for subdirectory in ("opt", "sbin", "var/lib/dbus"):
+            (host.disk / subdirectory).mkdir()
         (host.disk / "etc/hostname").write_text(f"{self.name}\n")
         (host.disk / "etc/machine-id").write_text(f"{number:032}\n")
         (host.disk / "etc/resolv.conf").write_text("nameserver 192.0.2.254\n")
@@ -107,5 +107,5 @@ class NamespaceHost:
         self.power_on()
 
 
-def _ip(*words: str) -> None:
-    subprocess.run(("ip", *words), check=True)
+def _ip(*args: str) -> None:
+    subprocess.run(("ip", *args), check=True)

@@ -73,12 +73,12 @@ class Network:
             host.upload(WEAVE_NET / "images.tar", "/var/lib/images.tar")
             host.run(f"chmod +x {SCRIPT}; docker load -i /var/lib/images.tar; rm /var/lib/images.tar; {IMAGE}")
             peer = "" if host is self.hosts[0] else self.hosts[0].address
-            words = f"--ipalloc-init consensus={len(self.hosts)} {arguments} {peer}"
+            options = f"--ipalloc-init consensus={len(self.hosts)} {arguments} {peer}"
             if host is self.hosts[-1]:
-                unit = OLD_UNIT.format(password=PASSWORD, environment=environment, script=SCRIPT, arguments=words)
+                unit = OLD_UNIT.format(password=PASSWORD, environment=environment, script=SCRIPT, arguments=options)
                 host.run(f"cat >/etc/systemd/system/weave.service <<'END'\n{unit}END\nsystemctl enable --now weave")
             else:
-                host.run(f"CHECKPOINT_DISABLE=1 {environment} {SCRIPT} launch --password '{PASSWORD}' {words}")
+                host.run(f"CHECKPOINT_DISABLE=1 {environment} {SCRIPT} launch --password '{PASSWORD}' {options}")
 
         on_all(self.hosts, launch)
         for host in self.hosts:
@@ -93,13 +93,13 @@ class Network:
 
     def forget(self, host: Host) -> list[str]:
         """Forget the containers of a host, and return their names."""
-        names = [name for name, (where, _) in self.containers.items() if where is host]
+        names = [name for name, (owner, _) in self.containers.items() if owner is host]
         self.containers = {name: item for name, item in self.containers.items() if name not in names}
         return names
 
     def interface(self, host: Host, name: str) -> str:
-        (link,) = [one for one in json.loads(host.run(f"{self.enter(name)} ip -j addr")) if "ethwe" in one["ifname"]]
-        cidrs = [f"{one['local']}/{one['prefixlen']}" for one in link["addr_info"] if one["family"] == "inet"]
+        (link,) = [item for item in json.loads(host.run(f"{self.enter(name)} ip -j addr")) if "ethwe" in item["ifname"]]
+        cidrs = [f"{item['local']}/{item['prefixlen']}" for item in link["addr_info"] if item["family"] == "inet"]
         return " ".join((link["address"], *cidrs))
 
     def address(self, name: str) -> str:
@@ -108,10 +108,10 @@ class Network:
     def enter(self, name: str) -> str:
         return f"nsenter -n -t $(docker inspect -f '{{{{.State.Pid}}}}' {name})"
 
-    def migrate(self, host: Host, words: str = "") -> str:
+    def migrate(self, host: Host, flags: str = "") -> str:
         """Run `weave import`, in a shell that uses the proxy."""
         proxy = "DOCKER_HOST=unix:///var/run/weave/weave.sock ORIG_DOCKER_HOST="
-        return host.run(f"{proxy} {self.weave} import {words} 2>&1")
+        return host.run(f"{proxy} {self.weave} import {flags} 2>&1")
 
     def check_addresses(self) -> None:
         """No container has changed its MAC or IP addresses, and no address is used twice."""
@@ -143,7 +143,8 @@ class Network:
         """Probe between all pairs of these containers. Afterwards the result has each pair's longest pauses."""
         result: dict[tuple[str, str], dict] = {}
         for name in names:
-            host, others = self.containers[name][0], [f"{one}={self.address(one)}" for one in names if one != name]
+            host = self.containers[name][0]
+            others = [f"{other}={self.address(other)}" for other in names if other != name]
             host.upload(Path(__file__).with_name("probe.py"), "/run/probe.py")
             probe = f"python3 /run/probe.py /run/{name} {interval_s} {DOCKER_BRIDGE} {' '.join(others)}"
             host.run(f"rm -f /run/{name} /run/{name}.*; setsid -f {self.enter(name)} {probe} >/run/{name}.log 2>&1")
@@ -156,7 +157,7 @@ class Network:
         for name in names:
             self.wait_for(self.containers[name][0], f"cat /run/{name}", "}")
             summary = json.loads(self.containers[name][0].run(f"cat /run/{name}"))
-            result.update(((name, target), one) for target, one in summary.items())
+            result.update(((name, target), entry) for target, entry in summary.items())
         on_all(names, lambda name: self.containers[name][0].run(f"kill $(cat /run/{name}.ready)"))
-        faults = {pair: one["faults"] for pair, one in result.items() if one["faults"]}
+        faults = {pair: entry["faults"] for pair, entry in result.items() if entry["faults"]}
         assert not faults, faults

@@ -2,7 +2,7 @@
 
     probe.py RESULT INTERVAL DNS-SERVER NAME=ADDRESS...
 
-It serves TCP echo. Every INTERVAL seconds it pings each address and sends data over one lasting TCP connection, and
+It serves TCP echo. Every INTERVAL seconds it pings each address and sends data over one persistent TCP connection, and
 it queries each name. It creates RESULT.ready once all of that has worked, and writes RESULT as JSON on SIGTERM.
 """
 
@@ -18,8 +18,8 @@ import threading
 import time
 
 PORT, INTERVAL_S, NXDOMAIN = 7777, float(sys.argv[2]), 3
-result, dns_server, targets = sys.argv[1], sys.argv[3], dict(word.split("=") for word in sys.argv[4:])
-seen = {name: {"ping": [], "tcp": [], "dns": [], "faults": []} for name in targets}
+result, dns_server, targets = sys.argv[1], sys.argv[3], dict(arg.split("=") for arg in sys.argv[4:])
+observations = {name: {"ping": [], "tcp": [], "dns": [], "faults": []} for name in targets}
 
 
 class Echo(socketserver.BaseRequestHandler):
@@ -37,7 +37,7 @@ def ping(name):
         while True:
             with contextlib.suppress(OSError):
                 if sock.recv(1500)[20] == 0:
-                    seen[name]["ping"].append(time.monotonic())
+                    observations[name]["ping"].append(time.monotonic())
 
     threading.Thread(target=receive, daemon=True).start()
     while True:
@@ -55,10 +55,10 @@ def tcp(name):
             sock.sendall(bytes(3000))
             if len(sock.recv(3000, socket.MSG_WAITALL)) != 3000:
                 raise OSError("closed")
-            seen[name]["tcp"].append(time.monotonic())
+            observations[name]["tcp"].append(time.monotonic())
             time.sleep(INTERVAL_S)
     except OSError as error:
-        seen[name]["faults"].append(f"the TCP connection broke: {error}")
+        observations[name]["faults"].append(f"the TCP connection broke: {error}")
 
 
 def dns(name):
@@ -70,9 +70,9 @@ def dns(name):
             sock.send(struct.pack("!6H", 1, 0x100, 1, 0, 0, 0) + labels + struct.pack("!2H", 1, 1))
             response = sock.recv(1500)
             if socket.inet_aton(targets[name]) in response:
-                seen[name]["dns"].append(time.monotonic())
-            elif seen[name]["dns"] and response[3] & 15 in (0, NXDOMAIN):
-                seen[name]["faults"].append(f"DNS answered without its address, rcode {response[3] & 15}")
+                observations[name]["dns"].append(time.monotonic())
+            elif observations[name]["dns"] and response[3] & 15 in (0, NXDOMAIN):
+                observations[name]["faults"].append(f"DNS answered without its address, rcode {response[3] & 15}")
         time.sleep(2 * INTERVAL_S)
 
 
@@ -89,16 +89,16 @@ threading.Thread(target=server.serve_forever, daemon=True).start()
 for target in targets:
     for work in (ping, tcp, dns):
         threading.Thread(target=work, args=(target,), daemon=True).start()
-while not all(one[kind] for one in seen.values() for kind in ("ping", "tcp", "dns")):
+while not all(samples[kind] for samples in observations.values() for kind in ("ping", "tcp", "dns")):
     time.sleep(INTERVAL_S)
 with open(f"{result}.ready", "w") as file:
     file.write(str(os.getpid()))
 signal.sigwait([signal.SIGTERM])
 now = time.monotonic()
 summary = {
-    name: {"faults": one["faults"][:5], "tcp_idle": now - one["tcp"][-1]}
-    | {kind: longest_pause(list(one[kind]), now) for kind in ("ping", "tcp", "dns")}
-    for name, one in seen.items()
+    name: {"faults": samples["faults"][:5], "tcp_idle": now - samples["tcp"][-1]}
+    | {kind: longest_pause(list(samples[kind]), now) for kind in ("ping", "tcp", "dns")}
+    for name, samples in observations.items()
 }
 with open(f"{result}.new", "w") as file:
     json.dump(summary, file)

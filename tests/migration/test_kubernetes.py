@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.docker.image_world import made_image
+from tests.docker.image_world import agent_image
 from tests.kubernetes.add_on import SYSTEM
 from tests.kubernetes.cluster_world import NODES
 from tests.kubernetes.migrating_cluster import MigratingCluster, check_adopted_pods_are_managed, migrate_under_probes
@@ -38,7 +38,7 @@ pytestmark = [
 @contextlib.contextmanager
 def old_cluster(proxy_mode: str, *, has_password: bool, absent: str = "") -> Iterator[MigratingCluster]:
     """Start a cluster with Weave Net. The node `absent` has not joined yet."""
-    cluster = MigratingCluster(programs(), (made_image(), IMAGES), {}, proxy_mode=proxy_mode)
+    cluster = MigratingCluster(programs(), (agent_image(), IMAGES), {}, proxy_mode=proxy_mode)
     try:
         if absent:
             cluster.nodes[absent].stop("kubelet")
@@ -98,5 +98,5 @@ def test_migration_survives_node_join_agent_restart_and_node_deletion() -> None:
         cluster.must_migrate("finish", "--dead", TWO)
         cluster.check_only_weavenet_remains()
         cluster.update()
-        cluster.check_new_pod("afterwards", THREE, {name: one for name, one in pods.items() if one.node == ONE})
+        cluster.check_new_pod("afterwards", THREE, {name: pod for name, pod in pods.items() if pod.node == ONE})
         assert "not migrated" not in cluster.weave(THREE, "status", "ipam")

@@ -52,24 +52,24 @@ def start_everywhere(network: Network, prefix: str) -> None:
     network.check_reachable(f"{prefix}3", [f"{prefix}1", f"{prefix}2", "p1"])
 
 
-def migrate_probed(network: Network, hosts: tuple[Host, ...], words: str = "") -> None:
+def migrate_probed(network: Network, hosts: tuple[Host, ...], options: str = "") -> None:
     with network.probed(PROBED) as pauses:
-        on_all(hosts, lambda host: network.migrate(host, words))
+        on_all(hosts, lambda host: network.migrate(host, options))
         network.check_reachable("p1", PROBED[1:])
         network.check_reachable("p2", ["p3"])
     groups: dict[str, list[dict]] = {"moved": [], "within a host": [], "between others": []}
-    for pair, one in pauses.items():
+    for pair, pause in pauses.items():
         ends = {network.containers[name][0] for name in pair}
-        groups["within a host" if len(ends) == 1 else "moved" if ends & set(hosts) else "between others"].append(one)
+        groups["within a host" if len(ends) == 1 else "moved" if ends & set(hosts) else "between others"].append(pause)
     PAUSES.parent.mkdir(parents=True, exist_ok=True)
     with PAUSES.open("a") as file:
         longest = {
-            group: {kind: max(one[kind] for one in found) for kind in ("ping", "tcp", "dns")}
-            for group, found in groups.items()
-            if found
+            group: {kind: max(pause[kind] for pause in members) for kind in ("ping", "tcp", "dns")}
+            for group, members in groups.items()
+            if members
         }
         print(*(host.name for host in hosts), f"load {os.getloadavg()[0]:.1f}", longest, file=file)
-        print("   ", {"-".join(pair): one["ping"] for pair, one in pauses.items()}, file=file)
+        print("   ", {"-".join(pair): pause["ping"] for pair, pause in pauses.items()}, file=file)
 
 
 def check_carried_over(network: Network) -> None:

@@ -13,10 +13,10 @@ from tests.support import download_cache as cache
 
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 LEFT_OUT = ("doc", "man", "locale", "info", "bash-completion", "lintian")
-"""Folders of /usr/share that nobody reads here."""
+"""Subdirectories of /usr/share that the tests do not need."""
 
 INSTALLED = "usr/share/dpkg-status"
-"""In a root folder: what dpkg there should take for installed, once it is copied to /var/lib/dpkg/status."""
+"""The dpkg status file of the unpacked packages, relative to the root. Copy it to /var/lib/dpkg/status to use dpkg."""
 
 HOST_WITH_DOCKER = (
     *("base-passwd", "coreutils", "dash", "libc-bin", "mount", "util-linux"),
@@ -32,7 +32,7 @@ KUBERNETES_TOOLS = ("kubernetes-client", "containernetworking-plugins", "conntra
 
 
 def why_none() -> str:
-    """Return why packages of other suites cannot be had here; empty when they may."""
+    """Return why packages of other suites are unavailable on this machine; empty if they are available."""
     if os.geteuid() != 0:
         return "unpacking packages and making hosts of them needs root"
     if shutil.which("apt-get") is None or not Path(KEYRING).exists():
@@ -41,83 +41,85 @@ def why_none() -> str:
 
 
 def kernel(suite: str) -> Path:
-    """Return a folder with the User-Mode Linux of a suite. Raises: UnavailableError."""
+    """Return a directory with the User-Mode Linux of a suite. Raises: UnavailableError."""
     return _unpacked(suite, "kernel", ("user-mode-linux",), with_dependencies=False)
 
 
 def root(suite: str, packages: tuple[str, ...]) -> Path:
-    """Return a root folder in which programs of a suite run. Raises: UnavailableError."""
+    """Return a root directory in which programs of a suite run. Raises: UnavailableError."""
     return _unpacked(suite, "root", packages, with_dependencies=True)
 
 
 def newest_docker() -> Path:
-    """Return a root folder with the newest Docker that Debian has, Compose and Buildx. Raises: UnavailableError."""
+    """Return a root directory with the newest Docker that Debian has, Compose and Buildx. Raises: UnavailableError."""
     return root("sid", HOST_WITH_DOCKER)
 
 
 def newest_containerd() -> Path:
-    """Return a folder with the newest containerd that Debian has; it runs here, too. Raises: UnavailableError."""
+    """Return a directory with the newest containerd that Debian has; it runs here, too. Raises: UnavailableError."""
     return _unpacked("sid", "containerd", ("containerd",), with_dependencies=False)
 
 
 def nft(suite: str) -> tuple[str, ...]:
     """Return the command that runs the nft of a suite. Raises: UnavailableError."""
-    folder = _unpacked(suite, "nftables", ("base-passwd", "libc-bin", "nftables"), with_dependencies=True)
-    return ("chroot", str(folder), "/usr/sbin/nft")
+    directory = _unpacked(suite, "nftables", ("base-passwd", "libc-bin", "nftables"), with_dependencies=True)
+    return ("chroot", str(directory), "/usr/sbin/nft")
 
 
 def kubernetes_tools() -> Path:
-    """Return a folder with kubectl 1.20, the reference network plugins and conntrack. Raises: UnavailableError."""
+    """Return a directory with kubectl 1.20, the reference network plugins and conntrack. Raises: UnavailableError."""
     return _unpacked("bookworm", "kubernetes", KUBERNETES_TOOLS, with_dependencies=False)
 
 
 def prometheus() -> Path:
-    """Return a folder with Prometheus of Debian 12 and its promtool. Raises: UnavailableError."""
+    """Return a directory with Prometheus of Debian 12 and its promtool. Raises: UnavailableError."""
     return _unpacked("bookworm", "prometheus", ("prometheus",), with_dependencies=False)
 
 
 def mirror() -> str:
     """Return the URL of the Debian mirror that this machine's apt uses. Raises: UnavailableError."""
-    form = "$(ORIGIN) $(LABEL) $(REPO_URI)"
-    said = cache.run("apt-get", "indextargets", "--format", form, "Created-By: Packages", what="this machine's mirror")
-    found = [line.split()[2] for line in said.splitlines() if line.startswith("Debian Debian ")]
-    if not found:
+    template = "$(ORIGIN) $(LABEL) $(REPO_URI)"
+    stdout = cache.run(
+        "apt-get", "indextargets", "--format", template, "Created-By: Packages", what="this machine's mirror"
+    )
+    urls = [line.split()[2] for line in stdout.splitlines() if line.startswith("Debian Debian ")]
+    if not urls:
         raise cache.UnavailableError("apt on this machine has no lists of Debian: run 'apt-get update'")
-    return found[0]
+    return urls[0]
 
 
 def _unpacked(suite: str, kind: str, packages: tuple[str, ...], *, with_dependencies: bool) -> Path:
-    """Return a folder with packages of a suite, made when it is missing. Raises: UnavailableError."""
-    words = ("install", "--yes", "--download-only") if with_dependencies else ("download",)
+    """Return a directory with packages of a suite, creating it if it is missing. Raises: UnavailableError."""
+    args = ("install", "--yes", "--download-only") if with_dependencies else ("download",)
 
     def make(path: Path) -> None:
-        archives = apt.folder / f"{kind}.packages"
+        archives = apt.directory / f"{kind}.packages"
         archives.mkdir(exist_ok=True)
-        apt.run(*words, *packages, archives=archives)
+        apt.run(*args, *packages, archives=archives)
         if with_dependencies:
-            _merge_folders(path)
+            _merge_usr(path)
         for file in files:
             _unpack(archives / file, path)
-            _note_installed(archives / file, path / INSTALLED)
+            _record_installed(archives / file, path / INSTALLED)
         if with_dependencies:
-            _make_usable(path)
+            _configure_root(path)
         shutil.rmtree(archives)
 
     with cache.locked(suite):
         apt = _Apt(suite)
-        is_new = not cache.is_recent(apt.fetched)
-        if is_new:
-            apt.renew()
+        is_updated = not cache.is_recent(apt.fetched)
+        if is_updated:
+            apt.update_lists()
         while True:
             try:
-                files = apt.files(kind, *words, *packages)
+                files = apt.files(kind, *args, *packages)
                 return cache.made(f"{suite}-{kind}", cache.key_of(sorted(files)), make)
             except cache.UnavailableError:
                 # The mirror may have replaced packages since the lists were read.
-                if is_new:
+                if is_updated:
                     raise
-                apt.renew()
-                is_new = True
+                apt.update_lists()
+                is_updated = True
 
 
 class _Apt:
@@ -125,45 +127,45 @@ class _Apt:
 
     def __init__(self, suite: str) -> None:
         self.suite = suite
-        self.folder = cache.folder() / f"{suite}-apt"
-        for place in ("lists/partial", "sources", "preferences", "archives/partial"):
-            (self.folder / place).mkdir(parents=True, exist_ok=True)
-        (self.folder / "status").touch()
-        self.fetched = self.folder / "fetched"
-        """Changed whenever the lists are new."""
+        self.directory = cache.folder() / f"{suite}-apt"
+        for subdirectory in ("lists/partial", "sources", "preferences", "archives/partial"):
+            (self.directory / subdirectory).mkdir(parents=True, exist_ok=True)
+        (self.directory / "status").touch()
+        self.fetched = self.directory / "fetched"
+        """A stamp file that is touched whenever the package lists are updated."""
 
-    def run(self, *words: str, archives: Path | None = None) -> str:
-        """Run apt-get, and return what it said. Raises: UnavailableError."""
+    def run(self, *args: str, archives: Path | None = None) -> str:
+        """Run apt-get, and return its output. Raises: UnavailableError."""
         options = {
             "Dir::Etc::sourcelist": "/dev/null",
-            "Dir::Etc::sourceparts": f"{self.folder}/sources",
+            "Dir::Etc::sourceparts": f"{self.directory}/sources",
             "Dir::Etc::preferences": "/dev/null",
-            "Dir::Etc::preferencesparts": f"{self.folder}/preferences",
-            "Dir::State": self.folder,
-            "Dir::State::status": self.folder / "status",
-            "Dir::Cache": self.folder,
-            "Dir::Cache::archives": archives or self.folder / "archives",
+            "Dir::Etc::preferencesparts": f"{self.directory}/preferences",
+            "Dir::State": self.directory,
+            "Dir::State::status": self.directory / "status",
+            "Dir::Cache": self.directory,
+            "Dir::Cache::archives": archives or self.directory / "archives",
             "Dir::Cache::pkgcache": "packages.bin",
             "APT::Install-Recommends": "false",
             "APT::Sandbox::User": "root",
             "APT::Keep-Downloaded-Packages": "true",
             "APT::Update::Post-Invoke-Success": "",
-            # Else a mirror that gives nothing is a warning.
+            # Otherwise an unreachable mirror is only a warning.
             "APT::Update::Error-Mode": "any",
             "Acquire::Languages": "none",
             "Acquire::IndexTargets::deb::DEP-11::DefaultEnabled": "false",
             "Debug::NoLocking": "true",
         }
-        given = (f"-o{name}={value}" for name, value in options.items())
-        where = archives or self.folder
+        flags = (f"-o{name}={value}" for name, value in options.items())
+        cwd = archives or self.directory
         return cache.run(
-            "env", f"--chdir={where}", "apt-get", "--quiet=2", *given, *words, what=f"packages of Debian {self.suite}"
+            "env", f"--chdir={cwd}", "apt-get", "--quiet=2", *flags, *args, what=f"packages of Debian {self.suite}"
         )
 
-    def renew(self) -> None:
-        """Read the mirror's lists; old ones do where it gives none. Raises: UnavailableError."""
+    def update_lists(self) -> None:
+        """Update the package lists; keep the old ones if the mirror is unreachable. Raises: UnavailableError."""
         fields = "Types: deb\nURIs: {}\nSuites: {}\nComponents: main\nSigned-By: {}\n"
-        (self.folder / "sources" / "suite.sources").write_text(fields.format(mirror(), self.suite, KEYRING))
+        (self.directory / "sources" / "suite.sources").write_text(fields.format(mirror(), self.suite, KEYRING))
         try:
             self.run("update")
         except cache.UnavailableError:
@@ -171,50 +173,50 @@ class _Apt:
                 raise
         self.fetched.touch()
 
-    def files(self, kind: str, *words: str) -> tuple[str, ...]:
-        """Return the packages' files that an action would download; `kind` names what is remembered of it."""
-        known = self.folder / f"{kind}.files"
-        if known.exists() and known.stat().st_mtime >= self.fetched.stat().st_mtime:
-            asked, *files = known.read_text().splitlines()
-            if asked == " ".join(words):
+    def files(self, kind: str, *args: str) -> tuple[str, ...]:
+        """Return the package files that an action would download; the result is cached under the name `kind`."""
+        cache_file = self.directory / f"{kind}.files"
+        if cache_file.exists() and cache_file.stat().st_mtime >= self.fetched.stat().st_mtime:
+            cached_args, *files = cache_file.read_text().splitlines()
+            if cached_args == " ".join(args):
                 return tuple(files)
-        lines = self.run("--print-uris", *words).splitlines()
+        lines = self.run("--print-uris", *args).splitlines()
         files = [line.split()[1] for line in lines if line.startswith("'")]
-        known.write_text("\n".join((" ".join(words), *files)))
+        cache_file.write_text("\n".join((" ".join(args), *files)))
         return tuple(files)
 
 
 def _unpack(package: Path, target: Path) -> None:
-    without = (f"--exclude=./usr/share/{name}" for name in LEFT_OUT)
+    excludes = (f"--exclude=./usr/share/{name}" for name in LEFT_OUT)
     script = 'dpkg-deb --fsys-tarfile "$0" | tar -x --keep-directory-symlink "$@"'
-    cache.run("bash", "-o", "pipefail", "-c", script, package, "-C", target, *without, what=package.name)
+    cache.run("bash", "-o", "pipefail", "-c", script, package, "-C", target, *excludes, what=package.name)
 
 
-def _merge_folders(root: Path) -> None:
-    """Make `/bin` and the like links into `/usr`, which packages of Debian 12 still take for folders."""
+def _merge_usr(root: Path) -> None:
+    """Symlink `/bin`, `/sbin` and `/lib*` into `/usr`; Debian 12's packages still ship them as directories."""
     for name in ("bin", "sbin", "lib", "lib64"):
         (root / "usr" / name).mkdir(parents=True)
         (root / name).symlink_to(f"usr/{name}")
 
 
-def _note_installed(package: Path, status: Path) -> None:
+def _record_installed(package: Path, status: Path) -> None:
     fields = cache.run("dpkg-deb", "--field", package, what=package.name).strip()
     status.parent.mkdir(parents=True, exist_ok=True)
     with status.open("a") as file:
         file.write(f"{fields}\nStatus: install ok installed\n\n")
 
 
-def _make_usable(root: Path) -> None:
-    """Do what packages' scripts would have done, as far as it is needed."""
+def _configure_root(root: Path) -> None:
+    """Do the part of the maintainer scripts' work that the tests need."""
     (root / "etc").mkdir(exist_ok=True)
     for name in ("passwd", "group"):
         shutil.copy(root / "usr/share/base-passwd" / f"{name}.master", root / "etc" / name)
     for program in ("iptables", "ip6tables"):
-        for ending in ("", "-save", "-restore"):
-            link = root / "usr/sbin" / f"{program}{ending}"
+        for suffix in ("", "-save", "-restore"):
+            link = root / "usr/sbin" / f"{program}{suffix}"
             if not link.exists():
-                link.symlink_to(f"{program}-nft{ending}")
+                link.symlink_to(f"{program}-nft{suffix}")
     shutil.rmtree(root / "var/run", ignore_errors=True)
     (root / "var").mkdir(exist_ok=True)
     (root / "var/run").symlink_to("/run")
-    cache.run("chroot", root, "/usr/sbin/ldconfig", what="libraries of the root folder")
+    cache.run("chroot", root, "/usr/sbin/ldconfig", what="libraries of the root directory")

@@ -27,28 +27,28 @@ class Docker:
 
     program = "dockerd"
 
-    def __init__(self, lab: Lab, host: str, folder: Path, *options: str) -> None:
+    def __init__(self, lab: Lab, host: str, directory: Path, *options: str) -> None:
         self.lab = lab
         self.host = host
-        self._folder = folder
-        self.direct = self.socket = f"unix://{folder}/docker.sock"
+        self._directory = directory
+        self.direct = self.socket = f"unix://{directory}/docker.sock"
         self._options = options or ("--bridge=none", "--iptables=false")
-        self._log = (folder / "log").open("w")
+        self._log = (directory / "log").open("w")
         self._start()
         command = ("docker", "-H", self.socket, "import", "-", IMAGE)
         subprocess.run(command, input=busybox_image(), capture_output=True, check=True)
 
-    def try_to(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(("docker", "-H", self.socket, *words), capture_output=True, text=True, check=False)
+    def try_to(self, *args: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(("docker", "-H", self.socket, *args), capture_output=True, text=True, check=False)
 
-    def __call__(self, *words: str) -> str:
-        done = self.try_to(*words)
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
+    def __call__(self, *args: str) -> str:
+        result = self.try_to(*args)
+        assert result.returncode == 0, result.stderr
+        return result.stdout.strip()
 
-    def weave(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def weave(self, *args: str) -> subprocess.CompletedProcess[str]:
         environment = {**self.lab.environment(self.host), "DOCKER_HOST": self.socket}
-        command = self.lab.command(self.host, "weave", *words)
+        command = self.lab.command(self.host, "weave", *args)
         return subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=TIMEOUT_S)
 
     def end(self) -> None:
@@ -58,16 +58,16 @@ class Docker:
         self._daemon.terminate()
         self._daemon.wait(TIMEOUT_S)
         self._log.close()
-        # The daemon leaves its own namespace mounted, and one that was killed its data: no folder to remove.
+        # The daemon leaves its namespace mounted, and its data too if it was killed. Mounts would block the cleanup.
         for path in ("exec/netns/default", "data"):
-            subprocess.run(("umount", "--lazy", f"{self._folder}/{path}"), capture_output=True, check=False)
+            subprocess.run(("umount", "--lazy", f"{self._directory}/{path}"), capture_output=True, check=False)
 
     def _start(self) -> None:
-        folder = self._folder
-        words = ("--data-root", f"{folder}/data", "--exec-root", f"{folder}/exec", "--pidfile", f"{folder}/pid")
-        words += ("-H", self.socket, *self._options)
+        directory = self._directory
+        args = ("--data-root", f"{directory}/data", "--exec-root", f"{directory}/exec", "--pidfile", f"{directory}/pid")
+        args += ("-H", self.socket, *self._options)
         self._daemon = subprocess.Popen(
-            self.lab.command(self.host, self.program, *words),
+            self.lab.command(self.host, self.program, *args),
             stdout=self._log,
             stderr=self._log,
         )

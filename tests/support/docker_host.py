@@ -17,15 +17,15 @@ PROXY = "unix:///var/run/weave/weave.sock"
 
 
 class DockerHost(RootHost):
-    """It runs within a `with` statement, in a network namespace without a cable."""
+    """A host that runs for the duration of a `with` block, in an isolated network namespace."""
 
-    def __init__(self, root: Path, packages: Path, folder: Path, checkout: Path = CHECKOUT) -> None:
-        self.name, self._folder = f"wnl{os.getpid()}", folder
-        self._places = (root, packages, folder / "memory", checkout, folder / "disk")
+    def __init__(self, root: Path, packages: Path, directory: Path, checkout: Path = CHECKOUT) -> None:
+        self.name, self._directory = f"wnl{os.getpid()}", directory
+        self._paths = (root, packages, directory / "memory", checkout, directory / "disk")
 
     def __enter__(self) -> DockerHost:
         for name in ("memory", "disk"):
-            (self._folder / name).mkdir()
+            (self._directory / name).mkdir()
         self._boot()
         try:
             self.start_docker()
@@ -37,39 +37,39 @@ class DockerHost(RootHost):
 
     def __exit__(self, *_: object) -> None:
         self._halt()
-        shutil.rmtree(self._folder / "disk")
+        shutil.rmtree(self._directory / "disk")
 
     def cut_power(self) -> None:
-        """End all processes, and boot with nothing but /var/lib."""
+        """Kill all processes, and boot again; only /var/lib is kept."""
         self._halt()
         self._boot()
 
     def start_docker(self) -> None:
-        """Start the daemon, and wait until it answers."""
-        self.spawn("dockerd", log=self._folder / "dockerd.log")
+        """Start the daemon, and wait until it responds."""
+        self.spawn("dockerd", log=self._directory / "dockerd.log")
         eventually(lambda: self.succeeds("docker", "version"))
 
     def stop_docker(self) -> None:
-        """End the daemon in good order."""
+        """Stop the daemon gracefully."""
         self("sh", "-c", "pid=$(cat /run/docker.pid); kill $pid; while [ -e /proc/$pid ]; do sleep 0.1; done")
 
-    def proxied(self, *words: str) -> str:
-        """Return what Docker's client says through the proxy."""
-        return self("docker", "-H", PROXY, *words)
+    def proxied(self, *args: str) -> str:
+        """Run a Docker command through the proxy, and return its output."""
+        return self("docker", "-H", PROXY, *args)
 
     def running(self) -> list[str]:
-        """Return the names of the containers that run."""
+        """Return the names of the running containers."""
         return sorted(self("docker", "ps", "--format={{.Names}}").split())
 
     def name_servers(self, container: str) -> list[str]:
-        """Return the lines of a container's `resolv.conf` that are in force."""
+        """Return the lines of a container's `resolv.conf` without comments and empty lines."""
         lines = self("docker", "exec", container, "cat", "/etc/resolv.conf").splitlines()
         return [line for line in lines if line and not line.startswith("#")]
 
     def _boot(self) -> None:
         subprocess.run(("ip", "netns", "add", self.name), check=True)
         subprocess.run(("ip", "-n", self.name, "link", "set", "lo", "up"), check=True)
-        super().__init__(self.name, *self._places)
+        super().__init__(self.name, *self._paths)
 
     def _halt(self) -> None:
         self.power_off()

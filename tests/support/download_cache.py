@@ -18,22 +18,22 @@ from pathlib import Path
 
 COMPLETE = ".complete"
 LATEST_AGE_MAX_S = 30 * 24 * 3600
-"""After so long the newest versions are looked up again."""
+"""The age after which the newest versions are looked up again."""
 DOWNLOAD_TIMEOUT_S = 1_500
-"""A package mirror that gives nothing for so long is one that cannot be had."""
+"""A download that takes longer than this counts as unavailable."""
 
 _in_use: dict[Path, int] = {}
-"""Descriptors whose locks tell other runs that a folder is in use; they end with this process."""
+"""File descriptors whose locks mark entries as in use for other runs; they are closed when this process exits."""
 
 
 class UnavailableError(Exception):
-    """Something cannot be had on this machine; the text says what and why."""
+    """A resource is unavailable on this machine; the message names it and the cause."""
 
 
 def folder() -> Path:
-    """Return the cache's folder. Raises: UnavailableError."""
-    chosen = os.environ.get("XDG_CACHE_HOME")
-    path = Path(chosen or "/var/cache") / "weavenet"
+    """Return the cache directory. Raises: UnavailableError."""
+    cache_home = os.environ.get("XDG_CACHE_HOME")
+    path = Path(cache_home or "/var/cache") / "weavenet"
     try:
         path.mkdir(parents=True, exist_ok=True)
     except OSError as error:
@@ -48,14 +48,14 @@ def key_of(parts: Sequence[str]) -> str:
 
 @contextmanager
 def locked(name: str) -> Iterator[None]:
-    """Let one run at a time make things of a name; another one waits, and finds them made."""
+    """Hold an exclusive lock on a name, so that only one run at a time builds its entries."""
     with (folder() / f"{name}.lock").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
 
 def made(name: str, key: str, make: Callable[[Path], None]) -> Path:
-    """Return the folder `name-key`, made if it is missing. Call it under the lock of the name."""
+    """Return the directory `name-key`, building it if it is missing. The caller must hold `locked(name)`."""
     path = folder() / f"{name}-{key}"
     if not (path / COMPLETE).exists():
         shutil.rmtree(path, ignore_errors=True)
@@ -70,36 +70,36 @@ def made(name: str, key: str, make: Callable[[Path], None]) -> Path:
 
 
 def newest(name: str, parts: Sequence[str], make: Callable[[Path], None]) -> Path:
-    """Return what `made` does, made anew from time to time; the one before serves where that fails."""
+    """Like `made`, but rebuild the entry periodically, and fall back to the previous one if that fails."""
     period = int(time.time() // LATEST_AGE_MAX_S)
-    key, key_before = (key_of((*parts, str(number))) for number in (period, period - 1))
+    key, previous_key = (key_of((*parts, str(number))) for number in (period, period - 1))
     try:
         return made(name, key, make)
     except UnavailableError:
-        if not (folder() / f"{name}-{key_before}" / COMPLETE).exists():
+        if not (folder() / f"{name}-{previous_key}" / COMPLETE).exists():
             raise
-        return made(name, key_before, make)
+        return made(name, previous_key, make)
 
 
 def is_recent(path: Path) -> bool:
-    """Say whether the newest versions, which `path` tells of, need not be looked up again yet."""
+    """Return whether the stamp file `path` exists and is younger than `LATEST_AGE_MAX_S`."""
     return path.exists() and time.time() - path.stat().st_mtime < LATEST_AGE_MAX_S
 
 
-def run(*words: str | Path, what: str) -> str:
-    """Run a command that downloads or unpacks, and return what it said. Raises: UnavailableError about `what`."""
+def run(*args: str | Path, what: str) -> str:
+    """Run a command that downloads or unpacks, and return its output. Raises: UnavailableError about `what`."""
     try:
-        done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DOWNLOAD_TIMEOUT_S, check=True
+        result = subprocess.run(
+            args, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DOWNLOAD_TIMEOUT_S, check=True
         )
     except FileNotFoundError as error:
-        raise UnavailableError(f"{what}: {words[0]} is not installed") from error
+        raise UnavailableError(f"{what}: {args[0]} is not installed") from error
     except subprocess.TimeoutExpired as error:
-        raise UnavailableError(f"{what}: {words[0]} took longer than {DOWNLOAD_TIMEOUT_S} s") from error
+        raise UnavailableError(f"{what}: {args[0]} took longer than {DOWNLOAD_TIMEOUT_S} s") from error
     except subprocess.CalledProcessError as error:
         lines = [line for line in f"{error.stdout}\n{error.stderr}".splitlines() if line.strip()]
         raise UnavailableError(f"{what}: {' / '.join(lines[-3:])}") from error
-    return done.stdout
+    return result.stdout
 
 
 def _use(path: Path) -> None:

@@ -43,7 +43,7 @@ def lab_file(
     for host in hosts:
         settings = hosts[host] if isinstance(hosts, Mapping) else {}
         tables.append(_table("[[host]]", name=host, **(settings | NO_AGENT if launch is None else settings)))
-    tables += [_table("[[link]]", a=one, b=other) for one, other in (pairwise(hosts) if links is None else links)]
+    tables += [_table("[[link]]", a=first, b=second) for first, second in (pairwise(hosts) if links is None else links)]
     for path in (*containers, *attached):
         host, container = path.split(".")
         addresses = attached.get(path, ()) if isinstance(attached, Mapping) else ()

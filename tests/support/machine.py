@@ -1,6 +1,6 @@
 """The base of the tests' fake machines: a set of namespaces on this kernel, held by an init process.
 
-A subclass chooses the namespaces, and gives a shell script that prepares the file system. Booting, running commands
+A subclass chooses the namespaces, and provides a shell script that prepares the file system. Booting, running commands
 and cutting the power work the same for all of them.
 """
 

@@ -19,7 +19,7 @@ from tests.support.machine import Machine
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
 PREFIX = "weavenet-kubernetes-"
-"""Of folders and control groups."""
+"""The name prefix of the clusters' directories and cgroups."""
 CONTROL_GROUPS = Path("/sys/fs/cgroup")
 MACHINE_WIDE = {
     "vm/overcommit_memory": 1,
@@ -29,18 +29,18 @@ MACHINE_WIDE = {
     "kernel/keys/root_maxkeys": 1_000_000,
     "kernel/keys/root_maxbytes": 25_000_000,
 }
-"""Settings of the whole kernel that kubelet changes unless they have these values: it finds files with them."""
+"""Global sysctls that kubelet would set to these values. Files with the values are bind-mounted over them."""
 SETUP = """
 mount -t proc proc /proc
 here=$1 name=$2
 hostname "$name"
 while read -r setting; do mount --bind "$here/sysctl/$setting" "/proc/sys/$setting"; done <"$here/settings"
-# /sys shows the network of who has mounted it.
+# /sys shows the network namespace of the process that mounted it.
 mkdir -p "$here/groups"
 mount --rbind /sys/fs/cgroup "$here/groups"
 mount -t sysfs sysfs /sys
 mount --rbind "$here/groups" /sys/fs/cgroup
-# What programs write outside of the folders below stays in this machine.
+# Overlays keep writes to these directories private to this machine.
 for top in etc opt usr var; do
     mkdir -p "$here/written/$top" "$here/work/$top"
     mount -t overlay machine -o "lowerdir=/$top,upperdir=$here/written/$top,workdir=$here/work/$top" "/$top"
@@ -51,7 +51,7 @@ mount -t tmpfs machine /var/lib
 for pair in run:/run cni:/etc/cni/net.d plugins:/opt/cni/bin id:/etc/machine-id; do
     mount --bind "$here/${pair%%:*}" "${pair#*:}"
 done
-# As systemd has it, so that containers can see what is mounted later.
+# As under systemd, so that later mounts propagate to containers.
 mount --make-rshared /
 ip link set lo up
 """
@@ -76,31 +76,31 @@ class ClusterMachine(Machine):
 
     @property
     def network(self) -> str:
-        """Path of its network namespace."""
+        """The path of its network namespace."""
         return f"/proc/{self.pid}/ns/net"
 
-    def run(self, *words: str, text: str | None = None, is_sure: bool = True) -> str:
-        """Run a command there; return what it prints."""
-        done = self.try_run(*words, data=(text or "").encode())
-        assert done.returncode == 0 or not is_sure, f"{self.name}: {' '.join(words)}: {done.stderr or done.stdout}"
-        return done.stdout
+    def run(self, *args: str, text: str | None = None, is_sure: bool = True) -> str:
+        """Run a command on the machine and return its output. With `is_sure`, it must succeed."""
+        result = self.try_run(*args, data=(text or "").encode())
+        assert result.returncode == 0 or not is_sure, f"{self.name}: {' '.join(args)}: {result.stderr or result.stdout}"
+        return result.stdout
 
-    def start(self, name: str, *words: str) -> None:
-        """Start a program that stays; its log is `log/NAME`."""
+    def start(self, name: str, *args: str) -> None:
+        """Start a daemon; its log is `log/NAME`."""
         script = 'echo $$ >"$0"; exec "$@"'
-        self.spawn("sh", "-c", script, f"{self.folder}/{name}.pid", *words, log=self.folder / "log" / name)
+        self.spawn("sh", "-c", script, f"{self.folder}/{name}.pid", *args, log=self.folder / "log" / name)
         eventually(lambda: (self.folder / f"{name}.pid").exists(), f"{name} on {self.name}")
 
     def stop(self, name: str) -> None:
-        """Kill such a program, and wait until it has ended."""
+        """Kill a daemon, and wait until it has exited."""
         file = self.folder / f"{name}.pid"
         pid = file.read_text().strip()
         self.run("kill", "-KILL", pid)
-        eventually(lambda: not self.succeeds("kill", "-0", pid), f"the end of {name} on {self.name}")
+        eventually(lambda: not self.succeeds("kill", "-0", pid), f"the exit of {name} on {self.name}")
         file.unlink()
 
     def die(self) -> None:
-        """End everything on it at once. Others notice soon, because the kernel closes the connections of what ends."""
+        """Kill all processes at once. Peers notice soon, because the kernel closes the processes' connections."""
         if self._unshare is not None:
             self.try_run("sh", "-c", "kill -KILL -1")
         self.power_off()
@@ -110,21 +110,21 @@ eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 
 
 def new_folder() -> tuple[Path, int]:
-    """Return a folder for machines, and a lock that says that they are in use."""
-    folder = Path(tempfile.mkdtemp(prefix=PREFIX))
-    lock = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    """Create a directory for machines; return it and a lock that marks it as in use."""
+    directory = Path(tempfile.mkdtemp(prefix=PREFIX))
+    lock = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     fcntl.flock(lock, fcntl.LOCK_SH)
-    return folder, lock
+    return directory, lock
 
 
 def make_control_group(name: str) -> None:
-    """Make a control group in every hierarchy, for kubelet to put its own into."""
+    """Create a cgroup in every hierarchy, as the parent of kubelet's own."""
     for hierarchy in _hierarchies():
         (hierarchy / name).mkdir(exist_ok=True)
 
 
 def remove(folder: Path) -> None:
-    """Remove a folder of machines that have ended, and their control groups."""
+    """Remove the directory and the cgroups of machines that have exited."""
     for hierarchy in _hierarchies():
         for group in hierarchy.glob(f"{folder.name}*"):
             for path, _, _ in os.walk(group, topdown=False):
@@ -133,12 +133,12 @@ def remove(folder: Path) -> None:
 
 
 def remove_leftovers() -> None:
-    """Remove what clusters have left whose tests were killed."""
-    for folder in Path(tempfile.gettempdir()).glob(f"{PREFIX}*"):
-        lock = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    """Remove the leftovers of clusters whose test runs were killed."""
+    for directory in Path(tempfile.gettempdir()).glob(f"{PREFIX}*"):
+        lock = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            remove(folder)
+            remove(directory)
         except BlockingIOError:
             continue
         finally:
@@ -146,7 +146,7 @@ def remove_leftovers() -> None:
 
 
 def _hierarchies() -> Iterator[Path]:
-    """Yield the roots of control groups: one, or one for each controller in version 1."""
+    """Yield the cgroup hierarchies: one with cgroup v2, and one per controller with v1."""
     if (CONTROL_GROUPS / "cgroup.controllers").exists():
         yield CONTROL_GROUPS
     else:

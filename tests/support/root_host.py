@@ -12,14 +12,14 @@ from tests.support.machine import Machine
 
 CHECKOUT = Path(__file__).parents[2]
 PRODUCT = "/opt/weavenet"
-"""Where a host has the checkout."""
+"""The mount point of the checkout on a host."""
 PATHS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
 ENVIRONMENT = {
     "HOME": "/root",
     "LC_ALL": "C.UTF-8",
     "PATH": PATHS,
     "PYTHONPATH": PRODUCT,
-    # Compiled once a host: the checkout and the packages cannot be written there.
+    # Each host compiles its own bytecode, because the checkout and the packages are mounted read-only.
     "PYTHONPYCACHEPREFIX": "/var/lib/python-cache",
     # There is no registry.
     "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1",
@@ -39,7 +39,7 @@ mount -t sysfs sysfs $r/sys
 mount --rbind /sys/fs/cgroup $r/sys/fs/cgroup
 mount -t bpf bpf $r/sys/fs/bpf
 mount --rbind /dev $r/dev
-for place in run tmp var/lib; do mount -t tmpfs none $r/$place; done
+for path in run tmp var/lib; do mount -t tmpfs none $r/$path; done
 [ -z "$disk" ] || mount --bind $disk $r/var/lib
 mount --bind -o ro $checkout $r{PRODUCT}
 mount --bind -o ro $packages $site
@@ -62,9 +62,15 @@ class RootHost(Machine):
     namespaces = ("--mount", "--uts", "--ipc", "--pid")
 
     def __init__(
-        self, name: str, root: Path, packages: Path, folder: Path, checkout: Path = CHECKOUT, disk: Path | None = None
+        self,
+        name: str,
+        root: Path,
+        packages: Path,
+        directory: Path,
+        checkout: Path = CHECKOUT,
+        disk: Path | None = None,
     ) -> None:
-        """Boot it. `folder` is an empty mount point; `disk` is a directory for a /var/lib that outlasts the host."""
+        """Boot the host. `directory` is an empty mount point; `disk` holds a /var/lib that outlives the host."""
         super().__init__(name, ("-i", *(f"{variable}={value}" for variable, value in ENVIRONMENT.items())))
-        args = (root, packages, checkout, name, folder, disk or "")
+        args = (root, packages, checkout, name, directory, disk or "")
         self._power_on(SETUP, *args, init=INIT, wrapper=("nsenter", f"--net=/run/netns/{name}"))

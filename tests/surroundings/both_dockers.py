@@ -23,11 +23,11 @@ DOCKERS = ("installed", "newest")
 class InstalledDockerHost(DockerHost):
     """A host with this machine's own Docker and Compose, which are 20.10 and 1.29 on Debian 12."""
 
-    def __init__(self, folder: Path) -> None:
-        self.name, self._folder = "installed", folder
+    def __init__(self, directory: Path) -> None:
+        self.name, self._directory = "installed", directory
 
     def _boot(self) -> None:
-        self._machine = ClusterMachine(self._folder / "disk", self.name, str(Path(sys.executable).parent))
+        self._machine = ClusterMachine(self._directory / "disk", self.name, str(Path(sys.executable).parent))
 
     def _halt(self) -> None:
         self._machine.die()
@@ -37,16 +37,16 @@ class InstalledDockerHost(DockerHost):
 
 
 @contextmanager
-def docker_host(kind: str, folder: Path) -> Iterator[DockerHost]:
+def docker_host(kind: str, directory: Path) -> Iterator[DockerHost]:
     """Run a host with one of `DOCKERS`, without an agent; skip the test if that Docker is not available."""
     if kind == "installed":
         if not shutil.which("dockerd") or not shutil.which("docker-compose"):
             pytest.skip("dockerd or docker-compose is not installed")
-        host: DockerHost = InstalledDockerHost(folder)
+        host: DockerHost = InstalledDockerHost(directory)
     else:
         try:
             root = debian_root.newest_docker()
-            host = DockerHost(root, python_packages.newest_for(python_version(root)), folder)
+            host = DockerHost(root, python_packages.newest_for(python_version(root)), directory)
         except UnavailableError as error:
             pytest.skip(f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {error}")
     with host:

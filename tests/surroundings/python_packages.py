@@ -38,39 +38,39 @@ def requirements() -> tuple[str, ...]:
 def oldest(requirement: str) -> str:
     """Pin a requirement to its lowest allowed version: `a>=1.2,<2` becomes `a==1.2`."""
     lowest = re.fullmatch(r"([\w.-]+)>=([\w.]+)(,.*)?", requirement)
-    assert lowest is not None, f"{requirement}: each dependency has a lower bound"
+    assert lowest is not None, f"{requirement}: every dependency needs a lower bound"
     return f"{lowest[1]}=={lowest[2]}"
 
 
 def oldest_environment() -> Path:
     """Return the interpreter of a virtual environment with the oldest versions. Raises: UnavailableError."""
-    wanted = (*map(oldest, requirements()), *TEST_TOOLS)
+    specs = (*map(oldest, requirements()), *TEST_TOOLS)
 
     def make(path: Path) -> None:
         cache.run(sys.executable, "-m", "venv", "--without-pip", path, what=WHAT)
-        _install(wanted, python=path / "bin" / "python")
+        _install(specs, python=path / "bin" / "python")
 
     with cache.locked("python-oldest"):
-        return cache.made("python-oldest", cache.key_of((sys.version, *wanted)), make) / "bin" / "python"
+        return cache.made("python-oldest", cache.key_of((sys.version, *specs)), make) / "bin" / "python"
 
 
 def newest_for(version: str) -> Path:
     """Return a directory with the newest versions for another Python, such as `3.14`. Raises: UnavailableError."""
-    wanted = (*requirements(), *TEST_TOOLS)
+    specs = (*requirements(), *TEST_TOOLS)
     name = f"python-{version}"
 
     def make(path: Path) -> None:
-        _install(wanted, "--target", path, "--no-compile", "--python-version", version, "--implementation", "cp")
+        _install(specs, "--target", path, "--no-compile", "--python-version", version, "--implementation", "cp")
 
     with cache.locked(name):
-        return cache.newest(name, wanted, make)
+        return cache.newest(name, specs, make)
 
 
-def _install(wanted: tuple[str, ...], *options: str | Path, python: Path | None = None) -> None:
-    chosen = () if python is None else ("--python", python)
-    pip = (sys.executable, "-m", "pip", *chosen, "install", "--quiet", "--only-binary=:all:")
+def _install(specs: tuple[str, ...], *options: str | Path, python: Path | None = None) -> None:
+    interpreter = () if python is None else ("--python", python)
+    pip = (sys.executable, "-m", "pip", *interpreter, "install", "--quiet", "--only-binary=:all:")
     try:
-        cache.run(*pip, *options, *wanted, what=WHAT)
+        cache.run(*pip, *options, *specs, what=WHAT)
     except cache.UnavailableError as error:
         if re.search("from versions: (?!none)", str(error)):
             # Other versions are available, so this is not a network or registry failure.

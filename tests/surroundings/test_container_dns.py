@@ -19,7 +19,7 @@ from tests.surroundings.test_newest_docker import pytestmark as pytestmark
 SLEEPING = (IMAGE, "sleep", "1000")
 LAUNCH = ("weave", "launch", "--all-containers")
 SERVICE = "-lcom.docker.compose.service=sql"
-WAYS = {"proxy": ("-H", PROXY, "run"), "plugin": ("run", "--net=weave"), "all-containers": ("run",)}
+ATTACH_METHODS = {"proxy": ("-H", PROXY, "run"), "plugin": ("run", "--net=weave"), "all-containers": ("run",)}
 UPSTREAM = "198.18.53.1"
 UPSTREAM_SERVER = f"""
 import socket
@@ -58,13 +58,13 @@ NAMING_RULE = (
 
 @pytest.fixture(scope="module", params=DOCKERS)
 def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DockerHost]:
-    folder = tmp_path_factory.mktemp("dns")
-    with docker_host(request.param, folder) as host:
+    directory = tmp_path_factory.mktemp("dns")
+    with docker_host(request.param, directory) as host:
         host("ip", "addr", "add", UPSTREAM, "dev", "lo")
         host(
             "sh", "-c", f"echo nameserver {UPSTREAM} >/run/resolv.conf; mount --bind /run/resolv.conf /etc/resolv.conf"
         )
-        host.spawn("python3", "-c", UPSTREAM_SERVER, log=folder / "upstream.log")
+        host.spawn("python3", "-c", UPSTREAM_SERVER, log=directory / "upstream.log")
         host(*LAUNCH)
         yield host
 
@@ -95,7 +95,7 @@ def test_proxy_plugin_and_all_containers_register_the_same_dns_names(host: Docke
             by_address.setdefault(entry["Address"], []).append(entry["Hostname"].removesuffix(".weave.local."))
         return by_address
 
-    for way, command in WAYS.items():
+    for method, command in ATTACH_METHODS.items():
 
         def start(row: Row, command: tuple[str, ...] = command) -> str:
             options = row.options.format(host=host.name).split()
@@ -108,7 +108,7 @@ def test_proxy_plugin_and_all_containers_register_the_same_dns_names(host: Docke
         addresses = {name: address for address, names in records().items() for name in names}
         lookups = "; ".join(f"nslookup {addresses[row.name]} {NAME_SERVER}" for row in NAMING_RULE)
         reverse = [line.split()[-1] for line in inside(host, "plain", lookups).splitlines() if "name =" in line]
-        assert reverse == [f"{row.names.split()[0]}.weave.local" for row in NAMING_RULE], way
+        assert reverse == [f"{row.names.split()[0]}.weave.local" for row in NAMING_RULE], method
         host("docker", "rm", "-f", *containers)
 
 
@@ -133,8 +133,8 @@ def test_own_hostname_and_custom_resolv_conf_survive_an_agent_stop(host: DockerH
     host("sh", "-c", f"echo nameserver {UPSTREAM} >/run/mounted.conf")
     mount, shared = "-v/run/mounted.conf:/etc/resolv.conf:ro", "-hes.weave.local"
     options = {"usual": (), "mounted": (mount,), "es1": (shared,), "es2": (shared, mount)}
-    for name, words in options.items():
-        host.proxied("run", "-d", f"--name={name}", *words, *SLEEPING)
+    for name, args in options.items():
+        host.proxied("run", "-d", f"--name={name}", *args, *SLEEPING)
     host("docker", "run", "-d", "--name=vpn", *SLEEPING)
     addresses = {name: address_of(host, name) for name in options}
     eventually_equal(lambda: servers(host, "vpn"), [NAME_SERVER])

@@ -43,22 +43,22 @@ def host(launched: DockerHost) -> Iterator[DockerHost]:
     launched("docker", "rm", "-f", *launched("docker", "ps", "-aq").split() or ["none"])
 
 
-def finds(host: DockerHost, container: str, name: str) -> bool:
+def can_ping(host: DockerHost, container: str, name: str) -> bool:
     return host.try_run("docker", "exec", container, "ping", "-c1", "-W2", name).returncode == 0
 
 
-def settings(found: dict[str, Any]) -> Any:
+def settings(inspected: dict[str, Any]) -> Any:
     """Return the settings from `docker inspect` output, with the container ID masked."""
-    text = json.dumps([found[name] for name in ("Path", "Args", "Config", "HostConfig", "Mounts")])
-    return json.loads(text.replace(found["Id"][:12], "ID"))
+    text = json.dumps([inspected[name] for name in ("Path", "Args", "Config", "HostConfig", "Mounts")])
+    return json.loads(text.replace(inspected["Id"][:12], "ID"))
 
 
 def test_inspect_through_the_proxy_hides_the_proxys_changes(host: DockerHost) -> None:
-    for number, words in enumerate(((), ("--entrypoint=sh", "--dns=127.0.0.9", "-v/tmp:/t", "-la=b", "-hown"))):
-        plain = host("docker", "create", *words, *SLEEPING)
-        ours = host.proxied("create", f"--name=web{number}", *words, *SLEEPING)
-        shown, expected = map(settings, json.loads(host.proxied("inspect", ours, plain)))
-        assert shown == expected
+    for number, args in enumerate(((), ("--entrypoint=sh", "--dns=127.0.0.9", "-v/tmp:/t", "-la=b", "-hown"))):
+        plain = host("docker", "create", *args, *SLEEPING)
+        via_proxy = host.proxied("create", f"--name=web{number}", *args, *SLEEPING)
+        actual, expected = map(settings, json.loads(host.proxied("inspect", via_proxy, plain)))
+        assert actual == expected
 
 
 def test_container_recreated_from_inspect_uses_the_new_image_and_hostname(host: DockerHost) -> None:
@@ -95,20 +95,20 @@ def test_container_on_a_docker_network_too_resolves_names_on_both_networks(host:
     host("docker", "run", "-d", "--net=own", "--name=inner", *SLEEPING)
     host.proxied("run", "-d", "--name=web", *SLEEPING)
     host("docker", "network", "connect", "own", "web")
-    eventually(lambda: finds(host, "web", "inner"))
+    eventually(lambda: can_ping(host, "web", "inner"))
     host.proxied("run", "-d", "--name=outer", *SLEEPING)
-    eventually(lambda: finds(host, "web", "outer"))
+    eventually(lambda: can_ping(host, "web", "outer"))
     assert "network own, which weavenet does not manage" in host("weave", "why", "inner")
 
 
 def test_docker_29_client_works_through_the_proxy(host: DockerHost) -> None:
-    words = ("micromamba", "create", "--yes", "--quiet", "--override-channels", "-c", "conda-forge", "docker-cli=29")
+    args = ("micromamba", "create", "--yes", "--quiet", "--override-channels", "-c", "conda-forge", "docker-cli=29")
     try:
         with cache.locked("docker-cli"):
-            found = cache.made("docker-cli", "29", lambda to: cache.run(*words, "-p", to / "env", what="Docker 29"))
+            prefix = cache.made("docker-cli", "29", lambda path: cache.run(*args, "-p", path / "env", what="Docker 29"))
     except cache.UnavailableError as error:
         pytest.skip(f"THE CLIENT OF DOCKER 29 IS NOT TESTED: {error}")
-    host("sh", "-c", "cat >/tmp/docker && chmod +x /tmp/docker", data=(found / "env/bin/docker").read_bytes())
+    host("sh", "-c", "cat >/tmp/docker && chmod +x /tmp/docker", data=(prefix / "env/bin/docker").read_bytes())
     client = ("/tmp/docker", "-H", PROXY)
     assert host(*client, "version", "-f", "{{.Client.Version}}").startswith("29.")
     host(*client, "run", "-d", "--name=web", *SLEEPING)
@@ -123,20 +123,22 @@ def test_containers_that_bypass_the_proxy_are_attached_with_all_containers(host:
     assert "'weave attach lost'" in host("weave", "why", "lost")
     assert json.loads(host("weave", "why", "--json", "lost"))["kind"] == "container"
     host("weave", "stop")
-    assert host.name_servers("web") == host.name_servers("lost"), "the host's own, while there is none of ours"
+    assert host.name_servers("web") == host.name_servers("lost"), (
+        "the host's DNS servers are used while the agent is stopped"
+    )
     host("docker", "run", "--rm", f"-v{PROXY.removeprefix('unix://')}:/socket", IMAGE, "hostname")
     host("weave", "launch", "--all-containers")
     for name, option in (("closed", "--net=none"), ("declined", "-eWEAVE_CIDR=none"), ("new", "--read-only")):
         host("docker", "run", "-d", f"--name={name}", option, *SLEEPING)
-    eventually(lambda: finds(host, "new", "lost") and finds(host, "lost", "web") and finds(host, "web", "new"))
+    eventually(lambda: can_ping(host, "new", "lost") and can_ping(host, "lost", "web") and can_ping(host, "web", "new"))
     host("docker", "rename", "new", "renamed")
     host("docker", "restart", "-t0", "lost")
-    eventually(lambda: finds(host, "lost", "renamed"))
+    eventually(lambda: can_ping(host, "lost", "renamed"))
     assert host.try_run("weave", "ps", "closed", "declined").stdout == ""
-    rival = host("docker", "run", "-d", f"-eWEAVE_CIDR={host('weave', 'ps', 'web').split()[-1]}", *SLEEPING)
-    eventually(lambda: "already owned" in host.try_run("docker", "logs", rival).stderr)
+    conflicting = host("docker", "run", "-d", f"-eWEAVE_CIDR={host('weave', 'ps', 'web').split()[-1]}", *SLEEPING)
+    eventually(lambda: "already owned" in host.try_run("docker", "logs", conflicting).stderr)
     host("docker", "kill", "web")
-    eventually(lambda: "10.32." in host.try_run("weave", "ps", rival).stdout)
+    eventually(lambda: "10.32." in host.try_run("weave", "ps", conflicting).stdout)
 
 
 def test_agent_starts_containers_whose_restart_failed_but_not_stopped_ones(host: DockerHost) -> None:
@@ -149,7 +151,7 @@ def test_agent_starts_containers_whose_restart_failed_but_not_stopped_ones(host:
     host.start_docker()
     assert host.running() == []
     host("weave", "launch")
-    eventually(lambda: len(host.running()) >= 2 and finds(host, "always", "unless"))
+    eventually(lambda: len(host.running()) >= 2 and can_ping(host, "always", "unless"))
     assert host.running() == ["always", "unless"]
 
 
@@ -164,6 +166,6 @@ def test_static_addresses_stay_reserved_after_a_power_failure(host: DockerHost) 
     host.cut_power()
     host("weave", "launch", "--proxy", "--plugin")
     host.start_docker()
-    eventually(lambda: finds(host, "one", "two"))
+    eventually(lambda: can_ping(host, "one", "two"))
     host.proxied("start", "fixed", "plugged")
     assert host("weave", "ps", "fixed", "plugged").split()[2::3] == ["10.40.0.1/24", "10.40.0.2/24"]

@@ -55,8 +55,10 @@ def test_compose_project_started_before_the_ipam_quorum_comes_up_completely(newe
 
 def test_members_of_the_docker_group_can_use_env_and_config_but_not_the_control_socket(newest: DockerHost) -> None:
     def as_user(groups: str, script: str) -> tuple[int, str]:
-        done = newest.try_run("setpriv", "--reuid=1000", "--regid=1000", groups, "env", "HOME=/tmp", "sh", "-c", script)
-        return done.returncode, done.stdout + done.stderr
+        result = newest.try_run(
+            "setpriv", "--reuid=1000", "--regid=1000", groups, "env", "HOME=/tmp", "sh", "-c", script
+        )
+        return result.returncode, result.stdout + result.stderr
 
     member = f"--groups={newest('stat', '-c', '%g', PROXY.removeprefix('unix://'))}"
     assert as_user(member, "weave config") == (0, f"-H={PROXY}\n")

@@ -40,18 +40,18 @@ CONTAINERS = {
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
     """Return the package, and one of a later version."""
-    folder = tmp_path_factory.mktemp("packages")
-    tree = folder / "tree"
+    directory = tmp_path_factory.mktemp("packages")
+    tree = directory / "tree"
     version = image.project_version()
     with cache.locked("wheels"):
         try:
             debian_package.fill(tree, cache.folder() / "wheels")
         except subprocess.CalledProcessError as error:
             pytest.skip(f"THE DEBIAN PACKAGE IS NOT TESTED: {error}")
-    first = debian_package.pack(tree, version, folder, level=1)
+    first = debian_package.pack(tree, version, directory, level=1)
     module = tree / debian_package.SITE / "core" / "version.py"
     module.write_text(module.read_text().replace(f'"{version}"', f'"{NEXT}"'))
-    second = debian_package.pack(tree, NEXT, folder, level=1)
+    second = debian_package.pack(tree, NEXT, directory, level=1)
     shutil.rmtree(tree)
     return first, second
 
@@ -63,19 +63,19 @@ def host(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[RootHost]:
         root = debian_12()
     except cache.UnavailableError as error:
         pytest.skip(f"THE DEBIAN PACKAGE IS NOT TESTED: {error}")
-    nothing, memory = tmp_path / "nothing", tmp_path / "memory"
-    nothing.mkdir()
+    empty, memory = tmp_path / "nothing", tmp_path / "memory"
+    empty.mkdir()
     memory.mkdir()
     subprocess.run(("ip", "netns", "add", NAME), check=True)
-    made = None
+    machine = None
     try:
         subprocess.run(("ip", "-n", NAME, "link", "set", "lo", "up"), check=True)
-        made = RootHost(NAME, root, nothing, memory, packages[0].parent)
-        made("rm", "/usr/local/bin/weave")
-        yield made
+        machine = RootHost(NAME, root, empty, memory, packages[0].parent)
+        machine("rm", "/usr/local/bin/weave")
+        yield machine
     finally:
-        if made is not None:
-            made.power_off()
+        if machine is not None:
+            machine.power_off()
         subprocess.run(("ip", "netns", "delete", NAME), check=False)
 
 
@@ -83,10 +83,10 @@ def debian_12() -> Path:
     return debian_root.root("bookworm", debian_root.HOST_WITH_APT)
 
 
-def apt(host: RootHost, *words: str) -> str:
+def apt(host: RootHost, *args: str) -> str:
     """Run apt-get as a user's shell would, so that Python writes bytecode into the package's own directories."""
     settings = ("-u", "PYTHONPATH", "-u", "PYTHONPYCACHEPREFIX", "DEBIAN_FRONTEND=noninteractive")
-    return host("env", *settings, "apt-get", "--yes", "--no-install-recommends", *words)
+    return host("env", *settings, "apt-get", "--yes", "--no-install-recommends", *args)
 
 
 def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, packages: tuple[Path, Path]) -> None:
@@ -100,8 +100,10 @@ def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, pa
     assert NEXT in host("weave", "version")
     assert address.partition("/")[0] in host("weave", "ps", "weave:expose")
     apt(host, "remove", "weavenet")
-    assert host.try_run("test", "-e", "/usr/lib/weavenet").returncode == 1, "nothing is left of the program"
-    assert "adapters" not in host("sh", "-c", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '"), "nothing of it runs"
+    assert host.try_run("test", "-e", "/usr/lib/weavenet").returncode == 1, "the program files are removed"
+    assert "adapters" not in host("sh", "-c", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '"), (
+        "none of its processes is running"
+    )
     assert host.try_run("test", "-d", "/var/lib/weave").returncode == 0, "the state stays until it is purged"
     apt(host, "purge", "weavenet")
     assert host.try_run("test", "-e", "/var/lib/weave").returncode == 1
@@ -115,11 +117,11 @@ def newest(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[DockerHost]:
     except cache.UnavailableError as error:
         pytest.skip(f"THE DEBIAN PACKAGE IS NOT TESTED: {error}")
     (tmp_path / "nothing").mkdir()
-    with DockerHost(root, tmp_path / "nothing", tmp_path, packages[0].parent) as made:
-        made("rm", "/usr/local/bin/weave")
-        made("install", "-D", f"/{debian_root.INSTALLED}", "/var/lib/dpkg/status")
-        made("dpkg", "--install", f"{PRODUCT}/{packages[0].name}")
-        yield made
+    with DockerHost(root, tmp_path / "nothing", tmp_path, packages[0].parent) as machine:
+        machine("rm", "/usr/local/bin/weave")
+        machine("install", "-D", f"/{debian_root.INSTALLED}", "/var/lib/dpkg/status")
+        machine("dpkg", "--install", f"{PRODUCT}/{packages[0].name}")
+        yield machine
 
 
 def test_containers_survive_a_purge_and_a_power_failure_on_the_newest_debian(newest: DockerHost) -> None:
@@ -133,17 +135,17 @@ def test_containers_survive_a_purge_and_a_power_failure_on_the_newest_debian(new
         newest.proxied("run", "-d", "--restart=always", f"--name={name}", option, *program)
     newest.proxied("create", "--name=waiting", *program)
     newest("docker", "run", "-d", "--name=untouched", *program)
-    usual = newest.name_servers("untouched")
-    assert newest.name_servers("published") != usual
+    default_servers = newest.name_servers("untouched")
+    assert newest.name_servers("published") != default_servers
     newest("sh", "-c", "read pid _ </run/weave/weave.pid; kill -KILL $pid")
     newest("docker", "start", "waiting")
     assert "rm -r /var/lib/weave" in newest("dpkg", "--purge", "weavenet")
     assert newest("ls", "-A", "/var/lib/weave") == "shim"
     eventually(lambda: have_run(1, "waiting", *CONTAINERS))
-    assert newest.name_servers("published") == usual
+    assert newest.name_servers("published") == default_servers
     assert newest("docker", "exec", "published", "hostname", "-i").startswith("172.17.")
     newest.cut_power()
     newest.start_docker()
     eventually(lambda: have_run(2, *CONTAINERS))
     assert newest.running() == sorted(CONTAINERS)
-    assert newest.name_servers("published") == usual
+    assert newest.name_servers("published") == default_servers

@@ -29,14 +29,14 @@ def python() -> Path:
         pytest.skip(f"{UNTESTED}: {error}")
 
 
-def run(python: Path, *words: str | Path, **environment: str) -> None:
+def run(python: Path, *args: str | Path, **environment: str) -> None:
     """Run code from the checkout with the given interpreter; it must succeed."""
-    command = (python, *words)
+    command = (python, *args)
     env = {**os.environ, "PYTHONPATH": str(CHECKOUT), **environment}
-    done = subprocess.run(
+    result = subprocess.run(
         command, cwd=CHECKOUT, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
     )
-    assert done.returncode == 0, f"{done.stdout[-8000:]}{done.stderr[-2000:]}"
+    assert result.returncode == 0, f"{result.stdout[-8000:]}{result.stderr[-2000:]}"
 
 
 def test_library_dependent_tests_pass_with_the_oldest_versions(python: Path) -> None:
@@ -50,8 +50,8 @@ def test_two_hosts_reach_each_other_with_the_oldest_versions(python: Path, tmp_p
     weave.chmod(0o755)
     script = Path(__file__).with_name("two_hosts.py")
     run(python, script, tmp_path, PATH=f"{tmp_path}:{os.environ['PATH']}")
-    seen = json.loads((tmp_path / "seen.json").read_text())
-    assert seen["plain"]["reaches"]
-    assert seen["plain"]["reaches_again"]
-    assert "encrypted   sleeve" in seen["password"]["connections"]
-    assert seen["password"]["reaches"]
+    results = json.loads((tmp_path / "seen.json").read_text())
+    assert results["plain"]["reaches"]
+    assert results["plain"]["reaches_again"]
+    assert "encrypted   sleeve" in results["password"]["connections"]
+    assert results["password"]["reaches"]

@@ -24,13 +24,13 @@ from tests.support.timeouts import TIMEOUT_S
 
 WHY_NOT = debian_root.why_none()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"ALERTS AND DASHBOARD ARE NOT TESTED: {WHY_NOT}")
-FOLDER = Path(__file__).parents[2] / "packaging" / "monitoring"
-RULES = FOLDER / "weavenet.rules.yaml"
+DIRECTORY = Path(__file__).parents[2] / "packaging" / "monitoring"
+RULES = DIRECTORY / "weavenet.rules.yaml"
 ALERTS = yaml.safe_load(RULES.read_text())["groups"][0]["rules"]
-DASHBOARD = json.loads((FOLDER / "grafana-dashboard.json").read_text())
+DASHBOARD = json.loads((DIRECTORY / "grafana-dashboard.json").read_text())
 LAB = lab_file(f"wnm{os.getpid()}", "A", launch=consensus(1))
 TWO_HOURS = "x120"
-WELL = {
+HEALTHY = {
     'up{job="weave", instance="a"}': "1",
     'weave_facts{job="weave", instance="a"}': "9",
     'weave_facts{job="weave", instance="b"}': "9",
@@ -50,7 +50,7 @@ WELL = {
     'weave_sleeve_deaths_total{job="weave", instance="a"}': "1",
 }
 """The time series of a healthy network, each with its constant value."""
-WRONG = {
+FAULTS = {
     "WeaveAgentDown": {'up{job="weave", instance="a"}': "0"},
     "WeaveIsolated": {'weave_connections{job="weave", instance="a", state="established"}': "0"},
     "WeaveConnectionFails": {'weave_connections{job="weave", instance="a", state="failed"}': "1"},
@@ -77,22 +77,24 @@ def programs() -> Path:
 @pytest.fixture(scope="module")
 def lab(programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     """A host with an agent, and a Prometheus that has loaded the rules and scraped the agent."""
-    folder = tmp_path_factory.mktemp("prometheus")
+    directory = tmp_path_factory.mktemp("prometheus")
     settings = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": [str(RULES)],
         "scrape_configs": [{"job_name": "weave", "static_configs": [{"targets": ["127.0.0.1:6782"]}]}],
     }
-    (folder / "prometheus.yml").write_text(yaml.safe_dump(settings))
-    options = (f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/data")
-    with Lab(parse(LAB)) as made:
-        process = made.start("A", str(programs / "prometheus"), *options, "--web.listen-address=127.0.0.1:9090")
+    (directory / "prometheus.yml").write_text(yaml.safe_dump(settings))
+    options = (f"--config.file={directory}/prometheus.yml", f"--storage.tsdb.path={directory}/data")
+    with Lab(parse(LAB)) as running_lab:
+        process = running_lab.start("A", str(programs / "prometheus"), *options, "--web.listen-address=127.0.0.1:9090")
         try:
             deadline = time.monotonic() + TIMEOUT_S
-            while not result(made, "weave_facts") or any(alert["health"] != "ok" for alert in alerts(made)):
-                assert time.monotonic() < deadline, alerts(made)
+            while not query(running_lab, "weave_facts") or any(
+                alert["health"] != "ok" for alert in alerts(running_lab)
+            ):
+                assert time.monotonic() < deadline, alerts(running_lab)
                 time.sleep(0.2)
-            yield made
+            yield running_lab
         finally:
             process.kill()
             process.wait()
@@ -102,15 +104,15 @@ def get(lab: Lab, url: str) -> str:
     return lab.run("A", "curl", "--silent", "--max-time", "10", url).stdout
 
 
-def result(lab: Lab, expression: str) -> list[Any]:
+def query(lab: Lab, expression: str) -> list[Any]:
     """Return the result of a PromQL query; empty until Prometheus is up."""
-    said = get(lab, f"http://127.0.0.1:9090/api/v1/query?query={quote(expression)}")
-    if not said.startswith("{"):
+    body = get(lab, f"http://127.0.0.1:9090/api/v1/query?query={quote(expression)}")
+    if not body.startswith("{"):
         return []
-    answer = json.loads(said)
-    assert answer["status"] == "success", f"{expression}: {answer}"
-    found: list[Any] = answer["data"]["result"]
-    return found
+    response = json.loads(body)
+    assert response["status"] == "success", f"{expression}: {response}"
+    samples: list[Any] = response["data"]["result"]
+    return samples
 
 
 def alerts(lab: Lab) -> list[Any]:
@@ -120,43 +122,43 @@ def alerts(lab: Lab) -> list[Any]:
 
 def panels(kind: str = "") -> list[str]:
     """Return the expressions of the dashboard, or of one kind of panel, as Grafana would send them."""
-    chosen = [panel for panel in DASHBOARD["panels"] if kind in ("", panel["type"])]
-    found = [target["expr"] for panel in chosen for target in panel["targets"]]
+    selected = [panel for panel in DASHBOARD["panels"] if kind in ("", panel["type"])]
+    expressions = [target["expr"] for panel in selected for target in panel["targets"]]
     values = {"$job": "weave", "$instance": ".*", "$__rate_interval": "1m"}
     for name, value in values.items():
-        found = [expression.replace(name, value) for expression in found]
-    return found
+        expressions = [expression.replace(name, value) for expression in expressions]
+    return expressions
 
 
 def test_each_alert_fires_only_for_its_own_condition(programs: Path, tmp_path: Path) -> None:
-    assert [alert["alert"] for alert in ALERTS] == list(WRONG)
+    assert [alert["alert"] for alert in ALERTS] == list(FAULTS)
     cases = []
-    for name, changes in {"": {}, **WRONG}.items():
-        values = {**WELL, **changes}
+    for name, changes in {"": {}, **FAULTS}.items():
+        values = {**HEALTHY, **changes}
         series = [
             {"series": text, "values": f"{value if '+' in value else value + '+0'}{TWO_HOURS}"}
             for text, value in values.items()
         ]
         fires = [{"labels": f'{{alertname="{name}"}}', "value": 1}] if name else []
         firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
-        question = {"expr": firing, "eval_time": "2h", "exp_samples": fires}
-        cases.append({"interval": "1m", "input_series": series, "promql_expr_test": [question]})
+        expression_test = {"expr": firing, "eval_time": "2h", "exp_samples": fires}
+        cases.append({"interval": "1m", "input_series": series, "promql_expr_test": [expression_test]})
     (tmp_path / "cases.yaml").write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": cases}))
     command = (programs / "promtool", "test", "rules", tmp_path / "cases.yaml")
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def test_rules_and_panels_use_only_metrics_that_the_agent_exports(lab: Lab) -> None:
-    there = set(re.findall(r"^# TYPE (\w+)", get(lab, "http://127.0.0.1:6782/metrics"), re.MULTILINE))
-    asked = set(re.findall(r"\b(?:weave|process)_\w+", " ".join([*panels(), *(alert["expr"] for alert in ALERTS)])))
-    assert asked <= there
+    exported = set(re.findall(r"^# TYPE (\w+)", get(lab, "http://127.0.0.1:6782/metrics"), re.MULTILINE))
+    used = set(re.findall(r"\b(?:weave|process)_\w+", " ".join([*panels(), *(alert["expr"] for alert in ALERTS)])))
+    assert used <= exported
 
 
 def test_new_host_has_data_in_every_stat_panel_and_no_active_alert(lab: Lab) -> None:
     assert [alert["name"] for alert in alerts(lab) if alert["state"] != "inactive"] == []
-    numbers = panels("stat")
-    assert len(numbers) == 6
+    stat_expressions = panels("stat")
+    assert len(stat_expressions) == 6
     for expression in panels():
-        found = result(lab, expression)
-        assert found or expression not in numbers, expression
+        samples = query(lab, expression)
+        assert samples or expression not in stat_expressions, expression

@@ -32,19 +32,19 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     except UnavailableError as error:
         pytest.skip(f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {error}")
     names = (f"{NAME}a", f"{NAME}b")
-    made: list[RootHost] = []
+    machines: list[RootHost] = []
     try:
-        plug_together(*names)
+        create_linked_namespaces(*names)
         for name in names:
-            made.append(RootHost(name, root, packages, tmp_path_factory.mktemp(name)))
-            made[-1].spawn("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
-        for host, other in zip(made, reversed(ADDRESSES), strict=True):
+            machines.append(RootHost(name, root, packages, tmp_path_factory.mktemp(name)))
+            machines[-1].spawn("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
+        for host, other in zip(machines, reversed(ADDRESSES), strict=True):
             eventually(lambda host=host: host.try_run("docker", "version").returncode == 0)
             host("docker", "import", "-", IMAGE, data=busybox_image())
             host("weave", "launch", "--ipalloc-init", "consensus=2", other)
-        yield made[0], made[1]
+        yield machines[0], machines[1]
     finally:
-        for host in made:
+        for host in machines:
             host.power_off()
         for name in names:
             subprocess.run(("ip", "netns", "delete", name), check=False)
@@ -55,18 +55,18 @@ def python_version(root: Path) -> str:
     return (root / "usr/bin/python3").readlink().name.removeprefix("python")
 
 
-def plug_together(one: str, other: str) -> None:
+def create_linked_namespaces(first: str, other: str) -> None:
     """Create two network namespaces that are connected by a veth pair."""
     script = [
-        f"netns add {one}",
+        f"netns add {first}",
         f"netns add {other}",
-        f"link add eth0 netns {one} type veth peer name eth0 netns {other}",
+        f"link add eth0 netns {first} type veth peer name eth0 netns {other}",
     ]
     for name in script:
         subprocess.run(("ip", *name.split()), check=True)
-    for name, address in ((one, ADDRESSES[0]), (other, ADDRESSES[1])):
-        for words in (f"addr add {address}/30 dev eth0", "link set eth0 up", "link set lo up"):
-            subprocess.run(("ip", "-n", name, *words.split()), check=True)
+    for name, address in ((first, ADDRESSES[0]), (other, ADDRESSES[1])):
+        for args in (f"addr add {address}/30 dev eth0", "link set eth0 up", "link set lo up"):
+            subprocess.run(("ip", "-n", name, *args.split()), check=True)
 
 
 def pings(host: RootHost, container: str, target: str) -> bool:
@@ -89,8 +89,8 @@ def test_the_plugins_network_spans_both_hosts(hosts: Hosts) -> None:
     a, b = hosts
     for host, name in ((a, "one"), (b, "two")):
         host("docker", "run", "-d", "--net=weave", "--name", name, IMAGE, "sleep", "1000")
-    form = "{{.NetworkSettings.Networks.weave.IPAddress}}"
-    address = b("docker", "inspect", "-f", form, "two")
+    template = "{{.NetworkSettings.Networks.weave.IPAddress}}"
+    address = b("docker", "inspect", "-f", template, "two")
     eventually(lambda: pings(a, "one", address))
 
 
@@ -102,8 +102,8 @@ def test_pruned_plugin_network_is_recreated_and_names_resolve_at_start(hosts: Ho
     assert "weave" in a("docker", "network", "prune", "-f").split()
     eventually(lambda: a.try_run("docker", "start", "old").returncode == 0)
     server = a("weave", "dns-args").removeprefix("--dns=").split()[0]
-    asking = f"nslookup own.weave.local {server} && nslookup host.weave.local {server}"
-    a("docker", "run", "--rm", "--net=weave", "--name=own", "--hostname=host.weave.local", IMAGE, "sh", "-c", asking)
+    lookups = f"nslookup own.weave.local {server} && nslookup host.weave.local {server}"
+    a("docker", "run", "--rm", "--net=weave", "--name=own", "--hostname=host.weave.local", IMAGE, "sh", "-c", lookups)
 
 
 def test_newest_containerd_attaches_containers_through_cni(hosts: Hosts) -> None:
@@ -122,9 +122,9 @@ def test_doctor_reports_no_problems_with_the_newest_docker(hosts: Hosts) -> None
 
 
 def test_library_dependent_tests_pass_with_the_newest_python_and_libraries(hosts: Hosts) -> None:
-    words = ("-m", "pytest", "-p", "no:cacheprovider", f"--rootdir={PRODUCT}", *python_packages.TESTS)
-    done = hosts[0].try_run("env", f"--chdir={PRODUCT}", "python3", *words, timeout_s=900)
-    assert done.returncode == 0, done.stdout[-8000:]
+    args = ("-m", "pytest", "-p", "no:cacheprovider", f"--rootdir={PRODUCT}", *python_packages.TESTS)
+    result = hosts[0].try_run("env", f"--chdir={PRODUCT}", "python3", *args, timeout_s=900)
+    assert result.returncode == 0, result.stdout[-8000:]
 
 
 def test_container_start_fails_with_the_cause_if_ipalloc_ranges_differ(hosts: Hosts) -> None:
@@ -132,8 +132,8 @@ def test_container_start_fails_with_the_cause_if_ipalloc_ranges_differ(hosts: Ho
     b("docker", "rm", "-f", "client", "two")
     b("weave", "reset", "--force")
     b("weave", "launch", "--name", "7e:00:00:00:09:03", "--ipalloc-range", "10.99.0.0/16", ADDRESSES[0])
-    for words in (("-H", PROXY, "run"), ("run", "--net=weave")):
-        refused = b.try_run("docker", *words, "-d", IMAGE, "sleep", "1000")
+    for args in (("-H", PROXY, "run"), ("run", "--net=weave")):
+        refused = b.try_run("docker", *args, "-d", IMAGE, "sleep", "1000")
         assert refused.returncode != 0
         assert "launched with different --ipalloc-range" in refused.stderr
     assert b("docker", "ps", "-q") == ""

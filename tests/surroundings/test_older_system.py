@@ -14,7 +14,7 @@ from tests.support.busybox import IMAGE, busybox_image
 from tests.support.download_cache import UnavailableError
 from tests.support.root_host import CHECKOUT, PRODUCT, RootHost
 from tests.support.waiting import eventually
-from tests.surroundings.test_newest_docker import ADDRESSES, plug_together
+from tests.surroundings.test_newest_docker import ADDRESSES, create_linked_namespaces
 
 UNTESTED = "THE SCRIPT FOR OLDER SYSTEMS IS NOT TESTED"
 WHY_NOT = debian_root.why_none()
@@ -34,17 +34,17 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[RootHost]]:
     except UnavailableError as error:
         pytest.skip(f"{UNTESTED}: {error}")
     subprocess.run((sys.executable, CHECKOUT / "packaging/image.py"), check=True)
-    names, nothing = [f"wno{os.getpid()}{letter}" for letter in "ab"], tmp_path_factory.mktemp("nothing")
-    made: list[RootHost] = []
+    names, empty = [f"wno{os.getpid()}{letter}" for letter in "ab"], tmp_path_factory.mktemp("nothing")
+    machines: list[RootHost] = []
     try:
-        plug_together(*names)
+        create_linked_namespaces(*names)
         for name in names:
-            made.append(RootHost(name, root, nothing, tmp_path_factory.mktemp(name), CHECKOUT / "build"))
-            made[-1]("rm", "/usr/local/bin/weave")
-            made[-1].spawn("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
-        yield made
+            machines.append(RootHost(name, root, empty, tmp_path_factory.mktemp(name), CHECKOUT / "build"))
+            machines[-1]("rm", "/usr/local/bin/weave")
+            machines[-1].spawn("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
+        yield machines
     finally:
-        for host in made:
+        for host in machines:
             host.power_off()
         for name in names:
             subprocess.run(("ip", "netns", "delete", name), check=False)
@@ -53,22 +53,22 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[RootHost]]:
 def test_script_reports_a_missing_installation_or_an_invalid_image(hosts: list[RootHost]) -> None:
     assert "is not installed" in hosts[0].try_run(f"{PRODUCT}/weave", "status").stderr
     for file in ("/nothing.tar", "/etc/passwd"):
-        done = hosts[0].try_run(*INSTALL, file)
-        assert (done.returncode, f"{file} is not the image" in done.stderr) == (1, True)
+        result = hosts[0].try_run(*INSTALL, file)
+        assert (result.returncode, f"{file} is not the image" in result.stderr) == (1, True)
 
 
 def test_containers_reach_each_other_by_name_before_and_after_an_upgrade(hosts: list[RootHost]) -> None:
-    one, two = hosts
-    assert one("python3", "-V").startswith("Python 3.9.")
+    host_a, host_b = hosts
+    assert host_a("python3", "-V").startswith("Python 3.9.")
     for host, other in zip(hosts, reversed(ADDRESSES), strict=True):
         host(*INSTALL)
         eventually(lambda host=host: host.try_run("docker", "version").returncode == 0)
         host("docker", "import", "-", IMAGE, data=busybox_image())
         host("weave", "launch", "--password", "correct horse", other)
-    one("sh", "-c", f"eval $(weave env); docker run -d --name web {IMAGE} sleep 1000")
+    host_a("sh", "-c", f"eval $(weave env); docker run -d --name web {IMAGE} sleep 1000")
     ping = ("sh", "-c", f"eval $(weave env); docker run --rm {IMAGE} ping -c1 -W2 web")
-    eventually(lambda: two.try_run(*ping).returncode == 0)
-    one(*INSTALL)
-    one("env", "WEAVE_PASSWORD=correct horse", "weave", "upgrade")
-    eventually(lambda: two.try_run(*ping).returncode == 0)
-    assert one("weave", "expose").startswith("10."), "the host has no nft, but the image has"
+    eventually(lambda: host_b.try_run(*ping).returncode == 0)
+    host_a(*INSTALL)
+    host_a("env", "WEAVE_PASSWORD=correct horse", "weave", "upgrade")
+    eventually(lambda: host_b.try_run(*ping).returncode == 0)
+    assert host_a("weave", "expose").startswith("10."), "the image provides the nft that the host lacks"

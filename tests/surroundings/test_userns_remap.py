@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from tests.docker.image_world import made_image
+from tests.docker.image_world import agent_image
 from tests.support.busybox import IMAGE, busybox_image
 from tests.support.root_host import PRODUCT
 from tests.surroundings.both_dockers import docker_host
@@ -13,14 +13,14 @@ from tests.surroundings.test_newest_docker import pytestmark as pytestmark
 
 
 def test_the_agent_runs_in_a_container_and_commands_wait_for_its_restart(tmp_path: Path) -> None:
-    agent_image = f"{PRODUCT}/build/{made_image().name}"
+    image_path = f"{PRODUCT}/build/{agent_image().name}"
     with docker_host("newest", tmp_path) as host:
         host.stop_docker()
         host("tee", "/etc/subuid", "/etc/subgid", data=b"daemon:200000:65536\n")
         host("sh", "-ec", "mkdir -p /etc/docker; cat >/etc/docker/daemon.json", data=b'{"userns-remap": "daemon"}')
         host.start_docker()
         host("docker", "import", "-", IMAGE, data=busybox_image())
-        host("docker", "load", "-q", "-i", agent_image)
+        host("docker", "load", "-q", "-i", image_path)
         host("weave", "launch", "--container")
         host.proxied("run", "-d", "--name=web", IMAGE, "sleep", "1000")
         host("docker", "restart", "weave")

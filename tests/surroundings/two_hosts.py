@@ -1,7 +1,7 @@
-"""A smoke test of two hosts, for use under another kernel or other library versions: `two_hosts.py FOLDER`.
+"""A smoke test of two hosts, for use under another kernel or other library versions: `two_hosts.py DIRECTORY`.
 
 It launches the hosts twice without a password and once with one, and tests connectivity between their containers. It
-writes the results to FOLDER/seen.json, which the calling test checks.
+writes the results to DIRECTORY/seen.json, which the calling test checks.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ from datapath.bpf.programs import Programs
 from tests.support.labs import consensus, lab_file
 
 LAB = lab_file(f"wns{os.getpid()}", "AB", launch=consensus(2), containers=("A.a1", "B.b1"))
-PATIENCE_S = 240.0
+GUEST_TIMEOUT_S = 240.0
 """On a busy machine, a guest runs about twenty times slower than the host."""
 
 
-def say(line: str) -> None:
+def log(line: str) -> None:
     """Print and flush, because a guest that is silent for too long is assumed to hang."""
     print(f"{time.monotonic():.0f} s: {line}", flush=True)
 
 
 def reaches(lab: Lab, address: str) -> bool:
     """Return whether the container on host A can ping an address before the deadline."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + GUEST_TIMEOUT_S
     while time.monotonic() < deadline:
         if lab.run("A.a1", "ping", "-c1", "-W1", address).returncode == 0:
             return True
@@ -45,35 +45,35 @@ def programs() -> list[str]:
         return sorted(loaded.fds)
 
 
-def see(*, password: str = "") -> dict[str, object]:
+def run_checks(*, password: str = "") -> dict[str, object]:
     """Launch two hosts and return the results of the connectivity checks."""
     if password:
         os.environ["WEAVE_PASSWORD"] = password
-    with Lab(parse(LAB), say=say) as lab:
+    with Lab(parse(LAB), say=log) as lab:
         lab.attach("A", "a1")
         address = lab.attach("B", "b1").partition("/")[0]
-        seen: dict[str, object] = {"reaches": reaches(lab, address)}
-        seen["connections"] = lab.run("A", "weave", "status", "connections").stdout
-        say(f"connections: {seen['connections']}")
+        results: dict[str, object] = {"reaches": reaches(lab, address)}
+        results["connections"] = lab.run("A", "weave", "status", "connections").stdout
+        log(f"connections: {results['connections']}")
         if not password:
             lab.run("A", "weave", "stop")
-            say("stopped")
+            log("stopped")
             lab.launch("A")
-            seen["reaches_again"] = reaches(lab, address)
-    return seen
+            results["reaches_again"] = reaches(lab, address)
+    return results
 
 
 def main() -> None:
     """Run the checks and write the results."""
     out = Path(sys.argv[1])
-    lab_hosts.LAUNCH_TIMEOUT_S = lab_hosts.ATTACH_TIMEOUT_S = PATIENCE_S
-    seen: dict[str, object] = {"kernel": os.uname().release}
-    say(f"kernel {seen['kernel']}")
-    seen["plain"] = see()
-    seen["password"] = see(password="seldom heard, never written")
+    lab_hosts.LAUNCH_TIMEOUT_S = lab_hosts.ATTACH_TIMEOUT_S = GUEST_TIMEOUT_S
+    results: dict[str, object] = {"kernel": os.uname().release}
+    log(f"kernel {results['kernel']}")
+    results["plain"] = run_checks()
+    results["password"] = run_checks(password="seldom heard, never written")
     # This comes last because it raises the locked-memory limit of this process and of all its later children.
-    seen["programs"] = programs()
-    (out / "seen.json").write_text(json.dumps(seen, indent=1))
+    results["programs"] = programs()
+    (out / "seen.json").write_text(json.dumps(results, indent=1))
 
 
 if __name__ == "__main__":

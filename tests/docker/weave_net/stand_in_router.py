@@ -14,7 +14,7 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
-options = dict(word.split("=", 1) for word in sys.argv[1:] if "=" in word)
+options = dict(arg.split("=", 1) for arg in sys.argv[1:] if "=" in arg)
 is_gateway = options.get("--nickname") == "weavenet-gateway"
 report = json.loads(Path("/report.json").read_text())
 router, entries = report["Router"], report["DNS"]["Entries"]
@@ -50,7 +50,7 @@ class Api(BaseHTTPRequestHandler):
         elif url.path.startswith("/name/"):
             _, _, holder, address = url.path.split("/")
             entry = {"Hostname": query["fqdn"], "Origin": options["--name"], "ContainerID": holder, "Address": address}
-            entries[:] = [one for one in entries if one != entry] + [entry] * (self.command == "PUT")
+            entries[:] = [other for other in entries if other != entry] + [entry] * (self.command == "PUT")
         self.send_response(200)
         self.end_headers()
         self.wfile.write(json.dumps(body).encode())

@@ -39,8 +39,8 @@ def make_image(weavenet: Path, file: Path) -> None:
         tar.addfile(source.getmember(base), source.extractfile(base))
         _add(tar, "layer.tar", layer.getvalue())
         _add(tar, "config.json", json.dumps(config).encode())
-        described = {"Config": "config.json", "RepoTags": [IMAGE], "Layers": [base, "layer.tar"]}
-        _add(tar, "manifest.json", json.dumps([described]).encode())
+        entry = {"Config": "config.json", "RepoTags": [IMAGE], "Layers": [base, "layer.tar"]}
+        _add(tar, "manifest.json", json.dumps([entry]).encode())
 
 
 def manifest() -> list[dict[str, Any]]:

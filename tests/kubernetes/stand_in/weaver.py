@@ -32,8 +32,8 @@ COMMIT
 """
 NETWORK = {"cniVersion": "0.3.1", "name": "weave", "plugins": [{"name": "weave", "type": "weave-net"}]}
 
-options = dict(word.split("=", 1) for word in sys.argv[1:] if "=" in word)
-targets = [(word.partition(":")[0], 6783) for word in sys.argv[1:] if not word.startswith("-")]
+options = dict(arg.split("=", 1) for arg in sys.argv[1:] if "=" in arg)
+targets = [(arg.partition(":")[0], 6783) for arg in sys.argv[1:] if not arg.startswith("-")]
 is_gateway = options["--nickname"] == "weavenet-gateway"
 universe = ipaddress.ip_network(options["--ipalloc-range"])
 quarters = list(universe.subnets(2))
@@ -44,7 +44,9 @@ peers, locations, leases, lock = {}, {}, {}, threading.Lock()
 def report():
     known = [(own, ("127.0.0.1", 0)), *((peer, address) for address, peer in dict(peers).items())]
     links = [{"Name": peer["Name"], "Address": f"{host}:{port}", "Established": True} for peer, (host, port) in known]
-    topology = [{**peer, "Connections": [one for one in links[1:] if one["Name"] != peer["Name"]]} for peer, _ in known]
+    topology = [
+        {**peer, "Connections": [link for link in links[1:] if link["Name"] != peer["Name"]]} for peer, _ in known
+    ]
     ring = [
         {"Token": str(part[0]), "Size": part.num_addresses, "Peer": f"02:00:00:00:00:0{n}", "Nickname": f"node{n}"}
         for n, part in enumerate(quarters, 1)
