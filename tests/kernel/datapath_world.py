@@ -40,15 +40,15 @@ MTU = 1376
 PORT = 6784
 AGAIN_MAX = 20
 """Retries: the kernel may have no free memory for a map element, and succeed a millisecond later."""
-INSIDE = Membership(("10.32.0.0/12",), is_open=True)
+MEMBERSHIP = Membership(("10.32.0.0/12",), is_open=True)
 """The subnet membership of every container."""
 _numbers = itertools.count(1)
 
 
-def sh(*words: str) -> str:
-    done = subprocess.run(words, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}{done.stdout}"
-    return done.stdout
+def sh(*args: str) -> str:
+    result = subprocess.run(args, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, f"{' '.join(args)}: {result.stderr}{result.stdout}"
+    return result.stdout
 
 
 class Namespace:
@@ -70,9 +70,9 @@ class Namespace:
         """Call a function on the namespace's thread."""
         return self._thread.submit(action).result()
 
-    def sh(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def sh(self, *args: str) -> subprocess.CompletedProcess[str]:
         """Run a command in the namespace."""
-        return subprocess.run(("nsenter", f"--net={self.path}", *words), capture_output=True, text=True, check=False)
+        return subprocess.run(("nsenter", f"--net={self.path}", *args), capture_output=True, text=True, check=False)
 
     def remove(self) -> None:
         self._thread.shutdown()
@@ -139,7 +139,7 @@ def endpoint(container: Namespace, number: int, address: str) -> tuple[KernelObj
     name, path = container.name, container.path
     return (
         ContainerVeth(
-            name, "ethwe", f"vethwepl{number:07x}", path, f"02:00:00:00:02:{number:02x}", MTU, membership=INSIDE
+            name, "ethwe", f"vethwepl{number:07x}", path, f"02:00:00:00:02:{number:02x}", MTU, membership=MEMBERSHIP
         ),
         ContainerAddress(name, "ethwe", path, address),
         ContainerLinkUp(name, "ethwe", path),
@@ -147,7 +147,7 @@ def endpoint(container: Namespace, number: int, address: str) -> tuple[KernelObj
     )
 
 
-def cable(one: Host, other: Host, subnet: int, *, is_ipv6: bool = False) -> tuple[str, str]:
+def link_hosts(one: Host, other: Host, subnet: int, *, is_ipv6: bool = False) -> tuple[str, str]:
     """Connect two hosts with an IPv4 or IPv6 veth pair, and return their addresses on it."""
     start, length = (f"fd00:6783:{subnet}::", "64") if is_ipv6 else (f"198.18.{subnet}.", "30")
     addresses = (f"{start}1", f"{start}2")
@@ -163,7 +163,7 @@ def cable(one: Host, other: Host, subnet: int, *, is_ipv6: bool = False) -> tupl
 def pair() -> tuple[Host, Host, tuple[str, str]]:
     """Return hosts A and B with one container each (10.32.0.1 and 10.32.0.2), and their underlay addresses."""
     a, b = Host(1), Host(2)
-    addresses = cable(a, b, 1)
+    addresses = link_hosts(a, b, 1)
     for host in (a, b):
         host.create(*devices(host.number))
         container = Namespace()
@@ -184,7 +184,7 @@ def join(a: Host, b: Host, addresses: tuple[str, str]) -> None:
 
 
 @contextmanager
-def joined_by_ipv6(a: Host, b: Host, addresses: tuple[str, str]) -> Iterator[tuple[Host, Host, tuple[str, str]]]:
+def ipv6_underlay(a: Host, b: Host, addresses: tuple[str, str]) -> Iterator[tuple[Host, Host, tuple[str, str]]]:
     """Temporarily switch the two hosts of `pair` to an IPv6 underlay."""
     of_a, of_b = "fd00:6783::1", "fd00:6783::2"
     for host, device, address in ((a, f"to{b.number}", of_a), (b, f"to{a.number}", of_b)):
@@ -200,8 +200,8 @@ def line_of_three(*, is_mixed: bool = True) -> tuple[Host, Host, Host]:
     A and C reach each other only through B. If `is_mixed`, the link between B and C uses IPv6.
     """
     a, b, c = Host(1), Host(2), Host(3)
-    a_b, b_a = cable(a, b, 1)
-    b_c, c_b = cable(b, c, 2, is_ipv6=is_mixed)
+    a_b, b_a = link_hosts(a, b, 1)
+    b_c, c_b = link_hosts(b, c, 2, is_ipv6=is_mixed)
     for host in (a, b, c):
         host.create(*devices(host.number))
     one, two, three = ShortId(1), ShortId(2), ShortId(3)

@@ -19,7 +19,7 @@ PYTHON = "/usr/bin/python3"
 """Debian's interpreter, because firewalld's modules work with no other."""
 START_S = 30.0
 LIBRARIES = "usr/lib/*-linux-gnu"
-BUS = """<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN"
+DBUS_CONFIG = """<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN"
  "http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd">
 <busconfig><type>system</type><listen>unix:path={}</listen><auth>EXTERNAL</auth><policy context="default">
 <allow send_destination="*" eavesdrop="true"/><allow eavesdrop="true"/><allow own="*"/><allow user="*"/>
@@ -27,17 +27,17 @@ BUS = """<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration
 """
 
 
-class Missing(Exception):
+class UnavailableError(Exception):
     """firewalld is unavailable on this machine; the message gives the reason."""
 
 
 class Firewalld:
     """A firewalld instance for one test host."""
 
-    def __init__(self, place: Path, enter: Sequence[str]) -> None:
+    def __init__(self, directory: Path, enter: Sequence[str]) -> None:
         """`enter` is the command prefix that runs a program on the host."""
         self._root = _unpacked()
-        self._place = place
+        self._directory = directory
         self._enter = enter
         libraries = ":".join(str(path) for path in self._root.glob(LIBRARIES))
         self._environment = {
@@ -46,52 +46,52 @@ class Firewalld:
             "LD_LIBRARY_PATH": libraries,
             "GI_TYPELIB_PATH": ":".join(f"{path}/girepository-1.0" for path in libraries.split(":")),
             "PATH": f"{os.environ['PATH']}:{self._root}/usr/bin",
-            "DBUS_SYSTEM_BUS_ADDRESS": f"unix:path={place}/bus",
+            "DBUS_SYSTEM_BUS_ADDRESS": f"unix:path={directory}/bus",
         }
 
-    def command(self, *words: str) -> str:
+    def command(self, *args: str) -> str:
         """Run `firewall-cmd`, and return its stdout."""
-        words = (PYTHON, str(self._root / "usr/bin/firewall-cmd"), *words)
-        done = subprocess.run(words, env=self._environment, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
-        return done.stdout.strip()
+        args = (PYTHON, str(self._root / "usr/bin/firewall-cmd"), *args)
+        result = subprocess.run(args, env=self._environment, capture_output=True, text=True, check=False)
+        assert result.returncode == 0, f"{args}: {result.stdout}{result.stderr}"
+        return result.stdout.strip()
 
-    def asked(self, world: World, host: str, *words: str) -> str:
+    def run_on_host(self, world: World, host: str, *args: str) -> str:
         """Run a command on a host with `firewall-cmd` on its PATH, and return its stdout whatever its exit status."""
-        before = world.lab.environment(host)
-        own = {name: self._environment[name] for name in ("DBUS_SYSTEM_BUS_ADDRESS", "GI_TYPELIB_PATH")}
-        own["PATH"] = f"{before['PATH']}:{self._root}/usr/bin"
-        own["PYTHONPATH"] = f"{before.get('PYTHONPATH', '')}:{self._environment['PYTHONPATH']}"
-        return world.try_to(host, "env", *(f"{name}={value}" for name, value in own.items()), *words).stdout
+        host_env = world.lab.environment(host)
+        overrides = {name: self._environment[name] for name in ("DBUS_SYSTEM_BUS_ADDRESS", "GI_TYPELIB_PATH")}
+        overrides["PATH"] = f"{host_env['PATH']}:{self._root}/usr/bin"
+        overrides["PYTHONPATH"] = f"{host_env.get('PYTHONPATH', '')}:{self._environment['PYTHONPATH']}"
+        return world.try_to(host, "env", *(f"{name}={value}" for name, value in overrides.items()), *args).stdout
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
         """Run firewalld on the host for the duration of the block."""
-        (self._place / "bus.conf").write_text(BUS.format(self._place / "bus"))
-        settings = self._place / "settings"
+        (self._directory / "bus.conf").write_text(DBUS_CONFIG.format(self._directory / "bus"))
+        settings = self._directory / "settings"
         shutil.copytree(self._root / "etc/firewalld", settings)
         program = (PYTHON, str(self._root / "usr/sbin/firewalld"), "--nofork", "--nopid", "--log-target", "console")
         paths = ("--system-config", str(settings), "--default-config", str(self._root / "usr/lib/firewalld"))
         with contextlib.ExitStack() as stack:
-            log = stack.enter_context((self._place / "log").open("w"))
-            for words in (
-                ("dbus-daemon", f"--config-file={self._place / 'bus.conf'}", "--nofork", "--nopidfile"),
+            log = stack.enter_context((self._directory / "log").open("w"))
+            for command in (
+                ("dbus-daemon", f"--config-file={self._directory / 'bus.conf'}", "--nofork", "--nopidfile"),
                 (*self._enter, *program, *paths),
             ):
-                process = subprocess.Popen(words, env=self._environment, stdout=log, stderr=log)
+                process = subprocess.Popen(command, env=self._environment, stdout=log, stderr=log)
                 stack.callback(process.wait)
                 stack.callback(process.terminate)
-                until = time.monotonic() + START_S
-                while not self._is_there(words):
-                    assert time.monotonic() < until, (self._place / "log").read_text()
+                deadline = time.monotonic() + START_S
+                while not self._is_ready(command):
+                    assert time.monotonic() < deadline, (self._directory / "log").read_text()
                     time.sleep(0.1)
             yield
 
-    def _is_there(self, words: Sequence[str]) -> bool:
-        if words[0] == "dbus-daemon":
-            return (self._place / "bus").exists()
-        asked = (PYTHON, str(self._root / "usr/bin/firewall-cmd"), "--state")
-        return subprocess.run(asked, env=self._environment, capture_output=True, check=False).returncode == 0
+    def _is_ready(self, args: Sequence[str]) -> bool:
+        if args[0] == "dbus-daemon":
+            return (self._directory / "bus").exists()
+        command = (PYTHON, str(self._root / "usr/bin/firewall-cmd"), "--state")
+        return subprocess.run(command, env=self._environment, capture_output=True, check=False).returncode == 0
 
 
 def _unpacked() -> Path:
@@ -107,9 +107,9 @@ def _unpacked() -> Path:
         for archive in ARCHIVES.glob("*.deb"):
             _run("dpkg", "-x", str(archive), str(root))
     except (OSError, subprocess.CalledProcessError) as error:
-        raise Missing(f"firewalld cannot be had from Debian: {error}") from error
+        raise UnavailableError(f"firewalld cannot be had from Debian: {error}") from error
     return root
 
 
-def _run(*words: str) -> str:
-    return subprocess.run(words, cwd=ARCHIVES, capture_output=True, text=True, check=True).stdout
+def _run(*args: str) -> str:
+    return subprocess.run(args, cwd=ARCHIVES, capture_output=True, text=True, check=True).stdout

@@ -33,17 +33,17 @@ SEGMENTS = 44
 ETHERNET, IPV4, UDP = 14, 20, 8
 """Header sizes in bytes."""
 OUTGOING = 4
-QUIET = "sysctl -qw net.ipv6.conf.all.disable_ipv6=1 net.ipv6.conf.default.disable_ipv6=1"
+DISABLE_IPV6 = "sysctl -qw net.ipv6.conf.all.disable_ipv6=1 net.ipv6.conf.default.disable_ipv6=1"
 """Disables IPv6, whose autoconfiguration sends a lot of multicast traffic."""
 SO_RCVBUFFORCE = 33
 BUFFER_SIZE = 16 << 20
 
 
-class Member:
+class NamespaceThread:
     """A lab host or container, with a thread that runs in its network namespace."""
 
-    def __init__(self, lab: Lab, place: str) -> None:
-        host, _, container = place.partition(".")
+    def __init__(self, lab: Lab, location: str) -> None:
+        host, _, container = location.partition(".")
         self.path = lab.namespace(host, container or None).path
         self._thread = ThreadPoolExecutor(1, initializer=self._enter)
 
@@ -56,22 +56,22 @@ class Member:
         """Call a function on the namespace's thread."""
         return self._thread.submit(action).result()
 
-    def ear(self, device: str) -> Ear:
+    def sniff(self, device: str) -> Sniffer:
         """Start a packet capture on a device."""
-        made = self.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
-        made.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_SIZE)
-        made.bind((device, 0))
-        made.setblocking(False)
-        return Ear(made)
+        sock = self.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
+        sock.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_SIZE)
+        sock.bind((device, 0))
+        sock.setblocking(False)
+        return Sniffer(sock)
 
-    def mouth(self, source: str | None = None, port: int = 0) -> socket.socket:
+    def udp_socket(self, source: str | None = None, port: int = 0) -> socket.socket:
         """Return a UDP socket that can send from any source address, local or not."""
 
         def make() -> socket.socket:
-            made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-            made.setsockopt(socket.IPPROTO_IP, IP_TRANSPARENT, 1)
-            made.bind((source or "0.0.0.0", port))
-            return made
+            sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+            sock.setsockopt(socket.IPPROTO_IP, IP_TRANSPARENT, 1)
+            sock.bind((source or "0.0.0.0", port))
+            return sock
 
         return self.run(make)
 
@@ -80,11 +80,11 @@ class Member:
         self._thread.shutdown()
 
 
-class Ear:
+class Sniffer:
     """Captures all frames on a device."""
 
-    def __init__(self, heard: socket.socket) -> None:
-        self._socket = heard
+    def __init__(self, sock: socket.socket) -> None:
+        self._socket = sock
 
     def frames(self, *, outgoing: bool = False) -> Iterator[bytes]:
         """Yield the frames received since the last call, and with `outgoing` also the frames sent."""
@@ -103,52 +103,56 @@ class Ear:
 
 def datagrams(frames: list[bytes], port: int, source: str) -> list[bytes]:
     """Return the payload of each datagram from an address to a UDP port."""
-    found, head = [], ETHERNET + IPV4
+    payloads, udp_offset = [], ETHERNET + IPV4
     for data in frames:
         if data[12:14] != b"\x08\0" or data[23] != socket.IPPROTO_UDP or socket.inet_ntoa(data[26:30]) != source:
             continue
-        if int.from_bytes(data[head + 2 : head + 4], "big") == port:
-            size = int.from_bytes(data[head + 4 : head + 6], "big")
-            found.append(data[head + UDP : head + size])
-    return found
+        if int.from_bytes(data[udp_offset + 2 : udp_offset + 4], "big") == port:
+            size = int.from_bytes(data[udp_offset + 4 : udp_offset + 6], "big")
+            payloads.append(data[udp_offset + UDP : udp_offset + size])
+    return payloads
 
 
 class World:
     """Hosts A and B with an agent and a container each, and the attacker C without an agent."""
 
     def __init__(self, name: str, *options: str, setup: tuple[str, ...] = ()) -> None:
-        self.lab = Lab(parse(_text(name, options, setup)), say=lambda _: None)
+        self.lab = Lab(parse(_lab_text(name, options, setup)), say=lambda _: None)
         self.lab.up()
         self.addresses = {"a": "10.99.0.1", "b": "10.99.0.2"}
         for host in "AB":
             container = host.lower()
-            done = self.lab.run(f"{host}.{container}", "sh", "-c", QUIET)
-            assert done.returncode == 0, done.stderr
+            result = self.lab.run(f"{host}.{container}", "sh", "-c", DISABLE_IPV6)
+            assert result.returncode == 0, result.stderr
             self.lab.attach(host, container, f"{self.addresses[container]}/24")
         self.a, self.b, self.c = self.lab.address("A", "B"), self.lab.address("B", "A"), self.lab.address("C", "A")
         self.target = self.lab.address("A", "C")
         """The address at which C reaches A."""
-        self.evil, self.inside, self.wire = Member(self.lab, "C"), Member(self.lab, "A.a"), Member(self.lab, "A")
-        self.is_up()
-        self.numbers = tuple(int(self.report(host)["Weavenet"]["ShortID"]) for host in "AB")
+        self.attacker, self.container_a, self.host_a = (
+            NamespaceThread(self.lab, "C"),
+            NamespaceThread(self.lab, "A.a"),
+            NamespaceThread(self.lab, "A"),
+        )
+        self.wait_until_connected()
+        self.short_ids = tuple(int(self.report(host)["Weavenet"]["ShortID"]) for host in "AB")
         """The short IDs of A and B."""
 
     def close(self) -> None:
         """Tear down the lab."""
-        for member in (self.evil, self.inside, self.wire):
+        for member in (self.attacker, self.container_a, self.host_a):
             member.close()
         self.lab.down()
 
-    def is_up(self) -> None:
+    def wait_until_connected(self) -> None:
         """Wait until both ends of the connection are established."""
         for host in "AB":
             eventually(lambda host=host: "established" in self.weave(host, "status", "connections"))  # type: ignore[misc]
 
-    def weave(self, host: str, *words: str) -> str:
+    def weave(self, host: str, *args: str) -> str:
         """Run `weave`."""
-        done = self.lab.run(host, "weave", *words, timeout_s=TIMEOUT_S)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = self.lab.run(host, "weave", *args, timeout_s=TIMEOUT_S)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     def report(self, host: str = "A") -> dict[str, Any]:
         """Return the parsed output of `weave report`."""
@@ -156,49 +160,53 @@ class World:
 
     def dropped(self, host: str = "A") -> Counter[str]:
         """Return the drop counters, keyed by component and reason."""
-        told = self.report(host)["Weavenet"]["Dropped"]
-        assert told["Trouble"] == ""
+        counters = self.report(host)["Weavenet"]["Dropped"]
+        assert counters["Trouble"] == ""
         return Counter(
-            {f"{who} {why}": count for who in ("Programs", "Guard", "Sleeve") for why, count in told[who].items()}
+            {
+                f"{component} {reason}": count
+                for component in ("Programs", "Guard", "Sleeve")
+                for reason, count in counters[component].items()
+            }
         )
 
     def agent(self, host: str = "A") -> int:
         """Return the PID of a host's agent."""
-        found = agent_process.running_pid(lab_kernel.directory(self.lab.file.name, host) / "run")
-        assert found is not None, "no agent"
-        return found
+        pid = agent_process.running_pid(lab_kernel.directory(self.lab.file.name, host) / "run")
+        assert pid is not None, "no agent"
+        return pid
 
-    def worker(self, host: str = "A") -> int | None:
+    def sleeve_pid(self, host: str = "A") -> int | None:
         """Return the PID of a host's sleeve process."""
-        return worker_of(self.agent(host))
+        return sleeve_pid_of(self.agent(host))
 
-    def guard_is_there(self) -> bool:
+    def is_firewall_intact(self) -> bool:
         """Return whether A's overlay firewall is intact."""
-        table = self.wire.run(overlay_firewall.observe)
+        table = self.host_a.run(overlay_firewall.observe)
         return table is not None and table.is_whole
 
     def ping(self, *options: str, source: str = "A.a", target: str = "b", count: int = 3) -> str:
         """Ping between the containers."""
-        words = ("ping", f"-c{count}", "-i0.1", "-W1", "-q", *options, self.addresses[target])
-        return self.lab.run(source, *words).stdout
+        command = ("ping", f"-c{count}", "-i0.1", "-W1", "-q", *options, self.addresses[target])
+        return self.lab.run(source, *command).stdout
 
     def pings_within(self, seconds: float) -> None:
         """Wait up to `seconds` until pings succeed."""
         eventually(lambda: " 0% packet loss" in self.ping(count=2), timeout_s=seconds)
 
 
-def _text(name: str, options: tuple[str, ...], setup: tuple[str, ...]) -> str:
+def _lab_text(name: str, options: tuple[str, ...], setup: tuple[str, ...]) -> str:
     # Reverse path filtering does not stop an attacker on the link between two hosts.
-    loose = "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.to-C.rp_filter=0"
+    no_rp_filter = "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.to-C.rp_filter=0"
     hosts: dict[str, HostTable] = {
-        "A": {"peers": ["B"], "setup": [QUIET, loose, *setup]},
-        "B": {"peers": ["A"], "setup": [QUIET, *setup]},
+        "A": {"peers": ["B"], "setup": [DISABLE_IPV6, no_rp_filter, *setup]},
+        "B": {"peers": ["A"], "setup": [DISABLE_IPV6, *setup]},
         "C": {"peers": [], "launch": False},
     }
     return lab_file(name, hosts, launch=(*consensus(2), *options), links=("AB", "AC"), containers=("A.a", "B.b"))
 
 
-def worker_of(agent: int) -> int | None:
+def sleeve_pid_of(agent: int) -> int | None:
     """Return the PID of an agent's sleeve process."""
     for child in Path(f"/proc/{agent}/task").glob("*/children"):
         for pid in child.read_text().split():
@@ -218,13 +226,13 @@ def chunk(datagrams: list[bytes]) -> tuple[bytes, int]:
     return b"".join(datagrams), len(datagrams[0])
 
 
-def flood(mouth: socket.socket, where: tuple[str, int], chunks: Iterator[tuple[bytes, int]], pace: int) -> int:
+def flood(sock: socket.socket, destination: tuple[str, int], chunks: Iterator[tuple[bytes, int]], pace: int) -> int:
     """Send GSO buffers at up to `pace` datagrams per second, and return the number of datagrams sent."""
-    begin, sent = time.monotonic(), 0
+    start, sent = time.monotonic(), 0
     for data, size in chunks:
-        mouth.sendmsg([data], [(SOL_UDP, UDP_SEGMENT, struct.pack("H", size))], 0, where)
+        sock.sendmsg([data], [(SOL_UDP, UDP_SEGMENT, struct.pack("H", size))], 0, destination)
         sent += len(data) // size
-        ahead = sent / pace - (time.monotonic() - begin)
+        ahead = sent / pace - (time.monotonic() - start)
         if ahead > 0.005:
             time.sleep(ahead)
     return sent
@@ -233,7 +241,7 @@ def flood(mouth: socket.socket, where: tuple[str, int], chunks: Iterator[tuple[b
 def by_size(datagrams: list[bytes], rng: random.Random) -> list[bytes]:
     """Return all datagrams of one random size. Sizes are weighted by their frequency."""
     size = len(rng.choice(datagrams))
-    return [one for one in datagrams if len(one) == size]
+    return [datagram for datagram in datagrams if len(datagram) == size]
 
 
 def vxlan(frame: bytes, *, source: int, target: int) -> bytes:

@@ -32,19 +32,19 @@ int main(int count, char **words) {
 }
 """
 
-OUTSIDE = tuple(f"192.0.2.{number}" for number in range(1, 41))
-SILENT, TALKING = "127.0.0.99", "fe80::53%lo"
+EXTERNAL_ADDRESSES = tuple(f"192.0.2.{number}" for number in range(1, 41))
+UNRESPONSIVE, RESPONSIVE = "127.0.0.99", "fe80::53%lo"
 UPSTREAM = f"""
 import socket
 servers = []
-for family, place in ((socket.AF_INET, ({SILENT!r}, 53)), (socket.AF_INET6, ("fe80::53", 53, 0, 1))):
+for family, place in ((socket.AF_INET, ({UNRESPONSIVE!r}, 53)), (socket.AF_INET6, ("fe80::53", 53, 0, 1))):
     servers.append(socket.socket(family, socket.SOCK_DGRAM))
     servers[-1].bind(place)
 print("serves", flush=True)
 while True:
     query, source = servers[1].recvfrom(4096)
     end = query.index(0, 12) + 5
-    addresses = {OUTSIDE!r} if query[end - 4 : end] == b"\\0\\1\\0\\1" else ()
+    addresses = {EXTERNAL_ADDRESSES!r} if query[end - 4 : end] == b"\\0\\1\\0\\1" else ()
     records = b"".join(b"\\xc0\\x0c\\0\\1\\0\\1\\0\\0\\0\\x3c\\0\\4" + socket.inet_aton(one) for one in addresses)
     head = query[:2] + b"\\x81\\x80\\0\\1" + len(addresses).to_bytes(2) + b"\\0\\0\\0\\0"
     servers[1].sendto(head + query[12:end] + records, source)
@@ -52,12 +52,12 @@ while True:
 """Two upstream servers: one never responds, and one has no TCP and returns 40 addresses, ignoring the size limit."""
 
 
-def text(name: str, resolv_conf: str) -> str:
+def lab_text(name: str, resolv_conf: str) -> str:
     """Return a lab file: two linked hosts with a container on each."""
     return lab_file(name, "AB", launch=("--resolv-conf", resolv_conf), attached=("A.a1", "B.b1"))
 
 
-def give_addresses(lab: Lab) -> None:
+def assign_bridge_addresses(lab: Lab) -> None:
     """Assign addresses to the bridges, and wait until the DNS servers listen on them."""
     for host, address in SERVERS.items():
         assert lab.run(host, "ip", "addr", "add", f"{address}/12", "dev", "weave").returncode == 0
@@ -65,37 +65,37 @@ def give_addresses(lab: Lab) -> None:
         eventually_contains(lambda host=host: weave(lab, host, "dns-args"), f"--dns={address} ")
 
 
-def weave(lab: Lab, host: str, *words: str) -> str:
+def weave(lab: Lab, host: str, *args: str) -> str:
     """Return the stdout and stderr of a `weave` command."""
-    done = lab.run(host, "weave", *words, timeout_s=TIMEOUT_S)
-    return done.stdout + done.stderr
+    result = lab.run(host, "weave", *args, timeout_s=TIMEOUT_S)
+    return result.stdout + result.stderr
 
 
-def dig(lab: Lab, place: str, *words: str) -> list[str]:
+def dig(lab: Lab, location: str, *args: str) -> list[str]:
     """Return the addresses that `dig` prints, in a host or container, sorted."""
-    server = SERVERS.get(place, NAME_SERVER)
-    done = lab.run(place, "dig", f"@{server}", "+short", "+tries=1", "+time=2", *words, timeout_s=TIMEOUT_S)
-    return sorted(done.stdout.split())
+    server = SERVERS.get(location, NAME_SERVER)
+    result = lab.run(location, "dig", f"@{server}", "+short", "+tries=1", "+time=2", *args, timeout_s=TIMEOUT_S)
+    return sorted(result.stdout.split())
 
 
 class Resolvers:
     """Runs resolver programs in containers, each with a private `resolv.conf`."""
 
-    def __init__(self, lab: Lab, folder: Path) -> None:
+    def __init__(self, lab: Lab, directory: Path) -> None:
         self._lab = lab
-        self._folder = folder
-        (folder / "nsswitch.conf").write_text("hosts: files dns\n")
-        (folder / "client.c").write_text(MUSL_CLIENT)
-        self.musl = str(folder / "client")
-        subprocess.run(("musl-gcc", "-static", "-o", self.musl, str(folder / "client.c")), check=True)
+        self._directory = directory
+        (directory / "nsswitch.conf").write_text("hosts: files dns\n")
+        (directory / "client.c").write_text(MUSL_CLIENT)
+        self.musl = str(directory / "client")
+        subprocess.run(("musl-gcc", "-static", "-o", self.musl, str(directory / "client.c")), check=True)
 
-    def run(self, place: str, *words: str, options: str = "", server: str = NAME_SERVER) -> str:
+    def run(self, location: str, *args: str, options: str = "", server: str = NAME_SERVER) -> str:
         """Run a program with `server` as its first nameserver, and return its output."""
-        conf = self._folder / "resolv.conf"
+        conf = self._directory / "resolv.conf"
         conf.write_text(f"nameserver {server}\nsearch weave.local\n{options}\n")
         mounts = " && ".join(
-            f"mount --bind {self._folder}/{name} /etc/{name}" for name in ("resolv.conf", "nsswitch.conf")
+            f"mount --bind {self._directory}/{name} /etc/{name}" for name in ("resolv.conf", "nsswitch.conf")
         )
         script = f'{mounts} && exec "$@"'
-        done = self._lab.run(place, "unshare", "--mount", "sh", "-c", script, "sh", *words, timeout_s=TIMEOUT_S)
-        return done.stdout + done.stderr
+        result = self._lab.run(location, "unshare", "--mount", "sh", "-c", script, "sh", *args, timeout_s=TIMEOUT_S)
+        return result.stdout + result.stderr

@@ -34,7 +34,7 @@ class Pings:
         self._socket = run_in(namespace, lambda: socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP))
         self._socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_SIZE)
         self._socket.setblocking(False)
-        self._is_over = threading.Event()
+        self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run)
         self.sent = 0
         self.unanswered: set[int] = set()
@@ -45,7 +45,7 @@ class Pings:
 
     def end(self, linger_s: float = LINGER_S) -> None:
         """Stop sending, and wait for the replies that are still in flight."""
-        self._is_over.set()
+        self._stopped.set()
         self._thread.join()
         deadline = time.monotonic() + linger_s
         while self.unanswered and time.monotonic() < deadline:
@@ -63,7 +63,7 @@ class Pings:
         return self.lost * INTERVAL_S
 
     def _run(self) -> None:
-        while not self._is_over.wait(INTERVAL_S):
+        while not self._stopped.wait(INTERVAL_S):
             self.unanswered.add(self.sent)
             # A packet that cannot be sent from the container counts as lost too.
             with contextlib.suppress(OSError):
@@ -83,7 +83,7 @@ class Pings:
 
 
 def _echo(number: int) -> bytes:
-    bare = HEADER.pack(ECHO, 0, 0, 0x7765, number)
-    total = sum(struct.unpack("!5H", bare))
+    unchecksummed = HEADER.pack(ECHO, 0, 0, 0x7765, number)
+    total = sum(struct.unpack("!5H", unchecksummed))
     total = (total & 0xFFFF) + (total >> 16)
     return HEADER.pack(ECHO, 0, ~total & 0xFFFF, 0x7765, number)

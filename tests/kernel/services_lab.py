@@ -13,7 +13,7 @@ import time
 from collections import Counter
 
 from datapath.netns import run_in
-from tests.kernel.edge_world import World as Edges
+from tests.kernel.edge_world import World as EdgeWorld
 from tests.support.labs import NO_AGENT, HostTable, consensus, lab_file
 from tests.support.waiting import eventually_equal
 
@@ -23,7 +23,7 @@ CONNECTIONS = 24
 """With this many connections, one of two endpoints gets none in about one of eight million runs."""
 
 
-def text(name: str) -> str:
+def lab_text(name: str) -> str:
     """Return the lab file. `out` is linked to A and B, `far` to B and C, and D, which is no peer of theirs, to C."""
     hosts: dict[str, HostTable] = {
         "A": {"peers": ["B"], "launch": consensus(3)},
@@ -39,87 +39,87 @@ def text(name: str) -> str:
     )
 
 
-class World(Edges):
+class World(EdgeWorld):
     """The lab, with helpers that run servers and connect to them."""
 
-    def serve(self, place: str, port: int, address: str = "") -> contextlib.ExitStack:
-        """Run a server that responds to each line with the name of `place`, until the returned stack is closed."""
-        server = run_in(self.path(place), lambda: _Server((address, port), _Answer))
-        server.place = place
+    def serve(self, location: str, port: int, address: str = "") -> contextlib.ExitStack:
+        """Run a server that responds to each line with the name of `location`, until the returned stack is closed."""
+        server = run_in(self.path(location), lambda: _Server((address, port), _Handler))
+        server.location = location
         threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.02}, daemon=True).start()
         stack = contextlib.ExitStack()
         stack.callback(server.server_close)
         stack.callback(server.shutdown)
         return stack
 
-    def open(self, place: str, address: str, port: int) -> socket.socket:
+    def open(self, location: str, address: str, port: int) -> socket.socket:
         """Return a connection. Raises: OSError."""
-        return run_in(self.path(place), lambda: socket.create_connection((address, port), WAIT_S))
+        return run_in(self.path(location), lambda: socket.create_connection((address, port), WAIT_S))
 
-    def ask(self, place: str, address: str, port: int) -> str:
+    def query(self, location: str, address: str, port: int) -> str:
         """Return the name of the server that responds at an address, or "" if none does."""
         try:
-            with self.open(place, address, port) as talk:
-                return said(talk)
+            with self.open(location, address, port) as sock:
+                return exchange(sock)
         except OSError:
             return ""
 
-    def is_served_by(self, places: tuple[str, ...], place: str, address: str, port: int) -> bool:
-        """Return whether `CONNECTIONS` connections all succeed, and reach each of `places` and no other server."""
-        found = {}
+    def is_served_by(self, servers: tuple[str, ...], location: str, address: str, port: int) -> bool:
+        """Return whether `CONNECTIONS` connections all succeed, and reach each of `servers` and no other server."""
+        responders = {}
         for _ in range(CONNECTIONS):
-            answer = self.ask(place, address, port)
-            if answer not in places:
+            responder = self.query(location, address, port)
+            if responder not in servers:
                 return False
-            found[answer] = True
-        return len(found) == len(places)
+            responders[responder] = True
+        return len(responders) == len(servers)
 
-    def seconds_until(self, places: tuple[str, ...], place: str, address: str, port: int) -> float:
+    def seconds_until(self, servers: tuple[str, ...], location: str, address: str, port: int) -> float:
         """Wait until `is_served_by` holds, and return how many seconds that took."""
-        begin = time.monotonic()
-        eventually_equal(lambda: self.is_served_by(places, place, address, port), True)
-        return time.monotonic() - begin
+        start = time.monotonic()
+        eventually_equal(lambda: self.is_served_by(servers, location, address, port), True)
+        return time.monotonic() - start
 
 
-class Asking:
+class Poller:
     """Connects 100 times per second for the duration of the block, and counts which server responds."""
 
-    def __init__(self, world: World, place: str, address: str, port: int) -> None:
-        self.answers: Counter[str] = Counter()
+    def __init__(self, world: World, location: str, address: str, port: int) -> None:
+        self.responses: Counter[str] = Counter()
         """The number of responses per server. Failures are counted under ""."""
-        self._ask = lambda: world.ask(place, address, port)
-        self._is_over = threading.Event()
+        self._query = lambda: world.query(location, address, port)
+        self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
-    def __enter__(self) -> Asking:
+    def __enter__(self) -> Poller:
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._is_over.set()
+        self._stopped.set()
         self._thread.join()
 
     def _run(self) -> None:
-        while not self._is_over.wait(0.01):
-            self.answers[self._ask()] += 1
+        while not self._stopped.wait(0.01):
+            self.responses[self._query()] += 1
 
 
-def said(talk: socket.socket) -> str:
+def exchange(sock: socket.socket) -> str:
     """Send a request on a connection, and return the name of the server. Raises: OSError."""
-    talk.sendall(b"who?\n")
-    return talk.recv(100).decode().strip()
+    sock.sendall(b"who?\n")
+    return sock.recv(100).decode().strip()
 
 
 class _Server(socketserver.ThreadingTCPServer):
     daemon_threads = True
     allow_reuse_address = True
     request_queue_size = 128
-    place = ""
+    location = ""
 
 
-class _Answer(socketserver.StreamRequestHandler):
+class _Handler(socketserver.StreamRequestHandler):
     def handle(self) -> None:
         assert isinstance(self.server, _Server)
         with contextlib.suppress(ConnectionError):
             while self.rfile.readline():
-                self.wfile.write(f"{self.server.place}\n".encode())
+                self.wfile.write(f"{self.server.location}\n".encode())

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from core.kernel.objects import SLEEVE, BroadcastTree, NextHop, Tap
 from core.types import ShortId
 from datapath.devices import tap
-from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, sh
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, devices, endpoint, link_hosts, sh
 
 TUNSETOFFLOAD = 0x400454D0
 OFFLOADS = (0x01 | 0x02 | 0x04 | 0x20 | 0x40, 0x01 | 0x02 | 0x04)
@@ -31,9 +31,9 @@ ETHERTYPE = 0x88B6
 PROBE_ETHERTYPE = 0x88B5
 FRAME_SIZE_MAX = 70_000
 ICMP_UNREACHABLE, ICMP_TOO_BIG = 3, 4
-PATIENCE_COUNT, PATIENCE_S = 100, 0.05
-EVERYBODY = "ff:ff:ff:ff:ff:ff"
-PUMP_TAP = Tap(tap.NAME, MTU, PORT - 1)
+POLLS_MAX, POLL_INTERVAL_S = 100, 0.05
+BROADCAST_MAC = "ff:ff:ff:ff:ff:ff"
+SLEEVE_TAP = Tap(tap.NAME, MTU, PORT - 1)
 B_C, C_B = "198.18.2.1", "198.18.2.2"
 """The underlay addresses that B and C have for each other. They are unroutable."""
 
@@ -55,8 +55,8 @@ class Tagged:
 
     def pack(self) -> bytes:
         """Return the frame with its tags."""
-        words = (self.via | self.ttl >> 2 << 12, self.source | (self.ttl & 3) << 12, self.target)
-        tags = b"".join(struct.pack("!HH", TAG, word) for word in words)
+        tcis = (self.via | self.ttl >> 2 << 12, self.source | (self.ttl & 3) << 12, self.target)
+        tags = b"".join(struct.pack("!HH", TAG, tci) for tci in tcis)
         return self.frame[:12] + tags + self.frame[12:]
 
 
@@ -64,8 +64,8 @@ def parse(data: bytes) -> Tagged | None:
     """Parse and strip a frame's tags. Return None unless it has three."""
     if len(data) < TAGGED_SIZE:
         return None
-    one, outer, two, middle, three, inner = struct.unpack_from("!6H", data, 12)
-    if (one, two, three) != (TAG, TAG, TAG):
+    outer_tpid, outer, middle_tpid, middle, inner_tpid, inner = struct.unpack_from("!6H", data, 12)
+    if (outer_tpid, middle_tpid, inner_tpid) != (TAG, TAG, TAG):
         return None
     ttl = outer >> 12 << 2 | middle >> 12 & 3
     return Tagged(outer & 0xFFF, middle & 0xFFF, inner & 0xFFF, ttl, data[:12] + data[24:])
@@ -95,18 +95,18 @@ def open_tap(host: Host) -> int:
 
 def await_carrier(host: Host, device: str) -> None:
     """Wait until the kernel has detected a device's carrier. Until then, it drops outgoing frames."""
-    for _ in range(PATIENCE_COUNT):
-        shown = host.sh("ip", "-o", "link", "show", "dev", device).stdout
-        if "state UP" in shown and "qdisc noop " not in shown:
+    for _ in range(POLLS_MAX):
+        output = host.sh("ip", "-o", "link", "show", "dev", device).stdout
+        if "state UP" in output and "qdisc noop " not in output:
             return
-        time.sleep(PATIENCE_S)
-    raise AssertionError(f"{device} does not come up: {shown}")
+        time.sleep(POLL_INTERVAL_S)
+    raise AssertionError(f"{device} does not come up: {output}")
 
 
-def without_ipv6(place: Namespace) -> None:
+def without_ipv6(namespace: Namespace) -> None:
     """Disable IPv6, so that its autoconfiguration traffic does not disturb the tests."""
     for name in ("all", "default"):
-        place.sh("sh", "-c", f"echo 1 > /proc/sys/net/ipv6/conf/{name}/disable_ipv6")
+        namespace.sh("sh", "-c", f"echo 1 > /proc/sys/net/ipv6/conf/{name}/disable_ipv6")
 
 
 def write(fd: int, data: bytes, header: bytes = bytes(10)) -> None:
@@ -116,28 +116,28 @@ def write(fd: int, data: bytes, header: bytes = bytes(10)) -> None:
 
 def read(fd: int, timeout_s: float = 1.0) -> tuple[bytes, bytes] | None:
     """Return the offload header and the next frame from the kernel."""
-    waiting = select.poll()
-    waiting.register(fd, select.POLLIN)
-    if not waiting.poll(timeout_s * 1000):
+    poller = select.poll()
+    poller.register(fd, select.POLLIN)
+    if not poller.poll(timeout_s * 1000):
         return None
     data = os.read(fd, FRAME_SIZE_MAX)
     return data[: VNET_HEADER.size], data[VNET_HEADER.size :]
 
 
-def ear(place: Namespace, device: str, ethertype: int = ETHERTYPE) -> socket.socket:
+def sniff(namespace: Namespace, device: str, ethertype: int = ETHERTYPE) -> socket.socket:
     """Return a socket that captures frames of one EtherType on a device."""
 
     def listen() -> socket.socket:
-        made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ethertype))
-        made.bind((device, ethertype))
-        made.settimeout(1.0)
-        return made
+        sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ethertype))
+        sock.bind((device, ethertype))
+        sock.settimeout(1.0)
+        return sock
 
-    return place.run(listen)
+    return namespace.run(listen)
 
 
 @dataclass
-class Pump:
+class SleeveStub:
     """Copies frames between the TAP devices of two hosts, on a thread."""
 
     ends: dict[int, int]
@@ -171,33 +171,33 @@ class Pump:
             if self._stop_reading in ready:
                 return
             for fd in ready:
-                self._carry(fd, numbers[fd])
+                self._forward(fd, numbers[fd])
 
-    def _carry(self, fd: int, number: int) -> None:
+    def _forward(self, fd: int, number: int) -> None:
         data = os.read(fd, FRAME_SIZE_MAX)
         header, tagged = data[: VNET_HEADER.size], parse(data[VNET_HEADER.size :])
         if tagged is None or tagged.via not in self.ends:
             self.strays.append(data)
             return
         self.largest[number] = max(self.largest.get(number, 0), len(data))
-        is_one = VNET_HEADER.unpack(header)[1] == 0
-        if self.size_max and is_one and len(tagged.frame) - ETHERNET_SIZE > self.size_max:
-            answer = too_big(tagged.frame, self.size_max)
-            write(fd, Tagged(tagged.via, tagged.via, tagged.source, 63, answer).pack())
+        is_single_packet = VNET_HEADER.unpack(header)[1] == 0
+        if self.size_max and is_single_packet and len(tagged.frame) - ETHERNET_SIZE > self.size_max:
+            icmp_error = too_big(tagged.frame, self.size_max)
+            write(fd, Tagged(tagged.via, tagged.via, tagged.source, 63, icmp_error).pack())
             return
-        there = Tagged(number, tagged.source, tagged.target, tagged.ttl, tagged.frame)
-        write(self.ends[tagged.via], there.pack(), header)
+        forwarded = Tagged(number, tagged.source, tagged.target, tagged.ttl, tagged.frame)
+        write(self.ends[tagged.via], forwarded.pack(), header)
 
 
-def too_big(about: bytes, mtu: int) -> bytes:
+def too_big(original: bytes, mtu: int) -> bytes:
     """Return the ICMP "fragmentation needed" response to an IPv4 frame (RFC 792, RFC 1191)."""
-    packet = about[ETHERNET_SIZE:]
+    packet = original[ETHERNET_SIZE:]
     quoted = packet[: 20 + 8]
     body = struct.pack("!BBHHH", ICMP_UNREACHABLE, ICMP_TOO_BIG, 0, 0, mtu) + quoted
     body = body[:2] + _checksum(body) + body[4:]
-    head = struct.pack("!BBHHHBBH4s4s", 0x45, 0, 20 + len(body), 0, 0, 64, 1, 0, packet[16:20], packet[12:16])
-    head = head[:10] + _checksum(head) + head[12:]
-    return about[6:12] + about[:6] + b"\x08\x00" + head + body
+    header = struct.pack("!BBHHHBBH4s4s", 0x45, 0, 20 + len(body), 0, 0, 64, 1, 0, packet[16:20], packet[12:16])
+    header = header[:10] + _checksum(header) + header[12:]
+    return original[6:12] + original[:6] + b"\x08\x00" + header + body
 
 
 def _checksum(data: bytes) -> bytes:
@@ -208,14 +208,14 @@ def _checksum(data: bytes) -> bytes:
 
 
 class SleeveLine:
-    """The three hosts with one container each, 10.32.0.1 to 10.32.0.3, and the pump."""
+    """The three hosts with one container each, 10.32.0.1 to 10.32.0.3, and the sleeve stub."""
 
     def __init__(self) -> None:
         self.a, self.b, self.c = self.hosts = Host(1), Host(2), Host(3)
-        self.a_b, self.b_a = cable(self.a, self.b, 1)
+        self.a_b, self.b_a = link_hosts(self.a, self.b, 1)
         for host in self.hosts:
             without_ipv6(host)
-            host.create(*devices(host.number), PUMP_TAP)
+            host.create(*devices(host.number), SLEEVE_TAP)
         self.route()
         for host in self.hosts:
             container = Namespace()
@@ -226,7 +226,7 @@ class SleeveLine:
         self.taps = {int(host.number): open_tap(host) for host in self.hosts}
         for host in self.hosts:
             await_carrier(host, tap.NAME)
-        self.pump = Pump({number: fd for number, fd in self.taps.items() if number != 1})
+        self.stub = SleeveStub({number: fd for number, fd in self.taps.items() if number != 1})
 
     def route(self) -> None:
         """Install all next hops and broadcast trees."""
@@ -256,8 +256,8 @@ class SleeveLine:
         return self.a.containers[0], self.b.containers[0], self.c.containers[0]
 
     def remove(self) -> None:
-        """Stop the pump and remove the hosts."""
-        self.pump.stop()
+        """Stop the stub and remove the hosts."""
+        self.stub.stop()
         for fd in self.taps.values():
             os.close(fd)
         for host in self.hosts:

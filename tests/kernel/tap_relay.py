@@ -45,9 +45,9 @@ class TapRelay:
             if self._wake in ready:
                 return
             for fd in ready:
-                self._carry(self._taps.index(fd), bytearray(os.read(fd, frame.FRAME_SIZE_MAX)))
+                self._forward(self._taps.index(fd), bytearray(os.read(fd, frame.FRAME_SIZE_MAX)))
 
-    def _carry(self, host: int, data: bytearray) -> None:
+    def _forward(self, host: int, data: bytearray) -> None:
         view = memoryview(data)
         tags = frame.tags(view)
         end = None if tags is None else self.end(host, tags[0] & NUMBER_MASK)

@@ -30,28 +30,28 @@ DOCTOR_S = 5.0
 
 @pytest.fixture(scope="module")
 def host() -> Iterator[Host]:
-    made = Host(7)
-    made.create(*devices(7))
+    created = Host(7)
+    created.create(*devices(7))
     for number in range(1, CONTAINERS + 1):
         container = Namespace()
-        made.containers.append(container)
-        made.create(*endpoint(container, number, f"10.32.0.{number}/12"))
-    yield made
-    made.remove()
+        created.containers.append(container)
+        created.create(*endpoint(container, number, f"10.32.0.{number}/12"))
+    yield created
+    created.remove()
 
 
 @contextmanager
-def coming_and_going(host: Namespace, others: int) -> Iterator[None]:
+def interface_churn(host: Namespace, others: int) -> Iterator[None]:
     """Add `others` permanent interfaces, then create and delete more as fast as possible during the block."""
     lines = "".join(
         f"link add q{others}-{number} type veth peer name r{others}-{number}\n" for number in range(others // 2)
     )
     subprocess.run(("ip", "-n", host.name, "-batch", "-"), input=lines, text=True, check=True)
-    is_over = threading.Event()
+    stopped = threading.Event()
     changes = "".join(f"link add t{n} type veth peer name u{n}\nlink set t{n} up\nlink del t{n}\n" for n in range(20))
 
     def change() -> None:
-        while not is_over.is_set():
+        while not stopped.is_set():
             subprocess.run(("ip", "-n", host.name, "-batch", "-"), input=changes, text=True, check=True)
 
     thread = threading.Thread(target=change)
@@ -59,14 +59,14 @@ def coming_and_going(host: Namespace, others: int) -> Iterator[None]:
     try:
         yield
     finally:
-        is_over.set()
+        stopped.set()
         thread.join()
 
 
 def test_dump_finds_all_own_interfaces_during_interface_churn(host: Host) -> None:
     expected = host.observe()
     assert sum(isinstance(item, ContainerVeth) for item in expected) == CONTAINERS
-    with coming_and_going(host, others=200):
+    with interface_churn(host, others=200):
         for _ in range(20):
             assert host.observe() == expected
 
@@ -92,11 +92,11 @@ def test_partial_dump_enters_only_the_namespace_of_the_changed_interface(
 
 def read(host: Host, monitor: Monitor, wanted: Part) -> Part:
     """Read from a monitor until it has reported all of `wanted` or a second has passed, and return the union."""
-    found, until = Part(), time.monotonic() + 1
-    while found | wanted != found and time.monotonic() < until:
-        found |= host.run(monitor.read)
+    reported, deadline = Part(), time.monotonic() + 1
+    while reported | wanted != reported and time.monotonic() < deadline:
+        reported |= host.run(monitor.read)
         time.sleep(0.01)
-    return found
+    return reported
 
 
 def test_monitor_reports_external_link_changes_but_not_the_agents_own(host: Host) -> None:
@@ -104,13 +104,13 @@ def test_monitor_reports_external_link_changes_but_not_the_agents_own(host: Host
     new = Namespace()
     host.containers.append(new)
     host.create(*endpoint(new, 9, "10.32.0.9/12"))
-    assert read(host, monitor, Part(("vethwepl0000009",))) == Part(), "our own work needs no look"
-    for words in (
+    assert read(host, monitor, Part(("vethwepl0000009",))) == Part(), "the agent's own changes must not trigger a dump"
+    for args in (
         ("-n", new.name, "link", "set", "ethwe", "down"),
         ("-n", host.name, "link", "set", "vethwepl0000009", "nomaster"),
         ("-n", host.name, "link", "del", "vethwepl0000009"),
     ):
-        sh("ip", *words)
+        sh("ip", *args)
         assert read(host, monitor, Part(("vethwepl0000009",))) == Part(("vethwepl0000009",))
     for state in ("down", "up"):
         sh("ip", "-n", host.name, "link", "set", "weave", state)
@@ -127,14 +127,16 @@ def test_underlay_mtu_ignores_weavenets_own_devices(host: Host) -> None:
     for name in ("eth0", "far"):
         sh("ip", "-n", host.name, "link", "set", name, "up")
     assert host.run(lambda: underlay_mtu(())) == 1480
-    assert host.run(lambda: underlay_mtu(("10.32.0.7",))) == 1480, "a peer is not behind the bridge"
+    assert host.run(lambda: underlay_mtu(("10.32.0.7",))) == 1480, (
+        "a route through the bridge must not count as underlay"
+    )
     sh("ip", "-n", host.name, "link", "del", "eth0")
     sh("ip", "-n", host.name, "addr", "del", "10.32.0.100/12", "dev", "weave")
 
 
 def test_doctor_finishes_in_time_on_a_host_with_500_interfaces_and_churn(host: Host) -> None:
     settings = parse((), {"WEAVE_RUNTIME_DIR": "/run/no-agent-here"})
-    with coming_and_going(host, others=500):
+    with interface_churn(host, others=500):
         begin = time.thread_time()
         findings, seconds = host.run(lambda: (tuple(agent.diagnose_host(settings)), time.thread_time()))
     wrong = [item for item in findings if item.verdict == WRONG and item.what in ("devices", "MTU", "kernel features")]

@@ -26,20 +26,20 @@ def test_duplicate_peer_name_is_reported_and_fixed_by_renaming_one_host() -> Non
     with quiet_lab(TEXT) as lab:
         world = World(lab)
         for host, other in ("AB", "BA"):
-            wrong = f"another host has this host's name {peer_name(NAME, 'A')}: {other} at {lab.address(other, host)}"
-            eventually_equal(lambda host=host, wrong=wrong: wrong in world.weave(host, "status"), True)  # type: ignore[misc]
-            assert wrong in world.weave(host, "status", "connections")
+            error = f"another host has this host's name {peer_name(NAME, 'A')}: {other} at {lab.address(other, host)}"
+            eventually_equal(lambda host=host, error=error: error in world.weave(host, "status"), True)  # type: ignore[misc]
+            assert error in world.weave(host, "status", "connections")
             refused = world.try_to(host, "weave", "attach", world.path(f"{host}.web"))
             assert (refused.returncode, refused.stdout) == (1, "")
-            assert refused.stderr.startswith(wrong)
+            assert refused.stderr.startswith(error)
             assert "'weave launch' with another --name" in refused.stderr
         advice = world.try_to("B", "weave", "doctor").stdout.partition("run this: ")[2].splitlines()[0]
         launched = world.try_to("B", "sh", "-c", advice.replace("sudo ", ""))
-        assert "rmpeer" not in launched.stderr, "the old name is that of a host that lives"
+        assert "rmpeer" not in launched.stderr, "the old name belongs to a running host"
         assert launched.returncode == 0
         assert f"the peer name changes from {peer_name(NAME, 'A')} to" in launched.stderr
-        found = {world.weave(host, "attach", world.path(f"{host}.web")) for host in "AB"}
-        assert len(found) == 2, found
+        addresses = {world.weave(host, "attach", world.path(f"{host}.web")) for host in "AB"}
+        assert len(addresses) == 2, addresses
         for host in "AB":
             eventually_equal(
                 lambda host=host: json.loads(world.weave(host, "report"))["Weavenet"]["Alarms"],  # type: ignore[misc]

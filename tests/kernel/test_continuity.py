@@ -24,7 +24,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 ROOT = Path(__file__).parents[2]
-OTHER = "99.0"
+OTHER_VERSION = "99.0"
 NAME = f"wnc{os.getpid()}"
 THREE = lab_file(NAME, "ABC", launch=("--no-discovery", "--proxy=false"), containers=("A.a", "C.c", "B.b"))
 """Frames between A and C are relayed by B, where all faults are injected."""
@@ -39,11 +39,11 @@ BEFORE_S, AFTER_S = 0.3, 0.5
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with quiet_lab(THREE) as made:
+    with quiet_lab(THREE) as lab:
         for host, name in (("A", "a"), ("B", "b"), ("C", "c")):
-            made.attach(host, name)
-        eventually(lambda: all(reaches(made, *pair) for pair in (("A.a", "C.c"), ("A.a", "B.b"))))
-        yield made
+            lab.attach(host, name)
+        eventually(lambda: all(reaches(lab, *pair) for pair in (("A.a", "C.c"), ("A.a", "B.b"))))
+        yield lab
 
 
 @contextmanager
@@ -60,20 +60,20 @@ def pings(lab: Lab, source: str, target: str) -> Iterator[Pings]:
     assert flow.sent > SENT_MIN
 
 
-def address(lab: Lab, place: str) -> str:
-    found = re.search(r"inet (10\.\d+\.\d+\.\d+)/", lab.run(place, "ip", "-4", "addr", "show", "ethwe").stdout)
-    assert found
-    return found[1]
+def address(lab: Lab, location: str) -> str:
+    match = re.search(r"inet (10\.\d+\.\d+\.\d+)/", lab.run(location, "ip", "-4", "addr", "show", "ethwe").stdout)
+    assert match
+    return match[1]
 
 
 def reaches(lab: Lab, source: str, target: str) -> bool:
     return lab.run(source, "ping", "-c1", "-W1", "-q", address(lab, target)).returncode == 0
 
 
-def weave(lab: Lab, *words: str, code: Path = ROOT) -> str:
-    done = lab.run("B", "env", f"PYTHONPATH={code}", "weave", *words, timeout_s=TIMEOUT_S)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def weave(lab: Lab, *args: str, code: Path = ROOT) -> str:
+    result = lab.run("B", "env", f"PYTHONPATH={code}", "weave", *args, timeout_s=TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 def stop_and_launch(lab: Lab) -> None:
@@ -86,12 +86,12 @@ def kill_and_launch(lab: Lab) -> None:
     lab.launch("B")
 
 
-@pytest.mark.parametrize("happens", [stop_and_launch, kill_and_launch])
-def test_agent_restart_loses_no_packets(lab: Lab, happens: Callable[[Lab], None]) -> None:
-    with pings(lab, "A.a", "C.c") as through, pings(lab, "A.a", "B.b") as to:
-        happens(lab)
+@pytest.mark.parametrize("restart", [stop_and_launch, kill_and_launch])
+def test_agent_restart_loses_no_packets(lab: Lab, restart: Callable[[Lab], None]) -> None:
+    with pings(lab, "A.a", "C.c") as relayed, pings(lab, "A.a", "B.b") as direct:
+        restart(lab)
         eventually(lambda: len(re.findall(r"established +\w+ +fastdp", weave(lab, "status", "connections"))) == 2)
-    assert (through.lost, to.lost) == (0, 0)
+    assert (relayed.lost, direct.lost) == (0, 0)
 
 
 def kill(lab: Lab) -> None:
@@ -109,9 +109,9 @@ def is_sleeve_up(lab: Lab) -> bool:
 def test_sleeve_tap_stays_up_after_a_crash_and_goes_down_on_weave_stop(lab: Lab) -> None:
     eventually(lambda: is_sleeve_up(lab))
     kill(lab)
-    assert is_sleeve_up(lab), "another agent may come"
+    assert is_sleeve_up(lab), "the TAP device must stay up for the next agent"
     weave(lab, "stop")
-    assert not is_sleeve_up(lab), "also without an agent"
+    assert not is_sleeve_up(lab), "weave stop must take it down even without an agent"
     lab.launch("B")
     eventually(lambda: is_sleeve_up(lab))
     weave(lab, "stop")
@@ -126,8 +126,8 @@ def test_agent_runtime_files_are_writable_only_by_root(lab: Lab) -> None:
     directory = lab_kernel.directory(NAME, "B") / "run"
     for file in directory.iterdir():
         file.unlink()
-    done = lab.run("B", "sh", "-c", 'umask 0; exec "$@"', "sh", *lab.launch_command("B"), timeout_s=TIMEOUT_S)
-    assert done.returncode == 0, done.stderr
+    result = lab.run("B", "sh", "-c", 'umask 0; exec "$@"', "sh", *lab.launch_command("B"), timeout_s=TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
     modes = {file.name: file.stat().st_mode & 0o022 for file in directory.iterdir()}
     assert {"weave.pid", "weave.options", "weave.log", "control.sock"} <= modes.keys()
     assert not any(modes.values()), modes
@@ -136,37 +136,37 @@ def test_agent_runtime_files_are_writable_only_by_root(lab: Lab) -> None:
 def test_upgrade_loses_no_packets_and_lists_peers_on_the_old_version(lab: Lab, tmp_path: Path) -> None:
     another = other_version(tmp_path)
     assert weave(lab, "upgrade").startswith(f"this host already runs {VERSION},")
-    with pings(lab, "A.a", "C.c") as through, pings(lab, "A.a", "B.b") as to:
-        said = weave(lab, "upgrade", code=another)
-    assert f"this host: {VERSION} -> {OTHER}; 2 of 2 connections are back" in said
-    next_ones = re.findall(r"^  \S+\((\w)\) runs (\S+)$", said, re.MULTILINE)
-    assert sorted(next_ones) == [(host, VERSION) for host in "AC"]
-    assert (through.lost, to.lost) == (0, 0)
-    assert weave(lab, "upgrade", code=another).startswith(f"this host already runs {OTHER},")
-    assert f"{OTHER} -> {VERSION}" in weave(lab, "upgrade"), "the way back is the same"
+    with pings(lab, "A.a", "C.c") as relayed, pings(lab, "A.a", "B.b") as direct:
+        output = weave(lab, "upgrade", code=another)
+    assert f"this host: {VERSION} -> {OTHER_VERSION}; 2 of 2 connections are back" in output
+    outdated = re.findall(r"^  \S+\((\w)\) runs (\S+)$", output, re.MULTILINE)
+    assert sorted(outdated) == [(host, VERSION) for host in "AC"]
+    assert (relayed.lost, direct.lost) == (0, 0)
+    assert weave(lab, "upgrade", code=another).startswith(f"this host already runs {OTHER_VERSION},")
+    assert f"{OTHER_VERSION} -> {VERSION}" in weave(lab, "upgrade"), "a downgrade must work in the same way"
 
 
 def test_upgrade_to_a_broken_version_keeps_the_old_agent_running(lab: Lab, tmp_path: Path) -> None:
     broken = other_version(tmp_path)
     agent = broken / "adapters/agent/main.py"
     agent.write_text(agent.read_text() + "\nraise OSError('not today')\n")
-    with pings(lab, "A.a", "C.c") as through:
-        done = lab.run("B", "env", f"PYTHONPATH={broken}", "weave", "upgrade", timeout_s=TIMEOUT_S)
-        assert f"Version: {VERSION}" in weave(lab, "status"), "it was not even stopped"
-    assert done.returncode == 1
-    assert re.search(rf"not today(?s:.*){re.escape(VERSION)} is still running", done.stderr)
-    assert through.lost == 0
+    with pings(lab, "A.a", "C.c") as relayed:
+        result = lab.run("B", "env", f"PYTHONPATH={broken}", "weave", "upgrade", timeout_s=TIMEOUT_S)
+        assert f"Version: {VERSION}" in weave(lab, "status"), "the old agent must not have been stopped"
+    assert result.returncode == 1
+    assert re.search(rf"not today(?s:.*){re.escape(VERSION)} is still running", result.stderr)
+    assert relayed.lost == 0
 
 
-def other_version(place: Path) -> Path:
+def other_version(location: Path) -> Path:
     """Return a copy of the code that reports a different version."""
     for package in ("adapters", "core", "crdt", "datapath"):
-        shutil.copytree(ROOT / package, place / package, ignore=shutil.ignore_patterns("__pycache__"))
-    source = place / "core/version.py"
+        shutil.copytree(ROOT / package, location / package, ignore=shutil.ignore_patterns("__pycache__"))
+    source = location / "core/version.py"
     text = source.read_text()
-    source.write_text(text.replace(f'VERSION = "{VERSION}"', f'VERSION = "{OTHER}"'))
+    source.write_text(text.replace(f'VERSION = "{VERSION}"', f'VERSION = "{OTHER_VERSION}"'))
     assert source.read_text() != text
-    return place
+    return location
 
 
 def test_overlay_recovers_from_a_host_network_restart_without_agent_restart(lab: Lab) -> None:
@@ -175,9 +175,9 @@ def test_overlay_recovers_from_a_host_network_restart_without_agent_restart(lab:
     addresses = {link: lab.address("B", link[-1]) for link in links}
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "B") / "run")
 
-    def ip(*words: str) -> None:
-        done = lab.run("B", "ip", *words)
-        assert done.returncode == 0, done.stderr
+    def ip(*args: str) -> None:
+        result = lab.run("B", "ip", *args)
+        assert result.returncode == 0, result.stderr
 
     for link in (*links, "weave", "vxlan-6784", "lo"):
         ip("addr", "flush", "dev", link)
@@ -188,14 +188,16 @@ def test_overlay_recovers_from_a_host_network_restart_without_agent_restart(lab:
     for link, address in addresses.items():
         ip("addr", "add", f"{address}/30", "dev", link)
         ip("link", "set", link, "up")
-    back = time.monotonic()
+    restored_at = time.monotonic()
     eventually(lambda: reaches(lab, "A.a", "C.c") and reaches(lab, "A.a", "B.b"))
-    assert time.monotonic() - back < RESTARTED_S
-    assert agent_process.running_pid(lab_kernel.directory(NAME, "B") / "run") == pid, "the same agent"
+    assert time.monotonic() - restored_at < RESTARTED_S
+    assert agent_process.running_pid(lab_kernel.directory(NAME, "B") / "run") == pid, (
+        "the agent must not have restarted"
+    )
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         "ip link delete weave",
         "ip link delete vxlan-6784",
@@ -203,10 +205,10 @@ def test_overlay_recovers_from_a_host_network_restart_without_agent_restart(lab:
         "tc qdisc delete dev vxlan-6784 clsact",
     ],
 )
-def test_deleted_or_disabled_devices_are_repaired_within_seconds(lab: Lab, words: str) -> None:
-    with pings(lab, "A.a", "C.c") as through, pings(lab, "A.a", "B.b") as to:
-        done = lab.run("B", *words.split())
-        assert done.returncode == 0, done.stderr
+def test_deleted_or_disabled_devices_are_repaired_within_seconds(lab: Lab, args: str) -> None:
+    with pings(lab, "A.a", "C.c") as relayed, pings(lab, "A.a", "B.b") as direct:
+        result = lab.run("B", *args.split())
+        assert result.returncode == 0, result.stderr
         time.sleep(REPAIRED_S)
         eventually(lambda: reaches(lab, "A.a", "C.c") and reaches(lab, "A.a", "B.b"))
-    assert max(through.lost_s, to.lost_s) <= REPAIRED_S
+    assert max(relayed.lost_s, direct.lost_s) <= REPAIRED_S

@@ -36,8 +36,8 @@ def host() -> Iterator[Host]:
     created.remove()
 
 
-def run(host: Host, *words: str) -> None:
-    result = host.sh(*words)
+def run(host: Host, *args: str) -> None:
+    result = host.sh(*args)
     assert result.returncode == 0, result.stderr
 
 

@@ -34,7 +34,18 @@ from core.kernel.plan import creation_order
 from datapath.checks import kernel_features
 from datapath.devices import bridge_and_vxlan
 from datapath.driver import KernelDriver
-from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, line_of_three, pair, sh
+from tests.kernel.datapath_world import (
+    MTU,
+    PORT,
+    Host,
+    Namespace,
+    devices,
+    endpoint,
+    line_of_three,
+    link_hosts,
+    pair,
+    sh,
+)
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -51,9 +62,9 @@ def line() -> Iterator[tuple[Host, Host, Host]]:
 
 @pytest.fixture
 def host() -> Iterator[Host]:
-    made = Host(9)
-    yield made
-    made.remove()
+    created = Host(9)
+    yield created
+    created.remove()
 
 
 def ping(source: Namespace, address: str, *options: str) -> str:
@@ -92,45 +103,45 @@ def test_unicast_arp_and_ndp_probes_do_not_request_a_direct_path(line: tuple[Hos
     arp = bytes.fromhex("0806 0001 0800 0604 0001") + source + bytes((10, 32, 0, 1, *bytes(6), 10, 32, 0, 99))
     addresses = b"".join(ipaddress.ip_address(f"fe80::{number}").packed for number in (1, 3))
     solicitation = bytes.fromhex("86dd 60000000 0018 3a ff") + addresses + bytes((135, *bytes(7))) + addresses[16:]
-    place, device = (line[0], "weave") if from_host else (line[0].containers[0], "ethwe")
+    namespace, device = (line[0], "weave") if from_host else (line[0].containers[0], "ethwe")
     line[0].containers[0].sh("ip", "neigh", "flush", "all")
-    talked = []
-    with place.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as sender:
+    active = []
+    with namespace.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as sender:
         for content in (arp, solicitation, b"\x88\xb5" + bytes(46)):
             line[0].driver.take_active_destinations()
             sender.sendto(target + source + content, (device, int.from_bytes(content[:2])))
-            talked.append(line[0].driver.take_active_destinations())
-    assert talked == [(), (), (3,)]
+            active.append(line[0].driver.take_active_destinations())
+    assert active == [(), (), (3,)]
 
 
 def test_directed_arp_avoids_flooding_and_finds_a_silently_moved_address(
     line: tuple[Host, Host, Host],
 ) -> None:
-    asker, between, holder = (host.containers[0] for host in line)
+    requester, bystander, holder = (host.containers[0] for host in line)
     wanted = "10.32.0.77"
 
-    def requests_seen_between() -> int:
-        with between.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x0806))) as ear:
-            asker.sh("ip", "neigh", "flush", "all")
-            assert asker.sh("ping", "-c1", "-W5", wanted).returncode == 0
+    def requests_at_bystander() -> int:
+        with bystander.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x0806))) as sniffer:
+            requester.sh("ip", "neigh", "flush", "all")
+            assert requester.sh("ping", "-c1", "-W5", wanted).returncode == 0
             count = 0
-            while select.select([ear], [], [], 0)[0]:
-                count += ear.recv(64)[24:28] == socket.inet_aton(wanted)
+            while select.select([sniffer], [], [], 0)[0]:
+                count += sniffer.recv(64)[24:28] == socket.inet_aton(wanted)
             return count
 
     holder.sh("ip", "addr", "add", f"{wanted}/12", "dev", "ethwe")
     line[0].execute(Verb.CREATE, DirectedArp())
     try:
         assert DirectedArp() in line[0].observe()
-        assert [requests_seen_between() for _ in range(3)] == [1, 0, 0]
+        assert [requests_at_bystander() for _ in range(3)] == [1, 0, 0]
         holder.sh("ip", "addr", "del", f"{wanted}/12", "dev", "ethwe")
-        between.sh("ip", "addr", "add", f"{wanted}/12", "dev", "ethwe")
-        assert requests_seen_between() == 1
+        bystander.sh("ip", "addr", "add", f"{wanted}/12", "dev", "ethwe")
+        assert requests_at_bystander() == 1
     finally:
         line[0].execute(Verb.REMOVE, DirectedArp())
-        for container in (between, holder):
+        for container in (bystander, holder):
             container.sh("ip", "addr", "del", f"{wanted}/12", "dev", "ethwe")
-        asker.sh("ip", "neigh", "flush", "all")
+        requester.sh("ip", "neigh", "flush", "all")
 
 
 def test_full_mtu_frame_crosses_two_hops_unfragmented(line: tuple[Host, Host, Host]) -> None:
@@ -149,17 +160,17 @@ def test_packet_above_the_underlay_mtu_gets_icmp_fragmentation_needed(
     container, target = line[sender].containers[0], f"10.32.0.{3 - sender}"
     sh("ip", "-n", line[host].name, "link", "set", device, "mtu", "1400")
     try:
-        said = container.sh("ping", "-c2", "-i0.1", "-W1", "-M", "do", "-s", "1348", target).stdout
+        output = container.sh("ping", "-c2", "-i0.1", "-W1", "-M", "do", "-s", "1348", target).stdout
     finally:
         sh("ip", "-n", line[host].name, "link", "set", device, "mtu", "1500")
         container.sh("ip", "route", "flush", "cache")
-    assert f"(mtu = {1400 - header_size})" in said
+    assert f"(mtu = {1400 - header_size})" in output
 
 
 @pytest.mark.parametrize("address", ["255.255.255.255", "224.1.2.3"])
 def test_a_broadcast_arrives_exactly_once_everywhere(line: tuple[Host, Host, Host], address: str) -> None:
     containers = [host.containers[0] for host in line]
-    ears = [
+    processes = [
         subprocess.Popen(
             ("nsenter", f"--net={c.path}", sys.executable, PROBE, "listen", "224.1.2.3", "5301", "ethwe"),
             stdout=subprocess.PIPE,
@@ -167,19 +178,19 @@ def test_a_broadcast_arrives_exactly_once_everywhere(line: tuple[Host, Host, Hos
         )
         for c in containers
     ]
-    for ear in ears:
-        assert ear.stdout is not None
-        assert ear.stdout.readline() == "ready\n"
-    for speaker in containers:
-        done = speaker.sh(sys.executable, PROBE, "say", address, "5301", "ethwe", speaker.name)
-        assert done.returncode == 0, done.stderr
+    for process in processes:
+        assert process.stdout is not None
+        assert process.stdout.readline() == "ready\n"
+    for sender in containers:
+        result = sender.sh(sys.executable, PROBE, "say", address, "5301", "ethwe", sender.name)
+        assert result.returncode == 0, result.stderr
     time.sleep(0.3)
-    for listener, ear in zip(containers, ears, strict=True):
-        ear.terminate()
-        heard = json.loads(ear.communicate(timeout=10)[0])
-        for speaker in containers:
-            if speaker is not listener:
-                assert heard.get(speaker.name) == 1, f"{listener.name} heard {heard}"
+    for listener, process in zip(containers, processes, strict=True):
+        process.terminate()
+        counts = json.loads(process.communicate(timeout=10)[0])
+        for sender in containers:
+            if sender is not listener:
+                assert counts.get(sender.name) == 1, f"{listener.name} received {counts}"
 
 
 def test_restarted_driver_adopts_kernel_state_and_loses_no_frames(line: tuple[Host, Host, Host]) -> None:
@@ -196,7 +207,7 @@ def test_restarted_driver_adopts_kernel_state_and_loses_no_frames(line: tuple[Ho
     stream.send_signal(signal.SIGINT)
     output, _ = stream.communicate(timeout=30)
     sent, received = map(int, re.findall(r"(\d+) (?:packets transmitted|received)", output))
-    assert received >= sent - 1 > 0, f"the last may be on its way: {output}"
+    assert received >= sent - 1 > 0, f"only the last reply may be in flight: {output}"
 
 
 def test_created_kernel_objects_are_read_back_unchanged(host: Host) -> None:
@@ -302,52 +313,52 @@ def test_driver_refuses_to_change_or_remove_a_foreign_veth(host: Host) -> None:
 
 def test_vxlan_from_a_non_neighbour_is_dropped_and_counted() -> None:
     a, b, (near_b, _) = pair()
-    stranger = Host(3)
+    non_neighbour = Host(3)
     try:
-        near, _ = cable(a, stranger, 2)
+        near, _ = link_hosts(a, non_neighbour, 2)
         container = a.containers[0]
-        ear = container.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x88B5)))
-        ear.bind(("ethwe", 0))
-        ear.settimeout(1)
+        sniffer = container.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x88B5)))
+        sniffer.bind(("ethwe", 0))
+        sniffer.settimeout(1)
         frame = b"\x02\0\0\0\x02\x01\x02\0\0\0\x02\x02" + b"\x88\xb5" + bytes(46)
 
-        def say(host: Host, address: str, *, source: int, target: int) -> None:
+        def send_vxlan(host: Host, address: str, *, source: int, target: int) -> None:
             vni = (source | target << 12).to_bytes(3, "big")
-            with host.run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as mouth:
-                mouth.sendto(b"\x08\0\0\0" + vni + b"\0" + frame, (address, PORT))
+            with host.run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as sock:
+                sock.sendto(b"\x08\0\0\0" + vni + b"\0" + frame, (address, PORT))
 
         before = a.run(a.driver.drops)
         for to in (1, 2, 0):
-            say(stranger, near, source=2, target=to)
+            send_vxlan(non_neighbour, near, source=2, target=to)
         with pytest.raises(TimeoutError):
-            ear.recv(2_000)
+            sniffer.recv(2_000)
         after = a.run(a.driver.drops)
         assert {why: after[why] - before[why] for why in after if after[why] != before[why]} == {
             "stranger": 2,
             "parent": 1,
         }
         assert a.run(a.driver._programs.macs)["02:00:00:00:02:02"][0] != 3
-        say(b, near_b, source=2, target=1)
-        assert ear.recv(2_000) == frame, "as a neighbour it may"
+        send_vxlan(b, near_b, source=2, target=1)
+        assert sniffer.recv(2_000) == frame, "a neighbour's frame must be delivered"
         a.restart()
         a.create(*devices(1))
-        say(b, near_b, source=2, target=1)
-        assert ear.recv(2_000) == frame, "after a restart as well"
-        ear.close()
+        send_vxlan(b, near_b, source=2, target=1)
+        assert sniffer.recv(2_000) == frame, "it must also be delivered after a restart"
+        sniffer.close()
     finally:
-        for host in (a, b, stranger):
+        for host in (a, b, non_neighbour):
             host.remove()
 
 
 def test_dump_tolerates_a_bridge_that_is_deleted_during_it(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     host.create(*devices(9))
-    look = bridge_and_vxlan.observe_port
+    observe_port = bridge_and_vxlan.observe_port
 
-    def look_too_late(*arguments: Any) -> VxlanPort | None:
+    def observe_after_deletion(*arguments: Any) -> VxlanPort | None:
         host.sh("ip", "link", "del", "weave")
-        return look(*arguments)
+        return observe_port(*arguments)
 
-    monkeypatch.setattr(bridge_and_vxlan, "observe_port", look_too_late)
+    monkeypatch.setattr(bridge_and_vxlan, "observe_port", observe_after_deletion)
     assert [item for item in host.observe() if isinstance(item, VxlanPort)] == [replace(devices(9)[1], bridge="")]
 
 
@@ -358,12 +369,12 @@ def test_attached_container_is_announced_by_gratuitous_arp(line: tuple[Host, Hos
     with listener:
         listener.settimeout(5)
         host.create(*endpoint(container, number, "10.32.0.77/12"))
-        own, ip = bytes((2, 0, 0, 0, 2, number)), bytes((10, 32, 0, 77))
+        mac, ip = bytes((2, 0, 0, 0, 2, number)), bytes((10, 32, 0, 77))
         while (frame := listener.recv(2048))[28:32] != ip:
             pass
     assert frame[:6] == b"\xff" * 6
-    assert frame[22:28] == own, "who sends"
-    assert frame[38:42] == ip, "sender and target are one address"
+    assert frame[22:28] == mac, "the sender MAC must be the container's"
+    assert frame[38:42] == ip, "the sender and target IPs must be equal"
 
 
 def test_attached_container_is_announced_by_ipv6_neighbour_advertisement(line: tuple[Host, Host, Host]) -> None:
@@ -377,4 +388,4 @@ def test_attached_container_is_announced_by_ipv6_neighbour_advertisement(line: t
         while (frame := listener.recv(2048))[54:55] != b"\x88" or frame[62:78] != target:
             pass
     assert frame[:6] == bytes((0x33, 0x33, 0, 0, 0, 1)), "to all nodes"
-    assert frame[-6:] == bytes((2, 0, 0, 0, 2, number)), "who has it"
+    assert frame[-6:] == bytes((2, 0, 0, 0, 2, number)), "the target link-layer address must be the container's"

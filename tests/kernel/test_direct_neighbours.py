@@ -27,7 +27,7 @@ HEADERS = 28
 INNER = 50
 """The offset of the inner packet, after the IPv4, UDP, VXLAN and Ethernet headers."""
 PINGS = 40
-ALL = 3
+ETH_P_ALL = 3
 """`ETH_P_ALL`: such a socket captures packets before any eBPF program redirects them."""
 
 
@@ -50,8 +50,8 @@ def line() -> Iterator[tuple[Host, Host, Host]]:
 
 
 def reaches(source: Namespace, target: str, *options: str) -> bool:
-    said = source.sh("ping", "-i0.01", "-W1", "-q", "-c", str(PINGS), *options, target).stdout
-    return " 0% packet loss" in said and "duplicates" not in said
+    output = source.sh("ping", "-i0.01", "-W1", "-q", "-c", str(PINGS), *options, target).stdout
+    return " 0% packet loss" in output and "duplicates" not in output
 
 
 def packets(host: Host, *directions: str) -> int:
@@ -60,48 +60,48 @@ def packets(host: Host, *directions: str) -> int:
     return sum(link["stats64"][direction]["packets"] for direction in directions or ("tx", "rx"))
 
 
-def set_offloads(device: str, *, is_whole: bool, is_joined: bool) -> None:
-    """Enable or disable TCP segmentation offload (`is_whole`) and GRO (`is_joined`) on a device."""
+def set_offloads(device: str, *, has_tso: bool, has_gro: bool) -> None:
+    """Enable or disable TCP segmentation offload (`has_tso`) and GRO (`has_gro`) on a device."""
     tool = IoctlEthtool()
     tool.change_ifname(device)
     features = tool.get_features()
     for name in ("tx-udp_tnl-segmentation", "tx-tcp-segmentation", "tx-tcp6-segmentation"):
-        features[name] = is_whole
-    features["rx-gro"] = is_joined
+        features[name] = has_tso
+    features["rx-gro"] = has_gro
     tool.set_features(features)
 
 
 @contextmanager
-def past_the_device(*hosts: Host, is_so: bool = True) -> Iterator[None]:
-    """Assert that traffic other than ARP and the like bypasses each host's VXLAN device, or uses it if not `is_so`."""
+def assert_bypass(*hosts: Host, expected: bool = True) -> Iterator[None]:
+    """Assert that traffic other than ARP and the like bypasses each VXLAN device, or uses it if not `expected`."""
     before = [packets(host) for host in hosts]
     yield
     carried = [packets(host) - count for host, count in zip(hosts, before, strict=True)]
-    assert all((count < PINGS / 2) == is_so for count in carried), carried
+    assert all((count < PINGS / 2) == expected for count in carried), carried
 
 
 @pytest.mark.parametrize("target", ["10.32.0.2", "10.32.0.3", "fd00::2", "fd00::3"])
 def test_small_packets_bypass_the_vxlan_device_over_one_and_two_hops(
     line: tuple[Host, Host, Host], target: str
 ) -> None:
-    with past_the_device(*line):
+    with assert_bypass(*line):
         assert reaches(line[0].containers[0], target)
 
 
 def test_full_mtu_and_fragmented_packets_bypass_the_vxlan_device(line: tuple[Host, Host, Host]) -> None:
-    with past_the_device(*line):
+    with assert_bypass(*line):
         assert reaches(line[0].containers[0], "10.32.0.3", "-Mdo", "-s", str(MTU - HEADERS))
         assert reaches(line[0].containers[0], "10.32.0.3", "-s", "4000")
 
 
 def on_the_wire(a: Host, b: Host, *options: str) -> bytes:
     """Return the outer headers of a ping from A to B, with the IP ID, checksum and source port zeroed."""
-    with b.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ALL))) as ear:
-        ear.settimeout(5)
-        ear.bind(("to1", ALL))
+    with b.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ETH_P_ALL))) as sniffer:
+        sniffer.settimeout(5)
+        sniffer.bind(("to1", ETH_P_ALL))
         a.containers[0].sh("ping", "-c1", "-s16", *options, "10.32.0.2" if "-4" in options else "fd00::2")
         while True:
-            packet = bytearray(ear.recv(2000))
+            packet = bytearray(sniffer.recv(2000))
             kind = packet[INNER + (20 if "-4" in options else 40)] if len(packet) > INNER + 40 else 0
             if packet[9] == socket.IPPROTO_UDP and kind == (8 if "-4" in options else 128):
                 packet[4:6] = packet[10:12] = packet[20:22] = bytes(2)
@@ -122,10 +122,10 @@ def test_ebpf_encapsulation_writes_the_same_headers_as_the_vxlan_device(
         a.observe()
 
 
-def pour(source: Namespace, sink: Namespace, target: str) -> None:
+def send_bulk(source: Namespace, sink: Namespace, target: str) -> None:
     """Send a short bulk TCP stream to a container."""
-    words = (sys.executable, PROBE, "sink", "5302", target)
-    with subprocess.Popen(("nsenter", f"--net={sink.path}", *words), stdout=subprocess.PIPE, text=True) as reader:
+    command = (sys.executable, PROBE, "sink", "5302", target)
+    with subprocess.Popen(("nsenter", f"--net={sink.path}", *command), stdout=subprocess.PIPE, text=True) as reader:
         assert reader.stdout is not None
         reader.stdout.readline()
         assert not source.sh(sys.executable, PROBE, "pour", target, "5302", "0.3").returncode
@@ -134,42 +134,42 @@ def pour(source: Namespace, sink: Namespace, target: str) -> None:
 
 @pytest.mark.parametrize("target", ["10.32.0.3", "fd00::3"])
 @pytest.mark.parametrize(
-    ("is_whole", "is_joined"),
+    ("has_tso", "has_gro"),
     [(True, False), (False, True), (False, False)],
     ids=["whole on the wire", "joined by the card", "joined by nobody"],
 )
 def test_tcp_bypasses_the_vxlan_device_unless_the_receiver_needs_its_gro(
-    line: tuple[Host, Host, Host], is_whole: bool, is_joined: bool, target: str
+    line: tuple[Host, Host, Host], has_tso: bool, has_gro: bool, target: str
 ) -> None:
     a, b, c = line
     devices = ((a, "to2"), (b, "to1"), (b, "to3"), (c, "to2"))
     for host, device in devices:
-        host.run(lambda device=device: set_offloads(device, is_whole=is_whole, is_joined=is_joined))
+        host.run(lambda device=device: set_offloads(device, has_tso=has_tso, has_gro=has_gro))
     try:
-        with past_the_device(a, b), past_the_device(c, is_so=is_whole or is_joined):
-            pour(a.containers[0], c.containers[0], target)
+        with assert_bypass(a, b), assert_bypass(c, expected=has_tso or has_gro):
+            send_bulk(a.containers[0], c.containers[0], target)
     finally:
         for host, device in devices:
-            host.run(lambda device=device: set_offloads(device, is_whole=True, is_joined=False))
+            host.run(lambda device=device: set_offloads(device, has_tso=True, has_gro=False))
 
 
 def test_tcp_to_a_forwarding_container_uses_the_vxlan_device(line: tuple[Host, Host, Host]) -> None:
     """Only the VXLAN device can decapsulate GRO packets so that the container can forward them."""
     a, b, _ = line
-    router, behind = b.containers[0], Namespace()
+    router, nested = b.containers[0], Namespace()
     try:
-        made = f"link add nested netns {router.name} type veth peer eth0 netns {behind.name}"
-        sh("ip", *made.split())
-        for place, device, address in ((router, "nested", "198.18.9.1"), (behind, "eth0", "198.18.9.2")):
-            sh("ip", "-n", place.name, "addr", "add", f"{address}/30", "dev", device)
-            sh("ip", "-n", place.name, "link", "set", device, "up")
-        sh("ip", "-n", behind.name, "route", "add", "default", "via", "198.18.9.1")
+        command = f"link add nested netns {router.name} type veth peer eth0 netns {nested.name}"
+        sh("ip", *command.split())
+        for namespace, device, address in ((router, "nested", "198.18.9.1"), (nested, "eth0", "198.18.9.2")):
+            sh("ip", "-n", namespace.name, "addr", "add", f"{address}/30", "dev", device)
+            sh("ip", "-n", namespace.name, "link", "set", device, "up")
+        sh("ip", "-n", nested.name, "route", "add", "default", "via", "198.18.9.1")
         sh("ip", "-n", a.containers[0].name, "route", "add", "198.18.9.0/30", "via", "10.32.0.2")
         assert not router.sh("sysctl", "-qw", "net.ipv4.ip_forward=1").returncode
-        with past_the_device(b, is_so=False):
-            pour(a.containers[0], behind, "198.18.9.2")
+        with assert_bypass(b, expected=False):
+            send_bulk(a.containers[0], nested, "198.18.9.2")
     finally:
-        behind.remove()
+        nested.remove()
         a.containers[0].sh("ip", "route", "del", "198.18.9.0/30")
 
 
@@ -198,7 +198,7 @@ def test_packets_use_the_vxlan_device_until_a_changed_route_is_reread(line: tupl
     sh("ip", "-n", a.name, "route", "add", "198.18.1.2/32", "via", "198.18.9.2", "src", "198.18.1.1")
     try:
         assert reaches(a.containers[0], "10.32.0.2")
-        with past_the_device(a, is_so=False):
+        with assert_bypass(a, expected=False):
             assert reaches(a.containers[0], "10.32.0.2")
         a.observe()
         before = packets(a, "tx")
@@ -209,15 +209,15 @@ def test_packets_use_the_vxlan_device_until_a_changed_route_is_reread(line: tupl
         a.observe()
 
 
-SOURCE = "table ip t { chain c { type nat hook postrouting priority 100; udp dport 6784 snat to 198.18.1.77; }; }"
-ENDS = "src 192.0.2.1 dst 192.0.2.2"
-POLICY = f"ip xfrm policy add {ENDS} dir out tmpl {ENDS} proto esp mode tunnel"
+SNAT_TABLE = "table ip t { chain c { type nat hook postrouting priority 100; udp dport 6784 snat to 198.18.1.77; }; }"
+ENDPOINTS = "src 192.0.2.1 dst 192.0.2.2"
+POLICY = f"ip xfrm policy add {ENDPOINTS} dir out tmpl {ENDPOINTS} proto esp mode tunnel"
 
 
 @pytest.mark.parametrize(
     ("setup", "undo"),
     [
-        (f"nft '{SOURCE}'", "nft delete table ip t"),
+        (f"nft '{SNAT_TABLE}'", "nft delete table ip t"),
         (POLICY, "ip xfrm policy flush"),
     ],
     ids=["another source", "IPsec"],
@@ -229,23 +229,23 @@ def test_packets_use_the_vxlan_device_if_snat_or_ipsec_may_apply(
     assert not a.sh("sh", "-c", setup).returncode
     a.observe()
     try:
-        with past_the_device(a, is_so=False):
+        with assert_bypass(a, expected=False):
             a.containers[0].sh("ping", "-i0.01", "-W1", "-q", "-c", str(PINGS), "10.32.0.2")
     finally:
         a.sh("sh", "-c", undo)
         a.observe()
-    with past_the_device(a, b):
+    with assert_bypass(a, b):
         assert reaches(a.containers[0], "10.32.0.2")
 
 
 def test_third_party_tc_filter_disables_the_vxlan_device_bypass(line: tuple[Host, Host, Host]) -> None:
     a, b, _ = line
-    passes = b.driver._programs.fds["to_container"]
+    program_fd = b.driver._programs.fds["to_container"]
     index = b.run(lambda: socket.if_nametoindex("to1"))
-    b.run(lambda: changes.replace_bpf_filter(index, tc_filters.INGRESS, 7, 7, "of others", passes))
+    b.run(lambda: changes.replace_bpf_filter(index, tc_filters.INGRESS, 7, 7, "of others", program_fd))
     b.observe()
     try:
-        with past_the_device(b, is_so=False):
+        with assert_bypass(b, expected=False):
             assert reaches(a.containers[0], "10.32.0.2")
     finally:
         sh("tc", "-n", b.name, "qdisc", "del", "dev", "to1", "clsact")
@@ -256,12 +256,12 @@ def test_receive_bypass_stops_with_the_agent_and_resumes_after_restart(line: tup
     a, b, _ = line
     b.stop()
     try:
-        with past_the_device(b, is_so=False):
+        with assert_bypass(b, expected=False):
             assert reaches(a.containers[0], "10.32.0.2")
     finally:
         b.restart()
         b.observe()
-    with past_the_device(a, b):
+    with assert_bypass(a, b):
         assert reaches(a.containers[0], "10.32.0.2")
 
 
@@ -271,5 +271,5 @@ def test_vxlan_device_bypass_does_not_evade_the_overlay_firewall(line: tuple[Hos
     b.create(OverlayFirewall(PORT))
     assert not reaches(a.containers[0], "10.32.0.2")
     b.execute(Verb.REMOVE, OverlayFirewall(PORT))
-    with past_the_device(b, is_so=False):
+    with assert_bypass(b, expected=False):
         assert reaches(a.containers[0], "10.32.0.2")

@@ -35,23 +35,23 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-def examined(lab: Lab, *options: str) -> tuple[Finding, ...]:
+def diagnose(lab: Lab, *options: str) -> tuple[Finding, ...]:
     """Return the findings on A, as if it had last been launched with `options`."""
     env = {"WEAVE_RUNTIME_DIR": str(lab_kernel.directory(NAME, "A") / "run")}
     return run_in(str(lab.namespace("A").path), lambda: tuple(agent.diagnose_host(parse_options(options, env))))
 
 
-def about(lab: Lab, what: str, verdict: str, *options: str) -> str:
+def finding_text(lab: Lab, what: str, verdict: str, *options: str) -> str:
     """Return the result and advice of the findings with the given topic and verdict."""
-    findings = examined(lab, *options)
+    findings = diagnose(lab, *options)
     texts = [f"{item.result}; {item.advice}" for item in findings if (item.what, item.verdict) == (what, verdict)]
     assert texts, findings
     return "\n".join(texts)
 
 
-def do(lab: Lab, *words: str) -> None:
-    done = lab.run("A", *words, timeout_s=60)
-    assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"
+def run_on_a(lab: Lab, *args: str) -> None:
+    result = lab.run("A", *args, timeout_s=60)
+    assert result.returncode == 0, f"{' '.join(args)}: {result.stderr}"
 
 
 def expose(lab: Lab) -> None:
@@ -61,13 +61,13 @@ def expose(lab: Lab) -> None:
 def test_doctor_counts_passed_checks_and_lists_them_in_json(lab: Lab) -> None:
     listed = json.loads(lab.run("A", "weave", "doctor", "--json", timeout_s=60).stdout)
     good = [item["what"] for item in listed if item["verdict"] == OK]
-    done = lab.run("A", "weave", "doctor", timeout_s=60)
-    assert done.returncode == 0, done.stdout
+    result = lab.run("A", "weave", "doctor", timeout_s=60)
+    assert result.returncode == 0, result.stdout
     for what in ("kernel", "kernel features", "nftables", "services", "devices", "MTU", "forwarding", "ports", "disk"):
         assert what in good
-    assert done.stdout.endswith(f"\n{len(good)} checks are ok\n")
-    assert "look   agent: weave is not running" in done.stdout
-    assert "→ start it with 'weave launch'" in done.stdout
+    assert result.stdout.endswith(f"\n{len(good)} checks are ok\n")
+    assert "look   agent: weave is not running" in result.stdout
+    assert "→ start it with 'weave launch'" in result.stdout
 
 
 @pytest.mark.parametrize(
@@ -81,25 +81,25 @@ def test_doctor_counts_passed_checks_and_lists_them_in_json(lab: Lab) -> None:
 def test_doctor_reports_a_port_in_use_and_the_option_that_changes_it(
     lab: Lab, kind: int, port: int, option: str
 ) -> None:
-    def take() -> socket.socket:
+    def occupy() -> socket.socket:
         holder = socket.socket(socket.AF_INET, kind)
         holder.bind(("127.0.0.1", port))
         if kind == socket.SOCK_STREAM:
             holder.listen()
         return holder
 
-    with run_in(str(lab.namespace("A").path), take):
-        text = about(lab, "ports", WRONG)
+    with run_in(str(lab.namespace("A").path), occupy):
+        text = finding_text(lab, "ports", WRONG)
         if port == 6783:
-            done = lab.run("A", "weave", "doctor", "--json", timeout_s=60)
-            assert done.returncode == 1
-            assert WRONG in {item["verdict"] for item in json.loads(done.stdout)}
+            result = lab.run("A", "weave", "doctor", "--json", timeout_s=60)
+            assert result.returncode == 1
+            assert WRONG in {item["verdict"] for item in json.loads(result.stdout)}
     assert f":{port}: address already in use" in text
     assert option in text
 
 
 @pytest.mark.parametrize(
-    ("done", "undone", "what", "expected"),
+    ("setup", "undo", "what", "expected"),
     [
         ("ip link add weave type veth", "ip link del weave", "devices", "not a bridge"),
         (
@@ -123,24 +123,24 @@ def test_doctor_reports_a_port_in_use_and_the_option_that_changes_it(
     ],
 )
 def test_doctor_reports_conflicting_devices_and_routes(
-    lab: Lab, done: str, undone: str, what: str, expected: str
+    lab: Lab, setup: str, undo: str, what: str, expected: str
 ) -> None:
-    do(lab, *done.split())
+    run_on_a(lab, *setup.split())
     try:
-        assert expected in about(lab, what, WRONG)
+        assert expected in finding_text(lab, what, WRONG)
     finally:
-        do(lab, *undone.split())
+        run_on_a(lab, *undo.split())
 
 
 def test_doctor_reports_a_directory_at_the_proxy_socket_path(lab: Lab, tmp_path: Path) -> None:
-    assert f"rmdir {tmp_path}" in about(lab, "sockets", WRONG, "-H", f"unix://{tmp_path}")
+    assert f"rmdir {tmp_path}" in finding_text(lab, "sockets", WRONG, "-H", f"unix://{tmp_path}")
 
 
 def test_doctor_reports_an_oversized_mtu_and_an_unresolvable_peer(lab: Lab) -> None:
-    findings = examined(lab, "--mtu", "1490", "no-such-host.invalid")
+    findings = diagnose(lab, "--mtu", "1490", "no-such-host.invalid")
     wrong = {item.what: item.result for item in findings if item.verdict == WRONG}
     assert "VXLAN adds 50" in wrong["MTU"]
-    findings = examined(lab, "--mtu", "1440", "fd00::7")
+    findings = diagnose(lab, "--mtu", "1440", "fd00::7")
     assert "VXLAN adds 70" in next(item.result for item in findings if item.what == "MTU")
     assert "peer no-such-host.invalid" in wrong["names"]
 
@@ -150,42 +150,42 @@ def test_doctor_reports_iptables_chains_with_a_drop_policy(lab: Lab, backend: st
     tool = f"iptables-{backend}"
     with ExitStack() as stack:
         for chain in ("FORWARD", "INPUT"):
-            do(lab, tool, "-P", chain, "DROP")
-            stack.callback(lambda chain=chain: do(lab, tool, "-P", chain, "ACCEPT"))
-        assert f"{tool} drops forwarded packets by default" in about(lab, "firewall", OK)
-        assert "allow TCP 6783, UDP 6783 and UDP 6784" in about(lab, "firewall", LOOK)
+            run_on_a(lab, tool, "-P", chain, "DROP")
+            stack.callback(lambda chain=chain: run_on_a(lab, tool, "-P", chain, "ACCEPT"))
+        assert f"{tool} drops forwarded packets by default" in finding_text(lab, "firewall", OK)
+        assert "allow TCP 6783, UDP 6783 and UDP 6784" in finding_text(lab, "firewall", LOOK)
         stack.callback(lambda: run_in(str(lab.namespace("A").path), nat.remove))
         expose(lab)
-        assert "weavenet's rules accept" in about(lab, "firewall", OK)
-        do(lab, tool, "-F", "FORWARD")
-        assert "including the traffic of this exposed host" in about(lab, "firewall", WRONG)
-        assert "NAT and forwarding rules are incomplete" in about(lab, "forwarding", WRONG)
+        assert "weavenet's rules accept" in finding_text(lab, "firewall", OK)
+        run_on_a(lab, tool, "-F", "FORWARD")
+        assert "including the traffic of this exposed host" in finding_text(lab, "firewall", WRONG)
+        assert "NAT and forwarding rules are incomplete" in finding_text(lab, "forwarding", WRONG)
 
 
 def test_doctor_suggests_a_rule_for_a_foreign_nftables_drop_chain(lab: Lab) -> None:
-    do(lab, "nft", "add", "table", "inet", "theirs")
+    run_on_a(lab, "nft", "add", "table", "inet", "theirs")
     try:
-        do(lab, "nft", "add chain inet theirs way { type filter hook forward priority 0; policy drop; }")
-        assert "chain inet theirs way drops" in about(lab, "firewall", LOOK)
+        run_on_a(lab, "nft", "add chain inet theirs way { type filter hook forward priority 0; policy drop; }")
+        assert "chain inet theirs way drops" in finding_text(lab, "firewall", LOOK)
         expose(lab)
-        assert "add to that chain: iifname weave accept" in about(lab, "firewall", WRONG)
+        assert "add to that chain: iifname weave accept" in finding_text(lab, "firewall", WRONG)
     finally:
         run_in(str(lab.namespace("A").path), nat.remove)
-        do(lab, "nft", "delete", "table", "inet", "theirs")
+        run_on_a(lab, "nft", "delete", "table", "inet", "theirs")
 
 
 @pytest.mark.parametrize("wanted", [NatRules("weave", (RANGE,), (RANGE,)), NatRules("weave", (), (), (), (RANGE,))])
 def test_doctor_reports_disabled_ip_forwarding_on_a_host_with_nat_rules(lab: Lab, wanted: NatRules) -> None:
     run_in(str(lab.namespace("A").path), lambda: nat.ensure(wanted))
     try:
-        assert RANGE in about(lab, "forwarding", OK)
-        do(lab, "sysctl", "-qw", "net.ipv4.ip_forward=0")
-        assert "IP forwarding is disabled for IPv4" in about(lab, "forwarding", WRONG)
+        assert RANGE in finding_text(lab, "forwarding", OK)
+        run_on_a(lab, "sysctl", "-qw", "net.ipv4.ip_forward=0")
+        assert "IP forwarding is disabled for IPv4" in finding_text(lab, "forwarding", WRONG)
     finally:
         run_in(str(lab.namespace("A").path), nat.remove)
 
 
-def on_marks(lab: Lab) -> list[str]:
+def mark_results(lab: Lab) -> list[str]:
     return [item.result for item in run_in(str(lab.namespace("A").path), lambda: list(mark_findings("weave", 6784)))]
 
 
@@ -202,27 +202,27 @@ def on_marks(lab: Lab) -> list[str]:
     ],
 )
 def test_doctor_reports_iptables_rules_that_overwrite_packet_marks(lab: Lab, tool: str, rule: str, count: int) -> None:
-    do(lab, tool, "-t", "mangle", "-A", "PREROUTING", *rule.split())
+    run_on_a(lab, tool, "-t", "mangle", "-A", "PREROUTING", *rule.split())
     try:
-        assert [f"{tool} -t mangle -A PREROUTING" in text for text in on_marks(lab)] == [True] * count
+        assert [f"{tool} -t mangle -A PREROUTING" in text for text in mark_results(lab)] == [True] * count
     finally:
-        do(lab, tool, "-t", "mangle", "-F")
+        run_on_a(lab, tool, "-t", "mangle", "-F")
 
 
 def test_doctor_reports_the_wg_quick_rule_that_overwrites_packet_marks(lab: Lab) -> None:
     rules = "meta l4proto udp meta mark set ct mark; meta mark set meta mark | 4; ct mark set mark"
-    do(lab, "nft", f"table ip wg-quick-wg0 {{ chain premangle {{ {rules}; }}; }}")
+    run_on_a(lab, "nft", f"table ip wg-quick-wg0 {{ chain premangle {{ {rules}; }}; }}")
     try:
-        assert len(on_marks(lab)) == 1
-        assert "wg-quick-wg0 premangle: meta l4proto udp meta mark set ct mark" in about(lab, "firewall", LOOK)
+        assert len(mark_results(lab)) == 1
+        assert "wg-quick-wg0 premangle: meta l4proto udp meta mark set ct mark" in finding_text(lab, "firewall", LOOK)
     finally:
-        do(lab, "nft", "delete", "table", "ip", "wg-quick-wg0")
+        run_on_a(lab, "nft", "delete", "table", "ip", "wg-quick-wg0")
 
 
 def test_doctor_blames_a_firewall_for_no_route_to_a_pingable_host(lab: Lab) -> None:
     reject = ("iptables", "-A", "INPUT", "-p", "tcp", "-j", "REJECT", "--reject-with", "icmp-host-prohibited")
     assert lab.run("B", *reject).returncode == 0
-    do(lab, "weave", "launch", "--name=::1", "--proxy=false", "--plugin=false", lab.address("B", "A"))
+    run_on_a(lab, "weave", "launch", "--name=::1", "--proxy=false", "--plugin=false", lab.address("B", "A"))
     try:
         end_s = time.monotonic() + 60
         while "no route to host" not in lab.run("A", "weave", "status", "connections").stdout:
@@ -231,13 +231,13 @@ def test_doctor_blames_a_firewall_for_no_route_to_a_pingable_host(lab: Lab) -> N
         assert lab.run("B", "iptables", "-A", "INPUT", "-p", "icmp", "-j", "DROP").returncode == 0
         assert "→ if that host answers pings" in lab.run("A", "weave", "doctor", timeout_s=60).stdout
     finally:
-        do(lab, "weave", "reset", "--force")
+        run_on_a(lab, "weave", "reset", "--force")
 
 
 def test_single_host_can_be_reset_right_after_launch_without_force(lab: Lab) -> None:
     launch = ("weave", "launch", "--name=::1", "--proxy=false", "--plugin=false")
-    for words in (launch, ("weave", "prime"), ("weave", "stop")):
-        do(lab, *words)
+    for args in (launch, ("weave", "prime"), ("weave", "stop")):
+        run_on_a(lab, *args)
     assert lab.run("B", "iptables", "-I", "INPUT", "-j", "DROP").returncode == 0
-    do(lab, *launch, lab.address("B", "A"))
-    do(lab, "weave", "reset")
+    run_on_a(lab, *launch, lab.address("B", "A"))
+    run_on_a(lab, "weave", "reset")

@@ -47,7 +47,7 @@ sender.sendto(advertisement, ("ff02::1", 0, 0, socket.if_nametoindex("ethwe")))
 """
 
 
-def text_of(name: str, *options: str, has_outside: bool = False) -> str:
+def lab_text(name: str, *options: str, has_outside: bool = False) -> str:
     """Return the lab file for A–B–C. `has_outside` adds a host without an agent that is linked only to A."""
     hosts: dict[str, HostTable] = {host: {} for host in HOSTS}
     links = [("A", "B"), ("B", "C")]
@@ -70,31 +70,31 @@ class Line:
     def path(self, host: str) -> str:
         return str(self.lab.namespace(host, "c").path)
 
-    def weave(self, host: str, *words: str) -> str:
-        done = self.lab.run(host, "weave", *words, timeout_s=TIMEOUT_S)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+    def weave(self, host: str, *args: str) -> str:
+        result = self.lab.run(host, "weave", *args, timeout_s=TIMEOUT_S)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     def ping(self, source: str, address: str, *options: str) -> str:
         return self.lab.run(f"{source}.c", "ping", "-n", "-c2", "-i0.05", "-W2", "-q", *options, address).stdout
 
-    def carried_by(self, transport: str) -> None:
-        until = time.monotonic() + TIMEOUT_S
+    def wait_for_transport(self, transport: str) -> None:
+        deadline = time.monotonic() + TIMEOUT_S
         while self.weave("B", "status", "connections").count(f" {transport} ") < 2:
-            assert time.monotonic() < until, self.weave("B", "status", "connections")
+            assert time.monotonic() < deadline, self.weave("B", "status", "connections")
             time.sleep(0.2)
 
 
 @pytest.fixture(scope="module")
 def line() -> Iterator[Line]:
-    text = text_of(f"wnd{os.getpid()}", has_outside=True)
+    text = lab_text(f"wnd{os.getpid()}", has_outside=True)
     with quiet_lab(text) as lab:
         yield Line(lab)
 
 
 @pytest.fixture(scope="module")
-def sleeved() -> Iterator[Line]:
-    text = text_of(f"wne{os.getpid()}", "--no-fastdp", "--password", "a fairly long secret")
+def sleeve_line() -> Iterator[Line]:
+    text = lab_text(f"wne{os.getpid()}", "--no-fastdp", "--password", "a fairly long secret")
     with quiet_lab(text) as lab:
         yield Line(lab)
 
@@ -108,10 +108,12 @@ def check_all_reach_each_other(line: Line) -> None:
                 assert "duplicates" not in output
 
 
-def check_large_ones_and_tcp(line: Line) -> None:
+def check_large_packets_and_tcp(line: Line) -> None:
     target = line.addresses["C"][1]
-    assert "2 received" in line.ping("A", target, "-Mdo", "-s", str(MTU - HEADERS)), "a full frame passes whole"
-    assert "2 received" in line.ping("A", target, "-s", "4000"), "larger ones pass in fragments"
+    assert "2 received" in line.ping("A", target, "-Mdo", "-s", str(MTU - HEADERS)), (
+        "a full-MTU packet must pass unfragmented"
+    )
+    assert "2 received" in line.ping("A", target, "-s", "4000"), "larger packets must pass in fragments"
     server = line.lab.start("C.c", sys.executable, "-c", SERVER)
     try:
         assert server.stdout is not None
@@ -125,33 +127,33 @@ def check_large_ones_and_tcp(line: Line) -> None:
 
 def test_attach_assigns_and_lists_an_ipv4_and_an_ipv6_address(line: Line) -> None:
     for host in HOSTS:
-        four, six = line.addresses[host]
-        assert re.fullmatch(r"10\.\d+\.\d+\.\d+", four)
-        assert six.startswith("fd00:10:32:")
-        assert f"{four}/12 {six}/64" in line.weave(host, "ps")
-        shown = json.loads(line.lab.run(f"{host}.c", "ip", "-j", "-6", "addr", "show", "ethwe").stdout)
-        (found,) = [item for item in shown[0]["addr_info"] if item["scope"] == "global"]
-        assert (found["local"], found["prefixlen"]) == (six, 64)
-        assert "tentative" not in found
+        ipv4, ipv6 = line.addresses[host]
+        assert re.fullmatch(r"10\.\d+\.\d+\.\d+", ipv4)
+        assert ipv6.startswith("fd00:10:32:")
+        assert f"{ipv4}/12 {ipv6}/64" in line.weave(host, "ps")
+        links = json.loads(line.lab.run(f"{host}.c", "ip", "-j", "-6", "addr", "show", "ethwe").stdout)
+        (info,) = [item for item in links[0]["addr_info"] if item["scope"] == "global"]
+        assert (info["local"], info["prefixlen"]) == (ipv6, 64)
+        assert "tentative" not in info
         assert "ff00::/8" in line.lab.run(f"{host}.c", "ip", "-6", "route", "show", "table", "local").stdout
 
 
 def test_ipv4_and_ipv6_cross_two_fastdp_hops(line: Line) -> None:
-    line.carried_by("fastdp")
+    line.wait_for_transport("fastdp")
     check_all_reach_each_other(line)
     neighbours = line.lab.run("A.c", "ip", "-6", "neigh", "show", line.addresses["C"][1]).stdout
     assert "lladdr" in neighbours, neighbours
 
 
 def test_large_ipv6_packets_and_tcp_cross_two_fastdp_hops(line: Line) -> None:
-    line.carried_by("fastdp")
-    check_large_ones_and_tcp(line)
+    line.wait_for_transport("fastdp")
+    check_large_packets_and_tcp(line)
 
 
-def test_sleeve_carries_ipv4_and_ipv6(sleeved: Line) -> None:
-    sleeved.carried_by("sleeve")
-    check_all_reach_each_other(sleeved)
-    check_large_ones_and_tcp(sleeved)
+def test_sleeve_carries_ipv4_and_ipv6(sleeve_line: Line) -> None:
+    sleeve_line.wait_for_transport("sleeve")
+    check_all_reach_each_other(sleeve_line)
+    check_large_packets_and_tcp(sleeve_line)
 
 
 def test_status_and_report_show_the_ipv4_and_ipv6_ranges(line: Line) -> None:
@@ -160,8 +162,8 @@ def test_status_and_report_show_the_ipv4_and_ipv6_ranges(line: Line) -> None:
     assert re.search(r"^\S+\(A\) +\d+ IPs \(\d\d\.\d% of 10\.32\.0\.0/12\) \(1 active\)$", ipam, re.M), ipam
     assert re.search(r"^\S+\(A\) +2\^6[23] IPs \(\d\d\.\d% of fd00:10:32::/64\) \(1 active\)$", ipam, re.M), ipam
     report = json.loads(line.weave("A", "report"))
-    four, six = report["Weavenet"]["Ranges"]
-    assert (four["NumIPs"], six["NumIPs"]) == (1 << 20, str(1 << 64))
+    ipv4, ipv6 = report["Weavenet"]["Ranges"]
+    assert (ipv4["NumIPs"], ipv6["NumIPs"]) == (1 << 20, str(1 << 64))
     assert report["IPAM"]["RangeNumIPs"] == str((1 << 20) + (1 << 64))
 
 
@@ -169,50 +171,50 @@ def test_router_advertisement_from_a_container_is_ignored(line: Line) -> None:
     # The kernel accepts router advertisements only after duplicate address detection of the link-local address.
     show = ("ip", "-6", "addr", "show", "ethwe", "scope", "link")
     eventually(lambda: "tentative" not in line.lab.run("A.c", *show).stdout, "a link-local address")
-    done = line.lab.run("A.c", sys.executable, "-c", ROUTER)
-    assert done.returncode == 0, done.stderr
+    result = line.lab.run("A.c", sys.executable, "-c", ROUTER)
+    assert result.returncode == 0, result.stderr
     # Once this later ping has its reply, the advertisement has been delivered too.
     assert "2 received" in line.ping("A", line.addresses["B"][1])
-    for place in ("B", "B.c", "A"):
-        assert "proto ra" not in line.lab.run(place, "ip", "-6", "route").stdout
-        assert " 2001:db8:" not in line.lab.run(place, "ip", "-6", "addr").stdout
+    for location in ("B", "B.c", "A"):
+        assert "proto ra" not in line.lab.run(location, "ip", "-6", "route").stdout
+        assert " 2001:db8:" not in line.lab.run(location, "ip", "-6", "addr").stdout
 
 
 def test_exposed_host_is_an_ipv4_and_ipv6_gateway_for_containers(line: Line) -> None:
     addresses = {"A": ("to-out", "fd00:8::1/64"), "out": ("to-A", "fd00:8::2/64")}
     for host, (device, address) in addresses.items():
         assert line.lab.run(host, "ip", "addr", "add", address, "dev", device, "nodad").returncode == 0
-    gates = line.weave("A", "expose").split()
-    assert len(gates) == 2
+    gateways = line.weave("A", "expose").split()
+    assert len(gateways) == 2
     for host in HOSTS:
-        for gate, outside in zip(gates, (line.lab.address("out", "A"), "fd00:8::2"), strict=True):
-            family = "-6" if ":" in gate else "-4"
-            assert line.lab.run(f"{host}.c", "ip", family, "route", "add", "default", "via", gate).returncode == 0
+        for gateway, outside in zip(gateways, (line.lab.address("out", "A"), "fd00:8::2"), strict=True):
+            family = "-6" if ":" in gateway else "-4"
+            assert line.lab.run(f"{host}.c", "ip", family, "route", "add", "default", "via", gateway).returncode == 0
             assert "2 received" in line.ping(host, outside), f"{host} to {outside}"
-    assert line.weave("A", "hide").split() == gates
+    assert line.weave("A", "hide").split() == gateways
     for host in HOSTS:
         for family in ("-4", "-6"):
             line.lab.run(f"{host}.c", "ip", family, "route", "del", "default")
 
 
 def test_extra_ipv6_addresses_attach_and_detach_without_affecting_others(line: Line) -> None:
-    four, six = line.addresses["A"]
-    more = line.weave("A", "attach", "net:fd00:10:32::7000/116", "ip:fd00:99::5/64", line.path("A")).split()
-    assert more[1] == "fd00:99::5", "in the order in which they were asked for"
-    assert more[0].startswith("fd00:10:32::7")
+    ipv4, ipv6 = line.addresses["A"]
+    extra = line.weave("A", "attach", "net:fd00:10:32::7000/116", "ip:fd00:99::5/64", line.path("A")).split()
+    assert extra[1] == "fd00:99::5", "addresses must be printed in the requested order"
+    assert extra[0].startswith("fd00:10:32::7")
     line.lab.run("A.c", "ip", "link", "set", "ethwe", "down")
     line.lab.run("A.c", "ip", "link", "set", "ethwe", "up")
     inside = line.lab.run("A.c", "ip", "-6", "addr", "show", "ethwe").stdout
-    assert all(address in inside for address in (six, *more)), "they outlive a moment without the link"
-    gone = line.weave("A", "detach", "net:fd00:10:32::7000/116", "ip:fd00:99::5/64", line.path("A")).split()
-    assert sorted(gone) == sorted(more)
+    assert all(address in inside for address in (ipv6, *extra)), "the addresses must survive a link flap"
+    detached = line.weave("A", "detach", "net:fd00:10:32::7000/116", "ip:fd00:99::5/64", line.path("A")).split()
+    assert sorted(detached) == sorted(extra)
     assert "2 received" in line.ping("A", line.addresses["B"][1])
     assert "2 received" in line.ping("A", line.addresses["B"][0])
-    assert line.weave("A", "attach", line.path("A")).split() == [four, six], "the same as before"
+    assert line.weave("A", "attach", line.path("A")).split() == [ipv4, ipv6], "the original addresses must be unchanged"
 
 
 def test_attach_refuses_link_local_multicast_and_loopback_ipv6_addresses(line: Line) -> None:
     for address in ("ip:fe80::5/64", "ip:ff02::1/128", "net:fe80::/64", "ip:::1/128"):
-        done: subprocess.CompletedProcess[str] = line.lab.run("A", "weave", "attach", address, line.path("A"))
-        assert done.returncode == 1
-        assert "not for containers" in done.stderr, done.stderr
+        result: subprocess.CompletedProcess[str] = line.lab.run("A", "weave", "attach", address, line.path("A"))
+        assert result.returncode == 1
+        assert "not for containers" in result.stderr, result.stderr

@@ -50,29 +50,29 @@ class Writer:
 
     def __init__(self, namespace: str, address: str) -> None:
         self._namespace, self._address = namespace, address
-        self._is_over = threading.Event()
+        self._stopped = threading.Event()
         self._thread = threading.Thread(target=run_in, args=(namespace, self._run))
         self.written = 0
         self.failures: list[str] = []
         self._thread.start()
 
     def end(self) -> None:
-        self._is_over.set()
+        self._stopped.set()
         self._thread.join()
 
     def _run(self) -> None:
         connection = http.client.HTTPConnection(self._address, 2379, timeout=WRITE_TIMEOUT_S)
-        while not self._is_over.wait(PAUSE_S):
+        while not self._stopped.wait(PAUSE_S):
             value = base64.b64encode(str(self.written).encode()).decode()
             try:
                 connection.request("POST", "/v3/kv/put", json.dumps({"key": "a2V5", "value": value}))
-                answer = connection.getresponse()
-                body = answer.read().decode()
+                response = connection.getresponse()
+                body = response.read().decode()
             except (OSError, http.client.HTTPException) as error:
                 self.failures.append(repr(error))
                 connection.close()
                 continue
-            if answer.status == http.client.OK:
+            if response.status == http.client.OK:
                 self.written += 1
             else:
                 self.failures.append(body.strip())
@@ -83,35 +83,35 @@ class Writer:
 def lab(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     launch = ("--no-discovery", "--proxy=false", *consensus(3), *request.param)
     text = lab_file(NAME, HOSTS, launch=launch, attached=[f"{host}.member" for host in HOSTS])
-    with quiet_lab(text) as made, ExitStack() as stack:
-        places = {host: address(made, host) for host in HOSTS}
-        cluster = ",".join(f"{host}=http://{place}:2380" for host, place in places.items())
-        for host, place in places.items():
-            process = start_member(made, host, place, cluster, tmp_path_factory.mktemp(f"etcd-{host}"))
+    with quiet_lab(text) as lab, ExitStack() as stack:
+        addresses = {host: address(lab, host) for host in HOSTS}
+        cluster = ",".join(f"{host}=http://{member_ip}:2380" for host, member_ip in addresses.items())
+        for host, member_ip in addresses.items():
+            process = start_member(lab, host, member_ip, cluster, tmp_path_factory.mktemp(f"etcd-{host}"))
             stack.callback(process.wait)
             stack.callback(process.kill)
-        eventually(lambda: all(is_healthy(made, host, places[host]) for host in HOSTS))
-        yield made
+        eventually(lambda: all(is_healthy(lab, host, addresses[host]) for host in HOSTS))
+        yield lab
 
 
-def start_member(lab: Lab, host: str, place: str, cluster: str, data: Path) -> subprocess.Popen[bytes]:
-    peers, clients = f"http://{place}:2380", f"http://{place}:2379"
-    words = ("etcd", "--name", host, "--data-dir", str(data), "--initial-cluster", cluster, "--unsafe-no-fsync")
-    words += ("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers)
-    words += ("--listen-client-urls", clients, "--advertise-client-urls", clients)
+def start_member(lab: Lab, host: str, member_ip: str, cluster: str, data: Path) -> subprocess.Popen[bytes]:
+    peers, clients = f"http://{member_ip}:2380", f"http://{member_ip}:2379"
+    args = ("etcd", "--name", host, "--data-dir", str(data), "--initial-cluster", cluster, "--unsafe-no-fsync")
+    args += ("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers)
+    args += ("--listen-client-urls", clients, "--advertise-client-urls", clients)
     with (data.parent / f"{host}.log").open("wb") as log:
-        return subprocess.Popen(lab.command(f"{host}.member", *words), stdout=log, stderr=log)
+        return subprocess.Popen(lab.command(f"{host}.member", *args), stdout=log, stderr=log)
 
 
 def address(lab: Lab, host: str) -> str:
-    found = re.search(r"inet (\S+)/", lab.run(f"{host}.member", "ip", "-4", "addr", "show", "ethwe").stdout)
-    assert found
-    return found[1]
+    match = re.search(r"inet (\S+)/", lab.run(f"{host}.member", "ip", "-4", "addr", "show", "ethwe").stdout)
+    assert match
+    return match[1]
 
 
-def is_healthy(lab: Lab, host: str, place: str) -> bool:
-    def ask() -> bool:
-        connection = http.client.HTTPConnection(place, 2379, timeout=1)
+def is_healthy(lab: Lab, host: str, member_ip: str) -> bool:
+    def check() -> bool:
+        connection = http.client.HTTPConnection(member_ip, 2379, timeout=1)
         try:
             connection.request("GET", "/health")
             return json.loads(connection.getresponse().read()).get("health") == "true"
@@ -120,12 +120,12 @@ def is_healthy(lab: Lab, host: str, place: str) -> bool:
         finally:
             connection.close()
 
-    return run_in(str(lab.namespace(host, "member").path), ask)
+    return run_in(str(lab.namespace(host, "member").path), check)
 
 
 def upgrade(lab: Lab, host: str) -> None:
-    done = lab.run(host, "weave", "upgrade", "--force", *password_of(lab), timeout_s=TIMEOUT_S)
-    assert done.returncode == 0, done.stderr
+    result = lab.run(host, "weave", "upgrade", "--force", *password_of(lab), timeout_s=TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
 
 
 def kill_and_launch(lab: Lab, host: str) -> None:
@@ -141,13 +141,13 @@ def password_of(lab: Lab) -> tuple[str, ...]:
     return launch[launch.index("--password") :][:2] if "--password" in launch else ()
 
 
-def failures_while(lab: Lab, happens: Callable[[Lab, str], None]) -> list[str]:
-    """Write on all hosts while `happens` is applied to each in turn, and return the failures."""
+def failures_while(lab: Lab, restart: Callable[[Lab, str], None]) -> list[str]:
+    """Write on all hosts while `restart` is applied to each in turn, and return the failures."""
     writers = [Writer(str(lab.namespace(host, "member").path), address(lab, host)) for host in HOSTS]
     try:
         for host in HOSTS:
             time.sleep(SETTLED_S)
-            happens(lab, host)
+            restart(lab, host)
         time.sleep(SETTLED_S)
     finally:
         for writer in writers:
@@ -156,12 +156,12 @@ def failures_while(lab: Lab, happens: Callable[[Lab, str], None]) -> list[str]:
     return [failure for writer in writers for failure in writer.failures]
 
 
-@pytest.mark.parametrize("happens", [upgrade, kill_and_launch])
-def test_no_etcd_write_fails_while_agents_are_replaced(lab: Lab, happens: Callable[[Lab, str], None]) -> None:
+@pytest.mark.parametrize("restart", [upgrade, kill_and_launch])
+def test_no_etcd_write_fails_while_agents_are_replaced(lab: Lab, restart: Callable[[Lab, str], None]) -> None:
     # On a busy machine, etcd's members may get no CPU time for a second, and then elect a new leader by themselves.
     # An interruption that the agents cause would fail every attempt.
-    failures = [failures_while(lab, happens)]
+    failures = [failures_while(lab, restart)]
     while failures[-1] and len(failures) < ATTEMPTS_MAX:
         eventually(lambda: all(is_healthy(lab, host, address(lab, host)) for host in HOSTS))
-        failures.append(failures_while(lab, happens))
+        failures.append(failures_while(lab, restart))
     assert failures[-1] == [], failures

@@ -28,20 +28,20 @@ def world() -> Iterator[World]:
         yield World(lab)
 
 
-def ip(world: World, place: str, *lines: str) -> str:
-    return "".join(world.run(place, "ip", *line.split()) for line in lines)
+def ip(world: World, location: str, *lines: str) -> str:
+    return "".join(world.run(location, "ip", *line.split()) for line in lines)
 
 
-def reaches(world: World, place: str, *words: str) -> bool:
-    return world.try_to(place, "ping", "-c1", "-W1", *words).returncode == 0
+def reaches(world: World, location: str, *args: str) -> bool:
+    return world.try_to(location, "ping", "-c1", "-W1", *args).returncode == 0
 
 
 def test_ipblock_policy_matches_a_host_by_any_of_its_addresses(world: World, tmp_path: Path) -> None:
     target, file = world.address("A.a"), tmp_path / "policy.json"
     world.weave("B", "expose")
     head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "hosts"}}
-    for host, towards in (("A", "B"), ("B", "A"), ("lan", "B"), ("B", "lan")):
-        rule = {"from": [{"ipBlock": {"cidr": f"{world.lab.address(host, towards)}/32"}}]}
+    for host, peer in (("A", "B"), ("B", "A"), ("lan", "B"), ("B", "lan")):
+        rule = {"from": [{"ipBlock": {"cidr": f"{world.lab.address(host, peer)}/32"}}]}
         file.write_text(json.dumps({**head, "spec": {"podSelector": {}, "ingress": [rule]}}))
         world.weave("A", "policy", "apply", str(file))
         eventually_equal(lambda: reaches(world, "B", target), host == "B")
@@ -53,7 +53,9 @@ def test_mtu_follows_the_underlay_and_keeps_container_addresses_and_routes(world
     ip(world, "A.a", "addr add 10.47.0.9/12 dev ethwe", "route add 192.0.2.0/24 dev ethwe")
     for host, device in (("A", "to-B"), ("B", "to-A")):
         ip(world, host, f"link set {device} mtu 1280")
-    eventually_equal(lambda: all("mtu 1156" in ip(world, one, "link show ethwe") for one in ("A.a", "B.b")), True)
+    eventually_equal(
+        lambda: all("mtu 1156" in ip(world, container, "link show ethwe") for container in ("A.a", "B.b")), True
+    )
     eventually_equal(lambda: {"fastdp", "mtu=1156"} <= {*world.weave("A", "status", "connections").split()}, True)
     eventually_equal(lambda: reaches(world, "B.b", "-Mdo", "-s1128", "10.47.0.9"), True)
     assert "192.0.2.0/24" in ip(world, "A.a", "route")
@@ -76,4 +78,4 @@ def test_the_second_link_to_a_lan_is_blocked_until_the_first_fails(world: World)
     ip(world, "A" if spare == "B" else "B", "link set to-lan down")
     eventually_equal(blocked, [])
     ip(world, "lan", "neigh flush dev br0")
-    eventually_equal(lambda: all(reaches(world, "lan", world.address(one)) for one in ("A.a", "B.b")), True)
+    eventually_equal(lambda: all(reaches(world, "lan", world.address(container)) for container in ("A.a", "B.b")), True)

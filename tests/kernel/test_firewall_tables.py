@@ -20,7 +20,7 @@ from tests.support.labs import lab_file, quiet_lab
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
-EDGE = NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",))
+NAT_RULES = NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",))
 PORTS = AgentPortFirewall(6783, ("192.0.2.7",))
 FAILING_NFT = """#!/bin/sh
 if [ -e "$0.fails" ]; then echo "Error: Could not process rule: Cannot allocate memory" >&2; exit 1; fi
@@ -41,7 +41,7 @@ def run(host: Namespace, *commands: str) -> str:
     return results[-1].stdout
 
 
-def guarded(host: Namespace, bridges: ContainerBridges) -> list[str]:
+def filtered_bridges(host: Namespace, bridges: ContainerBridges) -> list[str]:
     """Write the table `weave-agent-ports`, and return its bridges."""
 
     def write() -> list[str]:
@@ -78,7 +78,7 @@ def test_failed_nftables_write_raises_an_alarm_until_it_succeeds(tmp_path: Path)
 
 
 def test_a_quote_in_the_name_of_a_bridge_breaks_no_rule(host: Namespace) -> None:
-    assert guarded(host, ContainerBridges(('we"ave', "docker0"))) == ["docker0", 'we"ave']
+    assert filtered_bridges(host, ContainerBridges(('we"ave', "docker0"))) == ["docker0", 'we"ave']
 
 
 def test_agent_port_firewall_covers_reported_bridges_except_underlay_ones(host: Namespace) -> None:
@@ -86,27 +86,29 @@ def test_agent_port_firewall_covers_reported_bridges_except_underlay_ones(host: 
     run(host, *(f"ip link add {name} up type bridge" for name in (*names, "unreported")))
     run(host, "ip link add port master shop type veth", "ip link add nic master lan type vxlan id 1 dstport 4789")
     run(host, "ip addr add 192.0.2.1/24 dev to-peer", "ip route add default dev uplink")
-    assert guarded(host, ContainerBridges(("weave",), names)) == ["shop", "weave"]
-    assert guarded(host, ContainerBridges(("weave",))) == ["shop", "weave"], "also while its runtime is down"
+    assert filtered_bridges(host, ContainerBridges(("weave",), names)) == ["shop", "weave"]
+    assert filtered_bridges(host, ContainerBridges(("weave",))) == ["shop", "weave"], (
+        "the bridge must stay covered while its runtime is down"
+    )
     run(host, "ip link del shop")
-    assert guarded(host, ContainerBridges(("weave",))) == ["weave"]
+    assert filtered_bridges(host, ContainerBridges(("weave",))) == ["weave"]
 
 
 def test_an_exposed_host_blocks_the_configured_default_bridge_of_docker(host: Namespace) -> None:
-    host.run(lambda: nat.ensure(EDGE))
-    assert host.run(lambda: nat.observe(docker_bridge="dock1")) != EDGE
-    host.run(lambda: nat.ensure(EDGE, "dock1"))
-    assert host.run(lambda: nat.observe(docker_bridge="dock1")) == EDGE
+    host.run(lambda: nat.ensure(NAT_RULES))
+    assert host.run(lambda: nat.observe(docker_bridge="dock1")) != NAT_RULES
+    host.run(lambda: nat.ensure(NAT_RULES, "dock1"))
+    assert host.run(lambda: nat.observe(docker_bridge="dock1")) == NAT_RULES
     rules = run(host, f"nft list table inet {nat.TABLE}")
     assert ('iifname "dock1"' in rules, "docker0" in rules) == (True, False)
 
 
 def test_legacy_mark_only_accept_rule_is_replaced_after_an_upgrade(host: Namespace) -> None:
     run(host, "iptables-nft -P FORWARD DROP")
-    host.run(lambda: nat.ensure(EDGE))
+    host.run(lambda: nat.ensure(NAT_RULES))
     assert host.sh("iptables-nft", "-A", "FORWARD", *iptables_accept.MARK_ALONE.args).returncode == 0
-    assert host.run(nat.observe) != EDGE
-    host.run(lambda: nat.ensure(EDGE))
-    assert host.run(nat.observe) == EDGE
+    assert host.run(nat.observe) != NAT_RULES
+    host.run(lambda: nat.ensure(NAT_RULES))
+    assert host.run(nat.observe) == NAT_RULES
     rules = run(host, "iptables-nft -S FORWARD").splitlines()[1:]
     assert [rule.split()[2:4] for rule in rules] == [["-o", "weave"], ["-i", "weave"]]

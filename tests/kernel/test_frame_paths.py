@@ -44,39 +44,39 @@ def pair(launch: str = "", **tables: HostTable) -> str:
 
 
 @contextmanager
-def up(text: str) -> Iterator[Lab]:
-    with quiet_lab(text) as made:
-        yield made
+def running_lab(text: str) -> Iterator[Lab]:
+    with quiet_lab(text) as lab:
+        yield lab
 
 
-def line_about(lab: Lab, host: str, peer: str) -> str:
+def connection_line(lab: Lab, host: str, peer: str) -> str:
     """Return a host's line in `weave status connections` for a peer, or "" if there is none."""
-    shown = lab.run(host, "weave", "status", "connections", timeout_s=TIMEOUT_S).stdout
-    return next((line for line in shown.splitlines() if f"({peer})" in line), "")
+    output = lab.run(host, "weave", "status", "connections", timeout_s=TIMEOUT_S).stdout
+    return next((line for line in output.splitlines() if f"({peer})" in line), "")
 
 
 def transport(lab: Lab, host: str, peer: str) -> str:
-    found = re.search(r"established (?:un)?encrypted\s+(\w+) ", line_about(lab, host, peer))
-    return found[1] if found else ""
+    match = re.search(r"established (?:un)?encrypted\s+(\w+) ", connection_line(lab, host, peer))
+    return match[1] if match else ""
 
 
 def address(lab: Lab, host: str, container: str) -> str:
-    shown = lab.run(f"{host}.{container}", "ip", "-4", "-o", "addr", "show", "dev", "ethwe").stdout
-    return shown.split("inet ")[1].split("/")[0]
+    output = lab.run(f"{host}.{container}", "ip", "-4", "-o", "addr", "show", "dev", "ethwe").stdout
+    return output.split("inet ")[1].split("/")[0]
 
 
-def ping(lab: Lab, place: str, target: str, *options: str) -> str:
-    return lab.run(place, "ping", "-c", "3", "-i", "0.2", "-W", "2", *options, target, timeout_s=TIMEOUT_S).stdout
+def ping(lab: Lab, location: str, target: str, *options: str) -> str:
+    return lab.run(location, "ping", "-c", "3", "-i", "0.2", "-W", "2", *options, target, timeout_s=TIMEOUT_S).stdout
 
 
-def reaches(lab: Lab, place: str, target: str, *options: str) -> bool:
-    return " 0% packet loss" in ping(lab, place, target, *options)
+def reaches(lab: Lab, location: str, target: str, *options: str) -> bool:
+    return " 0% packet loss" in ping(lab, location, target, *options)
 
 
 def nft(lab: Lab, host: str, *lines: str) -> None:
     for line in lines:
-        done = lab.run(host, "nft", line)
-        assert done.returncode == 0, done.stderr
+        result = lab.run(host, "nft", line)
+        assert result.returncode == 0, result.stderr
 
 
 @contextmanager
@@ -93,28 +93,28 @@ def rule(lab: Lab, host: str, text: str, family: str = "ip") -> Iterator[None]:
 class Pings:
     """Pings continuously, and measures the longest gap between replies."""
 
-    def __init__(self, lab: Lab, place: str, target: str) -> None:
-        self._process = lab.start(place, "ping", "-n", "-D", "-i", str(PING_EVERY_S), target)
+    def __init__(self, lab: Lab, location: str, target: str) -> None:
+        self._process = lab.start(location, "ping", "-n", "-D", "-i", str(PING_EVERY_S), target)
 
     def longest_gap_s(self) -> float:
         self._process.terminate()
         text = self._process.communicate(timeout=TIMEOUT_S)[0]
         stamps = [float(stamp) for stamp in re.findall(r"^\[([\d.]+)\].*icmp_seq", str(text), re.MULTILINE)]
         assert len(stamps) > 2, text
-        return max(later - sooner for sooner, later in itertools.pairwise(stamps))
+        return max(later - earlier for earlier, later in itertools.pairwise(stamps))
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with up(pair()) as made:
-        eventually(lambda: transport(made, "A", "B") == "fastdp", "the fast path")
-        yield made
+    with running_lab(pair()) as lab:
+        eventually(lambda: transport(lab, "A", "B") == "fastdp", "the fast path")
+        yield lab
 
 
 def test_unencrypted_hosts_use_fastdp_by_default(lab: Lab) -> None:
     assert reaches(lab, "A.a", address(lab, "B", "b"))
-    assert "unencrypted fastdp" in line_about(lab, "B", "A")
-    assert "mtu=1376" in line_about(lab, "B", "A")
+    assert "unencrypted fastdp" in connection_line(lab, "B", "A")
+    assert "mtu=1376" in connection_line(lab, "B", "A")
 
 
 def test_traffic_falls_back_to_sleeve_while_vxlan_is_blocked_and_returns(lab: Lab) -> None:
@@ -122,11 +122,11 @@ def test_traffic_falls_back_to_sleeve_while_vxlan_is_blocked_and_returns(lab: La
     time.sleep(1)
     with rule(lab, "B", "udp dport 6784 drop"):
         eventually(lambda: transport(lab, "A", "B") == "sleeve", "the sleeve")
-        assert "(fastdp: " in line_about(lab, "A", "B"), "it says why"
+        assert "(fastdp: " in connection_line(lab, "A", "B"), "the status must give the reason"
         # Probes of smaller sizes take a moment longer to time out.
-        eventually(lambda: "UDP port 6784 blocked?" in line_about(lab, "A", "B"), "the reason")
+        eventually(lambda: "UDP port 6784 blocked?" in connection_line(lab, "A", "B"), "the reason")
         time.sleep(1)
-    eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "fastdp", "the way back")
+    eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "fastdp", "the return to fastdp")
     time.sleep(1)
     assert pings.longest_gap_s() < GAP_MAX_S
 
@@ -137,12 +137,10 @@ def test_large_packets_cross_an_mtu_black_hole_over_the_sleeve(lab: Lab) -> None
     target = address(lab, "B", "b")
     with rule(lab, "B", "udp dport { 6783, 6784 } meta length > 700 drop"):
         eventually(lambda: transport(lab, "A", "B") == "sleeve", "the sleeve")
-        assert "frames of 1390 bytes do not get through" in line_about(lab, "A", "B")
+        assert "frames of 1390 bytes do not get through" in connection_line(lab, "A", "B")
         eventually(lambda: reaches(lab, "A.a", target, "-s", "10000"), "a large packet")
-        eventually(
-            lambda: "mtu = " in ping(lab, "A.a", target, "-s", "1300", "-M", "do"), "the answer that it is too big"
-        )
-    eventually(lambda: transport(lab, "A", "B") == "fastdp", "the way back")
+        eventually(lambda: "mtu = " in ping(lab, "A.a", target, "-s", "1300", "-M", "do"), "an ICMP too big error")
+    eventually(lambda: transport(lab, "A", "B") == "fastdp", "the return to fastdp")
     assert reaches(lab, "A.a", target, "-s", "10000")
 
 
@@ -156,24 +154,24 @@ def test_transport_does_not_flap_at_30_percent_packet_loss(lab: Lab) -> None:
 
 
 def test_fastdp_can_be_disabled_by_option_or_environment_variable() -> None:
-    with up(pair(A={"launch": ["--no-fastdp"]})) as lab:
+    with running_lab(pair(A={"launch": ["--no-fastdp"]})) as lab:
         eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "sleeve", "the sleeve")
-        assert "(fastdp: disabled on this host)" in line_about(lab, "A", "B")
+        assert "(fastdp: disabled on this host)" in connection_line(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "5000")
         lab.run("A", "weave", "stop", timeout_s=TIMEOUT_S)
-        words = lab.launch_command("A")
-        quiet = [word for word in words if word != "--no-fastdp"]
-        again = lab.run("A", "env", "WEAVE_NO_FASTDP=1", "WEAVE_MTU=1200", *quiet, timeout_s=TIMEOUT_S)
-        assert again.returncode == 0, again.stderr
+        command = lab.launch_command("A")
+        without_option = [word for word in command if word != "--no-fastdp"]
+        relaunch = lab.run("A", "env", "WEAVE_NO_FASTDP=1", "WEAVE_MTU=1200", *without_option, timeout_s=TIMEOUT_S)
+        assert relaunch.returncode == 0, relaunch.stderr
         eventually(lambda: transport(lab, "A", "B") == "sleeve", "the sleeve")
-        eventually(lambda: "mtu 1200" in lab.run("A", "ip", "link", "show", "weave").stdout, "the other MTU")
+        eventually(lambda: "mtu 1200" in lab.run("A", "ip", "link", "show", "weave").stdout, "the new MTU")
 
 
 def test_jumbo_frames_pass_if_the_underlay_supports_them() -> None:
     jumbo = "ip link set to-{} mtu 9000"
-    with up(pair(A={"setup": [jumbo.format("B")]}, B={"setup": [jumbo.format("A")]})) as lab:
+    with running_lab(pair(A={"setup": [jumbo.format("B")]}, B={"setup": [jumbo.format("A")]})) as lab:
         eventually(lambda: transport(lab, "A", "B") == "fastdp", "the fast path")
-        assert "mtu=8876" in line_about(lab, "A", "B")
+        assert "mtu=8876" in connection_line(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "8800", "-M", "do")
 
 
@@ -192,27 +190,27 @@ def nat_text(launch: str = "") -> str:
 
 @pytest.mark.parametrize("launch", ["", "--password wfvAwt7sj"])
 def test_hosts_behind_nat_communicate_through_a_public_relay(launch: str) -> None:
-    with up(nat_text(launch)) as lab:
+    with running_lab(nat_text(launch)) as lab:
         eventually(lambda: transport(lab, "A", "C") == transport(lab, "C", "B") == "sleeve", "the sleeve")
-        for place, target in (("A.a", "C"), ("C.c", "B"), ("A.a", "B"), ("B.b", "A")):
+        for location, target in (("A.a", "C"), ("C.c", "B"), ("A.a", "B"), ("B.b", "A")):
             eventually(
-                lambda place=place, target=target: reaches(lab, place, address(lab, target, target.lower())),
-                f"a path from {place} to {target}",
+                lambda location=location, target=target: reaches(lab, location, address(lab, target, target.lower())),
+                f"a path from {location} to {target}",
             )
         # Taking the link down flushes the masquerade mappings, so A's packets now come from new ports.
         lab.cut("NA", "C")
         lab.heal("NA", "C")
-        eventually(lambda: reaches(lab, "A.a", address(lab, "B", "b")), "a path through the router as it is now")
+        eventually(lambda: reaches(lab, "A.a", address(lab, "B", "b")), "a path through the new NAT mappings")
 
 
 def test_relay_without_ipam_forwards_between_fastdp_and_sleeve() -> None:
     allocating = HostTable(launch=consensus(2))
     text = lab_text({"A": allocating, "B": {"launch": ["--ipalloc-range="]}, "C": allocating}, populated="AC")
-    with up(text) as lab, rule(lab, "C", "udp dport 6784 drop"):
+    with running_lab(text) as lab, rule(lab, "C", "udp dport 6784 drop"):
         eventually(lambda: transport(lab, "B", "C") == "sleeve", "the sleeve")
         assert transport(lab, "A", "B") == "fastdp"
         target = address(lab, "C", "c")
-        eventually(lambda: reaches(lab, "A.a", target), "a path over both kinds of hops")
+        eventually(lambda: reaches(lab, "A.a", target), "a path over fastdp and sleeve hops")
         assert reaches(lab, "A.a", target, "-s", "6000")
 
 
@@ -220,11 +218,11 @@ class Capture:
     """A tcpdump capture on a device."""
 
     def __init__(self, lab: Lab, host: str, device: str) -> None:
-        words = ("tcpdump", "--immediate-mode", "-U", "-w", "-", "-i", device)
-        self._process = subprocess.Popen(lab.command(host, *words), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        argv = ("tcpdump", "--immediate-mode", "-U", "-w", "-", "-i", device)
+        self._process = subprocess.Popen(lab.command(host, *argv), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         assert self._process.stderr is not None
         while b"listening on" not in self._process.stderr.readline():
-            assert self._process.poll() is None, "tcpdump has ended"
+            assert self._process.poll() is None, "tcpdump has exited"
 
     def end(self) -> bytes:
         # On SIGTERM, tcpdump discards the packets that it has not read yet. It sleeps only when it has read all.
@@ -235,40 +233,40 @@ class Capture:
 
 
 def packets(capture: bytes, expression: str) -> int:
-    words = ("tcpdump", "-nn", "-r", "-", expression)
-    done = subprocess.run(words, input=capture, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, check=True)
-    return len(done.stdout.splitlines())
+    argv = ("tcpdump", "-nn", "-r", "-", expression)
+    result = subprocess.run(argv, input=capture, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, check=True)
+    return len(result.stdout.splitlines())
 
 
 def test_password_encrypts_traffic_on_the_wire_and_no_vxlan_is_sent(lab: Lab) -> None:
     pattern = "77656176656e6574"
     plain = Capture(lab, "A", "to-B")
     assert reaches(lab, "A.a", address(lab, "B", "b"), "-p", pattern)
-    shown = plain.end()
-    assert bytes.fromhex(pattern * 3) in shown, "without a password everybody can read along"
-    assert packets(shown, "udp port 6784") >= 6
-    with up(pair("--password wfvAwt7sj")) as sealed:
-        eventually(lambda: transport(sealed, "A", "B") == "sleeve", "the sleeve")
-        assert "encrypted=true" in line_about(sealed, "A", "B")
-        assert "no ESP in this kernel" in line_about(sealed, "A", "B")
-        target = address(sealed, "B", "b")
-        assert reaches(sealed, "A.a", target)
-        capture = Capture(sealed, "A", "to-B")
-        sealed.run("A", "weave", "connect", "198.18.0.2", timeout_s=TIMEOUT_S)
-        assert reaches(sealed, "A.a", target, "-p", pattern)
-        shown = capture.end()
-        assert packets(shown, "udp port 6783") >= 6
-        assert packets(shown, "udp port 6784") == 0
-        assert bytes.fromhex(pattern * 3) not in shown
+    pcap = plain.end()
+    assert bytes.fromhex(pattern * 3) in pcap, "without a password, the payload is sent in plaintext"
+    assert packets(pcap, "udp port 6784") >= 6
+    with running_lab(pair("--password wfvAwt7sj")) as encrypted:
+        eventually(lambda: transport(encrypted, "A", "B") == "sleeve", "the sleeve")
+        assert "encrypted=true" in connection_line(encrypted, "A", "B")
+        assert "no ESP in this kernel" in connection_line(encrypted, "A", "B")
+        target = address(encrypted, "B", "b")
+        assert reaches(encrypted, "A.a", target)
+        capture = Capture(encrypted, "A", "to-B")
+        encrypted.run("A", "weave", "connect", "198.18.0.2", timeout_s=TIMEOUT_S)
+        assert reaches(encrypted, "A.a", target, "-p", pattern)
+        pcap = capture.end()
+        assert packets(pcap, "udp port 6783") >= 6
+        assert packets(pcap, "udp port 6784") == 0
+        assert bytes.fromhex(pattern * 3) not in pcap
 
 
 def test_trusted_subnets_disable_data_encryption_only_if_both_sides_agree() -> None:
     options = "--password wfvAwt7sj --trusted-subnets 198.18.0.0/15"
-    with up(pair(options)) as lab:
+    with running_lab(pair(options)) as lab:
         eventually(lambda: transport(lab, "A", "B") == "fastdp", "the fast path")
-        assert "unencrypted fastdp" in line_about(lab, "A", "B")
+        assert "unencrypted fastdp" in connection_line(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"))
-    one = pair("--password wfvAwt7sj", A={"launch": ["--trusted-subnets", "198.18.0.0/15"]})
-    with up(one) as lab:
+    one_sided = pair("--password wfvAwt7sj", A={"launch": ["--trusted-subnets", "198.18.0.0/15"]})
+    with running_lab(one_sided) as lab:
         eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "sleeve", "the sleeve")
-        assert "encrypted=true" in line_about(lab, "A", "B"), "one alone trusts in vain"
+        assert "encrypted=true" in connection_line(lab, "A", "B"), "trust on one side must not disable encryption"

@@ -28,16 +28,16 @@ from core.kernel.plan import plan
 from datapath.checks import kernel_features
 from datapath.firewall import overlay_firewall
 from datapath.netlink.events import Monitor
-from tests.kernel.datapath_world import PORT, Host, Namespace, joined_by_ipv6, pair, sh
+from tests.kernel.datapath_world import PORT, Host, Namespace, ipv6_underlay, pair, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 SPI = 0x1234
-GUARDS = (OverlayFirewall, PlaintextPeer, EspPolicy, EspAssociation)
+SECURITY_TYPES = (OverlayFirewall, PlaintextPeer, EspPolicy, EspAssociation)
 World = tuple[Host, Host, tuple[str, str]]
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[World]:
+def shared_world() -> Iterator[World]:
     world = pair()
     yield world
     for host in world[:2]:
@@ -45,14 +45,14 @@ def made() -> Iterator[World]:
 
 
 @pytest.fixture
-def world(made: World) -> Iterator[World]:
+def world(shared_world: World) -> Iterator[World]:
     """Two connected hosts, without overlay firewall or IPsec policies before and after the test."""
-    assert gets_through(made)
-    yield made
-    for host in made[:2]:
-        for item in reversed(guards_of(host)):
+    assert gets_through(shared_world)
+    yield shared_world
+    for host in shared_world[:2]:
+        for item in reversed(security_objects(host)):
             host.execute(Verb.REMOVE, item)
-        assert guards_of(host) == []
+        assert security_objects(host) == []
         assert host.sh("ip", "xfrm", "policy").stdout == ""
 
 
@@ -64,12 +64,12 @@ def host() -> Iterator[Host]:
 
 
 def gets_through(world: World) -> bool:
-    done = world[0].containers[0].sh("ping", "-c2", "-i0.05", "-W0.4", "-q", "10.32.0.2")
-    return "100% packet loss" not in done.stdout
+    result = world[0].containers[0].sh("ping", "-c2", "-i0.05", "-W0.4", "-q", "10.32.0.2")
+    return "100% packet loss" not in result.stdout
 
 
-def guards_of(host: Host) -> list[KernelObject]:
-    return [item for item in host.observe() if isinstance(item, GUARDS)]
+def security_objects(host: Host) -> list[KernelObject]:
+    return [item for item in host.observe() if isinstance(item, SECURITY_TYPES)]
 
 
 def drops_of(host: Host) -> dict[str, int]:
@@ -78,7 +78,7 @@ def drops_of(host: Host) -> dict[str, int]:
 
 def reconcile(host: Host, *desired: KernelObject) -> list[Op]:
     """Reconcile only the firewall and IPsec objects, and return the operations."""
-    ops = plan(desired, guards_of(host), may_remove=True)
+    ops = plan(desired, security_objects(host), may_remove=True)
     for op in ops:
         assert host.run(lambda op=op: host.driver.execute(op)) == Done(), op  # type: ignore[misc]  # bound now
     return list(ops)
@@ -108,15 +108,15 @@ def test_inbound_vxlan_from_an_untrusted_host_is_dropped(world: World) -> None:
 
 
 def test_plaintext_vxlan_passes_only_while_the_peer_is_trusted(world: World) -> None:
-    a, b, (of_a, of_b) = world
-    a.create(OverlayFirewall(PORT), PlaintextPeer(of_b))
-    b.create(OverlayFirewall(PORT), PlaintextPeer(of_a))
+    a, b, (address_a, address_b) = world
+    a.create(OverlayFirewall(PORT), PlaintextPeer(address_b))
+    b.create(OverlayFirewall(PORT), PlaintextPeer(address_a))
     # Packets that the other kernel sent on its own before it was trusted have been dropped, correctly.
     before = drops_of(a), drops_of(b)
     assert gets_through(world)
     assert (drops_of(a), drops_of(b)) == before
-    assert b.execute(Verb.REMOVE, PlaintextPeer(of_a)) == Done()
-    assert b.execute(Verb.REMOVE, PlaintextPeer(of_a)) == Unchanged()
+    assert b.execute(Verb.REMOVE, PlaintextPeer(address_a)) == Done()
+    assert b.execute(Verb.REMOVE, PlaintextPeer(address_a)) == Unchanged()
     assert not gets_through(world)
 
 
@@ -132,58 +132,58 @@ def sends_as(source: Namespace, address: str, user: int) -> bool:
     return source.sh("python3", "-S", "-c", code).returncode == 0
 
 
-def got_by_vxlan(host: Host) -> int:
+def injected_count(host: Host) -> int:
     """Return how many injected packets have reached the VXLAN device, where the eBPF program drops and counts them."""
     return host.run(host.driver.drops)["key"]
 
 
-def trusting(world: World) -> World:
-    a, b, (of_a, of_b) = world
-    a.create(OverlayFirewall(PORT), PlaintextPeer(of_b))
-    b.create(OverlayFirewall(PORT), PlaintextPeer(of_a))
+def trust_each_other(world: World) -> World:
+    a, b, (address_a, address_b) = world
+    a.create(OverlayFirewall(PORT), PlaintextPeer(address_b))
+    b.create(OverlayFirewall(PORT), PlaintextPeer(address_a))
     assert gets_through(world)
     return world
 
 
 @pytest.mark.parametrize("user", [0, NOBODY])
 def test_vxlan_sent_by_a_local_process_to_a_neighbour_is_dropped(world: World, user: int) -> None:
-    a, b, (_, of_b) = world
-    before = got_by_vxlan(b)
-    assert sends_as(a, of_b, user)
-    assert got_by_vxlan(b) == before + 1, "without a guard it does"
-    trusting(world)
-    dropped, before = drops_of(a)[overlay_firewall.LAST], got_by_vxlan(b)
-    sends_as(a, of_b, user)
-    assert (drops_of(a)[overlay_firewall.LAST], got_by_vxlan(b)) == (dropped + 1, before)
+    a, b, (_, address_b) = world
+    before = injected_count(b)
+    assert sends_as(a, address_b, user)
+    assert injected_count(b) == before + 1, "without the firewall, the packet must arrive"
+    trust_each_other(world)
+    dropped, before = drops_of(a)[overlay_firewall.LAST], injected_count(b)
+    sends_as(a, address_b, user)
+    assert (drops_of(a)[overlay_firewall.LAST], injected_count(b)) == (dropped + 1, before)
     assert gets_through(world)
 
 
 def test_overlay_firewall_also_filters_an_ipv6_underlay(world: World) -> None:
-    with joined_by_ipv6(*world) as (a, b, (of_a, of_b)):
+    with ipv6_underlay(*world) as (a, b, (address_a, address_b)):
         assert gets_through(world)
-        check_guard_by_ipv6(world, of_a, of_b)
-        for host, other in ((a, of_b), (b, of_a)):
+        check_firewall_over_ipv6(world, address_a, address_b)
+        for host, other in ((a, address_b), (b, address_a)):
             host.create(EspPolicy(other, PORT, 0))
             host.execute(Verb.REMOVE, PlaintextPeer(other))
-            assert guards_of(host) == [EspPolicy(other, PORT, 0), OverlayFirewall(PORT)]
-        assert not gets_through(world), "there is no ESP here"
+            assert security_objects(host) == [EspPolicy(other, PORT, 0), OverlayFirewall(PORT)]
+        assert not gets_through(world), "there is no security association"
 
 
-def check_guard_by_ipv6(world: World, of_a: str, of_b: str) -> None:
+def check_firewall_over_ipv6(world: World, address_a: str, address_b: str) -> None:
     """Check what the overlay firewall lets through between two hosts on an IPv6 underlay."""
     a, b, _ = world
     b.create(OverlayFirewall(PORT))
     assert not gets_through(world)
-    b.create(PlaintextPeer(of_a))
+    b.create(PlaintextPeer(address_a))
     assert gets_through(world)
     a.create(OverlayFirewall(PORT))
     assert not gets_through(world)
-    a.create(PlaintextPeer(of_b))
+    a.create(PlaintextPeer(address_b))
     assert gets_through(world)
-    assert guards_of(a) == [OverlayFirewall(PORT), PlaintextPeer(of_b)]
-    before = got_by_vxlan(b)
-    sends_as(a, of_b, NOBODY)
-    assert got_by_vxlan(b) == before
+    assert security_objects(a) == [OverlayFirewall(PORT), PlaintextPeer(address_b)]
+    before = injected_count(b)
+    sends_as(a, address_b, NOBODY)
+    assert injected_count(b) == before
 
 
 @pytest.fixture
@@ -191,9 +191,9 @@ def guest(world: World) -> Iterator[Namespace]:
     """A container of another network on A, whose packets are masqueraded to A's address."""
     a, guest = world[0], Namespace()
     sh("ip", "link", "add", "guest0", "netns", a.name, "type", "veth", "peer", "name", "eth0", "netns", guest.name)
-    for place, device, address in ((a, "guest0", "172.31.7.1/24"), (guest, "eth0", "172.31.7.2/24")):
-        sh("ip", "-n", place.name, "addr", "add", address, "dev", device)
-        sh("ip", "-n", place.name, "link", "set", device, "up")
+    for namespace, device, address in ((a, "guest0", "172.31.7.1/24"), (guest, "eth0", "172.31.7.2/24")):
+        sh("ip", "-n", namespace.name, "addr", "add", address, "dev", device)
+        sh("ip", "-n", namespace.name, "link", "set", device, "up")
     guest.sh("ip", "route", "add", "default", "via", "172.31.7.1")
     a.sh("sysctl", "-qw", "net.ipv4.ip_forward=1")
     a.sh("nft", "add", "table", "ip", "natted")
@@ -205,36 +205,36 @@ def guest(world: World) -> Iterator[Namespace]:
 
 
 def test_vxlan_masqueraded_from_another_networks_container_is_dropped(world: World, guest: Namespace) -> None:
-    a, b, (_, of_b) = world
-    before = got_by_vxlan(b)
-    assert sends_as(guest, of_b, 0)
-    assert got_by_vxlan(b) == before + 1, "without a guard it does"
-    trusting(world)
-    dropped, before = drops_of(a)[overlay_firewall.LAST], got_by_vxlan(b)
-    sends_as(guest, of_b, 0)
-    assert (drops_of(a)[overlay_firewall.LAST], got_by_vxlan(b)) == (dropped + 1, before)
-    assert "0% packet loss" in guest.sh("ping", "-c2", "-i0.05", "-W1", "-q", of_b).stdout
+    a, b, (_, address_b) = world
+    before = injected_count(b)
+    assert sends_as(guest, address_b, 0)
+    assert injected_count(b) == before + 1, "without the firewall, the packet must arrive"
+    trust_each_other(world)
+    dropped, before = drops_of(a)[overlay_firewall.LAST], injected_count(b)
+    sends_as(guest, address_b, 0)
+    assert (drops_of(a)[overlay_firewall.LAST], injected_count(b)) == (dropped + 1, before)
+    assert "0% packet loss" in guest.sh("ping", "-c2", "-i0.05", "-W1", "-q", address_b).stdout
 
 
 def test_vxlan_that_is_only_routed_through_the_host_is_not_filtered(world: World, guest: Namespace) -> None:
-    a, _, (_, of_b) = trusting(world)
+    a, _, (_, address_b) = trust_each_other(world)
     a.sh("nft", "flush", "table", "ip", "natted")
     dropped = drops_of(a)[overlay_firewall.LAST]
-    sends_as(guest, of_b, 0)
+    sends_as(guest, address_b, 0)
     assert drops_of(a)[overlay_firewall.LAST] == dropped
 
 
 def test_unprivileged_host_users_can_reach_remote_containers(world: World) -> None:
-    a, b, _ = trusting(world)
+    a, b, _ = trust_each_other(world)
     sh("ip", "-n", a.name, "addr", "add", "10.32.9.1/12", "dev", "weave")
-    inbox = b.containers[0].run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-    inbox.bind(("0.0.0.0", 7001))
-    inbox.settimeout(1.0)
+    receiver = b.containers[0].run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+    receiver.bind(("0.0.0.0", 7001))
+    receiver.settimeout(1.0)
     code = f"import os, socket; os.setuid({NOBODY}); socket.socket(2, 2).sendto(b'hello', ('10.32.0.2', 7001))"
     for _ in range(2):
         assert a.sh("python3", "-S", "-c", code).returncode == 0
-        assert inbox.recv(100) == b"hello"
-    inbox.close()
+        assert receiver.recv(100) == b"hello"
+    receiver.close()
     sh("ip", "-n", a.name, "addr", "del", "10.32.9.1/12", "dev", "weave")
 
 
@@ -244,41 +244,41 @@ def test_firewall_mark_matches_the_mark_in_the_ebpf_source() -> None:
 
 
 def test_non_vxlan_traffic_between_hosts_is_not_filtered(world: World) -> None:
-    a, b, (of_a, of_b) = world
-    a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
-    b.create(OverlayFirewall(PORT), EspPolicy(of_a, PORT, 0))
-    assert "0% packet loss" in a.sh("ping", "-c2", "-i0.05", "-W1", "-q", of_b).stdout
+    a, b, (address_a, address_b) = world
+    a.create(OverlayFirewall(PORT), EspPolicy(address_b, PORT, 0))
+    b.create(OverlayFirewall(PORT), EspPolicy(address_a, PORT, 0))
+    assert "0% packet loss" in a.sh("ping", "-c2", "-i0.05", "-W1", "-q", address_b).stdout
 
 
 def test_esp_policy_without_an_association_blocks_traffic(world: World) -> None:
-    a, b, (of_a, of_b) = world
-    a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
+    a, b, (address_a, address_b) = world
+    a.create(OverlayFirewall(PORT), EspPolicy(address_b, PORT, 0))
     assert not gets_through(world)
-    a.execute(Verb.REMOVE, EspPolicy(of_b, PORT, 0))
-    b.create(OverlayFirewall(PORT), EspPolicy(of_a, PORT, SPI))
-    assert a.execute(Verb.CREATE, PlaintextPeer(of_b)) == Done()
+    a.execute(Verb.REMOVE, EspPolicy(address_b, PORT, 0))
+    b.create(OverlayFirewall(PORT), EspPolicy(address_a, PORT, SPI))
+    assert a.execute(Verb.CREATE, PlaintextPeer(address_b)) == Done()
     assert not gets_through(world)
 
 
 def test_firewall_blocks_plaintext_after_ipsec_policies_are_flushed(world: World) -> None:
-    a, b, (of_a, of_b) = world
-    a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
-    b.create(OverlayFirewall(PORT), EspPolicy(of_a, PORT, 0))
+    a, b, (address_a, address_b) = world
+    a.create(OverlayFirewall(PORT), EspPolicy(address_b, PORT, 0))
+    b.create(OverlayFirewall(PORT), EspPolicy(address_a, PORT, 0))
     for host in (a, b):
         host.sh("ip", "xfrm", "policy", "flush")
     before = drops_of(b)["input"]
     assert not gets_through(world)
     assert drops_of(a)["output"] > 0
-    inject(a, of_b)
-    assert drops_of(b)["input"] == before, "A has let it out"
+    inject(a, address_b)
+    assert drops_of(b)["input"] == before, "A must drop the packet on egress"
     a.execute(Verb.REMOVE, OverlayFirewall(PORT))
-    inject(a, of_b)
+    inject(a, address_b)
     assert drops_of(b)["input"] > before
 
 
 def test_ipsec_policies_block_plaintext_after_the_firewall_is_flushed(world: World) -> None:
-    a, _, (_, of_b) = world
-    a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
+    a, _, (_, address_b) = world
+    a.create(OverlayFirewall(PORT), EspPolicy(address_b, PORT, 0))
     a.sh("nft", "flush", "ruleset")
     assert overlay_firewall.TABLE not in a.sh("nft", "list", "tables").stdout
     assert not gets_through(world)
@@ -290,21 +290,21 @@ def test_firewall_is_unaffected_by_accept_rules_and_flushes_of_other_tables(worl
     a.sh("nft", "add", "table", "ip", "filter")
     a.sh("nft", "add", "chain", "ip", "filter", "OUTPUT", "{ type filter hook output priority 0; }")
     a.sh("nft", "add", "rule", "ip", "filter", "OUTPUT", "udp", "dport", str(PORT), "accept")
-    assert not gets_through(world), "their acceptance opens nothing"
+    assert not gets_through(world), "a foreign accept rule must not override the drop"
     a.sh("nft", "flush", "table", "ip", "filter")
     assert not gets_through(world)
     a.sh("nft", "delete", "table", "ip", "filter")
-    assert guards_of(a) == [OverlayFirewall(PORT)]
+    assert security_objects(a) == [OverlayFirewall(PORT)]
 
 
 def test_firewall_outlives_the_agent_and_is_adopted_by_the_next(world: World) -> None:
-    a, _, (_, of_b) = world
-    wanted = [EspPolicy(of_b, PORT, SPI), OverlayFirewall(PORT), PlaintextPeer("198.18.7.7")]
+    a, _, (_, address_b) = world
+    wanted = [EspPolicy(address_b, PORT, SPI), OverlayFirewall(PORT), PlaintextPeer("198.18.7.7")]
     a.create(wanted[1], wanted[0], wanted[2])
     a.stop()
     assert not gets_through(world)
     a.restart()
-    assert guards_of(a) == wanted
+    assert security_objects(a) == wanted
     assert reconcile(a, *wanted) == []
 
 
@@ -341,31 +341,31 @@ def test_damage_to_firewall_or_ipsec_policies_is_detected_and_repaired(
 
 
 def test_new_spi_updates_the_esp_policy_in_place(host: Host) -> None:
-    seal = EspPolicy("198.18.7.8", PORT, 0)
-    reconcile(host, OverlayFirewall(PORT), seal)
-    ops = reconcile(host, OverlayFirewall(PORT), replace(seal, spi=SPI))
+    policy = EspPolicy("198.18.7.8", PORT, 0)
+    reconcile(host, OverlayFirewall(PORT), policy)
+    ops = reconcile(host, OverlayFirewall(PORT), replace(policy, spi=SPI))
     assert [op.verb for op in ops] == [Verb.CHANGE]
     assert f"spi 0x{SPI:08x}" in host.sh("ip", "xfrm", "policy").stdout
 
 
 def test_removing_an_esp_policy_clears_its_set_entry_and_keeps_the_firewall(host: Host) -> None:
-    seal = EspPolicy("198.18.7.8", PORT, SPI)
-    reconcile(host, OverlayFirewall(PORT), seal)
+    policy = EspPolicy("198.18.7.8", PORT, SPI)
+    reconcile(host, OverlayFirewall(PORT), policy)
     reconcile(host, OverlayFirewall(PORT))
-    assert guards_of(host) == [OverlayFirewall(PORT)]
+    assert security_objects(host) == [OverlayFirewall(PORT)]
     assert "198.18.7.8" not in host.sh("nft", "list", "table", "inet", overlay_firewall.TABLE).stdout
-    assert host.execute(Verb.REMOVE, seal) == Unchanged()
+    assert host.execute(Verb.REMOVE, policy) == Unchanged()
 
 
 def test_esp_policy_is_retried_until_the_firewall_exists(host: Host) -> None:
     result = host.execute(Verb.CREATE, EspPolicy("198.18.7.8", PORT, 0))
     assert isinstance(result, RetryLater)
-    assert guards_of(host) == [EspPolicy("198.18.7.8", PORT, 0, is_whole=False)]
+    assert security_objects(host) == [EspPolicy("198.18.7.8", PORT, 0, is_whole=False)]
 
 
 def test_foreign_ipsec_policy_is_neither_replaced_nor_removed(host: Host) -> None:
-    words = f"dst 198.18.7.8/32 proto udp dport {PORT} dir out tmpl proto esp mode transport reqid 7".split()
-    assert host.sh("ip", "xfrm", "policy", "add", *words).returncode == 0
+    args = f"dst 198.18.7.8/32 proto udp dport {PORT} dir out tmpl proto esp mode transport reqid 7".split()
+    assert host.sh("ip", "xfrm", "policy", "add", *args).returncode == 0
     host.create(OverlayFirewall(PORT))
     before = host.sh("ip", "xfrm", "policy", "list", "dir", "out").stdout
     result = host.execute(Verb.CREATE, EspPolicy("198.18.7.8", PORT, 0))
@@ -391,7 +391,7 @@ def test_esp_association_is_retried_until_its_secret_is_known(host: Host) -> Non
 
 def test_missing_esp_support_is_detected_by_probing_the_kernel(host: Host) -> None:
     if host.run(kernel_features.has_esp):
-        pytest.skip("this kernel has ESP: what tests/vm shows, it can show itself")
+        pytest.skip("this kernel supports ESP")
     why = host.run(kernel_features.why_no_esp)
     assert why.startswith("this kernel has no ESP with AES-GCM (Requested "), why
     assert "esp4" in why
@@ -399,4 +399,4 @@ def test_missing_esp_support_is_detected_by_probing_the_kernel(host: Host) -> No
     result = host.execute(Verb.CREATE, EspAssociation("198.18.7.8", False, SPI, PORT, "f" * 16, 0, True))
     assert isinstance(result, Refused)
     assert "esp4" in result.hint
-    assert guards_of(host) == []
+    assert security_objects(host) == []

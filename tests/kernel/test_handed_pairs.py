@@ -16,19 +16,19 @@ PAIR = LibnetworkVeth("e1", "ethwe", "vethwepl000000a", "vethwepg000000a", "02:5
 
 @pytest.fixture
 def host() -> Iterator[Host]:
-    made = Host(1)
-    made.create(*devices(1))
-    yield made
-    made.remove()
+    created = Host(1)
+    created.create(*devices(1))
+    yield created
+    created.remove()
 
 
 def container_of(host: Host) -> Namespace:
-    made = Namespace()
-    host.containers.append(made)
-    return made
+    container = Namespace()
+    host.containers.append(container)
+    return container
 
 
-def take(host: Host, container: Namespace) -> None:
+def move_into(host: Host, container: Namespace) -> None:
     """Move the inner end into a container and configure it, as libnetwork does."""
     sh("ip", "-n", host.name, "link", "set", PAIR.inner_ifname, "netns", container.name)
     sh("ip", "-n", container.name, "link", "set", PAIR.inner_ifname, "name", "ethwe0")
@@ -38,15 +38,15 @@ def take(host: Host, container: Namespace) -> None:
 
 def test_moved_veth_is_tracked_carries_traffic_and_goes_with_its_namespace(host: Host) -> None:
     host.create(PAIR)
-    taker, other = container_of(host), container_of(host)
+    owner, other = container_of(host), container_of(host)
     host.create(*endpoint(other, 9, "10.32.0.9/12"))
-    take(host, taker)
+    move_into(host, owner)
     host.restart()
     assert PAIR in host.observe()
-    assert PAIR.mac in sh("ip", "-n", taker.name, "link", "show", "ethwe0")
-    assert taker.sh("ping", "-c2", "-i0.1", "-W2", "10.32.0.9").returncode == 0
-    host.containers.remove(taker)
-    taker.remove()
+    assert PAIR.mac in sh("ip", "-n", owner.name, "link", "show", "ethwe0")
+    assert owner.sh("ping", "-c2", "-i0.1", "-W2", "10.32.0.9").returncode == 0
+    host.containers.remove(owner)
+    owner.remove()
     for _ in range(1000):
         if PAIR not in host.observe():
             break
@@ -55,14 +55,14 @@ def test_moved_veth_is_tracked_carries_traffic_and_goes_with_its_namespace(host:
 
 def test_veth_removed_from_the_bridge_is_repaired_in_place(host: Host) -> None:
     host.create(PAIR)
-    taker = container_of(host)
-    take(host, taker)
+    owner = container_of(host)
+    move_into(host, owner)
     sh("ip", "-n", host.name, "link", "set", PAIR.host_ifname, "nomaster")
-    found = next(item for item in host.observe() if isinstance(item, LibnetworkVeth))
-    assert not found.is_whole
+    veth = next(item for item in host.observe() if isinstance(item, LibnetworkVeth))
+    assert not veth.is_whole
     assert host.execute(Verb.CHANGE, PAIR) == Done()
     assert PAIR in host.observe()
-    assert "ethwe0" in taker.sh("ip", "link").stdout
+    assert "ethwe0" in owner.sh("ip", "link").stdout
 
 
 def test_remove_and_remove_all_delete_both_ends_of_the_veth_pair(host: Host) -> None:

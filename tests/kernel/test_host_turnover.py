@@ -33,8 +33,8 @@ container = [{{host = "A", name = "keeps"}}, {{host = "A", name = "yields"}}, {{
 """
 
 
-def launch(world: World, host: str, *words: str, identity: str = "") -> None:
-    world.weave(host, "launch", *PLAIN, "--nickname", host, "--name", peer_name(NAME, identity or host), *words)
+def launch(world: World, host: str, *args: str, identity: str = "") -> None:
+    world.weave(host, "launch", *PLAIN, "--nickname", host, "--name", peer_name(NAME, identity or host), *args)
 
 
 def shares(world: World, host: str) -> dict[str, int]:
@@ -44,8 +44,8 @@ def shares(world: World, host: str) -> dict[str, int]:
     return owned
 
 
-def addresses(world: World, place: str) -> list[str]:
-    return [line.split()[3] for line in world.run(place, "ip", "-4", "-o", "addr", "show", "ethwe").splitlines()]
+def addresses(world: World, location: str) -> list[str]:
+    return [line.split()[3] for line in world.run(location, "ip", "-4", "-o", "addr", "show", "ethwe").splitlines()]
 
 
 def test_each_vanished_instance_strands_only_a_block_of_256_addresses() -> None:
@@ -53,9 +53,9 @@ def test_each_vanished_instance_strands_only_a_block_of_256_addresses() -> None:
         world = World(lab)
         for number, host in enumerate(INSTANCES):
             launch(world, host, *["--ephemeral"] * (number % 2), "--no-dns", lab.address("A", host))
-            began_s = time.monotonic()
+            start_s = time.monotonic()
             address = world.weave(host, "attach", world.path(f"{host}.c"))
-            print(f"{host}: {address} after {time.monotonic() - began_s:.1f} s")
+            print(f"{host}: {address} after {time.monotonic() - start_s:.1f} s")
             lab.cut("A", host)
             world.weave(host, "stop")
         assert shares(world, "A") == {"A": (1 << 20) - 256 * len(INSTANCES), **dict.fromkeys(INSTANCES, 256)}
@@ -87,9 +87,9 @@ def test_reinstalled_first_host_yields_a_conflicting_address_on_rejoin(identity:
         assert (addresses(world, "A.keeps"), addresses(world, "B.old")) == (["10.32.0.1/12"], ["10.32.0.2/12"])
         for source, target in (("B.old", new), ("B.old", "10.32.0.1"), ("A.keeps", "10.32.0.2")):
             ping = (source, "ping", "-c1", "-W1", target)
-            eventually(lambda ping=ping: world.try_to(*ping).returncode == 0, f"an answer of {target}")  # type: ignore[misc]
+            eventually(lambda ping=ping: world.try_to(*ping).returncode == 0, f"a reply from {target}")  # type: ignore[misc]
         eventually_equal(lambda: world.weave("B", "dns-lookup", "yields"), new)
         eventually_equal(
-            lambda: [json.loads(world.weave(one, "report"))["Weavenet"]["Alarms"] for one in "AB"], [[], []]
+            lambda: [json.loads(world.weave(host, "report"))["Weavenet"]["Alarms"] for host in "AB"], [[], []]
         )
         assert f"has {new} in place of 10.32.0.2" in world.try_to("A", "weave", "doctor").stdout

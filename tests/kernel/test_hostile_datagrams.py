@@ -51,7 +51,7 @@ LOSS_MAX_PERCENT = 10
 """The ping loss allowed during the flood, on two CPUs that are busy only with the flood."""
 COUNTED_MIN = 0.95
 """The share of the sent datagrams that must be counted. The rest may be lost in full kernel queues."""
-WHY = {
+REASONS = {
     "random": "for no tunnel of ours",
     "truncated": "too short for a datagram",
     "replayed": "seen before, or too old",
@@ -59,7 +59,7 @@ WHY = {
     "forged": "not authentic",
 }
 """The expected drop reason in the sleeve's counters, for each kind."""
-WHY_MIN = 0.1
+REASON_SHARE_MIN = 0.1
 """The minimum share of that reason. Random and truncated datagrams are invalid in several ways."""
 STANDBY_S = 30.0
 """Three times the longest interval between probes of a standby transport."""
@@ -67,160 +67,160 @@ TOKEN_SIZE, TUNNEL, COUNTER = 8, slice(2, 6), slice(8, 16)
 """The layout of the sleeve's datagrams: see `datapath/sleeve/datagram.py`."""
 
 
-class Siege:
+class FloodTest:
     """A test network, the traffic that the attacker C has captured in it, and C's flood generators."""
 
-    def __init__(self, name: str, *, is_sealed: bool) -> None:
-        options = ("--password", f"correct-horse-{os.getpid()}") if is_sealed else ()
+    def __init__(self, name: str, *, is_encrypted: bool) -> None:
+        options = ("--password", f"correct-horse-{os.getpid()}") if is_encrypted else ()
         self.world = world = World(name, *options)
-        self.is_sealed = is_sealed
+        self.is_encrypted = is_encrypted
         self.rng = random.Random(4)
-        wire, inside = world.wire.ear("to-B"), world.inside.ear("ethwe")
+        underlay_sniffer, container_sniffer = world.host_a.sniff("to-B"), world.container_a.sniff("ethwe")
         world.ping("-i0.004", count=400)
-        heard = list(inside.frames())
-        self.mac = heard[-1][6:12]
-        inside.close()
-        tapped = list(wire.frames())
-        until = time.monotonic() + STANDBY_S
-        while not datagrams(tapped, SLEEVE_PORT, world.b):
+        container_frames = list(container_sniffer.frames())
+        self.mac = container_frames[-1][6:12]
+        container_sniffer.close()
+        underlay_frames = list(underlay_sniffer.frames())
+        deadline = time.monotonic() + STANDBY_S
+        while not datagrams(underlay_frames, SLEEVE_PORT, world.b):
             # While fastdp carries the frames, the sleeve is probed only rarely.
-            assert time.monotonic() < until, "the sleeve is never probed"
+            assert time.monotonic() < deadline, "the sleeve is never probed"
             time.sleep(0.1)
-            tapped.extend(wire.frames())
-        wire.close()
-        self.captured = {port: datagrams(tapped, port, world.b) for port in (SLEEVE_PORT, VXLAN_PORT)}
-        assert len(self.captured[SLEEVE_PORT]) >= (300 if is_sealed else 1)
-        if is_sealed:
-            assert self.captured[VXLAN_PORT] == [], "all of it is sealed"
+            underlay_frames.extend(underlay_sniffer.frames())
+        underlay_sniffer.close()
+        self.captured = {port: datagrams(underlay_frames, port, world.b) for port in (SLEEVE_PORT, VXLAN_PORT)}
+        assert len(self.captured[SLEEVE_PORT]) >= (300 if is_encrypted else 1)
+        if is_encrypted:
+            assert self.captured[VXLAN_PORT] == [], "no plaintext VXLAN may be sent"
             self.captured[VXLAN_PORT] = [
-                vxlan(frame, source=world.numbers[1], target=world.numbers[0]) for frame in heard
+                vxlan(frame, source=world.short_ids[1], target=world.short_ids[0]) for frame in container_frames
             ]
         assert len(self.captured[VXLAN_PORT]) >= 300
-        self.pids = [(host, world.agent(host), world.worker(host)) for host in "AB"]
+        self.pids = [(host, world.agent(host), world.sleeve_pid(host)) for host in "AB"]
 
     def memory(self) -> dict[int, int]:
         return {pid: resident_kb(pid) for _, *pids in self.pids for pid in pids if pid is not None}
 
     def send(self, kind: str, port: int, count: int) -> int:
         """Send about `count` datagrams of one kind, and return the actual number."""
-        makers = {
+        generators = {
             "random": self._random,
             "truncated": self._truncated,
             "replayed": self._replayed,
             "reordered": self._reordered,
             "forged": self._forged,
         }
-        ready = [chunk(makers[kind](port)) for _ in range(min(VARIETY, count // SEGMENTS))]
-        names: list[tuple[str | None, int]] = [(None, 0)]
-        if self.is_sealed or port == SLEEVE_PORT:
-            names.append((self.world.b, SLEEVE_PORT))
+        ready = [chunk(generators[kind](port)) for _ in range(min(VARIETY, count // SEGMENTS))]
+        sources: list[tuple[str | None, int]] = [(None, 0)]
+        if self.is_encrypted or port == SLEEVE_PORT:
+            sources.append((self.world.b, SLEEVE_PORT))
         sent = 0
-        for source, source_port in names:
-            calls = count // SEGMENTS // len(names) + 1
-            with self.world.evil.mouth(source, source_port) as mouth:
+        for source, source_port in sources:
+            calls = count // SEGMENTS // len(sources) + 1
+            with self.world.attacker.udp_socket(source, source_port) as sock:
                 chunks = (ready[index % len(ready)] for index in range(calls))
-                sent += flood(mouth, (self.world.target, port), chunks, PACES[port])
+                sent += flood(sock, (self.world.target, port), chunks, PACES[port])
         return sent
 
     def _random(self, port: int) -> list[bytes]:
         size = self.rng.randint(1, 200)
-        whole = [self.rng.randbytes(size) for _ in range(SEGMENTS)]
+        batch = [self.rng.randbytes(size) for _ in range(SEGMENTS)]
         if self.rng.random() < 0.3:
-            return whole
+            return batch
         if port == VXLAN_PORT:
-            return [(b"\x08\0\0\0" + one[4:7] + b"\0" + one[8:])[:size] for one in whole]
+            return [(b"\x08\0\0\0" + datagram[4:7] + b"\0" + datagram[8:])[:size] for datagram in batch]
         tunnel = self.captured[port][0][TUNNEL]
-        return [(one[:2] + tunnel + one[6:])[:size] for one in whole]
+        return [(datagram[:2] + tunnel + datagram[6:])[:size] for datagram in batch]
 
     def _truncated(self, port: int) -> list[bytes]:
-        whole = self._some(port)
-        size = self.rng.randrange(1, len(whole[0]))
-        return [one[:size] for one in whole]
+        batch = self._sample(port)
+        size = self.rng.randrange(1, len(batch[0]))
+        return [datagram[:size] for datagram in batch]
 
     def _replayed(self, port: int) -> list[bytes]:
-        whole = by_size(self.captured[port], self.rng)
-        start = self.rng.randrange(len(whole))
-        return [whole[(start + index) % len(whole)] for index in range(SEGMENTS)]
+        batch = by_size(self.captured[port], self.rng)
+        start = self.rng.randrange(len(batch))
+        return [batch[(start + index) % len(batch)] for index in range(SEGMENTS)]
 
     def _reordered(self, port: int) -> list[bytes]:
-        return self._some(port)
+        return self._sample(port)
 
     def _forged(self, port: int) -> list[bytes]:
-        found = []
-        for one in self._some(port):
-            bad = bytearray(one)
+        forged = []
+        for datagram in self._sample(port):
+            bad = bytearray(datagram)
             if port == SLEEVE_PORT:
                 # Raise the counter, so that the datagram does not look like a replay.
                 counter = int.from_bytes(bad[COUNTER], "little") + self.rng.randint(1, 1 << 20)
                 bad[COUNTER] = counter.to_bytes(8, "little")
-                first = 16 if self.is_sealed else len(bad) - TOKEN_SIZE
+                first = 16 if self.is_encrypted else len(bad) - TOKEN_SIZE
                 bad[self.rng.randrange(first, len(bad))] ^= 1 << self.rng.randrange(8)
             else:
                 bad[self.rng.randrange(4, len(bad))] ^= 1 << self.rng.randrange(8)
-            found.append(bytes(bad))
-        return found
+            forged.append(bytes(bad))
+        return forged
 
-    def _some(self, port: int) -> list[bytes]:
+    def _sample(self, port: int) -> list[bytes]:
         return self.rng.choices(by_size(self.captured[port], self.rng), k=SEGMENTS)
 
 
 @pytest.fixture(scope="module", params=[False, True], ids=["plain", "sealed"])
-def siege(request: pytest.FixtureRequest) -> Iterator[Siege]:
-    made = Siege(f"wnh{os.getpid()}", is_sealed=request.param)
+def flood_test(request: pytest.FixtureRequest) -> Iterator[FloodTest]:
+    created = FloodTest(f"wnh{os.getpid()}", is_encrypted=request.param)
     try:
         for kind in KINDS:
             for port in PACES:
-                made.send(kind, port, WARM_COUNT)
-        yield made
+                created.send(kind, port, WARM_COUNT)
+        yield created
     finally:
-        made.world.close()
+        created.world.close()
 
 
-def seen(frames: Iterator[bytes]) -> Counter[bytes]:
+def count_frames(frames: Iterator[bytes]) -> Counter[bytes]:
     """Count the frames other than ARP that a container has received."""
     return Counter(frame for frame in frames if frame[12:14] != b"\x08\x06")
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_flood_is_dropped_and_counted_without_disrupting_traffic_or_leaking(siege: Siege, kind: str) -> None:
-    world, before, memory = siege.world, siege.world.dropped(), siege.memory()
-    ear = world.inside.ear("ethwe")
+def test_flood_is_dropped_and_counted_without_disrupting_traffic_or_leaking(flood_test: FloodTest, kind: str) -> None:
+    world, before, memory = flood_test.world, flood_test.world.dropped(), flood_test.memory()
+    sniffer = world.container_a.sniff("ethwe")
     pings = world.lab.start("A.a", "ping", "-i0.02", "-q", world.addresses["b"])
-    sent = {port: siege.send(kind, port, COUNT) for port in PACES}
+    sent = {port: flood_test.send(kind, port, COUNT) for port in PACES}
     pings.send_signal(signal.SIGINT)
-    told, _ = pings.communicate(timeout=10)
+    output, _ = pings.communicate(timeout=10)
     assert min(sent.values()) >= COUNT
-    loss = re.search(r"([\d.]+)% packet loss", told)
+    loss = re.search(r"([\d.]+)% packet loss", output)
     assert loss is not None
-    assert float(loss[1]) <= LOSS_MAX_PERCENT, told
-    assert "duplicates" not in told
+    assert float(loss[1]) <= LOSS_MAX_PERCENT, output
+    assert "duplicates" not in output
     eventually(lambda: "3 received" in world.ping())
 
-    heard = seen(ear.frames())
-    ear.close()
-    assert max(heard.values()) == 1, "nothing arrives twice"
-    for frame in heard:
-        assert frame[6:12] == siege.mac
+    counts = count_frames(sniffer.frames())
+    sniffer.close()
+    assert max(counts.values()) == 1, "no frame may arrive twice"
+    for frame in counts:
+        assert frame[6:12] == flood_test.mac
         assert frame[23] == socket.IPPROTO_ICMP
-        assert frame[34] == 0, "an answer to us"
+        assert frame[34] == 0, "only echo replies may arrive"
 
-    assert [(host, world.agent(host), world.worker(host)) for host in "AB"] == siege.pids
-    grown = {pid: kb - memory[pid] for pid, kb in siege.memory().items()}
+    assert [(host, world.agent(host), world.sleeve_pid(host)) for host in "AB"] == flood_test.pids
+    grown = {pid: kb - memory[pid] for pid, kb in flood_test.memory().items()}
     assert max(grown.values()) < GROWTH_MAX_KB
 
-    def counted(*words: str) -> int:
+    def counted(*prefixes: str) -> int:
         return sum(
-            count * (SEGMENTS if "trains" in why else 1)
-            for why, count in (world.dropped() - before).items()
-            if why.startswith(words)
+            count * (SEGMENTS if "trains" in reason else 1)
+            for reason, count in (world.dropped() - before).items()
+            if reason.startswith(prefixes)
         )
 
     eventually(lambda: counted("Sleeve datagrams") >= COUNTED_MIN * sent[SLEEVE_PORT], timeout_s=10)
-    assert counted(f"Sleeve datagrams {WHY[kind]}") >= WHY_MIN * sent[SLEEVE_PORT]
-    if siege.is_sealed:
+    assert counted(f"Sleeve datagrams {REASONS[kind]}") >= REASON_SHARE_MIN * sent[SLEEVE_PORT]
+    if flood_test.is_encrypted:
         # The firewall counts each GRO batch once, before it is segmented.
         assert counted("Guard input") >= COUNTED_MIN * sent[VXLAN_PORT] / SEGMENTS
     elif kind in ("replayed", "reordered", "forged"):
         assert counted("Programs", "Sleeve false probes") >= COUNTED_MIN * sent[VXLAN_PORT]
     else:
-        assert counted("Programs") >= WHY_MIN * sent[VXLAN_PORT], "others are no VXLAN at all"
+        assert counted("Programs") >= REASON_SHARE_MIN * sent[VXLAN_PORT], "the rest is not valid VXLAN"

@@ -16,19 +16,19 @@ from adapters.shared import agent_process
 from core.mesh.forwarding_state import NOWHERE
 from datapath.checks.kernel_features import has_esp_ipv6
 from datapath.netns import run_in
-from tests.kernel.forged import EVERYBODY, IPV4, MARK_SIZE, ethernet, packet
+from tests.kernel.forged import BROADCAST_MAC, IPV4, MARK_SIZE, ethernet, packet
 from tests.kernel.packets_each_ms import Pings
 from tests.kernel.test_frame_paths import (
     address,
+    connection_line,
     lab_text,
-    line_about,
     pair,
     ping,
     reaches,
     rule,
-    up,
+    running_lab,
 )
-from tests.kernel.test_tcp_only import BULK_PORT, SINK, SOURCE, eventually_by, text_of
+from tests.kernel.test_tcp_only import BULK_PORT, SINK, SOURCE, output_of, wait_for_transport
 from tests.support.labs import HostTable, consensus
 from tests.support.waiting import eventually
 
@@ -47,21 +47,24 @@ def line() -> Iterator[Lab]:
         "C": {"peers": []},
     }
     text = lab_text(hosts, *consensus(3))
-    with up(text) as made:
-        eventually_by(made, "fastdp")
-        eventually_by(made, "fastdp", "B", "C")
-        yield made
+    with running_lab(text) as lab:
+        wait_for_transport(lab, "fastdp")
+        wait_for_transport(lab, "fastdp", "B", "C")
+        yield lab
 
 
 def test_frames_cross_ipv4_and_ipv6_underlay_hops(line: Lab) -> None:
-    assert "fd00:6783::b" in line_about(line, "A", "B")
+    assert "fd00:6783::b" in connection_line(line, "A", "B")
     assert f"src {PREFERRED}" in line.run("A", "ip", "route", "get", "fd00:6783::b").stdout
-    for place, host in (("A.a", "B"), ("B.b", "A"), ("A.a", "C"), ("C.c", "A")):
+    for location, host in (("A.a", "B"), ("B.b", "A"), ("A.a", "C"), ("C.c", "A")):
         target = address(line, host, host.lower())
         # Flush the neighbour cache, so that an ARP broadcast must get through too.
-        line.run(place, "ip", "neigh", "flush", "all")
-        eventually(lambda place=place, target=target: reaches(line, place, target), f"a path from {place} to {host}")
-        assert reaches(line, place, target, "-s", "10000")
+        line.run(location, "ip", "neigh", "flush", "all")
+        eventually(
+            lambda location=location, target=target: reaches(line, location, target),
+            f"a path from {location} to {host}",
+        )
+        assert reaches(line, location, target, "-s", "10000")
 
 
 def test_killed_relay_agent_loses_no_packets_on_an_ipv6_underlay(line: Lab) -> None:
@@ -72,7 +75,7 @@ def test_killed_relay_agent_loses_no_packets_on_an_ipv6_underlay(line: Lab) -> N
     os.kill(pid, signal.SIGKILL)
     eventually(lambda: not agent_process.is_alive(pid))
     line.launch("B")
-    eventually_by(line, "fastdp")
+    wait_for_transport(line, "fastdp")
     flow.end()
     assert flow.sent > 100
     assert flow.lost == 0
@@ -80,58 +83,56 @@ def test_killed_relay_agent_loses_no_packets_on_an_ipv6_underlay(line: Lab) -> N
 
 def test_packet_spoofed_from_the_placeholder_neighbour_address_is_dropped(line: Lab) -> None:
     def listen() -> socket.socket:
-        ear = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        ear.bind(("", 999))
-        ear.settimeout(1)
-        return ear
+        listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        listener.bind(("", 999))
+        listener.settimeout(1)
+        return listener
 
     def send() -> None:
-        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as mouth:
-            mouth.bind(("to-B", 0))
+        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sock:
+            sock.bind(("to-B", 0))
             for source in (NOWHERE, line.address("C", "B")):
-                mouth.send(ethernet(EVERYBODY, mac, IPV4, packet(source, line.address("B", "C")) + bytes(MARK_SIZE)))
+                sock.send(ethernet(BROADCAST_MAC, mac, IPV4, packet(source, line.address("B", "C")) + bytes(MARK_SIZE)))
 
     mac = json.loads(line.run("B", "ip", "-j", "link", "show", "to-C").stdout)[0]["address"]
-    with run_in(str(line.namespace("B").path), listen) as ear:
+    with run_in(str(line.namespace("B").path), listen) as listener:
         run_in(str(line.namespace("C").path), send)
-        assert ear.recvfrom(99)[1][0] == line.address("C", "B"), "what came first was dropped"
+        assert listener.recvfrom(99)[1][0] == line.address("C", "B"), "the spoofed packet must be dropped"
 
 
 def test_bulk_tcp_transfer_arrives_complete_over_an_ipv6_underlay(line: Lab) -> None:
     for host in "BC":
-        place = f"{host}.{host.lower()}"
-        sink = line.start(place, "python3", "-c", SINK, str(BULK_PORT))
-        eventually(lambda place=place: f":{BULK_PORT} " in line.run(place, "ss", "-ltnH").stdout, "the sink")
+        location = f"{host}.{host.lower()}"
+        sink = line.start(location, "python3", "-c", SINK, str(BULK_PORT))
+        eventually(lambda location=location: f":{BULK_PORT} " in line.run(location, "ss", "-ltnH").stdout, "the sink")
         source = line.start("A.a", "python3", "-c", SOURCE, address(line, host, host.lower()), str(BULK_PORT), "1")
-        sent, taken = int(text_of(source)), int(text_of(sink))
-        assert sent == taken
-        assert taken > 20 << 20
+        sent, received = int(output_of(source)), int(output_of(sink))
+        assert sent == received
+        assert received > 20 << 20
 
 
 def test_sleeve_carries_large_packets_over_an_ipv6_path_with_a_low_mtu(line: Lab) -> None:
     target = address(line, "B", "b")
-    for host, towards in ("AB", "BA"):
-        line.run(host, "ip", "link", "set", f"to-{towards}", "gso_max_segs", "1")
+    for host, peer in ("AB", "BA"):
+        line.run(host, "ip", "link", "set", f"to-{peer}", "gso_max_segs", "1")
     with (
         rule(line, "A", "udp dport 6784 drop", "ip6"),
         rule(line, "B", "udp dport 6783 meta length > 1280 drop", "ip6"),
     ):
-        eventually_by(line, "sleeve")
+        wait_for_transport(line, "sleeve")
         eventually(lambda: reaches(line, "A.a", target, "-s", "10000"), "a large packet")
-        eventually(
-            lambda: "mtu = 11" in ping(line, "A.a", target, "-s", "1300", "-M", "do"), "the answer that it is too big"
-        )
+        eventually(lambda: "mtu = 11" in ping(line, "A.a", target, "-s", "1300", "-M", "do"), "an ICMP too big error")
 
 
 def test_password_enables_encryption_on_an_ipv6_underlay() -> None:
     a, b = HostTable(peers=[], setup=SETUP_A), HostTable(peers=[], launch=["fd00:6783::a"], setup=SETUP_B)
-    with up(pair("--password wfvAwt7sj", A=a, B=b)) as lab:
-        eventually_by(lab, "fastdp" if has_esp_ipv6() else "sleeve")
-        assert "encrypted=true" in line_about(lab, "A", "B")
+    with running_lab(pair("--password wfvAwt7sj", A=a, B=b)) as lab:
+        wait_for_transport(lab, "fastdp" if has_esp_ipv6() else "sleeve")
+        assert "encrypted=true" in connection_line(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "10000")
 
 
 def test_tcp_stream_transport_is_used_if_ipv6_udp_is_blocked(line: Lab) -> None:
     with rule(line, "A", "meta l4proto udp drop", "ip6"), rule(line, "B", "meta l4proto udp drop", "ip6"):
-        eventually_by(line, "stream")
+        wait_for_transport(line, "stream")
         eventually(lambda: reaches(line, "A.a", address(line, "C", "c"), "-s", "10000"), "a large packet")

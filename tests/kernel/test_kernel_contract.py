@@ -46,10 +46,10 @@ class Subject:
         execute: Callable[[Op], OpResult],
         observe: Callable[[], tuple[KernelObject, ...]],
         containers: tuple[tuple[str, str], tuple[str, str]],
-        meddler: Meddler,
+        interferer: Interferer,
     ) -> None:
         self.execute = execute
-        self.meddler = meddler
+        self.interferer = interferer
         self._observe = observe
         self._containers = containers
 
@@ -72,10 +72,10 @@ class Subject:
     def parts(self, index: int) -> tuple[KernelObject, ...]:
         """Return the kernel objects that attach one of the containers."""
         name, path = self._containers[index]
-        place = type("Place", (), {"name": name, "path": path})()
-        return endpoint(place, NUMBER + index, f"10.32.0.{NUMBER + index}/12")
+        container = type("Place", (), {"name": name, "path": path})()
+        return endpoint(container, NUMBER + index, f"10.32.0.{NUMBER + index}/12")
 
-    def whole(self) -> tuple[KernelObject, ...]:
+    def all_objects(self) -> tuple[KernelObject, ...]:
         """Return all kernel objects of a fully configured host."""
         one = ShortId(1)
         routes: tuple[KernelObject, ...] = (
@@ -87,7 +87,7 @@ class Subject:
         return tuple(sorted((*devices(NUMBER), *routes, *self.parts(0), *self.parts(1)), key=creation_order))
 
 
-class Meddler(Protocol):
+class Interferer(Protocol):
     """Another program or an administrator that changes the same kernel."""
 
     def lose(self, item: KernelObject) -> None:
@@ -99,17 +99,17 @@ class Meddler(Protocol):
     def squat(self, item: Bridge | VxlanPort | ContainerVeth) -> None:
         """Replace one of weavenet's devices, if it exists, with a foreign device of the same name."""
 
-    def clear_away(self) -> None:
+    def remove_foreign(self) -> None:
         """Delete the foreign device."""
 
-    def is_left_alone(self) -> bool:
+    def is_foreign_unchanged(self) -> bool:
         """Return whether the foreign device is unchanged."""
 
     def replace_agent(self) -> None:
         """Stop the agent, delete the VXLAN device, and start another agent."""
 
 
-class FakeMeddler:
+class FakeInterferer:
     """Changes the fake kernel."""
 
     def __init__(self, kernel: FakeKernel) -> None:
@@ -119,17 +119,17 @@ class FakeMeddler:
         self.squat = kernel.squat
         self._made: tuple[KernelObject, ...] = ()
 
-    def clear_away(self) -> None:
+    def remove_foreign(self) -> None:
         self._kernel.foreign = ()
 
-    def is_left_alone(self) -> bool:
+    def is_foreign_unchanged(self) -> bool:
         return len(self._kernel.foreign) == 1
 
     def replace_agent(self) -> None:
         self._kernel.lose(next(item for item in self._kernel.observe() if isinstance(item, VxlanPort)), is_held=False)
 
 
-class RealMeddler:
+class RealInterferer:
     """Changes the real kernel with `ip`."""
 
     def __init__(self, host: Host) -> None:
@@ -160,56 +160,56 @@ class RealMeddler:
         self._ip("link", "add", self._name, "type", "veth", "peer", "name", "other")
         self._ip("link", "set", self._name, "alias", "somebody else")
 
-    def clear_away(self) -> None:
+    def remove_foreign(self) -> None:
         self._ip("link", "del", self._name)
 
-    def is_left_alone(self) -> bool:
-        shown = self._host.sh("ip", "-d", "link", "show", self._name).stdout
-        return "somebody else" in shown and "master" not in shown and "state DOWN" in shown
+    def is_foreign_unchanged(self) -> bool:
+        output = self._host.sh("ip", "-d", "link", "show", self._name).stdout
+        return "somebody else" in output and "master" not in output and "state DOWN" in output
 
     def replace_agent(self) -> None:
         self._host.stop()
         self._ip("link", "del", f"vxlan-{PORT}")
         self._host.restart()
 
-    def _ip(self, *words: str, inside: str = "") -> None:
-        place = ("nsenter", f"--net={inside}") if inside else ()
-        done = self._host.sh(*place, "ip", *words)
-        assert done.returncode == 0, f"ip {' '.join(words)}: {done.stderr}"
+    def _ip(self, *args: str, inside: str = "") -> None:
+        nsenter = ("nsenter", f"--net={inside}") if inside else ()
+        result = self._host.sh(*nsenter, "ip", *args)
+        assert result.returncode == 0, f"ip {' '.join(args)}: {result.stderr}"
 
 
 @pytest.fixture(params=["fake", "real"])
 def subject(request: pytest.FixtureRequest) -> Iterator[Subject]:
     if request.param == "fake":
         kernel = FakeKernel()
-        places = (("c0", "/run/netns/c0"), ("c1", "/run/netns/c1"))
-        yield Subject(kernel.execute, kernel.observe, places, FakeMeddler(kernel))
+        containers = (("c0", "/run/netns/c0"), ("c1", "/run/netns/c1"))
+        yield Subject(kernel.execute, kernel.observe, containers, FakeInterferer(kernel))
         return
     if os.geteuid() != 0:
         pytest.skip("the real kernel needs root")
     host = Host(NUMBER)
-    made = (Namespace(), Namespace())
-    host.containers += made
-    places = ((made[0].name, made[0].path), (made[1].name, made[1].path))
-    yield Subject(lambda op: host.run(lambda: host.driver.execute(op)), host.observe, places, RealMeddler(host))
+    namespaces = (Namespace(), Namespace())
+    host.containers += namespaces
+    containers = ((namespaces[0].name, namespaces[0].path), (namespaces[1].name, namespaces[1].path))
+    yield Subject(lambda op: host.run(lambda: host.driver.execute(op)), host.observe, containers, RealInterferer(host))
     host.remove()
 
 
 def test_objects_are_created_in_order_observed_and_removed_in_reverse(subject: Subject) -> None:
-    for item in subject.whole():
+    for item in subject.all_objects():
         assert subject.create(item) == Done(), item
-    assert subject.observe() == subject.whole()
-    for item in reversed(subject.whole()):
+    assert subject.observe() == subject.all_objects()
+    for item in reversed(subject.all_objects()):
         assert subject.remove(item) in (Done(), Unchanged()), item
     assert subject.observe() == ()
 
 
 def test_creating_objects_is_idempotent(subject: Subject) -> None:
-    for item in subject.whole():
+    for item in subject.all_objects():
         subject.create(item)
-    for item in subject.whole():
+    for item in subject.all_objects():
         assert subject.create(item) in (Done(), Unchanged()), item
-    assert subject.observe() == subject.whole()
+    assert subject.observe() == subject.all_objects()
 
 
 def test_removing_a_missing_object_reports_unchanged(subject: Subject) -> None:
@@ -229,15 +229,15 @@ def test_object_with_a_missing_dependency_is_retried_later(subject: Subject) -> 
 
 
 def test_removing_a_veth_pair_removes_its_addresses_and_routes(subject: Subject) -> None:
-    for item in subject.whole():
+    for item in subject.all_objects():
         subject.create(item)
     pair = next(item for item in subject.parts(0) if isinstance(item, ContainerVeth))
     assert subject.remove(pair) == Done()
-    assert subject.observe() == tuple(item for item in subject.whole() if item not in subject.parts(0))
+    assert subject.observe() == tuple(item for item in subject.all_objects() if item not in subject.parts(0))
 
 
 def test_next_hops_and_broadcast_trees_change_in_place(subject: Subject) -> None:
-    for item in subject.whole():
+    for item in subject.all_objects():
         subject.create(item)
     hop = NextHop(ShortId(1), ShortId(2), "198.18.0.2", PORT)
     tree = BroadcastTree(ShortId(NUMBER), None, ((ShortId(2), "198.18.0.2"), (ShortId(3), "198.18.0.3")))
@@ -247,7 +247,7 @@ def test_next_hops_and_broadcast_trees_change_in_place(subject: Subject) -> None
 
 
 def test_plans_converge_to_each_desired_state(subject: Subject) -> None:
-    for desired in (subject.whole(), devices(NUMBER), (*devices(NUMBER), *subject.parts(1)), ()):
+    for desired in (subject.all_objects(), devices(NUMBER), (*devices(NUMBER), *subject.parts(1)), ()):
         for op in plan(desired, subject.observe(), may_remove=True):
             assert not isinstance(subject.execute(op), RetryLater | Refused), op
         assert subject.observe() == tuple(sorted(desired, key=creation_order))
@@ -265,73 +265,73 @@ def test_subnet_membership_changes_without_recreating_the_veth(subject: Subject)
 
 
 def test_a_bridge_changes_in_place(subject: Subject) -> None:
-    for item in subject.whole():
+    for item in subject.all_objects():
         subject.create(item)
     bridge = Bridge("weave", "02:00:00:00:01:aa", 1400)
     assert subject.execute(Op(Verb.CHANGE, bridge)) == Done()
     assert bridge in subject.observe()
-    assert len(subject.observe()) == len(subject.whole())
+    assert len(subject.observe()) == len(subject.all_objects())
 
 
 def test_deleted_bridge_detaches_its_ports_which_are_repaired_in_place(subject: Subject) -> None:
-    subject.run(*subject.whole())
-    subject.meddler.lose(devices(NUMBER)[0])
+    subject.run(*subject.all_objects())
+    subject.interferer.lose(devices(NUMBER)[0])
     expected = [
         replace(item, is_whole=False)
         if isinstance(item, ContainerVeth)
         else replace(item, bridge="")
         if isinstance(item, VxlanPort)
         else item
-        for item in subject.whole()
+        for item in subject.all_objects()
         if not isinstance(item, Bridge)
     ]
     assert subject.observe() == tuple(expected)
     assert isinstance(subject.create(subject.parts(0)[0]), RetryLater)
-    verbs = [op.verb for op in plan(subject.whole(), subject.observe(), may_remove=True)]
+    verbs = [op.verb for op in plan(subject.all_objects(), subject.observe(), may_remove=True)]
     assert Verb.REMOVE not in verbs, "the containers keep their interfaces"
-    subject.run(*subject.whole())
+    subject.run(*subject.all_objects())
 
 
 def test_damaged_veth_pair_is_removed_when_no_longer_desired(subject: Subject) -> None:
-    subject.run(*subject.whole())
+    subject.run(*subject.all_objects())
     pair = subject.parts(0)[0]
     assert isinstance(pair, ContainerVeth)
-    subject.meddler.unplug(pair)
+    subject.interferer.unplug(pair)
     assert replace(pair, is_whole=False) in subject.observe()
-    subject.run(*(item for item in subject.whole() if item not in subject.parts(0)))
+    subject.run(*(item for item in subject.all_objects() if item not in subject.parts(0)))
 
 
 def test_damaged_veth_pair_is_repaired_while_its_address_changes(subject: Subject) -> None:
-    subject.run(*subject.whole())
+    subject.run(*subject.all_objects())
     pair, address, up, route = subject.parts(0)
     assert isinstance(pair, ContainerVeth)
     assert isinstance(address, ContainerAddress)
-    subject.meddler.unplug(pair)
+    subject.interferer.unplug(pair)
     subject.run(*devices(NUMBER), pair, replace(address, cidr="10.32.0.99/12"), up, route)
 
 
 def test_ebpf_maps_survive_deletion_of_the_vxlan_device_while_an_agent_runs(subject: Subject) -> None:
-    subject.run(*subject.whole())
+    subject.run(*subject.all_objects())
     port = devices(NUMBER)[1]
-    subject.meddler.lose(port)
-    assert subject.observe() == tuple(item for item in subject.whole() if item != port)
-    subject.run(*subject.whole())
+    subject.interferer.lose(port)
+    assert subject.observe() == tuple(item for item in subject.all_objects() if item != port)
+    subject.run(*subject.all_objects())
 
 
 def test_ebpf_maps_lost_without_an_agent_are_rebuilt_and_veths_are_kept(
     subject: Subject,
 ) -> None:
-    subject.run(*subject.whole())
-    subject.meddler.replace_agent()
+    subject.run(*subject.all_objects())
+    subject.interferer.replace_agent()
     expected = [
         replace(item, is_whole=False, membership=FREE) if isinstance(item, ContainerVeth) else item
-        for item in subject.whole()
+        for item in subject.all_objects()
         if not isinstance(item, VxlanPort | Identity | NextHop | BroadcastTree | IsolatedSubnet)
     ]
     assert subject.observe() == tuple(expected)
-    verbs = [op.verb for op in plan(subject.whole(), subject.observe(), may_remove=True)]
+    verbs = [op.verb for op in plan(subject.all_objects(), subject.observe(), may_remove=True)]
     assert Verb.REMOVE not in verbs, "the containers keep their interfaces"
-    subject.run(*subject.whole())
+    subject.run(*subject.all_objects())
 
 
 @pytest.mark.parametrize("index", [0, 1, 3])
@@ -340,26 +340,26 @@ def test_foreign_device_with_our_name_is_left_alone_and_replaced_once_gone(subje
     item = wanted[index]
     assert isinstance(item, Bridge | VxlanPort | ContainerVeth)
     subject.run(*wanted)
-    subject.meddler.squat(item)
-    assert item.key not in {found.key for found in subject.observe()}
+    subject.interferer.squat(item)
+    assert item.key not in {observed.key for observed in subject.observe()}
     for verb in (Verb.CREATE, Verb.CHANGE, Verb.REMOVE):
         assert isinstance(subject.execute(Op(verb, item)), Refused), verb
     for op in plan(wanted, subject.observe(), may_remove=True):
         assert isinstance(subject.execute(op), Unchanged | Done | RetryLater | Refused)
-    assert subject.meddler.is_left_alone()
-    subject.meddler.clear_away()
+    assert subject.interferer.is_foreign_unchanged()
+    subject.interferer.remove_foreign()
     subject.run(*wanted)
 
 
 @pytest.mark.parametrize("index", [0, 1, 2, 3])
 def test_deleting_a_container_object_also_deletes_its_dependents(subject: Subject, index: int) -> None:
-    subject.run(*subject.whole())
+    subject.run(*subject.all_objects())
     part = subject.parts(0)[index]
-    subject.meddler.lose(part)
-    goes = {0: (0, 1, 2, 3), 1: (1, 3), 2: (2, 3), 3: (3,)}[index]
-    lost = [subject.parts(0)[number] for number in goes]
-    assert subject.observe() == tuple(item for item in subject.whole() if item not in lost)
-    subject.run(*subject.whole())
+    subject.interferer.lose(part)
+    removed = {0: (0, 1, 2, 3), 1: (1, 3), 2: (2, 3), 3: (3,)}[index]
+    lost = [subject.parts(0)[number] for number in removed]
+    assert subject.observe() == tuple(item for item in subject.all_objects() if item not in lost)
+    subject.run(*subject.all_objects())
 
 
 def test_create_and_change_both_apply_the_desired_state_as_an_upsert(subject: Subject) -> None:
@@ -367,7 +367,7 @@ def test_create_and_change_both_apply_the_desired_state_as_an_upsert(subject: Su
     assert isinstance(bridge, Bridge)
     assert subject.execute(Op(Verb.CHANGE, bridge)) == Done()
     assert subject.create(replace(bridge, mtu=1400)) == Done()
-    subject.run(*subject.whole())
+    subject.run(*subject.all_objects())
     pair = subject.parts(0)[0]
     assert isinstance(pair, ContainerVeth)
     other = replace(pair, mac="02:00:00:00:02:99")
@@ -380,36 +380,36 @@ def test_removing_one_address_keeps_the_others(subject: Subject, number: int) ->
     pair, first, up, route = subject.parts(0)
     assert isinstance(first, ContainerAddress)
     addresses = {host: replace(first, cidr=f"10.32.0.{host}/12") for host in (7, 101, 102)}
-    whole = (*devices(NUMBER), pair, *addresses.values(), up, route)
-    subject.run(*whole)
+    all_objects = (*devices(NUMBER), pair, *addresses.values(), up, route)
+    subject.run(*all_objects)
     assert subject.remove(addresses[number]) == Done()
-    left = (item for item in whole if item != addresses[number])
+    left = (item for item in all_objects if item != addresses[number])
     assert subject.observe() == tuple(sorted(left, key=creation_order))
 
 
 def test_route_goes_with_the_last_ipv4_address_and_ipv6_survives_link_down(
     subject: Subject,
 ) -> None:
-    pair, four, up, route = subject.parts(0)
-    assert isinstance(four, ContainerAddress)
-    six = replace(four, cidr="fd00:10:32::7/64")
-    whole = tuple(sorted((*devices(NUMBER), pair, four, six, up, route), key=creation_order))
-    for lost, goes in ((six, (six,)), (four, (four, route)), (up, (up, route))):
-        subject.run(*whole)
+    pair, ipv4, up, route = subject.parts(0)
+    assert isinstance(ipv4, ContainerAddress)
+    ipv6 = replace(ipv4, cidr="fd00:10:32::7/64")
+    all_objects = tuple(sorted((*devices(NUMBER), pair, ipv4, ipv6, up, route), key=creation_order))
+    for lost, removed in ((ipv6, (ipv6,)), (ipv4, (ipv4, route)), (up, (up, route))):
+        subject.run(*all_objects)
         assert subject.remove(lost) == Done()
-        assert subject.observe() == tuple(item for item in whole if item not in goes)
-    subject.run(*whole)
+        assert subject.observe() == tuple(item for item in all_objects if item not in removed)
+    subject.run(*all_objects)
     # Replace the IPv4 address while the IPv6 address stays.
-    subject.run(*devices(NUMBER), pair, replace(four, cidr="10.32.0.99/12"), six, up, route)
-    subject.run(*devices(NUMBER), pair, six, up)
+    subject.run(*devices(NUMBER), pair, replace(ipv4, cidr="10.32.0.99/12"), ipv6, up, route)
+    subject.run(*devices(NUMBER), pair, ipv6, up)
 
 
 def test_deleting_the_bridge_removes_its_addresses_but_not_the_nat_rules(subject: Subject) -> None:
     rules = NatRules("weave", ("10.32.0.0/12", "fd00:10:32::/64"), ("10.32.0.0/12",), ("10.32.0.0-10.33.255.255",))
     addresses = tuple(BridgeAddress("weave", cidr) for cidr in ("10.32.0.9/12", "10.47.255.254/12", "fd00:10:32::9/64"))
     assert isinstance(subject.create(addresses[0]), RetryLater), "there is no bridge yet"
-    whole = (*devices(NUMBER), rules, *addresses)
-    subject.run(*whole)
+    all_objects = (*devices(NUMBER), rules, *addresses)
+    subject.run(*all_objects)
     for item in (rules, *addresses):
         assert subject.create(item) in (Done(), Unchanged()), item
     changed = replace(rules, networks=rules.networks[1:], masqueraded=(), local=())
@@ -418,11 +418,11 @@ def test_deleting_the_bridge_removes_its_addresses_but_not_the_nat_rules(subject
     subject.run(
         *devices(NUMBER), NatRules("weave", (), (), rules.local, ("10.32.0.0/12", "fd00:10:32::/64")), *addresses
     )
-    subject.run(*whole)
-    subject.meddler.lose(devices(NUMBER)[0])
+    subject.run(*all_objects)
+    subject.interferer.lose(devices(NUMBER)[0])
     assert not {item.key for item in addresses} & {item.key for item in subject.observe()}
     assert rules in subject.observe()
-    subject.run(*whole)
+    subject.run(*all_objects)
     subject.run(*devices(NUMBER))
     for item in (rules, *addresses):
         assert subject.remove(item) == Unchanged(), item
@@ -432,16 +432,16 @@ def test_port_forwards_change_in_place_and_are_read_back_as_desired(subject: Sub
     endpoints = tuple(sorted((f"10.32.0.{number}", 8000 + number) for number in range(1, 21)))
     web = Listener("tcp", "", 80, endpoints[:3])
     many = Listener("tcp", "", 8080, endpoints)
-    here = Listener("tcp", "10.32.0.9", 80, (("198.18.0.1", 80),))
-    six = Listener("tcp", "fd00:10:32::9", 80, (("fd00:8::1", 80), ("fd00:8::2", 80)))
-    names = Listener("udp", "", 53, (("10.32.0.1", 53), ("10.32.0.1", 54)))
+    specific = Listener("tcp", "10.32.0.9", 80, (("198.18.0.1", 80),))
+    ipv6 = Listener("tcp", "fd00:10:32::9", 80, (("fd00:8::1", 80), ("fd00:8::2", 80)))
+    dns = Listener("udp", "", 53, (("10.32.0.1", 53), ("10.32.0.1", 54)))
     both = Listener("tcp", "", 443, (("10.32.0.1", 443), ("2001:db8::1", 443), ("30.0.0.1", 443)))
     for listeners in (
         (web,),
-        (web, here, many, six, names, both),
-        (replace(web, targets=endpoints[1:2]), six),
+        (web, specific, many, ipv6, dns, both),
+        (replace(web, targets=endpoints[1:2]), ipv6),
         (),
-        (names,),
+        (dns,),
     ):
         services = Services(tuple(sorted(listeners, key=lambda item: (item.protocol, item.address, item.port))))
         subject.run(*devices(NUMBER), services)

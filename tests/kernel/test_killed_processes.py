@@ -30,11 +30,11 @@ HANG_S = 5.0
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with quiet_lab(TWO) as made:
+    with quiet_lab(TWO) as lab:
         for host in "AB":
-            made.attach(host, host.lower())
-        eventually(lambda: is_fast(made))
-        yield made
+            lab.attach(host, host.lower())
+        eventually(lambda: uses_fastdp(lab))
+        yield lab
 
 
 @pytest.fixture
@@ -49,44 +49,44 @@ def pings(lab: Lab) -> Iterator[Pings]:
     assert flow.lost == 0
 
 
-def is_fast(lab: Lab) -> bool:
+def uses_fastdp(lab: Lab) -> bool:
     """Return whether both hosts, and not only one, report fastdp."""
-    seen = [lab.run(host, "weave", "status", "connections", timeout_s=TIMEOUT_S).stdout for host in "AB"]
-    return all(re.search(r"established +unencrypted +fastdp", text) for text in seen)
+    outputs = [lab.run(host, "weave", "status", "connections", timeout_s=TIMEOUT_S).stdout for host in "AB"]
+    return all(re.search(r"established +unencrypted +fastdp", text) for text in outputs)
 
 
 def processes(lab: Lab) -> dict[int, str]:
     """Return the command lines of B's agent and its helper processes, by PID."""
-    found = {}
+    cmdlines = {}
     for pid in lab_kernel.processes([lab.namespace("B")]):
         try:
-            title = Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode()
+            cmdline = Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode()
         except FileNotFoundError:
             # The process has exited since it was listed.
             continue
-        if " -m " in title:
-            found[pid] = title
-    return found
+        if " -m " in cmdline:
+            cmdlines[pid] = cmdline
+    return cmdlines
 
 
 def test_fastdp_loses_no_packets_when_any_weavenet_process_is_killed(lab: Lab, pings: Pings) -> None:
-    entropy = random.Random(NAME)
+    rng = random.Random(NAME)
     count = len(processes(lab))
-    assert count >= 3, "agent, sleeve and name server"
+    assert count >= 3, "expected the agent, the sleeve and the DNS server"
     for _ in range(KILLS):
         agent = agent_process.running_pid(lab_kernel.directory(NAME, "B") / "run")
-        pid = entropy.choice(sorted(processes(lab)))
+        pid = rng.choice(sorted(processes(lab)))
         os.kill(pid, signal.SIGKILL)
         eventually(lambda pid=pid: not agent_process.is_alive(pid))  # type: ignore[misc]  # binds the loop's pid
         if pid == agent:
             lab.launch("B")
         eventually(lambda: len(processes(lab)) >= count)
-    eventually(lambda: is_fast(lab))
+    eventually(lambda: uses_fastdp(lab))
 
 
 def test_fastdp_loses_no_packets_while_the_sleeve_process_hangs(lab: Lab, pings: Pings) -> None:
-    hung = next(pid for pid, title in processes(lab).items() if "datapath.sleeve" in title)
+    hung = next(pid for pid, cmdline in processes(lab).items() if "datapath.sleeve" in cmdline)
     os.kill(hung, signal.SIGSTOP)
     time.sleep(HANG_S)
     eventually(lambda: not agent_process.is_alive(hung))
-    eventually(lambda: is_fast(lab))
+    eventually(lambda: uses_fastdp(lab))

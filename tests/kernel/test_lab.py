@@ -14,7 +14,7 @@ from adapters.command.lab import kernel
 from adapters.command.lab.file import LabError, parse
 from adapters.command.lab.hosts import Lab, find_host, link_names, remove, set_link
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="a lab needs root: namespaces are made for real")
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 
 NAME = f"wnt{os.getpid()}"
 LINE = f"""
@@ -42,28 +42,28 @@ name = "a1"
 """
 
 
-def weave_lab(*words: str) -> subprocess.CompletedProcess[str]:
+def weave_lab(*args: str) -> subprocess.CompletedProcess[str]:
     code = "import sys; from adapters.command.lab.command import main; sys.exit(main(sys.argv[1:]))"
-    return subprocess.run((sys.executable, "-c", code, *words), capture_output=True, text=True, check=False)
+    return subprocess.run((sys.executable, "-c", code, *args), capture_output=True, text=True, check=False)
 
 
-def ping(lab: Lab, place: str, address: str) -> bool:
-    return lab.run(place, "ping", "-c", "1", "-W", "1", address).returncode == 0
+def ping(lab: Lab, location: str, address: str) -> bool:
+    return lab.run(location, "ping", "-c", "1", "-W", "1", address).returncode == 0
 
 
 @pytest.fixture
-def said() -> list[str]:
+def messages() -> list[str]:
     return []
 
 
 @pytest.fixture
-def lab(said: list[str]) -> Iterator[Lab]:
-    with Lab(parse(LINE), text=LINE, say=said.append) as up:
+def lab(messages: list[str]) -> Iterator[Lab]:
+    with Lab(parse(LINE), text=LINE, say=messages.append) as up:
         yield up
 
 
-def left() -> list[str]:
-    return [found.name for found in kernel.namespaces() if found.lab == NAME]
+def remaining_namespaces() -> list[str]:
+    return [namespace.name for namespace in kernel.namespaces() if namespace.lab == NAME]
 
 
 def test_linked_hosts_reach_each_other_and_others_do_not(lab: Lab) -> None:
@@ -92,11 +92,11 @@ def test_unknown_host_error_lists_the_labs_hosts(lab: Lab) -> None:
 
 
 def test_exec_runs_in_the_hosts_namespace_with_its_runtime_directory(lab: Lab) -> None:
-    done = weave_lab("--lab", NAME, "exec", "B", "--", "sh", "-c", "ip -br link; echo $WEAVE_RUNTIME_DIR; exit 7")
-    assert done.returncode == 7
-    assert "to-A" in done.stdout
-    assert "to-C" in done.stdout
-    assert f"/run/weavenet-lab/{NAME}/B/run" in done.stdout
+    result = weave_lab("--lab", NAME, "exec", "B", "--", "sh", "-c", "ip -br link; echo $WEAVE_RUNTIME_DIR; exit 7")
+    assert result.returncode == 7
+    assert "to-A" in result.stdout
+    assert "to-C" in result.stdout
+    assert f"/run/weavenet-lab/{NAME}/B/run" in result.stdout
 
 
 def test_container_has_its_own_namespace_with_loopback_up(lab: Lab) -> None:
@@ -104,9 +104,9 @@ def test_container_has_its_own_namespace_with_loopback_up(lab: Lab) -> None:
     assert "to-B" not in lab.run("A.a1", "ip", "-br", "link").stdout
 
 
-def test_link_rate_is_either_applied_or_reported_as_unsupported(lab: Lab, said: list[str]) -> None:
+def test_link_rate_is_either_applied_or_reported_as_unsupported(lab: Lab, messages: list[str]) -> None:
     queue = lab.run("B", "tc", "qdisc", "show", "dev", "to-C").stdout
-    assert ("10Mbit" in queue) != any("WARNING: link B – C runs without its rate" in line for line in said)
+    assert ("10Mbit" in queue) != any("WARNING: link B – C runs without its rate" in line for line in messages)
 
 
 def test_second_up_fails_and_suggests_lab_down(lab: Lab) -> None:
@@ -119,7 +119,7 @@ def test_partly_created_lab_is_reported_and_can_be_removed(lab: Lab) -> None:
     with pytest.raises(LabError, match=r"partly up \(missing: B\)"):
         Lab(parse(LINE)).up()
     assert remove(NAME, lambda _: None)
-    assert left() == []
+    assert remaining_namespaces() == []
 
 
 def test_down_kills_processes_and_removes_mounts_and_files(lab: Lab) -> None:
@@ -135,7 +135,7 @@ def test_down_kills_processes_and_removes_mounts_and_files(lab: Lab) -> None:
     finally:
         bystander.kill()
         bystander.wait()
-    assert left() == []
+    assert remaining_namespaces() == []
     assert not kernel.directory(NAME).exists()
     assert str(mount) not in Path("/proc/self/mountinfo").read_text()
 
@@ -149,7 +149,7 @@ def test_failed_launch_leaves_no_namespaces_or_files() -> None:
     text = LINE.replace('name = "A"\nlaunch = false', 'name = "A"\nlaunch = ["--no-such-option"]')
     with pytest.raises(LabError, match="weave launch on A failed"):
         Lab(parse(text), say=lambda _: None).up()
-    assert left() == []
+    assert remaining_namespaces() == []
     assert not kernel.directory(NAME).exists()
 
 
@@ -172,12 +172,17 @@ def test_failed_setup_command_is_reported_and_leaves_no_namespaces() -> None:
     )
     with pytest.raises(LabError, match="host A: setup 'echo no such luck >&2; false' failed: no such luck"):
         Lab(parse(text), say=lambda _: None).up()
-    assert left() == []
+    assert remaining_namespaces() == []
 
 
 def test_removing_a_lab_spares_another_with_the_same_name_prefix(lab: Lab) -> None:
     longer = LINE.replace(f'name = "{NAME}"', f'name = "{NAME}-x"')
     with Lab(parse(longer), say=lambda _: None):
         remove(NAME, lambda _: None)
-        assert left() == []
-        assert [found.host for found in kernel.namespaces() if found.lab == f"{NAME}-x"] == ["A", "A", "B", "C"]
+        assert remaining_namespaces() == []
+        assert [namespace.host for namespace in kernel.namespaces() if namespace.lab == f"{NAME}-x"] == [
+            "A",
+            "A",
+            "B",
+            "C",
+        ]

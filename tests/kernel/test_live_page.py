@@ -28,22 +28,22 @@ TEXT = lab_file(NAME, ("ann", "bob"), launch=consensus(2), attached=("ann.web", 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with quiet_lab(TEXT) as made:
-        yield made
+    with quiet_lab(TEXT) as lab:
+        yield lab
 
 
 @pytest.fixture(scope="module")
 def page(lab: Lab) -> Iterator[Browser]:
     """A browser on the host `ann`, with the web UI open and both hosts shown as connected."""
-    with Browser(prefix=command(lab.namespace("ann"), ())) as opened:
-        opened.device(1280, 760)
-        opened.colours("light")
-        opened.open(URL)
-        opened.wait_for("document.getElementById('feed').textContent === 'live'")
+    with Browser(prefix=command(lab.namespace("ann"), ())) as browser:
+        browser.device(1280, 760)
+        browser.colours("light")
+        browser.open(URL)
+        browser.wait_for("document.getElementById('feed').textContent === 'live'")
         # The browser aborts requests when network interfaces appear, which logs errors.
-        opened.console.clear()
-        opened.wait_for("/2.hosts.*2.containers.*1.fastdp/.test(document.getElementById('counts').textContent)")
-        yield opened
+        browser.console.clear()
+        browser.wait_for("/2.hosts.*2.containers.*1.fastdp/.test(document.getElementById('counts').textContent)")
+        yield browser
 
 
 def rows(page: Browser, section: str) -> str:
@@ -90,10 +90,10 @@ def test_web_ui_can_be_navigated_by_keyboard(page: Browser) -> None:
     page.press("Escape")
     page.press("Enter")
     page.press("Enter")
-    told = details(page, "CONTAINER")
+    panel = details(page, "CONTAINER")
     for expected in ("web", "MAC", "ethwe", "Netns", "attach", "up"):
-        assert expected in told
-    assert "web" in str(page.evaluate("document.getElementById('said').textContent")), "who sees nothing hears it"
+        assert expected in panel
+    assert "web" in str(page.evaluate("document.getElementById('said').textContent")), "screen readers must announce it"
     page.press("Escape")
     details(page, "HOST")
     page.press("Escape")
@@ -122,8 +122,8 @@ def test_web_ui_updates_live_and_shows_past_states(page: Browser, lab: Lab) -> N
 
 
 def test_web_ui_lists_services_with_their_targets_and_health(page: Browser, lab: Lab) -> None:
-    done = lab.run("bob", "weave", "service", "export", "shop", "8080", "--to", "10.32.0.200:80")
-    assert done.returncode == 0, done.stderr
+    result = lab.run("bob", "weave", "service", "export", "shop", "8080", "--to", "10.32.0.200:80")
+    assert result.returncode == 0, result.stderr
     page.wait_for("document.getElementById('events').innerText.includes('service shop: port 8080/tcp forwards to')")
     listed = rows(page, "services")
     for expected in ("shop", "export", "8080/tcp", "bob", "10.32.0.200:80", "no healthy endpoint"):
@@ -137,13 +137,13 @@ def test_web_ui_lists_services_with_their_targets_and_health(page: Browser, lab:
 def test_web_ui_shows_the_traffic_rate_of_a_link(page: Browser, lab: Lab) -> None:
     page.evaluate("document.getElementById('search').value = ''")
     address = lab.run("bob.db", "ip", "-4", "-o", "addr", "show", "ethwe").stdout.split()[3].partition("/")[0]
-    pinging = lab.start("ann.web", "ping", "-i", "0.01", "-s", "1000", "-q", address)
+    ping = lab.start("ann.web", "ping", "-i", "0.01", "-s", "1000", "-q", address)
     try:
         rows(page, "links")
         page.wait_for("/\\d kB.s/.test(document.getElementById('table').innerText)")
     finally:
-        pinging.terminate()
-        pinging.wait()
+        ping.terminate()
+        ping.wait()
 
 
 def test_http_api_rejects_a_foreign_host_header(page: Browser, lab: Lab) -> None:
@@ -168,8 +168,8 @@ def test_web_ui_fits_a_phone_has_a_dark_mode_and_enforces_its_csp(page: Browser,
     page.device(390, 844, is_phone=True, ratio=2.0)
     page.wait_for("document.documentElement.scrollWidth <= 390")
     page.wait_for("getComputedStyle(document.body).backgroundColor === 'rgb(14, 20, 27)'")
-    assert page.console == [], "neither errors nor violations of the content security policy"
+    assert page.console == [], "expected no errors or CSP violations"
     with pytest.raises(BrowserError, match="requires 'TrustedScriptURL'"):
         page.evaluate("document.createElement('script').src = 'http://127.0.0.9/'")
     assert page.evaluate("fetch('http://127.0.0.9/').then(() => 'got', () => 'refused')") == "refused"
-    assert "Content Security Policy" in " ".join(page.console), "a policy that is never broken would not be noticed"
+    assert "Content Security Policy" in " ".join(page.console), "the control: a violation must be logged"

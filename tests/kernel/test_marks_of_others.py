@@ -9,8 +9,8 @@ import pytest
 
 from core.kernel.nat_objects import Listener, NatRules
 from tests.kernel.datapath_world import sh
-from tests.kernel.policy_world import NOBODY, ONE, PORTS, THREE, PolicyWorld
-from tests.kernel.services_world import GATE, RANGE
+from tests.kernel.policy_world import DENY_ALL, ONE, PORTS, THREE, PolicyWorld
+from tests.kernel.services_world import GATEWAY, RANGE
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 OTHER = """table ip other {
@@ -22,34 +22,34 @@ OTHER = """table ip other {
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[PolicyWorld]:
-    made = PolicyWorld()
+    world = PolicyWorld()
     try:
-        sh("ip", "-n", made.out.name, "route", "add", "default", "via", made.door)
-        sh("ip", "-n", made.far.name, "route", "add", "default", "via", made.back_door)
-        assert made.a.sh("nft", OTHER).returncode == 0
+        sh("ip", "-n", world.out.name, "route", "add", "default", "via", world.ingress_ip)
+        sh("ip", "-n", world.far.name, "route", "add", "default", "via", world.egress_ip)
+        assert world.a.sh("nft", OTHER).returncode == 0
         # This is the routing rule that version 0.4.0 leaves behind.
-        sh("ip", "-n", made.a.name, "rule", "add", "pref", "50", "fwmark", "0x2000000/0x2000000", "blackhole")
-        with made.foreign("nft", "-P FORWARD DROP", "-A FORWARD ! -i weave ! -o weave -j ACCEPT"):
-            made.a.create(NatRules("weave", (RANGE,), (RANGE,)))
-            made.lead(Listener("tcp", "", 80, ((THREE, PORTS[0]),)))
-            made.enforce({ONE: (NOBODY, 9)})
-            yield made
+        sh("ip", "-n", world.a.name, "rule", "add", "pref", "50", "fwmark", "0x2000000/0x2000000", "blackhole")
+        with world.foreign_rules("nft", "-P FORWARD DROP", "-A FORWARD ! -i weave ! -o weave -j ACCEPT"):
+            world.a.create(NatRules("weave", (RANGE,), (RANGE,)))
+            world.set_listeners(Listener("tcp", "", 80, ((THREE, PORTS[0]),)))
+            world.enforce({ONE: (DENY_ALL, 9)})
+            yield world
     finally:
-        made.remove()
+        world.remove()
 
 
 def test_foreign_packets_are_forwarded_with_their_marks_intact(world: PolicyWorld) -> None:
-    assert world.ask(world.out, world.server, PORTS[0]) == (world.server, world.client)
+    assert world.query(world.out, world.server, PORTS[0]) == (world.server, world.client)
 
 
 def test_foreign_marks_do_not_bypass_network_policy(world: PolicyWorld) -> None:
-    assert world.answered((world.out, each, PORTS[0], "tcp") for each in (THREE, ONE)) == [GATE, ""]
+    assert world.observed_sources((world.out, address, PORTS[0], "tcp") for address in (THREE, ONE)) == [GATEWAY, ""]
 
 
 def test_foreign_marks_do_not_bypass_the_iptables_drop_policy(world: PolicyWorld) -> None:
     theirs = ("FORWARD", "!", "-i", "weave", "!", "-o", "weave", "-j", "ACCEPT")
     assert world.a.sh("iptables-nft", "-D", *theirs).returncode == 0
     try:
-        assert world.answered([(world.out, world.server, PORTS[0], "tcp")]) == [""]
+        assert world.observed_sources([(world.out, world.server, PORTS[0], "tcp")]) == [""]
     finally:
         world.a.sh("iptables-nft", "-A", *theirs)

@@ -22,12 +22,12 @@ NAME = f"wnm{os.getpid()}"
 HOSTS = ("A", "B", "C")
 MOBILE, CIDR = "10.2.1.7", "10.2.1.7/24"
 MAC = "02:00:00:00:77:07"
-FOUND_S = 1.0
+CONVERGED_S = 1.0
 """The time limit for all hosts to reach the moved address."""
 STEADY_S = 2.0
 """How long to watch for the address flapping between hosts. It is announced again within a second."""
 PORT = 4242
-PATIENCE_S = 0.1
+RESPONSE_TIMEOUT_S = 0.1
 """How long to wait for a response."""
 TEXT = lab_file(
     NAME,
@@ -40,140 +40,140 @@ TEXT = lab_file(
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[World]:
+def shared_world() -> Iterator[World]:
     with quiet_lab(TEXT) as lab, ExitStack() as stack:
         world = World(lab)
         for host in HOSTS:
             eventually_equal(lambda host=host: world.weave(host, "status", "peers").count("established"), 6)  # type: ignore[misc]
-            stack.enter_context(answering(world, host))
+            stack.enter_context(udp_server(world, host))
         yield world
 
 
 @pytest.fixture
-def world(made: World) -> Iterator[World]:
-    yield made
+def world(shared_world: World) -> Iterator[World]:
+    yield shared_world
     for one, other in ("AB", "AC"):
-        made.lab.heal(one, other)
+        shared_world.lab.heal(one, other)
     for host in HOSTS:
-        made.try_to(host, "weave", "detach", CIDR, made.path(f"{host}.mobile"))
+        shared_world.try_to(host, "weave", "detach", CIDR, shared_world.path(f"{host}.mobile"))
 
 
 @contextmanager
-def answering(world: World, host: str) -> Iterator[None]:
+def udp_server(world: World, host: str) -> Iterator[None]:
     """Run a UDP server in a host's mobile container that responds with the host's name."""
-    ear = run_in(world.path(f"{host}.mobile"), lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-    ear.bind(("", PORT))
+    server = run_in(world.path(f"{host}.mobile"), lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+    server.bind(("", PORT))
 
-    def answer() -> None:
+    def serve() -> None:
         while True:
-            asked, who = ear.recvfrom(16)
-            if asked == b"end":
+            request, client = server.recvfrom(16)
+            if request == b"end":
                 return
             try:
-                ear.sendto(host.encode(), who)
+                server.sendto(host.encode(), client)
             except OSError:
                 # The request arrived just before the interface was removed.
                 continue
 
-    thread = threading.Thread(target=answer)
+    thread = threading.Thread(target=serve)
     thread.start()
     try:
         yield
     finally:
-        own = run_in(world.path(f"{host}.mobile"), lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-        own.sendto(b"end", ("127.0.0.1", PORT))
+        stopper = run_in(world.path(f"{host}.mobile"), lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+        stopper.sendto(b"end", ("127.0.0.1", PORT))
         thread.join()
-        own.close()
-        ear.close()
+        stopper.close()
+        server.close()
 
 
-def who_answers(world: World, host: str) -> str:
+def responder(world: World, host: str) -> str:
     """Return the host on which a watcher container reaches the mobile address, or "" if it cannot."""
-    with run_in(world.path(f"{host}.watch"), lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as mouth:
-        mouth.settimeout(PATIENCE_S)
+    with run_in(world.path(f"{host}.watch"), lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as sock:
+        sock.settimeout(RESPONSE_TIMEOUT_S)
         try:
-            mouth.sendto(b"where", (MOBILE, PORT))
-            return mouth.recv(16).decode()
+            sock.sendto(b"where", (MOBILE, PORT))
+            return sock.recv(16).decode()
         except OSError:
             return ""
 
 
-def settles(world: World, where: str, watchers: str = "ABC", *, for_s: float = 0.0) -> float:
+def wait_for_convergence(world: World, where: str, watchers: str = "ABC", *, for_s: float = 0.0) -> float:
     """Wait until all watchers reach the address on `where`, and return the delay. It must stay there for `for_s`."""
-    begin = time.monotonic()
-    eventually_equal(lambda: {who_answers(world, host) for host in watchers}, {where})
-    took = time.monotonic() - begin
-    until = time.monotonic() + for_s
-    while time.monotonic() < until:
-        assert {who_answers(world, host) for host in watchers} == {where}, "it goes back and forth"
-    return took
+    start = time.monotonic()
+    eventually_equal(lambda: {responder(world, host) for host in watchers}, {where})
+    delay_s = time.monotonic() - start
+    deadline = time.monotonic() + for_s
+    while time.monotonic() < deadline:
+        assert {responder(world, host) for host in watchers} == {where}, "the address flaps between hosts"
+    return delay_s
 
 
-def attach(world: World, host: str, *words: str) -> None:
-    assert world.weave(host, "attach", CIDR, *words, world.path(f"{host}.mobile")) == MOBILE
+def attach(world: World, host: str, *args: str) -> None:
+    assert world.weave(host, "attach", CIDR, *args, world.path(f"{host}.mobile")) == MOBILE
 
 
-@pytest.mark.parametrize("words", [(), ("--mac", MAC)], ids=["its own MAC address", "a fixed one"])
-def test_address_moved_by_detach_and_attach_is_reachable_within_a_second(world: World, words: tuple[str, ...]) -> None:
-    attach(world, "A", *words)
-    assert settles(world, "A") < FOUND_S
+@pytest.mark.parametrize("args", [(), ("--mac", MAC)], ids=["its own MAC address", "a fixed one"])
+def test_address_moved_by_detach_and_attach_is_reachable_within_a_second(world: World, args: tuple[str, ...]) -> None:
+    attach(world, "A", *args)
+    assert wait_for_convergence(world, "A") < CONVERGED_S
     for before, after in ("AB", "BC"):
         world.weave(before, "detach", CIDR, world.path(f"{before}.mobile"))
-        attach(world, after, *words)
-        assert settles(world, after) < FOUND_S
-    if words:
+        attach(world, after, *args)
+        assert wait_for_convergence(world, after) < CONVERGED_S
+    if args:
         assert MAC in world.run("C.mobile", "ip", "link", "show", "ethwe")
 
 
-@pytest.mark.parametrize("words", [(), ("--mac", MAC)], ids=["its own MAC address", "a fixed one"])
+@pytest.mark.parametrize("args", [(), ("--mac", MAC)], ids=["its own MAC address", "a fixed one"])
 def test_host_that_returns_from_a_partition_does_not_reclaim_a_moved_address(
-    world: World, words: tuple[str, ...]
+    world: World, args: tuple[str, ...]
 ) -> None:
-    attach(world, "A", *words)
-    settles(world, "A")
+    attach(world, "A", *args)
+    wait_for_convergence(world, "A")
     for other in "BC":
         world.lab.cut("A", other)
-    attach(world, "B", *words)
-    assert settles(world, "B", "BC") < FOUND_S
-    assert who_answers(world, "A") == "A", "it lives, and knows of nothing"
+    attach(world, "B", *args)
+    assert wait_for_convergence(world, "B", "BC") < CONVERGED_S
+    assert responder(world, "A") == "A", "the partitioned host must keep the address"
     for other in "BC":
         world.lab.heal("A", other)
     healed, wrong_s = time.monotonic(), 0.0
-    while who_answers(world, "A") != "B":
+    while responder(world, "A") != "B":
         since = time.monotonic()
         assert since < healed + TIMEOUT_S
-        if {who_answers(world, host) for host in "BC"} != {"B"}:
+        if {responder(world, host) for host in "BC"} != {"B"}:
             wrong_s += time.monotonic() - since
-    assert wrong_s < FOUND_S, "who has found it finds it all the time"
-    assert settles(world, "B", for_s=STEADY_S) < FOUND_S
+    assert wrong_s < CONVERGED_S, "B and C must keep reaching the moved address"
+    assert wait_for_convergence(world, "B", for_s=STEADY_S) < CONVERGED_S
     assert f"{CIDR} is in use by " in world.weave("A", "report")
     world.weave("B", "detach", CIDR, world.path("B.mobile"))
-    assert settles(world, "A") < FOUND_S, "nobody else wants it any more"
+    assert wait_for_convergence(world, "A") < CONVERGED_S, "A must regain the address once B releases it"
 
 
 @pytest.mark.parametrize(("cidr", "own"), [("10.2.1.9/24", "10.2.1.2{}/24"), ("fd00:2:1::9/64", "fd00:2:1::2{}/64")])
 def test_address_moved_to_an_existing_interface_gets_the_first_packet(world: World, cidr: str, own: str) -> None:
     address = cidr.partition("/")[0]
-    places = {host: world.path(f"{host}.mobile") for host in "BC"}
+    paths = {host: world.path(f"{host}.mobile") for host in "BC"}
     world.weave("A", "attach", own.format(1), world.path("A.watch"))
 
-    def is_found() -> bool:
+    def is_reachable() -> bool:
         return world.try_to("A.watch", "ping", "-qn", "-c1", "-W1", address).returncode == 0
 
     try:
-        for number, (host, path) in enumerate(places.items(), 2):
+        for number, (host, path) in enumerate(paths.items(), 2):
             world.weave(host, "attach", own.format(number), path)
         for host in "BCB":
-            world.weave(host, "attach", cidr, places[host])
-            assert is_found(), f"{address} has come to {host}"
-            world.weave(host, "detach", cidr, places[host])
+            world.weave(host, "attach", cidr, paths[host])
+            assert is_reachable(), f"{address} must be reachable on {host}"
+            world.weave(host, "detach", cidr, paths[host])
         world.weave("C", "expose", cidr)
-        assert is_found(), f"{address} has come to the bridge of C"
+        assert is_reachable(), f"{address} must be reachable on C's bridge"
         world.weave("C", "hide", cidr)
-        world.weave("B", "attach", cidr, places["B"])
-        assert is_found(), f"{address} has come back to B"
-        world.weave("B", "detach", cidr, places["B"])
+        world.weave("B", "attach", cidr, paths["B"])
+        assert is_reachable(), f"{address} must be reachable on B again"
+        world.weave("B", "detach", cidr, paths["B"])
     finally:
-        for number, (host, path) in enumerate(places.items(), 2):
+        for number, (host, path) in enumerate(paths.items(), 2):
             world.try_to(host, "weave", "detach", own.format(number), path)
         world.try_to("A", "weave", "detach", own.format(1), world.path("A.watch"))

@@ -21,16 +21,16 @@ from adapters.shared import agent_process
 from core.defaults import DNS_NO_RECURSION_ADDRESS, NAME_SERVER, NAME_SERVER_IPV6
 from datapath.devices.dns_port import MAC
 from tests.kernel.names_world import (
+    EXTERNAL_ADDRESSES,
     MANY,
-    OUTSIDE,
+    RESPONSIVE,
     SERVERS,
-    SILENT,
-    TALKING,
+    UNRESPONSIVE,
     UPSTREAM,
     Resolvers,
+    assign_bridge_addresses,
     dig,
-    give_addresses,
-    text,
+    lab_text,
     weave,
 )
 from tests.support.labs import quiet_lab
@@ -42,13 +42,13 @@ pytestmark = [
 ]
 NAME = f"wnn{os.getpid()}"
 CUT_S = 30.0
-BACK_S = 15.0
+RECOVERY_S = 15.0
 """The target is 2 s on an idle machine. The test prints the actual time."""
 GAP_S = 1.0
 """The gap is below 0.1 s on an idle machine. The test prints the actual time."""
 AFTER_S = 12.0
 """Longer than the DNS records of an unreachable host are still served."""
-ASK = """
+QUERY_LOOP = """
 import signal, socket, struct, sys, time
 server, *names = sys.argv[1:]
 answered, longest = {}, dict.fromkeys(names, 0.0)
@@ -96,7 +96,7 @@ while True:
     udp.sendto(query[:2] + bytes.fromhex("8180 0001 0001 0000 0000") + question + record, source)
 """
 """A DNS server that binds port 53 on all addresses, as dnsmasq does, and returns one address for every name."""
-CLOSED = """
+DENY_ALL = """
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: closed}
@@ -114,15 +114,15 @@ def resolv_conf(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def lab(resolv_conf: Path) -> Iterator[Lab]:
-    file = text(NAME, str(resolv_conf))
-    with quiet_lab(file) as made:
-        give_addresses(made)
-        weave(made, "A", "dns-add", *MANY, "-h", "Many.weave.local")
-        weave(made, "A", "dns-add", "10.46.1.1", "fd00::1", "-h", "web.weave.local", "--ttl", "7")
-        weave(made, "B", "dns-add", "10.46.1.2", "-h", "db.weave.local", "--port", "_sql._tcp=5432,1,2", "--txt", "a b")
-        eventually_contains(lambda: " ".join(dig(made, "A", "db")), "10.46.1.2")
-        eventually_contains(lambda: " ".join(dig(made, "B", "web") + dig(made, "B", "many")), MANY[-1])
-        yield made
+    file = lab_text(NAME, str(resolv_conf))
+    with quiet_lab(file) as lab:
+        assign_bridge_addresses(lab)
+        weave(lab, "A", "dns-add", *MANY, "-h", "Many.weave.local")
+        weave(lab, "A", "dns-add", "10.46.1.1", "fd00::1", "-h", "web.weave.local", "--ttl", "7")
+        weave(lab, "B", "dns-add", "10.46.1.2", "-h", "db.weave.local", "--port", "_sql._tcp=5432,1,2", "--txt", "a b")
+        eventually_contains(lambda: " ".join(dig(lab, "A", "db")), "10.46.1.2")
+        eventually_contains(lambda: " ".join(dig(lab, "B", "web") + dig(lab, "B", "many")), MANY[-1])
+        yield lab
 
 
 @pytest.fixture(scope="module")
@@ -130,12 +130,12 @@ def resolvers(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Resolvers:
     return Resolvers(lab, tmp_path_factory.mktemp("names"))
 
 
-@pytest.mark.parametrize("place", ["A.a1", "B.b1"])
-def test_dig_gets_all_of_fifty_addresses(lab: Lab, place: str) -> None:
-    for words in ((), ("+tcp",), ("+noedns",), ("+bufsize=512",)):
-        assert dig(lab, place, "mAny.weave.local", *words) == sorted(MANY), words
-    cut = dig(lab, place, "many", "+noedns", "+ignore")
-    assert 20 < len(cut) < 50
+@pytest.mark.parametrize("location", ["A.a1", "B.b1"])
+def test_dig_gets_all_of_fifty_addresses(lab: Lab, location: str) -> None:
+    for options in ((), ("+tcp",), ("+noedns",), ("+bufsize=512",)):
+        assert dig(lab, location, "mAny.weave.local", *options) == sorted(MANY), options
+    truncated = dig(lab, location, "many", "+noedns", "+ignore")
+    assert 20 < len(truncated) < 50
 
 
 def test_dig_resolves_srv_txt_ptr_and_aaaa_records(lab: Lab) -> None:
@@ -148,8 +148,8 @@ def test_dig_resolves_srv_txt_ptr_and_aaaa_records(lab: Lab) -> None:
 
 def test_glibc_resolves_names_and_addresses_over_udp_and_tcp(resolvers: Resolvers) -> None:
     for options in ("", "options use-vc"):
-        found = resolvers.run("A.a1", "getent", "ahostsv4", "many.weave.local", options=options)
-        assert sorted({line.split()[0] for line in found.splitlines()}) == sorted(MANY)
+        output = resolvers.run("A.a1", "getent", "ahostsv4", "many.weave.local", options=options)
+        assert sorted({line.split()[0] for line in output.splitlines()}) == sorted(MANY)
         assert resolvers.run("B.b1", "getent", "hosts", "db", options=options).split() == [
             "10.46.1.2",
             "db.weave.local",
@@ -169,9 +169,9 @@ def test_musl_resolves_ipv4_only_and_dual_stack_names(resolvers: Resolvers) -> N
 
 
 def test_busybox_nslookup_resolves_ipv4_and_ipv6_addresses(resolvers: Resolvers) -> None:
-    found = resolvers.run("A.a1", "busybox", "nslookup", "web.weave.local", SERVERS["A"])
-    assert "10.46.1.1" in found
-    assert "fd00::1" in found
+    output = resolvers.run("A.a1", "busybox", "nslookup", "web.weave.local", SERVERS["A"])
+    assert "10.46.1.1" in output
+    assert "fd00::1" in output
 
 
 def test_external_names_resolve_while_the_first_upstream_server_is_down(
@@ -182,14 +182,14 @@ def test_external_names_resolve_while_the_first_upstream_server_is_down(
     with lab.start("A", sys.executable, "-c", UPSTREAM) as upstream:
         assert upstream.stdout is not None
         assert upstream.stdout.readline() == "serves\n"
-        resolv_conf.write_text(f"\ufeff# Saved on Windows\r\nnameserver\t{SILENT}\r\nnameserver {TALKING}\r\n")
-        eventually_contains(lambda: weave(lab, "A", "status"), f"{SILENT}:53, [{TALKING}]:53")
+        resolv_conf.write_text(f"\ufeff# Saved on Windows\r\nnameserver\t{UNRESPONSIVE}\r\nnameserver {RESPONSIVE}\r\n")
+        eventually_contains(lambda: weave(lab, "A", "status"), f"{UNRESPONSIVE}:53, [{RESPONSIVE}]:53")
         many = resolvers.run("A.a1", resolvers.musl, "many.example.org").split()
         assert len(many) > 20
-        assert set(many) <= set(OUTSIDE)
-        found = resolvers.run("A.a1", "getent", "ahostsv4", "many.example.org")
-        assert sorted({line.split()[0] for line in found.splitlines()}) == sorted(OUTSIDE)
-        assert OUTSIDE[0] in resolvers.run("A.a1", "busybox", "nslookup", "many.example.org", SERVERS["A"])
+        assert set(many) <= set(EXTERNAL_ADDRESSES)
+        output = resolvers.run("A.a1", "getent", "ahostsv4", "many.example.org")
+        assert sorted({line.split()[0] for line in output.splitlines()}) == sorted(EXTERNAL_ADDRESSES)
+        assert EXTERNAL_ADDRESSES[0] in resolvers.run("A.a1", "busybox", "nslookup", "many.example.org", SERVERS["A"])
         upstream.kill()
     resolv_conf.write_text(before)
 
@@ -199,9 +199,9 @@ def test_dns_works_behind_a_host_firewall_that_drops_container_traffic(lab: Lab)
     chains = "".join(f"chain {hook} {{ type filter hook {hook} priority 0; iifname weave drop; }}; " for hook in hooks)
     assert lab.run("A", "nft", f"table inet closed {{ {chains} }}").returncode == 0
     lab.run("A.a1", "ip", "neigh", "flush", "all")
-    found = dig(lab, "A.a1", "web") + dig(lab, "A.a1", "web", "+tcp")
+    output = dig(lab, "A.a1", "web") + dig(lab, "A.a1", "web", "+tcp")
     lab.run("A", "nft", "flush", "ruleset")
-    assert found == ["10.46.1.1"] * 2
+    assert output == ["10.46.1.1"] * 2
     eventually_contains(lambda: str(dig(lab, "A", "web", "+tcp")), "10.46.1.1")
 
 
@@ -212,9 +212,9 @@ def test_another_dns_server_can_bind_port_53_and_gets_the_hosts_queries(lab: Lab
             eventually_contains(lambda: str(dig(lab, "A", "web")), "192.0.2.99")
             assert weave(lab, "A", "dns-args").startswith(f"--dns={NAME_SERVER} ")
             assert dig(lab, "A.a1", "web") == ["10.46.1.1"]
-            own = {"server": DNS_NO_RECURSION_ADDRESS, "options": f"nameserver {SERVERS['A']}"}
+            resolver_config = {"server": DNS_NO_RECURSION_ADDRESS, "options": f"nameserver {SERVERS['A']}"}
             for name, address in (("web", "10.46.1.1"), ("example.org", "192.0.2.99"), ("printer", "192.0.2.99")):
-                assert resolvers.run("A.a1", "getent", "ahostsv4", name, **own).split()[0] == address
+                assert resolvers.run("A.a1", "getent", "ahostsv4", name, **resolver_config).split()[0] == address
             assert "REFUSED" in lab.run("A.a1", "dig", "+tcp", f"@{DNS_NO_RECURSION_ADDRESS}", "example.org").stdout
         finally:
             other.kill()
@@ -229,13 +229,15 @@ def test_dns_server_follows_addresses_added_to_and_removed_from_the_bridge(lab: 
 
 
 def test_dns_works_over_ipv4_and_ipv6_under_a_deny_all_policy(lab: Lab, tmp_path: Path) -> None:
-    (tmp_path / "closed.yaml").write_text(CLOSED)
+    (tmp_path / "closed.yaml").write_text(DENY_ALL)
     assert "fd00:1::5" in weave(lab, "A", "attach", "fd00:1::5/64", str(lab_kernel.Namespace(NAME, "A", "a1").path))
     weave(lab, "A", "policy", "apply", str(tmp_path / "closed.yaml"))
     eventually_contains(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, "100% packet loss")
-    found = [lab.run("A.a1", "dig", f"@{one}", "+short", "web").stdout for one in (NAME_SERVER, NAME_SERVER_IPV6)]
+    output = [
+        lab.run("A.a1", "dig", f"@{server}", "+short", "web").stdout for server in (NAME_SERVER, NAME_SERVER_IPV6)
+    ]
     weave(lab, "A", "policy", "rm", "closed")
-    assert found == ["10.46.1.1\n"] * 2
+    assert output == ["10.46.1.1\n"] * 2
     eventually_contains(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, " 0% packet loss")
 
 
@@ -244,9 +246,9 @@ def test_dns_works_for_a_container_that_ignores_arp_from_other_subnets(lab: Lab,
     """VPN clients set `arp_ignore=2`. The server confirms a known address by unicast, and finds others by broadcast."""
 
     def in_container(script: str) -> str:
-        done = lab.run("A.a1", "sh", "-ec", script)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = lab.run("A.a1", "sh", "-ec", script)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     # With a permanent entry the container sends no ARP request, from which the server could learn its address.
     address = f"10.47.0.{2 + is_known}"
@@ -282,28 +284,28 @@ def test_deleted_bridge_port_of_the_dns_server_is_recreated(lab: Lab) -> None:
 
 def test_restarted_agent_serves_local_and_remote_dns_records(lab: Lab) -> None:
     weave(lab, "B", "stop")
-    assert "refused" in dig(lab, "B", "db"), "the server has gone with its agent"
+    assert "refused" in dig(lab, "B", "db"), "the DNS server must stop with its agent"
     lab.launch("B")
     eventually_contains(lambda: " ".join(dig(lab, "B", "many")), MANY[-1])
     eventually_contains(lambda: " ".join(dig(lab, "B", "db") + dig(lab, "A", "db")), "10.46.1.2 10.46.1.2")
 
 
 def test_partition_withholds_only_remote_dns_records_until_it_heals(lab: Lab) -> None:
-    begin = time.monotonic()
+    start = time.monotonic()
     lab.cut("A", "B")
     eventually_contains(lambda: str(dig(lab, "A", "db")), "[]")
     eventually_contains(lambda: str(dig(lab, "B", "web")), "[]")
-    withheld_s = time.monotonic() - begin
-    while time.monotonic() - begin < CUT_S:
+    withheld_s = time.monotonic() - start
+    while time.monotonic() - start < CUT_S:
         assert dig(lab, "A.a1", "web") == ["10.46.1.1"]
         assert dig(lab, "B.b1", "db") == ["10.46.1.2"]
         time.sleep(1)
-    begin = time.monotonic()
+    start = time.monotonic()
     lab.heal("A", "B")
     while dig(lab, "A.a1", "db") != ["10.46.1.2"] or dig(lab, "B.b1", "web") != ["10.46.1.1"]:
-        assert time.monotonic() - begin < BACK_S
+        assert time.monotonic() - start < RECOVERY_S
         time.sleep(0.05)
-    print(f"withheld after {withheld_s:.1f} s, back {time.monotonic() - begin:.2f} s after the heal")
+    print(f"withheld after {withheld_s:.1f} s, back {time.monotonic() - start:.2f} s after the heal")
 
 
 def test_dns_address_in_use_is_fatal_only_if_it_was_set_explicitly(lab: Lab) -> None:
@@ -312,8 +314,8 @@ def test_dns_address_in_use_is_fatal_only_if_it_was_set_explicitly(lab: Lab) -> 
         assert holder.stdout is not None
         assert holder.stdout.readline() == "held\n"
         name = ("--name", peer_name(NAME, "B"), "--nickname", "B", "--resolv-conf", "/dev/null")
-        said = weave(lab, "B", "launch", *name, "--dns-listen-address", SERVERS["B"])
-        assert f"Unable to start dns server: listen {SERVERS['B']}:53: Address already in use" in said
+        output = weave(lab, "B", "launch", *name, "--dns-listen-address", SERVERS["B"])
+        assert f"Unable to start dns server: listen {SERVERS['B']}:53: Address already in use" in output
         lab.launch("B")
         eventually_contains(lambda: weave(lab, "B", "status"), f"Trouble: {SERVERS['B']}:53: Address already in use")
         holder.kill()
@@ -337,12 +339,12 @@ def test_dns_keeps_answering_during_an_agent_upgrade_or_crash(lab: Lab) -> None:
 
 def longest_gaps(lab: Lab, replace: Callable[[], object]) -> tuple[float, ...]:
     """Return the longest DNS outage for a local and for a remote name while the agent is replaced."""
-    with lab.start("A.a1", sys.executable, "-c", ASK, NAME_SERVER, "web", "db") as asker:
-        assert asker.stdout is not None
-        assert asker.stdout.readline() == "answered\n"
+    with lab.start("A.a1", sys.executable, "-c", QUERY_LOOP, NAME_SERVER, "web", "db") as client:
+        assert client.stdout is not None
+        assert client.stdout.readline() == "answered\n"
         replace()
         # The neighbours reconnect only after the command has returned.
         eventually_contains(lambda: weave(lab, "A", "status", "connections"), "established")
         time.sleep(AFTER_S)
-        asker.terminate()
-        return tuple(float(word) for word in asker.stdout.readline().split())
+        client.terminate()
+        return tuple(float(word) for word in client.stdout.readline().split())

@@ -30,8 +30,8 @@ from datapath.netlink.events import Monitor
 from tests.kernel.datapath_world import PORT, Namespace, endpoint, sh
 from tests.kernel.packets_each_ms import Pings
 from tests.kernel.policy_world import (
+    DENY_ALL,
     FAR,
-    NOBODY,
     ONE,
     PORTS,
     PROTOCOLS,
@@ -39,14 +39,14 @@ from tests.kernel.policy_world import (
     THREE,
     TWO,
     UDP,
-    Call,
+    Attempt,
     PolicyWorld,
-    at_once,
-    is_answered,
+    concurrently,
+    gets_response,
+    ipv6_of,
     rule,
-    six,
 )
-from tests.kernel.services_world import GATE
+from tests.kernel.services_world import GATEWAY
 
 BIG = 5_000
 """The size in bytes of a datagram that needs fragmentation."""
@@ -63,38 +63,40 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[PolicyWorld]:
-    made = PolicyWorld()
+    world = PolicyWorld()
     try:
-        yield made
+        yield world
     finally:
-        made.remove()
+        world.remove()
 
 
 def test_containers_that_no_policy_selects_reach_each_other(world: PolicyWorld) -> None:
     world.enforce({})
     pairs = [(one, other) for one in world.containers for other in world.containers if one != other]
-    calls = [
-        (world.containers[one], form(other), PORTS[0], protocol)
+    attempts = [
+        (world.containers[one], convert(other), PORTS[0], protocol)
         for one, other in pairs
         for protocol in PROTOCOLS
-        for form in (str, six)
+        for convert in (str, ipv6_of)
     ]
-    assert world.answered(calls) == [form(one) for one, _ in pairs for _ in PROTOCOLS for form in (str, six)]
+    assert world.observed_sources(attempts) == [
+        convert(one) for one, _ in pairs for _ in PROTOCOLS for convert in (str, ipv6_of)
+    ]
 
 
 def test_ingress_policy_allows_only_the_listed_peers_and_ports(world: PolicyWorld) -> None:
     world.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 1, TCP, 8000, 16))
-    one, two, three = (world.containers[each] for each in (ONE, TWO, THREE))
-    cases: dict[Call, str] = {}
-    for target, place, other in ((TWO, two, three), (THREE, three, two)):
-        for form in (str, six):
-            cases[one, form(target), 8000, "tcp"] = form(ONE)
-            cases[one, form(target), 8001, "tcp"] = ""
-            cases[one, form(target), 8000, "udp"] = ""
-            cases[other, form(target), 8000, "tcp"] = ""
+    one, two, three = (world.containers[address] for address in (ONE, TWO, THREE))
+    cases: dict[Attempt, str] = {}
+    for target, namespace, other in ((TWO, two, three), (THREE, three, two)):
+        for convert in (str, ipv6_of):
+            cases[one, convert(target), 8000, "tcp"] = convert(ONE)
+            cases[one, convert(target), 8001, "tcp"] = ""
+            cases[one, convert(target), 8000, "udp"] = ""
+            cases[other, convert(target), 8000, "tcp"] = ""
             # Its egress is unrestricted, and the replies are allowed in.
-            cases[place, form(ONE), 8000, "tcp"] = cases[place, form(ONE), 8000, "udp"] = form(target)
-    assert world.answered(cases) == list(cases.values())
+            cases[namespace, convert(ONE), 8000, "tcp"] = cases[namespace, convert(ONE), 8000, "udp"] = convert(target)
+    assert world.observed_sources(cases) == list(cases.values())
 
 
 @pytest.fixture(params=["0", "1"], ids=["routed", "filtered"])
@@ -107,60 +109,64 @@ def node(world: PolicyWorld, request: pytest.FixtureRequest) -> PolicyWorld:
 
 def test_policies_apply_to_connections_through_services(node: PolicyWorld) -> None:
     one, three = node.containers[ONE], node.containers[THREE]
-    every = [
-        (one, *node.service(form(each)), protocol)
-        for each in (TWO, THREE)
-        for form in (str, six)
+    via_services = [
+        (one, *node.service(convert(address)), protocol)
+        for address in (TWO, THREE)
+        for convert in (str, ipv6_of)
         for protocol in PROTOCOLS
     ]
-    itself = (one, *node.service(ONE), "tcp")
+    hairpin = (one, *node.service(ONE), "tcp")
     others = [(three, *node.service(TWO), "tcp"), (three, *node.service(FAR), "tcp")]
     node.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 1, TCP, 8000, 16))
-    assert node.answered([*every, itself, *others]) == [ONE, "", six(ONE), ""] * 2 + [GATE, "", THREE]
+    assert node.observed_sources([*via_services, hairpin, *others]) == [ONE, "", ipv6_of(ONE), ""] * 2 + [
+        GATEWAY,
+        "",
+        THREE,
+    ]
     # Now a policy selects the client: it reaches what its egress rules allow, and gets the replies.
     node.enforce({ONE: (7, 9)}, rule(9, 2, TCP, 8000, 16))
-    assert node.answered([*every, itself]) == [ONE, "", six(ONE), ""] + [""] * 4 + [GATE]
+    assert node.observed_sources([*via_services, hairpin]) == [ONE, "", ipv6_of(ONE), ""] + [""] * 4 + [GATEWAY]
 
 
 def test_ingress_policy_exempts_the_local_host_but_not_external_clients(node: PolicyWorld) -> None:
     node.enforce({ONE: (7, 0), TWO: (8, 0)}, rule(8, 5), BlockClass("198.18.3.0/24", ClassId(5)))
     one = node.containers[ONE]
-    cases: dict[Call, str] = {
+    cases: dict[Attempt, str] = {
         # The host always reaches its own containers, which the kubelet's probes rely on.
-        (node.a, ONE, 8000, "tcp"): GATE,
+        (node.a, ONE, 8000, "tcp"): GATEWAY,
         (node.a, TWO, 8000, "tcp"): "",
         (node.out, TWO, 8000, "tcp"): "",
         (node.far, TWO, 8000, "tcp"): FAR,
         (node.out, ONE, 8000, "udp"): "",
         (node.far, ONE, 8000, "udp"): "",
         # A node port masquerades to the host's address, but the client is not the host.
-        (node.out, node.door, NODE_PORT + 1, "tcp"): "",
-        (node.out, node.door, NODE_PORT + 2, "tcp"): "",
-        (node.out, node.door, NODE_PORT + 3, "tcp"): GATE,
+        (node.out, node.ingress_ip, NODE_PORT + 1, "tcp"): "",
+        (node.out, node.ingress_ip, NODE_PORT + 2, "tcp"): "",
+        (node.out, node.ingress_ip, NODE_PORT + 3, "tcp"): GATEWAY,
         (one, FAR, 8000, "tcp"): ONE,
         (one, FAR, 8000, "udp"): ONE,
-        (one, GATE, 8000, "tcp"): ONE,
+        (one, GATEWAY, 8000, "tcp"): ONE,
     }
-    assert node.answered(cases) == list(cases.values())
+    assert node.observed_sources(cases) == list(cases.values())
 
 
 def test_remote_container_is_not_mistaken_for_a_local_one_with_the_same_tag(node: PolicyWorld) -> None:
     """If hosts share a kernel, as kind's nodes do, a packet still carries the tag that the other host has set."""
     two = node.containers[TWO]
-    calls = [(two, node.front, NODE_PORT + number, "tcp") for number in (1, 3)]
+    attempts = [(two, node.underlay_ip, NODE_PORT + number, "tcp") for number in (1, 3)]
     # TWO's tag on B equals ONE's tag on A. The connections must not count as ONE's, to itself or to THREE.
     node.enforce({ONE: (7, 0), THREE: (8, 0)}, rule(8, 1))
-    assert node.answered(calls) == ["", ""]
+    assert node.observed_sources(attempts) == ["", ""]
     # ONE's egress policy must not apply to other clients.
     node.enforce({ONE: (0, 7)})
-    assert node.answered(calls) == [GATE, GATE]
+    assert node.observed_sources(attempts) == [GATEWAY, GATEWAY]
 
 
 def test_egress_policy_applies_to_traffic_routed_through_the_host(node: PolicyWorld) -> None:
     allowed = EgressRule(True, "198.18.3.0/24", TCP, 8000, 8000)
     node.enforce({ONE: (0, 9)}, rule(9, 2), outside={9: (allowed,)})
     one = node.containers[ONE]
-    cases: dict[Call, str] = {
+    cases: dict[Attempt, str] = {
         (one, FAR, 8000, "tcp"): ONE,
         (one, *node.service(FAR), "tcp"): ONE,
         (one, FAR, 8001, "tcp"): "",
@@ -170,20 +176,22 @@ def test_egress_policy_applies_to_traffic_routed_through_the_host(node: PolicyWo
         # Replies and connections to the local host need no rule.
         (node.out, ONE, 8000, "tcp"): node.client,
         (node.out, ONE, 8000, "udp"): node.client,
-        (one, GATE, 8000, "tcp"): ONE,
+        (one, GATEWAY, 8000, "tcp"): ONE,
     }
-    assert node.answered(cases) == list(cases.values())
-    calls = list(cases)
+    assert node.observed_sources(cases) == list(cases.values())
+    attempts = list(cases)
     assert node.a.sh("nft", "delete", "table", "inet", "weave-policy").returncode == 0
-    assert node.answered([calls[0], calls[1], (one, *node.service(TWO), "tcp"), (one, TWO, 8000, "tcp")]) == [
+    assert node.observed_sources(
+        [attempts[0], attempts[1], (one, *node.service(TWO), "tcp"), (one, TWO, 8000, "tcp")]
+    ) == [
         "",
         "",
         "",
         ONE,
     ]
-    assert node.a.execute(Verb.CREATE, node.gates[node.a]) == Done()
-    assert [item for item in node.a.observe() if isinstance(item, EgressFirewall)] == [node.gates[node.a]]
-    assert node.answered(calls[:2]) == [ONE, ONE]
+    assert node.a.execute(Verb.CREATE, node.egress_firewalls[node.a]) == Done()
+    assert [item for item in node.a.observe() if isinstance(item, EgressFirewall)] == [node.egress_firewalls[node.a]]
+    assert node.observed_sources(attempts[:2]) == [ONE, ONE]
 
 
 def test_deleted_routing_rule_is_detected_and_repaired(node: PolicyWorld) -> None:
@@ -192,12 +200,12 @@ def test_deleted_routing_rule_is_detected_and_repaired(node: PolicyWorld) -> Non
     assert node.a.sh("ip", "rule", "add", "pref", "51", "blackhole").returncode == 0
     assert node.a.sh("ip", "rule", "del", "pref", "51").returncode == 0
     assert select.select([monitor], [], [], 1)[0]
-    assert not monitor.read(), "a rule of somebody else"
+    assert not monitor.read(), "a foreign rule must be ignored"
     assert node.a.sh("ip", "rule", "del", "pref", str(egress_policy.PREFERENCE)).returncode == 0
     assert select.select([monitor], [], [], 1)[0]
     assert monitor.read() == HOST_SCOPE
     monitor.close()
-    assert node.a.execute(Verb.CREATE, node.gates[node.a]) == Done()
+    assert node.a.execute(Verb.CREATE, node.egress_firewalls[node.a]) == Done()
     assert node.a.run(egress_policy.has_routing_rule)
 
 
@@ -205,20 +213,28 @@ def test_policies_handle_port_ranges_fragments_and_icmp(world: PolicyWorld) -> N
     one = world.containers[ONE]
     # Allow UDP ports 8000 to 8001 from any source.
     world.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 0, UDP, 8000, 15))
-    targets = [form(each) for each in (TWO, THREE) for form in (str, six)]
+    targets = [convert(address) for address in (TWO, THREE) for convert in (str, ipv6_of)]
     assert (
-        world.answered([(one, each, port, "udp") for each in targets for port in PORTS])
-        == [ONE, ONE, six(ONE), six(ONE)] * 2
+        world.observed_sources([(one, address, port, "udp") for address in targets for port in PORTS])
+        == [ONE, ONE, ipv6_of(ONE), ipv6_of(ONE)] * 2
     )
-    assert at_once(lambda each=each: world.send_big(one, each, BIG) for each in targets) == [BIG] * 4
-    assert at_once(lambda each=each: world.pings(one, each) for each in targets) == [False] * 4
+    assert (
+        concurrently(lambda address=address: world.send_fragmented(one, address, BIG) for address in targets)
+        == [BIG] * 4
+    )
+    assert concurrently(lambda address=address: world.pings(one, address) for address in targets) == [False] * 4
     # A selected container can ping others, and receives ICMP port unreachable.
     two = world.containers[TWO]
-    assert at_once(lambda each=each: world.pings(two, each) for each in (ONE, six(ONE))) == [True] * 2
-    assert at_once(lambda each=each: world.is_refused(two, each) for each in (ONE, six(ONE))) == [True] * 2
+    assert (
+        concurrently(lambda address=address: world.pings(two, address) for address in (ONE, ipv6_of(ONE))) == [True] * 2
+    )
+    assert (
+        concurrently(lambda address=address: world.is_refused(two, address) for address in (ONE, ipv6_of(ONE)))
+        == [True] * 2
+    )
     # A rule without ports allows all protocols.
     world.enforce({TWO: (8, 0), THREE: (8, 0)}, rule(8, 1))
-    assert at_once(lambda each=each: world.pings(one, each) for each in targets) == [True] * 4
+    assert concurrently(lambda address=address: world.pings(one, address) for address in targets) == [True] * 4
 
 
 def test_policy_change_applies_to_established_connections(world: PolicyWorld) -> None:
@@ -226,26 +242,26 @@ def test_policy_change_applies_to_established_connections(world: PolicyWorld) ->
     world.enforce({})
     kept, cut = world.open(one, TWO, 8000), world.open(one, THREE, 8000)
     udp = world.open(one, THREE, 8000, "udp")
-    calls = (kept, cut, udp)
-    assert at_once(lambda call=call: is_answered(call) for call in calls) == [True] * 3
+    sockets = (kept, cut, udp)
+    assert concurrently(lambda sock=sock: gets_response(sock) for sock in sockets) == [True] * 3
     world.enforce({TWO: (8, 0), THREE: (7, 0)}, rule(8, 1, TCP, 8000, 16))
-    assert at_once(lambda call=call: is_answered(call) for call in calls) == [True, False, False]
+    assert concurrently(lambda sock=sock: gets_response(sock) for sock in sockets) == [True, False, False]
     # Packets that the server still sends must not reopen the connections.
-    assert at_once(lambda call=call: is_answered(call) for call in calls) == [True, False, False]
+    assert concurrently(lambda sock=sock: gets_response(sock) for sock in sockets) == [True, False, False]
     world.enforce({})
-    assert is_answered(udp)
-    for call in calls:
-        call.close()
+    assert gets_response(udp)
+    for sock in sockets:
+        sock.close()
 
 
 def test_first_policy_applies_to_connections_established_before_it(world: PolicyWorld) -> None:
-    world.lift()
-    calls = [world.open(world.containers[ONE], each, 8000) for each in (TWO, THREE)]
-    assert at_once(lambda call=call: is_answered(call) for call in calls) == [True] * 2
+    world.remove_policies()
+    sockets = [world.open(world.containers[ONE], address, 8000) for address in (TWO, THREE)]
+    assert concurrently(lambda sock=sock: gets_response(sock) for sock in sockets) == [True] * 2
     world.enforce({TWO: (8, 0), THREE: (7, 0)}, rule(8, 1, TCP, 8000, 16))
-    assert at_once(lambda call=call: is_answered(call) for call in calls) == [True, False]
-    for call in calls:
-        call.close()
+    assert concurrently(lambda sock=sock: gets_response(sock) for sock in sockets) == [True, False]
+    for sock in sockets:
+        sock.close()
 
 
 def test_broadcasts_obey_policies_too(world: PolicyWorld) -> None:
@@ -271,27 +287,27 @@ def test_spoofed_source_addresses_are_dropped_and_counted(world: PolicyWorld) ->
 def test_policy_drops_are_reported_with_source_and_destination(world: PolicyWorld) -> None:
     world.enforce({ONE: (0, 9), THREE: (7, 0)}, rule(9, 3, UDP))
     one, two = world.containers[ONE], world.containers[TWO]
-    calls = [
+    attempts = [
         (one, THREE, 8000, "udp"),
-        (one, six(TWO), 8001, "tcp"),
+        (one, ipv6_of(TWO), 8001, "tcp"),
         (two, THREE, 8000, "udp"),
         (one, FAR, 8001, "udp"),
     ]
-    assert world.answered(calls) == [""] * 4
-    found = {
+    assert world.observed_sources(attempts) == [""] * 4
+    drops = {
         (drop.set_id, drop.source, drop.destination, drop.protocol, drop.port): drop
         for drop in world.a.run(world.a.driver.policy_drops)
     }
     expected = {
         (7, ONE, THREE, UDP, 8000): True,
-        (9, six(ONE), six(TWO), TCP, 8001): False,
+        (9, ipv6_of(ONE), ipv6_of(TWO), TCP, 8001): False,
         (7, TWO, THREE, UDP, 8000): True,
         (9, ONE, FAR, UDP, 8001): False,
     }
     for key, is_into in expected.items():
-        assert found[key].is_into == is_into
-        assert found[key].packets >= 1
-        assert found[key].age_ms < 60_000
+        assert drops[key].is_into == is_into
+        assert drops[key].packets >= 1
+        assert drops[key].age_ms < 60_000
     assert world.a.run(world.a.driver.drops)["policy"] >= 3
 
 
@@ -305,9 +321,9 @@ def test_upgrade_loses_no_allowed_packets_and_passes_no_denied_ones(
         flow.begin()
     for count in range(1, UPGRADES // 2 + 1):
         monkeypatch.setattr(elf, "read", functools.partial(another_version, count, read=elf.read))
-        at_once(functools.partial(world.upgrade, host) for host in (world.a, world.b))
+        concurrently(functools.partial(world.upgrade, host) for host in (world.a, world.b))
         monkeypatch.undo()
-    at_once([*(flow.end for flow in allowed), *(functools.partial(flow.end, DENIED_S) for flow in denied)])
+    concurrently([*(flow.end for flow in allowed), *(functools.partial(flow.end, DENIED_S) for flow in denied)])
     assert [flow.lost for flow in allowed] == [0, 0]
     assert [flow.lost for flow in denied] == [flow.sent for flow in denied]
     assert min(flow.sent for flow in allowed) > SENT_MIN
@@ -335,7 +351,7 @@ def test_new_container_receives_nothing_before_its_policy_applies(world: PolicyW
     flow = Pings(one.path, FOUR)
     flow.begin()
     pair = endpoint(container, 4, f"{FOUR}/12")
-    port = PolicyPort(container.name, "ethwe", "vethwepl0000004", NOBODY, NO_SET, (FOUR,))
+    port = PolicyPort(container.name, "ethwe", "vethwepl0000004", DENY_ALL, NO_SET, (FOUR,))
     for op in plan((*pair, port), (), may_remove=False):
         assert world.a.execute(op.verb, op.object) in (Done(), Unchanged()), op
     time.sleep(0.2)
@@ -347,24 +363,26 @@ def test_new_container_receives_nothing_before_its_policy_applies(world: PolicyW
     assert world.a.execute(Verb.REMOVE, pair[0]) == Done()
 
 
-def received_pings(place: Namespace) -> int:
+def received_pings(namespace: Namespace) -> int:
     """Return how many echo requests a namespace has received, whether or not it replied."""
-    lines = [line.split() for line in place.sh("cat", "/proc/net/snmp").stdout.splitlines() if line.startswith("Icmp:")]
+    lines = [
+        line.split() for line in namespace.sh("cat", "/proc/net/snmp").stdout.splitlines() if line.startswith("Icmp:")
+    ]
     return int(dict(zip(*lines, strict=True))["InEchos"])
 
 
 def another_version(count: int, read: Callable[[], elf.Object]) -> elf.Object:
     """Return equivalent eBPF programs that start with `count` extra instructions."""
-    known = read()
+    original = read()
     programs = tuple(
         replace(
-            each,
-            instructions=CLEAR_R0 * count + each.instructions,
-            uses=tuple((offset + len(CLEAR_R0) * count, name) for offset, name in each.uses),
+            program,
+            instructions=CLEAR_R0 * count + program.instructions,
+            uses=tuple((offset + len(CLEAR_R0) * count, name) for offset, name in program.uses),
         )
-        for each in known.programs
+        for program in original.programs
     )
-    return replace(known, programs=programs)
+    return replace(original, programs=programs)
 
 
 def test_full_policy_map_is_reported_and_existing_policies_stay(world: PolicyWorld) -> None:
@@ -374,7 +392,7 @@ def test_full_policy_map_is_reported_and_existing_policies_stay(world: PolicyWor
     assert isinstance(result, Refused)
     assert "the network policy map 'blocks' is full (16384 entries)" in result.why
     assert world.port(THREE, 7) in world.a.observe()
-    world.do(world.a, PolicyChange((), blocks))
+    world.apply(world.a, PolicyChange((), blocks))
 
 
 def test_restarted_agent_reads_back_the_policy_maps(world: PolicyWorld) -> None:

@@ -16,13 +16,13 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"
 
 @pytest.fixture
 def host() -> Iterator[Host]:
-    made = Host(1)
+    created = Host(1)
     try:
-        made.containers.append(Namespace())
-        made.create(*wanted(made))
-        yield made
+        created.containers.append(Namespace())
+        created.create(*wanted(created))
+        yield created
     finally:
-        made.remove()
+        created.remove()
 
 
 def wanted(host: Host) -> tuple[KernelObject, ...]:
@@ -30,33 +30,35 @@ def wanted(host: Host) -> tuple[KernelObject, ...]:
     return (*devices(1), *endpoint(host.containers[0], 1, "10.32.0.1/12")[:-1])
 
 
-def to_do(host: Host) -> tuple[Op, ...]:
+def pending_ops(host: Host) -> tuple[Op, ...]:
     return plan(wanted(host), host.observe(), may_remove=True)
 
 
 @pytest.mark.parametrize("cidr", ["10.32.0.9/12", "192.0.2.9/32", "fd00::9/64"])
 def test_address_is_removed_only_if_the_agent_added_it(host: Host, cidr: str) -> None:
-    (inside,) = host.containers
-    address = ContainerAddress(inside.name, "ethwe", inside.path, cidr)
+    (container,) = host.containers
+    address = ContainerAddress(container.name, "ethwe", container.path, cidr)
     host.create(address)
     host.restart()
-    assert to_do(host) == (Op(Verb.REMOVE, address),)
+    assert pending_ops(host) == (Op(Verb.REMOVE, address),)
     assert host.execute(Verb.REMOVE, address) == Done()
-    sh("ip", "-n", inside.name, "addr", "add", cidr, "dev", "ethwe")
-    sh("ip", "-n", inside.name, "route", "add", "224.0.0.0/4", "dev", "ethwe")
-    assert to_do(host) == ()
+    sh("ip", "-n", container.name, "addr", "add", cidr, "dev", "ethwe")
+    sh("ip", "-n", container.name, "route", "add", "224.0.0.0/4", "dev", "ethwe")
+    assert pending_ops(host) == ()
 
 
 def test_interface_from_an_older_version_gets_its_address_list_in_place(host: Host) -> None:
-    (inside,) = host.containers
-    sh("ip", "-n", inside.name, "link", "set", "ethwe", "alias", "")
-    (op,) = to_do(host)
+    (container,) = host.containers
+    sh("ip", "-n", container.name, "link", "set", "ethwe", "alias", "")
+    (op,) = pending_ops(host)
     assert (op.verb, host.execute(op.verb, op.object)) == (Verb.CHANGE, Done())
-    sh("ip", "-n", inside.name, "addr", "add", "10.32.0.9/12", "dev", "ethwe")
-    assert to_do(host) == ()
+    sh("ip", "-n", container.name, "addr", "add", "10.32.0.9/12", "dev", "ethwe")
+    assert pending_ops(host) == ()
 
 
 def test_all_addresses_count_as_managed_if_the_address_list_overflows(host: Host) -> None:
-    (inside,) = host.containers
-    host.create(*(ContainerAddress(inside.name, "ethwe", inside.path, f"10.33.0.{last}/12") for last in range(60)))
-    assert len(to_do(host)) == 60
+    (container,) = host.containers
+    host.create(
+        *(ContainerAddress(container.name, "ethwe", container.path, f"10.33.0.{last}/12") for last in range(60))
+    )
+    assert len(pending_ops(host)) == 60

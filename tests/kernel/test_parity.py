@@ -31,7 +31,7 @@ ONE = lab_file(
     containers=("A.a1",),
 )
 PARITY = Path(__file__).parents[2] / "docs" / "reference" / "parity.md"
-ASK = """
+HTTP_CLIENT = """
 import http.client, json, socket, sys
 found = []
 for where, method, path, body in json.load(sys.stdin):
@@ -52,28 +52,28 @@ HTTP, STATUS, METRICS = "127.0.0.1:6784", "127.0.0.1:6782", "127.0.0.1:6799"
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with quiet_lab(ONE) as made:
-        yield made
+    with quiet_lab(ONE) as lab:
+        yield lab
 
 
-def weave(lab: Lab, *words: str) -> tuple[int, str, str]:
-    done = subprocess.run(
-        lab.command("A", "weave", *words),
+def weave(lab: Lab, *args: str) -> tuple[int, str, str]:
+    result = subprocess.run(
+        lab.command("A", "weave", *args),
         env=lab.environment("A"),
         capture_output=True,
         check=False,
         timeout=TIMEOUT_S,
     )
-    assert b"\r" not in done.stdout + done.stderr
-    return done.returncode, done.stdout.decode(), done.stderr.decode()
+    assert b"\r" not in result.stdout + result.stderr
+    return result.returncode, result.stdout.decode(), result.stderr.decode()
 
 
-def ask(lab: Lab, *requests: tuple[str, str, str, str]) -> list[tuple[int, str]]:
+def send_requests(lab: Lab, *requests: tuple[str, str, str, str]) -> list[tuple[int, str]]:
     """Send (where, method, path, body) requests, and return the status and body of each response."""
-    command = lab.command("A", "python3", "-c", ASK)
-    done = subprocess.run(command, input=json.dumps(requests), capture_output=True, text=True, timeout=TIMEOUT_S)
-    assert done.returncode == 0, done.stderr
-    return [(status, text) for status, text in json.loads(done.stdout)]
+    command = lab.command("A", "python3", "-c", HTTP_CLIENT)
+    result = subprocess.run(command, input=json.dumps(requests), capture_output=True, text=True, timeout=TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
+    return [(status, text) for status, text in json.loads(result.stdout)]
 
 
 def socket_of(lab: Lab) -> str:
@@ -104,16 +104,18 @@ def test_attach_and_ps_print_weave_nets_output_and_warn_on_stderr(lab: Lab) -> N
 
 
 def test_http_port_serves_reads_and_refers_writes_to_the_unix_socket(lab: Lab) -> None:
-    requests, words = [], []
+    requests, compatibilities = [], []
     for line in PARITY.read_text().partition("\n## HTTP\n")[2].splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]
         for method, path in re.findall(r"`(GET|POST|PUT|DELETE) (/\S*)`", cells[0]):
             filled = path.replace("{plen}", "24").replace("{ip}", "10.34.9.0").replace("{id}", "x")
             requests.append((HTTP, method, filled.replace("{container}", "x"), ""))
-            words.append(cells[1])
+            compatibilities.append(cells[1])
     assert len(requests) > 25, "the table was not found"
-    for request, word, (status, text) in zip(requests, words, ask(lab, *requests), strict=True):
-        if word == "same":
+    for request, compatibility, (status, text) in zip(
+        requests, compatibilities, send_requests(lab, *requests), strict=True
+    ):
+        if compatibility == "same":
             assert status == 200 or request[2] in ("/proxyaddrs", "/dns-address", "/dns-address-port"), (request, text)
         else:
             assert (status, "curl --unix-socket" in text) == (403, True), (request, text)
@@ -121,7 +123,7 @@ def test_http_port_serves_reads_and_refers_writes_to_the_unix_socket(lab: Lab) -
 
 def test_http_responses_have_weave_nets_status_codes_and_bodies(lab: Lab) -> None:
     control = socket_of(lab)
-    found = ask(
+    responses = send_requests(
         lab,
         (control, "PUT", "/ip/x/10.34.0.9/16?check-alive=true", ""),
         (control, "GET", "/ip/x/10.34.0.0/16", ""),
@@ -147,31 +149,31 @@ def test_http_responses_have_weave_nets_status_codes_and_bodies(lab: Lab) -> Non
         (HTTP, "GET", "/ipinfo/defaultsubnet", ""),
         (HTTP, "GET", "/report?format=a&format=b", ""),
     )
-    assert found[0] == (204, "")
-    assert found[1] == (200, "10.34.0.9/16")
-    assert found[2][0] == 200
-    owned = json.loads(found[3][1])["owned"]
-    assert {"containerid": "x", "addrs": [found[2][1], "10.34.0.9/16"]} in owned
-    assert found[4:6] == [(204, ""), (204, "")]
-    assert found[6][0] == 400
-    assert found[7] == (400, "Unable to free: Free: address 10.34.7.7 not found for x\n")
-    assert found[8:10] == [(204, ""), (400, "Delete: no addresses for x\n")]
-    assert found[10][0] == 400
-    assert found[11:14] == [(200, ""), (204, ""), (204, "")]
-    assert [entry["Hostname"] for entry in json.loads(found[14][1])] == ["web.weave.local."]
-    assert found[15:17] == [(204, ""), (200, "")]
-    assert found[17] == (400, 'invalid peer name "a:b:c", should be host[:port]\n')
-    assert found[18][1].split() == ["192.0.2.1", "192.0.2.2"], "the good ones of a call are added all the same"
-    assert found[19:21] == [(200, ""), (200, "\n")]
-    assert found[21:] == [(200, "10.32.0.0/12"), (400, "error: must supply one format parameter\n")]
+    assert responses[0] == (204, "")
+    assert responses[1] == (200, "10.34.0.9/16")
+    assert responses[2][0] == 200
+    owned = json.loads(responses[3][1])["owned"]
+    assert {"containerid": "x", "addrs": [responses[2][1], "10.34.0.9/16"]} in owned
+    assert responses[4:6] == [(204, ""), (204, "")]
+    assert responses[6][0] == 400
+    assert responses[7] == (400, "Unable to free: Free: address 10.34.7.7 not found for x\n")
+    assert responses[8:10] == [(204, ""), (400, "Delete: no addresses for x\n")]
+    assert responses[10][0] == 400
+    assert responses[11:14] == [(200, ""), (204, ""), (204, "")]
+    assert [entry["Hostname"] for entry in json.loads(responses[14][1])] == ["web.weave.local."]
+    assert responses[15:17] == [(204, ""), (200, "")]
+    assert responses[17] == (400, 'invalid peer name "a:b:c", should be host[:port]\n')
+    assert responses[18][1].split() == ["192.0.2.1", "192.0.2.2"], "the valid peers must still be added"
+    assert responses[19:21] == [(200, ""), (200, "\n")]
+    assert responses[21:] == [(200, "10.32.0.0/12"), (400, "error: must supply one format parameter\n")]
 
 
 def test_status_and_metrics_ports_serve_only_their_own_paths(lab: Lab) -> None:
     paths = ((STATUS, "/status"), (STATUS, "/report"), (STATUS, "/metrics"), (METRICS, "/metrics"), (HTTP, "/metrics"))
     closed = ((STATUS, "/domain"), (STATUS, "/ip"), (METRICS, "/status"))
-    found = ask(lab, *((where, "GET", path, "") for where, path in (*paths, *closed)))
-    assert [status for status, _ in found] == [200] * len(paths) + [404] * len(closed)
-    assert "\n# TYPE weave_connections gauge\n" in found[3][1]
+    responses = send_requests(lab, *((server, "GET", path, "") for server, path in (*paths, *closed)))
+    assert [status for status, _ in responses] == [200] * len(paths) + [404] * len(closed)
+    assert "\n# TYPE weave_connections gauge\n" in responses[3][1]
     assert weave(lab, "report", "-f", "{{.Ready}} {{.VersionCheck.Enabled}}") == (0, "true false", "")
 
 
@@ -200,9 +202,9 @@ def test_reset_removes_weave_devices_and_later_commands_report_that(lab: Lab) ->
     assert weave(lab, "setup")[:2] == (0, "")
     assert "vethwebl" in lab.run("A", "ip", "-br", "link").stdout
     assert weave(lab, "reset") == (0, "", "")
-    left = lab.run("A", "ip", "-br", "link").stdout
-    assert not re.search("weave|vxlan|vethwe", left), left
-    assert "docker0" in left
+    links = lab.run("A", "ip", "-br", "link").stdout
+    assert not re.search("weave|vxlan|vethwe", links), links
+    assert "docker0" in links
     assert weave(lab, "stop") == (0, "", "Weave is not running (ignore on Kubernetes).\n")
     status, out, err = weave(lab, "bridge-type")
     assert (status, out, err) == (1, "", "Weave bridge not found. Please run 'weave launch' and try again\n")

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces
 TWO = lab_file(f"wnpr{os.getpid()}", "AB", launch=("--no-dns",), containers=("A.a", "B.b"))
 CHANGES = (("none", "first"), ("first", "second"), ("second", "none"))
 """`make test` runs only the first change; `make test-passwords` runs all."""
-OWN_CLOCK = """
+FAKE_CLOCK = """
 import os, time
 real = time.time_ns
 time.time_ns = lambda: real() + 3_600_000_000_000 * os.path.exists(__file__ + ".jumped")
@@ -31,39 +31,41 @@ time.time_ns = lambda: real() + 3_600_000_000_000 * os.path.exists(__file__ + ".
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    with quiet_lab(TWO) as made:
+    with quiet_lab(TWO) as lab:
         for host in "AB":
-            made.attach(host, host.lower())
-        yield made
+            lab.attach(host, host.lower())
+        yield lab
 
 
-def said(lab: Lab, place: str, *words: str) -> str:
-    done = lab.run(place, *words, timeout_s=SLOW_TIMEOUT_S)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def run_command(lab: Lab, location: str, *args: str) -> str:
+    result = lab.run(location, *args, timeout_s=SLOW_TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 
 
-def await_connections(lab: Lab, how: str) -> None:
-    eventually(lambda: all(f"established {how}" in said(lab, host, "weave", "status", "connections") for host in "AB"))
+def await_connections(lab: Lab, state: str) -> None:
+    eventually(
+        lambda: all(f"established {state}" in run_command(lab, host, "weave", "status", "connections") for host in "AB")
+    )
 
 
 def change(lab: Lab, old: str, new: str, clock: Path) -> None:
     command = (f"WEAVE_PASSWORD={new}", "weave", "set-password")
     for host, alarm in (("A", "not changed yet: B"), ("B", "all neighbours use the new password")):
-        assert "has two passwords" in said(lab, host, "env", f"WEAVE_OLD_PASSWORD={old}", *command)
-        assert alarm in said(lab, "A", "weave", "status")
+        assert "has two passwords" in run_command(lab, host, "env", f"WEAVE_OLD_PASSWORD={old}", *command)
+        assert alarm in run_command(lab, "A", "weave", "status")
     await_connections(lab, "unencrypted fastdp" if new == "none" else "encrypted")
     for host in "AB":
-        said(lab, host, "env", f"PYTHONPATH={clock.parent}:{Path(__file__).parents[2]}", *command)
-        assert "the password is being changed" not in said(lab, host, "weave", "status")
+        run_command(lab, host, "env", f"PYTHONPATH={clock.parent}:{Path(__file__).parents[2]}", *command)
+        assert "the password is being changed" not in run_command(lab, host, "weave", "status")
 
 
-def jump(lab: Lab, clock: Path) -> None:
+def jump_clock(lab: Lab, clock: Path) -> None:
     def addresses() -> list[str]:
-        lines = "".join(said(lab, host, "weave", "status", "connections") for host in "AB")
+        lines = "".join(run_command(lab, host, "weave", "status", "connections") for host in "AB")
         return re.findall(r"(\S+) +established encrypted", lines)
 
     eventually(lambda: len(addresses()) == 2)
@@ -76,8 +78,8 @@ def jump(lab: Lab, clock: Path) -> None:
 
 def test_password_rollout_and_key_rotation_lose_no_packets(lab: Lab, tmp_path: Path) -> None:
     clock = tmp_path / "sitecustomize.py"
-    clock.write_text(OWN_CLOCK)
-    address = re.findall(r"inet ([\d.]+)/", said(lab, "B.b", "ip", "-4", "addr", "show", "ethwe"))[0]
+    clock.write_text(FAKE_CLOCK)
+    address = re.findall(r"inet ([\d.]+)/", run_command(lab, "B.b", "ip", "-4", "addr", "show", "ethwe"))[0]
     await_connections(lab, "unencrypted fastdp")
     eventually(lambda: lab.run("A.a", "ping", "-c1", "-W1", address).returncode == 0)
     for old, new in CHANGES if os.environ.get("WEAVE_TEST_LONG") else CHANGES[:1]:
@@ -86,7 +88,7 @@ def test_password_rollout_and_key_rotation_lose_no_packets(lab: Lab, tmp_path: P
         try:
             change(lab, old, new, clock)
             if old == "none":
-                jump(lab, clock)
+                jump_clock(lab, clock)
         finally:
             flow.end()
         assert flow.sent > 100

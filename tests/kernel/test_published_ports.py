@@ -39,8 +39,8 @@ def test_published_ports_are_read_back_and_restored_after_a_flush(netns: str) ->
         for wanted in PORTS, PORTS[1:2], (), PORTS:
             table.ensure(wanted)
             assert PortsTable("weave").observe() == wanted
-        for gone in "flush ruleset", "flush chain inet weave-ports output":
-            subprocess.run(("nft", *gone.split()), check=True)
+        for flush in "flush ruleset", "flush chain inet weave-ports output":
+            subprocess.run(("nft", *flush.split()), check=True)
             table.ensure(PORTS)
             assert "dport map @ports4" in subprocess.run(LIST, capture_output=True, text=True, check=True).stdout
 

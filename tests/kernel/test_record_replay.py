@@ -24,7 +24,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces
 NAME = f"wnr{os.getpid()}"
 
 
-def text_of(directory: Path) -> str:
+def lab_text(directory: Path) -> str:
     hosts: dict[str, HostTable] = {"A": {"peers": [], "launch": ["--record", f"{directory}/A"]}, "B": {"peers": []}}
     return lab_file(NAME, hosts, launch=consensus(2), containers=("A.a1",))
 
@@ -36,15 +36,15 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def lab(directory: Path) -> Iterator[Lab]:
-    text = text_of(directory)
-    with quiet_lab(text) as made:
-        yield made
+    text = lab_text(directory)
+    with quiet_lab(text) as lab:
+        yield lab
 
 
-def weave(lab: Lab, *words: str) -> str:
-    done = lab.run("A", "weave", *words, timeout_s=TIMEOUT_S)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def weave(lab: Lab, *args: str) -> str:
+    result = lab.run("A", "weave", *args, timeout_s=TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 def replayed(file: Path) -> tuple[list[Step], Replay]:
@@ -93,8 +93,8 @@ def test_recording_of_a_killed_agent_replays_to_the_last_complete_record(lab: La
     eventually(lambda: not agent_process.is_alive(pid))
 
     steps, replay = replayed(directory / "A")
-    assert replay.begun.stream_count >= 2, "this life began with what the one before had kept"
+    assert replay.begun.stream_count >= 2, "this run must start from the previous run's state"
     assert replay.outcome.ended.startswith("the agent was killed")
     assert any(address in repr(step.effects) for step in steps)
     _, earlier = replayed(directory / "A.1")
-    assert earlier.outcome.ended == "the agent was stopped", "the life before was put aside"
+    assert earlier.outcome.ended == "the agent was stopped", "the previous recording must be rotated"

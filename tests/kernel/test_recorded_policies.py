@@ -28,7 +28,7 @@ from core.kernel.policy_objects import PolicyPort
 from core.policy.compiler import Tables
 from core.policy.model import PROTOCOLS
 from datapath.netns import run_in
-from tests.kernel.datapath_world import INSIDE, MTU, PORT, Host, Namespace, cable, devices
+from tests.kernel.datapath_world import MEMBERSHIP, MTU, PORT, Host, Namespace, devices, link_hosts
 from tests.unit.core.policy.test_recorded_cases import RECORDED, follow
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
@@ -46,38 +46,38 @@ class Pod:
     """A container that sends and captures raw frames. It has no IP address, so its kernel never responds."""
 
     def __init__(self, host: Host, number: int) -> None:
-        self.host, self.number, self.place = host, number, Namespace()
-        host.containers.append(self.place)
+        self.host, self.number, self.namespace = host, number, Namespace()
+        host.containers.append(self.namespace)
         self.mac, self.outer = f"02:00:00:00:02:{number:02x}", f"vethwepl{number:07x}"
-        name, path = self.place.name, self.place.path
+        name, path = self.namespace.name, self.namespace.path
         host.create(
-            ContainerVeth(name, "ethwe", self.outer, path, self.mac, MTU, membership=INSIDE),
+            ContainerVeth(name, "ethwe", self.outer, path, self.mac, MTU, membership=MEMBERSHIP),
             ContainerLinkUp(name, "ethwe", path),
         )
-        self.ear = run_in(path, _ear)
+        self.sock = run_in(path, _open_socket)
         self.packed_mac = bytes.fromhex(self.mac.replace(":", ""))
 
     def announce(self) -> None:
         """Send a broadcast, so that all hosts learn this MAC address."""
-        self.ear.send(b"\xff" * 6 + self.packed_mac + struct.pack("!H", LOCAL_EXPERIMENT) + bytes(46))
+        self.sock.send(b"\xff" * 6 + self.packed_mac + struct.pack("!H", LOCAL_EXPERIMENT) + bytes(46))
 
-    def heard(self) -> Iterator[int]:
+    def received(self) -> Iterator[int]:
         """Yield the numbers of packets that have arrived for this pod."""
         while True:
             try:
-                frame = self.ear.recv(200)
+                frame = self.sock.recv(200)
             except BlockingIOError:
                 return
             if frame[:6] == self.packed_mac:
                 yield struct.unpack_from("!H", frame, HEADER_SIZE + 4)[0]
 
 
-def _ear() -> socket.socket:
-    made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0800))
-    made.bind(("ethwe", 0))
-    made.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 8 << 20)
-    made.setblocking(False)
-    return made
+def _open_socket() -> socket.socket:
+    raw = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0800))
+    raw.bind(("ethwe", 0))
+    raw.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 8 << 20)
+    raw.setblocking(False)
+    return raw
 
 
 def first_packet(source: str, target: str, protocol: int, port: int, number: int) -> bytes:
@@ -86,15 +86,15 @@ def first_packet(source: str, target: str, protocol: int, port: int, number: int
     body = ports + {6: struct.pack("!IIBBHHH", 1, 0, 0x50, 2, 1000, 0, 0), 17: struct.pack("!HH", 8, 0)}.get(
         protocol, bytes(28)
     )
-    head = struct.pack("!BBHHHBBH", 0x45, 0, 20 + len(body), number, 0, 64, protocol, 0)
-    return head + socket.inet_aton(source) + socket.inet_aton(target) + body
+    header = struct.pack("!BBHHHBBH", 0x45, 0, 20 + len(body), number, 0, 64, protocol, 0)
+    return header + socket.inet_aton(source) + socket.inet_aton(target) + body
 
 
 @pytest.fixture(scope="module")
 def hosts() -> Iterator[tuple[Host, Host]]:
     one, other = Host(1), Host(2)
     try:
-        addresses = cable(one, other, 1)
+        addresses = link_hosts(one, other, 1)
         for host, neighbour, address in ((one, other, addresses[1]), (other, one, addresses[0])):
             host.create(*devices(host.number), NextHop(neighbour.number, neighbour.number, address, PORT))
             host.create(
@@ -116,7 +116,7 @@ def test_kernel_delivers_exactly_the_packets_that_recorded_policies_allow(hosts:
     tables = Tables()
     for case in CASES:
         for step in case["steps"]:
-            addresses = {f"{each['namespace']}/{each['name']}": each["ip"] for each in step["pods"]}
+            addresses = {f"{spec['namespace']}/{spec['name']}": spec["ip"] for spec in step["pods"]}
             for address in addresses.values():
                 if address not in pods:
                     pods[address] = Pod(hosts[len(pods) % 2], len(pods) + 1)
@@ -127,7 +127,7 @@ def test_kernel_delivers_exactly_the_packets_that_recorded_policies_allow(hosts:
                 change(host, difference)
             for name, address in addresses.items():
                 pod, sets = pods[address], tables.sets_of(("host", name))
-                port = PolicyPort(pod.place.name, "ethwe", pod.outer, sets.into, sets.out_of, (address,))
+                port = PolicyPort(pod.namespace.name, "ethwe", pod.outer, sets.into, sets.out_of, (address,))
                 change(pod.host, port)
             expected = {number: item for number, item in enumerate(step["expected"]) if item[0] != item[1]}
             allowed = {number for number, item in expected.items() if item[-1] == "allowed"}
@@ -139,13 +139,13 @@ def send(pods: dict[str, Pod], addresses: dict[str, str], expected: dict[int, An
     for number, (source, target, protocol, port, *_) in expected.items():
         sender, receiver = (pods[addresses[name]] for name in (source, target))
         packet = first_packet(addresses[source], addresses[target], PROTOCOLS[protocol], port, number)
-        sender.ear.send(receiver.packed_mac + sender.packed_mac + b"\x08\x00" + packet)
-    heard: set[int] = set()
+        sender.sock.send(receiver.packed_mac + sender.packed_mac + b"\x08\x00" + packet)
+    arrived: set[int] = set()
     deadline, quiet_since = time.monotonic() + TIMEOUT_S, time.monotonic()
-    while time.monotonic() < deadline and not (allowed <= heard and time.monotonic() > quiet_since + QUIET_S):
-        news = {number for pod in pods.values() for number in pod.heard()}
-        if news:
+    while time.monotonic() < deadline and not (allowed <= arrived and time.monotonic() > quiet_since + QUIET_S):
+        fresh = {number for pod in pods.values() for number in pod.received()}
+        if fresh:
             quiet_since = time.monotonic()
-            heard |= news
+            arrived |= fresh
         time.sleep(0.005)
-    return heard
+    return arrived

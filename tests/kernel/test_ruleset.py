@@ -17,18 +17,18 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"
 SET = "{ type ipv4_addr; }"
 
 
-class Place:
+class CachedRuleset:
     """A namespace with an nftables table `ours`, whose content one thread caches."""
 
     def __init__(self) -> None:
-        self.inside = Namespace()
+        self.namespace = Namespace()
         self.reads = 0
-        self.rules = self.inside.run(NftablesCache)
-        self.do(f"add table inet ours; add set inet ours s {SET}; add table inet theirs; add set inet theirs s {SET}")
+        self.cache = self.namespace.run(NftablesCache)
+        self.nft(f"add table inet ours; add set inet ours s {SET}; add table inet theirs; add set inet theirs s {SET}")
 
-    def do(self, script: str) -> None:
-        done = self.inside.sh("nft", script)
-        assert done.returncode == 0, done.stderr
+    def nft(self, script: str) -> None:
+        result = self.namespace.sh("nft", script)
+        assert result.returncode == 0, result.stderr
 
     def read(self) -> tuple[str, ...]:
         self.reads += 1
@@ -36,78 +36,78 @@ class Place:
         return tuple(sorted(text for item in items if "set" in item for text in item["set"].get("elem", ())))
 
     def recall(self) -> tuple[str, ...]:
-        return self.inside.run(lambda: self.rules.recall(self.read, "ours", "filter"))
+        return self.namespace.run(lambda: self.cache.recall(self.read, "ours", "filter"))
 
 
 @pytest.fixture
-def place() -> Iterator[Place]:
-    made = Place()
-    yield made
-    made.inside.run(made.rules.close)
-    made.inside.remove()
+def ruleset() -> Iterator[CachedRuleset]:
+    created = CachedRuleset()
+    yield created
+    created.namespace.run(created.cache.close)
+    created.namespace.remove()
 
 
-def test_cache_is_reread_only_after_its_table_has_changed(place: Place) -> None:
-    assert place.recall() == place.recall() == ()
-    place.do("add element inet theirs s { 10.0.0.1 }")
-    assert place.recall() == ()
-    assert place.reads == 1
-    place.do("add element inet ours s { 10.0.0.1 }")
-    assert place.recall() == place.recall() == ("10.0.0.1",)
-    assert place.reads == 2
-    place.do("flush ruleset")
-    assert place.recall() == ()
+def test_cache_is_reread_only_after_its_table_has_changed(ruleset: CachedRuleset) -> None:
+    assert ruleset.recall() == ruleset.recall() == ()
+    ruleset.nft("add element inet theirs s { 10.0.0.1 }")
+    assert ruleset.recall() == ()
+    assert ruleset.reads == 1
+    ruleset.nft("add element inet ours s { 10.0.0.1 }")
+    assert ruleset.recall() == ruleset.recall() == ("10.0.0.1",)
+    assert ruleset.reads == 2
+    ruleset.nft("flush ruleset")
+    assert ruleset.recall() == ()
 
 
-def test_iptables_forward_chain_invalidates_the_cache_but_docker_rules_do_not(place: Place) -> None:
-    place.recall()
-    for count, words in enumerate(("-N DOCKER", "-A FORWARD -j DOCKER", "-P FORWARD DROP", "-F FORWARD"), 1):
-        assert place.inside.sh("iptables-nft", *words.split()).returncode == 0
-        place.recall()
-        assert place.reads == count, words
-        place.inside.sh("iptables-nft", "-A", "DOCKER", "-j", "RETURN")
-        place.recall()
-        assert place.reads == count, "a rule in a chain of Docker's"
+def test_iptables_forward_chain_invalidates_the_cache_but_docker_rules_do_not(ruleset: CachedRuleset) -> None:
+    ruleset.recall()
+    for count, rule in enumerate(("-N DOCKER", "-A FORWARD -j DOCKER", "-P FORWARD DROP", "-F FORWARD"), 1):
+        assert ruleset.namespace.sh("iptables-nft", *rule.split()).returncode == 0
+        ruleset.recall()
+        assert ruleset.reads == count, rule
+        ruleset.namespace.sh("iptables-nft", "-A", "DOCKER", "-j", "RETURN")
+        ruleset.recall()
+        assert ruleset.reads == count, "a rule in Docker's chain must not invalidate the cache"
 
 
-def test_notification_overflow_invalidates_the_cache(place: Place) -> None:
-    place.recall()
+def test_notification_overflow_invalidates_the_cache(ruleset: CachedRuleset) -> None:
+    ruleset.recall()
     many = ", ".join(f"10.{number >> 8}.{number & 255}.1" for number in range(20_000))
-    place.inside.run(lambda: nftables.run("-f", "-", script=f"add element inet theirs s {{ {many} }}\n"))
-    place.do("add element inet ours s { 10.0.0.1 }")
-    assert place.recall() == ("10.0.0.1",)
+    ruleset.namespace.run(lambda: nftables.run("-f", "-", script=f"add element inet theirs s {{ {many} }}\n"))
+    ruleset.nft("add element inet ours s { 10.0.0.1 }")
+    assert ruleset.recall() == ("10.0.0.1",)
 
 
-def test_own_write_updates_the_cache_unless_there_was_another_change(place: Place) -> None:
+def test_own_write_updates_the_cache_unless_there_was_another_change(ruleset: CachedRuleset) -> None:
     def replace(address: str, meanwhile: str = "") -> None:
-        place.recall()
+        ruleset.recall()
         if meanwhile:
-            place.do(meanwhile)
-        place.do(f"flush set inet ours s; add element inet ours s {{ {address} }}")
-        place.inside.run(lambda: place.rules.replaced((address,), "ours", "filter"))
+            ruleset.nft(meanwhile)
+        ruleset.nft(f"flush set inet ours s; add element inet ours s {{ {address} }}")
+        ruleset.namespace.run(lambda: ruleset.cache.replaced((address,), "ours", "filter"))
 
     replace("10.0.0.1")
-    assert place.recall() == ("10.0.0.1",)
-    assert place.reads == 1
+    assert ruleset.recall() == ("10.0.0.1",)
+    assert ruleset.reads == 1
     replace("10.0.0.2", "add table inet third")
-    assert place.recall() == ("10.0.0.2",)
-    assert place.reads == 2, "it might have been different"
+    assert ruleset.recall() == ("10.0.0.2",)
+    assert ruleset.reads == 2, "a concurrent change must cause a reread"
 
 
-def test_cache_matches_the_kernel_after_concurrent_changes(place: Place) -> None:
-    entropy = random.Random(7)
+def test_cache_matches_the_kernel_after_concurrent_changes(ruleset: CachedRuleset) -> None:
+    rng = random.Random(7)
 
     def change(number: int) -> None:
-        table = entropy.choice(("ours", "theirs"))
+        table = rng.choice(("ours", "theirs"))
         add = f"add element inet {table} s {{ 10.0.0.{number % 7} }}"
-        place.do(entropy.choice((add, add, f"flush set inet {table} s")))
+        ruleset.nft(rng.choice((add, add, f"flush set inet {table} s")))
 
     with ThreadPoolExecutor(1) as other:
         for number in range(60):
-            working = other.submit(change, number)
-            place.recall()
+            future = other.submit(change, number)
+            ruleset.recall()
             if number % 2:
                 # A value that was read during a change must not be trusted after it either.
-                place.recall()
-            working.result()
-            assert place.recall() == place.inside.run(place.read)
+                ruleset.recall()
+            future.result()
+            assert ruleset.recall() == ruleset.namespace.run(ruleset.read)

@@ -11,7 +11,7 @@ import pytest
 from core.kernel.nat_objects import Listener
 from core.kernel.objects import Done, Verb
 from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
-from tests.kernel.services_world import GATE, GATE_SIX, World, half_open, said
+from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, World, exchange, send_syns
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
@@ -20,13 +20,13 @@ CONNECTIONS = 60
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[World]:
+def shared_world() -> Iterator[World]:
     world = World()
     try:
-        for address, place in world.containers.items():
+        for address, namespace in world.containers.items():
             for protocol in ("tcp", "udp"):
-                world.serve(place, address, 8000, protocol)
-                world.serve(place, f"fd00:32::{address[-1]}", 8000, protocol)
+                world.serve(namespace, address, 8000, protocol)
+                world.serve(namespace, f"fd00:32::{address[-1]}", 8000, protocol)
         for protocol in ("tcp", "udp"):
             world.serve(world.far, world.server, 8000, protocol)
         yield world
@@ -35,9 +35,9 @@ def made() -> Iterator[World]:
 
 
 @pytest.fixture
-def world(made: World) -> World:
-    made.lead()
-    return made
+def world(shared_world: World) -> World:
+    shared_world.set_listeners()
+    return shared_world
 
 
 def to(*addresses: str) -> tuple[tuple[str, int], ...]:
@@ -46,121 +46,126 @@ def to(*addresses: str) -> tuple[tuple[str, int], ...]:
 
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
 def test_external_connections_are_balanced_over_all_endpoints(world: World, protocol: str) -> None:
-    assert world.ask(world.out, world.door, 80, protocol) == ("", "")
-    world.lead(Listener(protocol, "", 80, to(ONE, TWO, THREE)))
-    answers = Counter(world.ask(world.out, world.door, 80, protocol) for _ in range(CONNECTIONS))
-    assert dict(answers).keys() == {(ONE, GATE), (TWO, GATE), (THREE, GATE)}
+    assert world.query(world.out, world.ingress_ip, 80, protocol) == ("", "")
+    world.set_listeners(Listener(protocol, "", 80, to(ONE, TWO, THREE)))
+    responses = Counter(world.query(world.out, world.ingress_ip, 80, protocol) for _ in range(CONNECTIONS))
+    assert dict(responses).keys() == {(ONE, GATEWAY), (TWO, GATEWAY), (THREE, GATEWAY)}
 
 
 def test_connections_are_balanced_over_the_endpoints_of_their_ip_family(world: World) -> None:
     world.a.sh("ip", "addr", "add", "fd00:8::1/64", "dev", "to8", "nodad")
     world.out.sh("ip", "addr", "add", "fd00:8::2/64", "dev", "to1", "nodad")
-    world.lead(Listener("tcp", "", 80, to(THREE, "fd00:32::1", "fd00:32::2")))
-    answers = Counter(world.ask(world.out, "fd00:8::1", 80) for _ in range(CONNECTIONS))
-    assert dict(answers).keys() == {("fd00:32::1", GATE_SIX), ("fd00:32::2", GATE_SIX)}
-    assert world.ask(world.out, world.door, 80) == (THREE, GATE)
+    world.set_listeners(Listener("tcp", "", 80, to(THREE, "fd00:32::1", "fd00:32::2")))
+    responses = Counter(world.query(world.out, "fd00:8::1", 80) for _ in range(CONNECTIONS))
+    assert dict(responses).keys() == {("fd00:32::1", GATEWAY_IPV6), ("fd00:32::2", GATEWAY_IPV6)}
+    assert world.query(world.out, world.ingress_ip, 80) == (THREE, GATEWAY)
 
 
 def test_external_clients_reach_neither_containers_directly_nor_other_ports(world: World) -> None:
-    world.lead(Listener("tcp", "", 80, to(ONE)))
-    world.out.sh("ip", "route", "replace", "10.32.0.0/12", "via", world.door)
-    assert world.ask(world.out, ONE, 8000) == ("", "")
-    assert world.ask(world.out, world.door, 81) == ("", "")
+    world.set_listeners(Listener("tcp", "", 80, to(ONE)))
+    world.out.sh("ip", "route", "replace", "10.32.0.0/12", "via", world.ingress_ip)
+    assert world.query(world.out, ONE, 8000) == ("", "")
+    assert world.query(world.out, world.ingress_ip, 81) == ("", "")
 
 
 def test_connections_from_the_host_itself_are_forwarded(world: World) -> None:
-    world.lead(Listener("tcp", "", 80, to(TWO)))
-    assert world.ask(world.a, world.door, 80) == (TWO, GATE)
-    assert world.ask(world.a, GATE, 80) == (TWO, GATE)
-    assert world.ask(world.a, "127.0.0.1", 80) == world.ask(world.a, "127.0.1.1", 80) == (TWO, GATE)
+    world.set_listeners(Listener("tcp", "", 80, to(TWO)))
+    assert world.query(world.a, world.ingress_ip, 80) == (TWO, GATEWAY)
+    assert world.query(world.a, GATEWAY, 80) == (TWO, GATEWAY)
+    assert world.query(world.a, "127.0.0.1", 80) == world.query(world.a, "127.0.1.1", 80) == (TWO, GATEWAY)
 
 
 def test_loopback_servers_keep_their_port_and_are_hidden_from_containers(world: World) -> None:
     world.serve(world.a, "127.0.0.53", 53, "udp")
-    world.lead(Listener("udp", "", 53, to(TWO), spares_loopback=True), Listener("udp", "", 54, to(ONE)))
-    assert world.ask(world.a, "127.0.0.53", 53, "udp")[0] == "127.0.0.53"
-    assert world.ask(world.a, "127.0.0.53", 54, "udp") == (ONE, GATE)
+    world.set_listeners(Listener("udp", "", 53, to(TWO), spares_loopback=True), Listener("udp", "", 54, to(ONE)))
+    assert world.query(world.a, "127.0.0.53", 53, "udp")[0] == "127.0.0.53"
+    assert world.query(world.a, "127.0.0.53", 54, "udp") == (ONE, GATEWAY)
     world.a.restart()
     assert world.services in world.a.observe()
-    world.lead()
-    inside = world.containers[ONE]
-    route = ("127.0.0.53", "via", GATE, "table", "local")
-    assert inside.sh("sysctl", "-qw", "net.ipv4.conf.ethwe.route_localnet=1").returncode == 0
-    assert inside.sh("ip", "route", "add", *route).returncode == 0
+    world.set_listeners()
+    container = world.containers[ONE]
+    route = ("127.0.0.53", "via", GATEWAY, "table", "local")
+    assert container.sh("sysctl", "-qw", "net.ipv4.conf.ethwe.route_localnet=1").returncode == 0
+    assert container.sh("ip", "route", "add", *route).returncode == 0
     assert world.a.sh("nft", "flush chain inet weave-edge input").returncode == 0
-    assert world.ask(inside, "127.0.0.53", 53, "udp") == ("", "")
+    assert world.query(container, "127.0.0.53", 53, "udp") == ("", "")
     assert world.a.sh("nft", "flush chain inet weave-services input").returncode == 0
-    assert world.ask(inside, "127.0.0.53", 53, "udp") == ("127.0.0.53", ONE), "the control: without the guard"
+    assert world.query(container, "127.0.0.53", 53, "udp") == ("127.0.0.53", ONE), (
+        "the control: without the input rules"
+    )
     world.a.execute(Verb.REMOVE, world.services)
-    assert world.ask(inside, "127.0.0.53", 53, "udp") == ("", "")
+    assert world.query(container, "127.0.0.53", 53, "udp") == ("", "")
     world.repair()
 
 
 def test_containers_reach_service_endpoints_including_themselves_by_hairpin(world: World) -> None:
-    world.lead(Listener("tcp", "", 80, to(ONE)))
+    world.set_listeners(Listener("tcp", "", 80, to(ONE)))
     filters = "net.bridge.bridge-nf-call-iptables"
     before = world.a.sh("sysctl", "-n", filters).stdout.strip()
     for value in "01":
         world.a.sh("sysctl", "-qw", f"{filters}={value}")
-        found = {address: world.ask(place, GATE, 80) for address, place in world.containers.items()}
-        assert found == {ONE: (ONE, GATE), TWO: (ONE, GATE), THREE: (ONE, THREE)}
+        responses = {address: world.query(namespace, GATEWAY, 80) for address, namespace in world.containers.items()}
+        assert responses == {ONE: (ONE, GATEWAY), TWO: (ONE, GATEWAY), THREE: (ONE, THREE)}
     world.a.sh("sysctl", "-qw", f"{filters}={before}")
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
 def test_imported_service_is_reachable_from_containers_but_not_from_outside(world: World, protocol: str) -> None:
-    world.lead(Listener(protocol, GATE, 90, to(world.server)))
-    for place in world.containers.values():
-        assert world.ask(place, GATE, 90, protocol) == (world.server, world.back_door)
-    world.out.sh("ip", "route", "replace", GATE, "via", world.door)
-    for address in (world.door, GATE):
-        assert world.ask(world.out, address, 90, protocol) == ("", ""), "who is outside is not led there"
+    world.set_listeners(Listener(protocol, GATEWAY, 90, to(world.server)))
+    for namespace in world.containers.values():
+        assert world.query(namespace, GATEWAY, 90, protocol) == (world.server, world.egress_ip)
+    world.out.sh("ip", "route", "replace", GATEWAY, "via", world.ingress_ip)
+    for address in (world.ingress_ip, GATEWAY):
+        assert world.query(world.out, address, 90, protocol) == ("", ""), "external clients must not be forwarded"
 
 
 def test_external_client_is_forwarded_to_an_external_endpoint(world: World) -> None:
-    world.lead(Listener("tcp", "", 90, to(world.server)))
-    assert world.ask(world.out, world.door, 90) == (world.server, world.back_door)
+    world.set_listeners(Listener("tcp", "", 90, to(world.server)))
+    assert world.query(world.out, world.ingress_ip, 90) == (world.server, world.egress_ip)
 
 
 def test_listener_on_a_specific_address_takes_precedence_over_a_wildcard(world: World) -> None:
-    world.lead(Listener("tcp", "", 80, to(ONE)), Listener("tcp", GATE, 80, to(THREE)))
-    assert world.ask(world.containers[TWO], GATE, 80)[0] == THREE
-    assert world.ask(world.out, world.door, 80)[0] == ONE
+    world.set_listeners(Listener("tcp", "", 80, to(ONE)), Listener("tcp", GATEWAY, 80, to(THREE)))
+    assert world.query(world.containers[TWO], GATEWAY, 80)[0] == THREE
+    assert world.query(world.out, world.ingress_ip, 80)[0] == ONE
 
 
 def test_endpoint_change_affects_new_tcp_connections_but_not_established_ones(world: World) -> None:
-    world.lead(Listener("tcp", "", 80, to(ONE)))
-    with world.open(world.out, world.door, 80) as talk:
-        assert said(talk) == (ONE, GATE)
-        world.lead(Listener("tcp", "", 80, to(TWO)))
-        assert said(talk) == (ONE, GATE)
-        assert world.ask(world.out, world.door, 80) == (TWO, GATE)
-        world.lead()
-        assert said(talk) == (ONE, GATE)
-        assert world.ask(world.out, world.door, 80) == ("", "")
+    world.set_listeners(Listener("tcp", "", 80, to(ONE)))
+    with world.open(world.out, world.ingress_ip, 80) as sock:
+        assert exchange(sock) == (ONE, GATEWAY)
+        world.set_listeners(Listener("tcp", "", 80, to(TWO)))
+        assert exchange(sock) == (ONE, GATEWAY)
+        assert world.query(world.out, world.ingress_ip, 80) == (TWO, GATEWAY)
+        world.set_listeners()
+        assert exchange(sock) == (ONE, GATEWAY)
+        assert world.query(world.out, world.ingress_ip, 80) == ("", "")
 
 
 def test_udp_flows_are_redirected_when_their_endpoint_changes(world: World) -> None:
-    with world.open(world.out, world.door, 80, "udp") as talk, world.open(world.out, world.door, 81, "udp") as other:
-        for each in (talk, other):
+    with (
+        world.open(world.out, world.ingress_ip, 80, "udp") as sock,
+        world.open(world.out, world.ingress_ip, 81, "udp") as other,
+    ):
+        for flow in (sock, other):
             with pytest.raises(ConnectionRefusedError):
-                said(each)
-        beside = Listener("udp", "", 81, to(THREE, ONE))
-        world.lead(Listener("udp", "", 80, to(ONE)), beside)
-        assert said(talk) == (ONE, GATE), "nobody was there before"
-        who = said(other)
-        world.lead(Listener("udp", "", 80, to(TWO, THREE)), beside)
-        kept = said(talk)
-        assert kept in ((TWO, GATE), (THREE, GATE))
-        world.lead(Listener("udp", "", 80, to(*sorted((ONE, kept[0])))), beside)
-        assert said(talk) == kept, "its endpoint has stayed"
-        world.lead(beside)
+                exchange(flow)
+        unchanged = Listener("udp", "", 81, to(THREE, ONE))
+        world.set_listeners(Listener("udp", "", 80, to(ONE)), unchanged)
+        assert exchange(sock) == (ONE, GATEWAY), "the flow must reach the new endpoint"
+        first_response = exchange(other)
+        world.set_listeners(Listener("udp", "", 80, to(TWO, THREE)), unchanged)
+        kept = exchange(sock)
+        assert kept in ((TWO, GATEWAY), (THREE, GATEWAY))
+        world.set_listeners(Listener("udp", "", 80, to(*sorted((ONE, kept[0])))), unchanged)
+        assert exchange(sock) == kept, "a flow must keep an endpoint that remains"
+        world.set_listeners(unchanged)
         with pytest.raises(ConnectionRefusedError):
-            said(talk)
-        assert said(other) == who, "nobody has changed that"
+            exchange(sock)
+        assert exchange(other) == first_response, "the other listener's flow must be unaffected"
         assert world.a.execute(Verb.REMOVE, world.services) == Done()
         with pytest.raises(ConnectionRefusedError):
-            said(other)
+            exchange(other)
 
 
 @pytest.mark.parametrize("backend", ["nft", "legacy"])
@@ -172,27 +177,27 @@ def test_service_rules_coexist_with_docker_and_kubernetes_rules(world: World, ba
         "-A FORWARD -m conntrack --ctorigdstport 8080 -j ACCEPT",
         "-A FORWARD -m conntrack --ctorigdstport 8081 -j ACCEPT",
     )
-    nat = tuple(f"-t nat {words}" for words in (*DOCKER_NAT, *KUBE_NAT))
+    nat = tuple(f"-t nat {rule}" for rule in (*DOCKER_NAT, *KUBE_NAT))
     ours = ((80, to(ONE, TWO)), (90, to(world.server)), (8081, to(ONE)))
-    world.lead(*(Listener("tcp", "", port, targets) for port, targets in ours))
-    with world.foreign(backend, *DOCKER, *KUBE, *nat, *theirs):
-        assert world.ask(world.out, world.door, 80) == ("", ""), "Docker's policy"
+    world.set_listeners(*(Listener("tcp", "", port, targets) for port, targets in ours))
+    with world.foreign_rules(backend, *DOCKER, *KUBE, *nat, *theirs):
+        assert world.query(world.out, world.ingress_ip, 80) == ("", ""), "Docker's DROP policy applies"
         world.repair()
-        assert world.ask(world.out, world.door, 80) in ((ONE, GATE), (TWO, GATE))
-        assert world.ask(world.containers[THREE], GATE, 80) in ((ONE, THREE), (TWO, THREE))
-        assert world.ask(world.out, world.door, 90) == (world.server, world.back_door)
-        assert world.ask(world.out, world.door, 8080) == (world.server, world.back_door)
-        assert world.ask(world.out, world.door, 8081) == (ONE, GATE), "ours comes first"
-        world.lead()
-        assert world.ask(world.out, world.door, 8081) == (world.server, world.back_door)
+        assert world.query(world.out, world.ingress_ip, 80) in ((ONE, GATEWAY), (TWO, GATEWAY))
+        assert world.query(world.containers[THREE], GATEWAY, 80) in ((ONE, THREE), (TWO, THREE))
+        assert world.query(world.out, world.ingress_ip, 90) == (world.server, world.egress_ip)
+        assert world.query(world.out, world.ingress_ip, 8080) == (world.server, world.egress_ip)
+        assert world.query(world.out, world.ingress_ip, 8081) == (ONE, GATEWAY), "weavenet's rule must take precedence"
+        world.set_listeners()
+        assert world.query(world.out, world.ingress_ip, 8081) == (world.server, world.egress_ip)
 
 
 def test_docker0_container_reaches_a_service_but_not_the_overlay_directly(world: World) -> None:
-    world.lead(Listener("tcp", "", 80, to(TWO)))
-    with world.docker_container() as place:
-        assert world.ask(place, "172.17.0.1", 80) == (TWO, GATE)
-        assert world.ask(place, world.door, 80) == (TWO, GATE)
-        assert world.ask(place, TWO, 8000) == ("", "")
+    world.set_listeners(Listener("tcp", "", 80, to(TWO)))
+    with world.docker_container() as namespace:
+        assert world.query(namespace, "172.17.0.1", 80) == (TWO, GATEWAY)
+        assert world.query(namespace, world.ingress_ip, 80) == (TWO, GATEWAY)
+        assert world.query(namespace, TWO, 8000) == ("", "")
 
 
 @pytest.mark.parametrize(
@@ -211,22 +216,22 @@ def test_docker0_container_reaches_a_service_but_not_the_overlay_directly(world:
     ],
 )
 def test_damaged_service_table_is_detected_and_repaired(world: World, damage: str) -> None:
-    world.lead(Listener("tcp", "", 80, to(ONE, TWO, THREE)))
+    world.set_listeners(Listener("tcp", "", 80, to(ONE, TWO, THREE)))
     assert world.services in world.a.observe()
     assert world.a.sh("nft", damage).returncode == 0
     assert world.services not in world.a.observe()
     world.repair()
     assert world.services in world.a.observe()
-    assert world.ask(world.out, world.door, 80)[1] == GATE
+    assert world.query(world.out, world.ingress_ip, 80)[1] == GATEWAY
 
 
 def test_ten_thousand_half_open_connections_do_not_disrupt_services(world: World) -> None:
-    world.lead(Listener("tcp", "", 80, to(ONE)), Listener("tcp", "", 81, to(TWO)))
-    with world.open(world.out, world.door, 81) as talk:
+    world.set_listeners(Listener("tcp", "", 80, to(ONE)), Listener("tcp", "", 81, to(TWO)))
+    with world.open(world.out, world.ingress_ip, 81) as sock:
         world.a.sh("ip", "route", "add", "198.19.0.0/16", "via", world.client)
-        half_open(world.out, world.door, 80, 10_000)
+        send_syns(world.out, world.ingress_ip, 80, 10_000)
         assert int(world.a.sh("sysctl", "-n", "net.netfilter.nf_conntrack_count").stdout) > 9_000
-        assert said(talk) == (TWO, GATE)
+        assert exchange(sock) == (TWO, GATEWAY)
         for port, target in ((80, ONE), (81, TWO)):
             for _ in range(10):
-                assert world.ask(world.out, world.door, port) == (target, GATE)
+                assert world.query(world.out, world.ingress_ip, port) == (target, GATEWAY)

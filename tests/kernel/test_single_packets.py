@@ -23,13 +23,13 @@ PASSES, DROPPED = 0, 2
 LOOPBACK = 1
 """The interface index that a test packet appears to be on."""
 OWN, OTHER = "10.32.0.2", "10.32.0.9"
-NOBODY = SetId(7)
+DENY_ALL = SetId(7)
 """A policy set without rules, which denies all traffic."""
 TCP, UDP = 6, 17
 MORE_FRAGMENTS = 0x2000
 FLOW_KEY_SIZE, FLOW = 40, struct.Struct("<IIII")
 """`struct flow_key`, and `struct flow`, whose second field is when the connection was last used."""
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="programs are loaded by root only")
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="loading eBPF programs needs root")
 
 
 @pytest.fixture
@@ -37,20 +37,20 @@ def programs(monkeypatch: pytest.MonkeyPatch) -> Iterator[Programs]:
     """The eBPF programs, with a container whose policy denies all ingress."""
     # Force new maps, even if an agent runs on this machine.
     monkeypatch.setattr(interfaces, "interfaces", tuple)
-    made = Programs(None)
-    made.policy.set_port(LOOPBACK, PortPolicy(NOBODY, NO_SET, (OWN,)))
-    yield made
-    made.close()
+    loaded = Programs(None)
+    loaded.policy.set_port(LOOPBACK, PortPolicy(DENY_ALL, NO_SET, (OWN,)))
+    yield loaded
+    loaded.close()
 
 
 def run(programs: Programs, name: str, source: str, target: str, rest: tuple[int, int, bytes]) -> int:
     """Return a program's verdict on an IPv4 packet. `rest` is its protocol, fragment field and payload."""
     protocol, fragment, payload = rest
-    head = struct.pack("!BBHHHBBH", 0x45, 0, 20 + len(payload), 1, fragment, 64, protocol, 0)
-    frame = bytes.fromhex("0200000000020200000000090800") + head + socket.inet_aton(source) + socket.inet_aton(target)
+    header = struct.pack("!BBHHHBBH", 0x45, 0, 20 + len(payload), 1, fragment, 64, protocol, 0)
+    frame = bytes.fromhex("0200000000020200000000090800") + header + socket.inet_aton(source) + socket.inet_aton(target)
     data = ctypes.create_string_buffer(frame + payload, len(frame + payload))
-    asked = RUN.pack(programs.fds[name], 0, len(data), 0, ctypes.addressof(data), 0)
-    request = ctypes.create_string_buffer(asked.ljust(80, b"\0"), 80)
+    attr = RUN.pack(programs.fds[name], 0, len(data), 0, ctypes.addressof(data), 0)
+    request = ctypes.create_string_buffer(attr.ljust(80, b"\0"), 80)
     syscall._call(PROG_TEST_RUN, request)
     result: int = RUN.unpack_from(request)[1]
     return result
@@ -66,7 +66,7 @@ def test_reply_passes_if_another_cpu_stamped_the_flow_a_second_later(programs: P
     flows = programs._maps["flows"]
     key = syscall.map_next_key(flows, None, FLOW_KEY_SIZE)
     assert key is not None
-    caller, seen, passed, zero = FLOW.unpack(syscall.map_lookup(flows, key, FLOW.size) or b"")
-    syscall.map_update(flows, key, FLOW.pack(caller, seen + 1, passed, zero))
+    initiator, last_used, passed, zero = FLOW.unpack(syscall.map_lookup(flows, key, FLOW.size) or b"")
+    syscall.map_update(flows, key, FLOW.pack(initiator, last_used + 1, passed, zero))
     assert run(programs, "to_container", OTHER, OWN, (UDP, 0, struct.pack("!HHHH", 53, 999, 8, 0))) == PASSES
     assert run(programs, "to_container", OTHER, OWN, (UDP, 0, struct.pack("!HHHH", 53, 998, 8, 0))) == DROPPED

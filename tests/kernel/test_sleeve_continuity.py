@@ -39,17 +39,17 @@ AFTER_S = 12.0
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with quiet_lab(THREE) as made:
+    with quiet_lab(THREE) as lab:
         for host in "ABC":
-            made.attach(host, host.lower())
-        eventually(lambda: all(reaches(made, "A.a", target) for target in ("B.b", "C.c")))
-        yield made
+            lab.attach(host, host.lower())
+        eventually(lambda: all(reaches(lab, "A.a", target) for target in ("B.b", "C.c")))
+        yield lab
 
 
-def address(lab: Lab, place: str) -> str:
-    found = re.search(r"inet (10\.\d+\.\d+\.\d+)/", lab.run(place, "ip", "-4", "addr", "show", "ethwe").stdout)
-    assert found
-    return found[1]
+def address(lab: Lab, location: str) -> str:
+    match = re.search(r"inet (10\.\d+\.\d+\.\d+)/", lab.run(location, "ip", "-4", "addr", "show", "ethwe").stdout)
+    assert match
+    return match[1]
 
 
 def reaches(lab: Lab, source: str, target: str) -> bool:
@@ -61,8 +61,8 @@ def connections(lab: Lab) -> str:
 
 
 def upgrade(lab: Lab) -> None:
-    done = lab.run("B", "env", f"WEAVE_PASSWORD={PASSWORD}", "weave", "upgrade", "--force", timeout_s=TIMEOUT_S)
-    assert done.returncode == 0, done.stderr
+    result = lab.run("B", "env", f"WEAVE_PASSWORD={PASSWORD}", "weave", "upgrade", "--force", timeout_s=TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
 
 
 def kill_and_launch(lab: Lab) -> None:
@@ -73,15 +73,17 @@ def kill_and_launch(lab: Lab) -> None:
     lab.launch("B")
 
 
-@pytest.mark.parametrize("happens", [upgrade, kill_and_launch])
-def test_sleeve_loses_no_packets_during_an_agent_upgrade_or_crash(lab: Lab, happens: Callable[[Lab], None]) -> None:
-    places = {"through": "C.c", "to": "B.b"}
-    flows = {name: Pings(str(lab.namespace("A", "a").path), address(lab, place)) for name, place in places.items()}
+@pytest.mark.parametrize("restart", [upgrade, kill_and_launch])
+def test_sleeve_loses_no_packets_during_an_agent_upgrade_or_crash(lab: Lab, restart: Callable[[Lab], None]) -> None:
+    targets = {"through": "C.c", "to": "B.b"}
+    flows = {
+        name: Pings(str(lab.namespace("A", "a").path), address(lab, location)) for name, location in targets.items()
+    }
     for flow in flows.values():
         flow.begin()
     try:
         time.sleep(0.3)
-        happens(lab)
+        restart(lab)
         eventually(lambda: len(re.findall(r"established +encrypted +sleeve", connections(lab))) == 2)
         time.sleep(AFTER_S)
     finally:

@@ -22,23 +22,23 @@ from core.types import ShortId
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace
 from tests.kernel.sleeve_world import (
     B_C,
+    BROADCAST_MAC,
     C_B,
     ETHERTYPE,
-    EVERYBODY,
     VNET_HEADER,
     SleeveLine,
     Tagged,
-    ear,
     frame,
     parse,
     read,
+    sniff,
     too_big,
     write,
 )
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 PROBE = str(Path(__file__).parents[2] / "bench" / "probe.py")
-STRANGER = "02:00:00:00:77:01"
+UNKNOWN_MAC = "02:00:00:00:77:01"
 MACS = {number: f"02:00:00:00:02:{number:02x}" for number in (1, 2, 3)}
 """The containers' MAC addresses."""
 BULK_SIZE = 8_000_000
@@ -48,17 +48,17 @@ ETH_P_ALL, SOL_PACKET, PACKET_AUXDATA, VLAN_VALID = 3, 263, 8, 0x10
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[SleeveLine]:
+def shared_line() -> Iterator[SleeveLine]:
     line = SleeveLine()
     yield line
     line.remove()
 
 
 @pytest.fixture
-def line(made: SleeveLine) -> SleeveLine:
-    made.route()
-    made.pump.size_max = 0
-    return made
+def line(shared_line: SleeveLine) -> SleeveLine:
+    shared_line.route()
+    shared_line.stub.size_max = 0
+    return shared_line
 
 
 def ping(source: Namespace, address: str, *options: str) -> str:
@@ -69,20 +69,20 @@ def drops(host: Host) -> dict[str, int]:
     return host.run(host.driver.drops)
 
 
-def place_of(host: Host, mac: str) -> tuple[int | None, int] | None:
+def mac_entry(host: Host, mac: str) -> tuple[int | None, int] | None:
     return host.run(lambda: host.driver._programs.macs()).get(mac)
 
 
-def heard(listener: socket.socket, payload: bytes, *, patience_s: float = 1.0) -> int:
+def count_received(listener: socket.socket, payload: bytes, *, timeout_s: float = 1.0) -> int:
     """Count the received frames that contain a payload, until no more arrive."""
     count = 0
-    listener.settimeout(patience_s)
+    listener.settimeout(timeout_s)
     while True:
         try:
-            data, place = listener.recvfrom(70_000)
+            data, address = listener.recvfrom(70_000)
         except TimeoutError:
             return count
-        if payload in data and place[2] != socket.PACKET_OUTGOING:
+        if payload in data and address[2] != socket.PACKET_OUTGOING:
             count += 1
             listener.settimeout(0.05)
 
@@ -111,7 +111,7 @@ def test_every_container_reaches_every_other(line: SleeveLine, options: tuple[st
 
 @pytest.mark.parametrize("address", ["255.255.255.255", "224.1.2.3"])
 def test_a_broadcast_arrives_exactly_once_everywhere(line: SleeveLine, address: str) -> None:
-    ears = [
+    processes = [
         subprocess.Popen(
             ("nsenter", f"--net={c.path}", sys.executable, PROBE, "listen", "224.1.2.3", "5301", "ethwe"),
             stdout=subprocess.PIPE,
@@ -119,71 +119,71 @@ def test_a_broadcast_arrives_exactly_once_everywhere(line: SleeveLine, address: 
         )
         for c in line.containers
     ]
-    for listener in ears:
+    for listener in processes:
         assert listener.stdout is not None
         assert listener.stdout.readline() == "ready\n"
-    for speaker in line.containers:
-        assert speaker.sh(sys.executable, PROBE, "say", address, "5301", "ethwe", speaker.name).returncode == 0
+    for sender in line.containers:
+        assert sender.sh(sys.executable, PROBE, "say", address, "5301", "ethwe", sender.name).returncode == 0
     time.sleep(0.3)
-    for container, listener in zip(line.containers, ears, strict=True):
+    for container, listener in zip(line.containers, processes, strict=True):
         listener.terminate()
         counts = json.loads(listener.communicate(timeout=10)[0])
-        for speaker in line.containers:
-            if speaker is not container:
-                assert counts.get(speaker.name) == 1, f"{container.name} heard {counts}"
+        for sender in line.containers:
+            if sender is not container:
+                assert counts.get(sender.name) == 1, f"{container.name} received {counts}"
 
 
 @pytest.mark.parametrize(("source", "target"), [(1, 3), (3, 1), (2, 3), (3, 2)])
 def test_gso_super_frames_cross_the_tap_unsegmented(line: SleeveLine, source: int, target: int) -> None:
     bulk = random.Random(source).randbytes(BULK_SIZE)
-    line.pump.largest.clear()
+    line.stub.largest.clear()
     assert stream(line.containers[source - 1], line.containers[target - 1], f"10.32.0.{target}", bulk) == bulk
     sender = max(source, 2)
-    assert line.pump.largest[sender] > 10 * MTU, line.pump.largest
+    assert line.stub.largest[sender] > 10 * MTU, line.stub.largest
 
 
 def stream(source: Namespace, target: Namespace, address: str, bulk: bytes) -> bytes:
     """Send data over TCP, and return what arrives."""
 
     def listen() -> socket.socket:
-        made = socket.create_server(("0.0.0.0", 0))
-        made.settimeout(5)
-        return made
+        sock = socket.create_server(("0.0.0.0", 0))
+        sock.settimeout(5)
+        return sock
 
     def make() -> socket.socket:
-        made = socket.socket()
-        made.settimeout(10)
-        return made
+        sock = socket.socket()
+        sock.settimeout(10)
+        return sock
 
-    got = bytearray()
+    received = bytearray()
     with target.run(listen) as server, source.run(make) as sender:
         sender.connect((address, server.getsockname()[1]))
         receiver, _ = server.accept()
         receiver.settimeout(10)
 
-        def pour() -> None:
+        def send_all() -> None:
             sender.sendall(bulk)
             sender.shutdown(socket.SHUT_WR)
 
-        pouring = threading.Thread(target=pour)
-        pouring.start()
+        thread = threading.Thread(target=send_all)
+        thread.start()
         with receiver:
             while chunk := receiver.recv(1 << 20):
-                got += chunk
-        pouring.join()
-    return bytes(got)
+                received += chunk
+        thread.join()
+    return bytes(received)
 
 
 @pytest.mark.parametrize(("source", "target"), [(1, 3), (3, 1), (2, 3)])
 @pytest.mark.parametrize("group", [False, True])
 def test_containers_own_vlan_tag_is_preserved(line: SleeveLine, source: int, target: int, group: bool) -> None:
-    there = line.containers[target - 1]
+    receiver = line.containers[target - 1]
     ping(line.containers[source - 1], f"10.32.0.{target}")
-    listener = ear(there, "ethwe", ETH_P_ALL)
+    listener = sniff(receiver, "ethwe", ETH_P_ALL)
     listener.setsockopt(SOL_PACKET, PACKET_AUXDATA, 1)
     payload = b"tagged" + ETHERTYPE.to_bytes(2, "big") + bytes(50)
-    raw = frame(EVERYBODY if group else MACS[target], MACS[source], b"\x00\x05" + payload[6:8] + payload, 0x88A8)
-    line.containers[source - 1].run(lambda: emit("ethwe", raw))
+    raw = frame(BROADCAST_MAC if group else MACS[target], MACS[source], b"\x00\x05" + payload[6:8] + payload, 0x88A8)
+    line.containers[source - 1].run(lambda: send_frame("ethwe", raw))
     while True:
         data, auxiliary, _, _ = listener.recvmsg(2000, 200)
         if payload in data:
@@ -202,15 +202,15 @@ def test_each_sleeve_child_gets_one_broadcast_copy_with_its_own_tags(line: Sleev
     near.create(BroadcastTree(three, C_B, children, three, (four, five)))
     tcp = tcp_super_frame()
     offload = VNET_HEADER.pack(NEEDS_CHECKSUM, GSO_TCPV4, 66, 1000, 26 + 20, 16)
-    listener = ear(line.containers[0], "ethwe", 0x0800)
-    line.pump.stop()
+    listener = sniff(line.containers[0], "ethwe", 0x0800)
+    line.stub.stop()
     try:
         write(far, Tagged(3, 3, 0, 9, tcp).pack(), offload)
         copies = [read(far), read(far)]
         assert read(far, 0.1) is None
-        assert heard(listener, tcp[-500:]) == 1, "the copy by VXLAN"
+        assert count_received(listener, tcp[-500:]) == 1, "one copy must arrive over VXLAN"
     finally:
-        line.pump.start()
+        line.stub.start()
         listener.close()
     for copy, via in zip(copies, (four, five), strict=True):
         assert copy is not None
@@ -228,7 +228,7 @@ def tcp_super_frame() -> bytes:
     total = sum(struct.unpack("!10H", ip))
     ip = ip[:10] + struct.pack("!H", ~((total & 0xFFFF) + (total >> 16)) & 0xFFFF) + ip[12:]
     tcp = struct.pack("!HHIIBBHHH", 9, 9, 1, 1, 0x50, 0x10, 1000, 0, 0)
-    return frame(EVERYBODY, MACS[3], ip + tcp + payload, 0x0800)
+    return frame(BROADCAST_MAC, MACS[3], ip + tcp + payload, 0x0800)
 
 
 @pytest.mark.parametrize("count", [16, 17, 40, 256])
@@ -243,19 +243,19 @@ def test_broadcast_reaches_every_child_of_a_tree_with_up_to_256_children(
     source = ShortId(2 if is_own else 3)
     parent = (None, None) if is_own else (C_B, ShortId(3))
     near.create(BroadcastTree(source, parent[0], tuple(children), parent[1], tuple(others)))
-    raw = frame(EVERYBODY, MACS[source], random.Random(count).randbytes(500))
-    listeners = [ear(container, "ethwe", ETHERTYPE) for container in line.containers[:2]]
-    line.pump.stop()
+    raw = frame(BROADCAST_MAC, MACS[source], random.Random(count).randbytes(500))
+    listeners = [sniff(container, "ethwe", ETHERTYPE) for container in line.containers[:2]]
+    line.stub.stop()
     try:
         if is_own:
-            line.containers[1].run(lambda: emit("ethwe", raw))
+            line.containers[1].run(lambda: send_frame("ethwe", raw))
         else:
             write(tap, Tagged(3, 3, 0, 9, raw).pack())
         copies = [read(tap) for _ in others]
         assert read(tap, 0.1) is None
-        assert [heard(listener, raw[14:]) for listener in listeners] == [1, 0 if is_own else 1]
+        assert [count_received(listener, raw[14:]) for listener in listeners] == [1, 0 if is_own else 1]
     finally:
-        line.pump.start()
+        line.stub.start()
         for listener in listeners:
             listener.close()
     ttl = 63 if is_own else 8
@@ -265,20 +265,22 @@ def test_broadcast_reaches_every_child_of_a_tree_with_up_to_256_children(
 def test_next_hop_can_switch_between_fastdp_and_sleeve(line: SleeveLine) -> None:
     one, two, three = ShortId(1), ShortId(2), ShortId(3)
     line.b.create(NextHop(one, one, line.a_b, PORT, SLEEVE))
-    line.pump.strays.clear()
+    line.stub.strays.clear()
     line.containers[1].sh("ping", "-c1", "-W0.2", "10.32.0.1")
-    tagged = [found for stray in line.pump.strays if (found := parse(stray[VNET_HEADER.size :])) and found.via == one]
-    assert tagged, "the ping has not come to the TAP"
-    assert {(found.source, found.target, found.ttl) for found in tagged} == {(2, 1, 63)}
+    tagged = [
+        parsed for stray in line.stub.strays if (parsed := parse(stray[VNET_HEADER.size :])) and parsed.via == one
+    ]
+    assert tagged, "the ping did not reach the TAP device"
+    assert {(parsed.source, parsed.target, parsed.ttl) for parsed in tagged} == {(2, 1, 63)}
     line.b.create(NextHop(one, one, line.a_b, PORT, FASTDP))
     assert "3 received" in ping(line.containers[1], "10.32.0.1")
     # Broadcasts that still arrive over the other transport are accepted, but only from the parent.
     line.a.create(BroadcastTree(two, line.b_a, (), two))
-    listener = ear(line.containers[0], "ethwe")
+    listener = sniff(line.containers[0], "ethwe")
     with only_drops(line.a, parent=1):
-        write(line.taps[1], Tagged(two, two, 0, 9, frame(EVERYBODY, STRANGER, b"from the parent")).pack())
-        write(line.taps[1], Tagged(three, two, 0, 9, frame(EVERYBODY, STRANGER, b"from another")).pack())
-    assert heard(listener, b"from the parent") == 1
+        write(line.taps[1], Tagged(two, two, 0, 9, frame(BROADCAST_MAC, UNKNOWN_MAC, b"from the parent")).pack())
+        write(line.taps[1], Tagged(three, two, 0, 9, frame(BROADCAST_MAC, UNKNOWN_MAC, b"from another")).pack())
+    assert count_received(listener, b"from the parent") == 1
     listener.close()
 
 
@@ -286,41 +288,41 @@ def test_next_hop_can_switch_between_fastdp_and_sleeve(line: SleeveLine) -> None
 
 
 def test_broadcast_from_a_neighbour_other_than_the_parent_is_dropped(line: SleeveLine) -> None:
-    listener = ear(line.containers[1], "ethwe")
+    listener = sniff(line.containers[1], "ethwe")
     with only_drops(line.b, parent=1):
-        write(line.taps[2], Tagged(3, 1, 0, 9, frame(EVERYBODY, STRANGER, b"wrong parent")).pack())
+        write(line.taps[2], Tagged(3, 1, 0, 9, frame(BROADCAST_MAC, UNKNOWN_MAC, b"wrong parent")).pack())
     with only_drops(line.b, no_tree=1):
-        write(line.taps[2], Tagged(3, 99, 0, 9, frame(EVERYBODY, STRANGER, b"no tree")).pack())
-    assert heard(listener, b"wrong parent", patience_s=0.1) == 0
-    assert place_of(line.b, STRANGER) is None
+        write(line.taps[2], Tagged(3, 99, 0, 9, frame(BROADCAST_MAC, UNKNOWN_MAC, b"no tree")).pack())
+    assert count_received(listener, b"wrong parent", timeout_s=0.1) == 0
+    assert mac_entry(line.b, UNKNOWN_MAC) is None
     with only_drops(line.b):
-        write(line.taps[2], Tagged(3, 3, 0, 9, frame(EVERYBODY, STRANGER, b"right parent")).pack())
-    assert heard(listener, b"right parent") == 1
-    assert place_of(line.b, STRANGER) == (3, 0)
+        write(line.taps[2], Tagged(3, 3, 0, 9, frame(BROADCAST_MAC, UNKNOWN_MAC, b"right parent")).pack())
+    assert count_received(listener, b"right parent") == 1
+    assert mac_entry(line.b, UNKNOWN_MAC) == (3, 0)
     listener.close()
 
 
 def test_frame_with_an_expired_ttl_is_not_relayed(line: SleeveLine) -> None:
-    listener = ear(line.containers[0], "ethwe")
+    listener = sniff(line.containers[0], "ethwe")
     for ttl in (0, 1):
         with only_drops(line.b, ttl=1):
             write(line.taps[2], Tagged(3, 3, 1, ttl, frame(MACS[1], MACS[3], b"tired")).pack())
         with only_drops(line.b):
-            write(line.taps[2], Tagged(3, 3, 0, ttl, frame(EVERYBODY, MACS[3], b"tired")).pack())
-    assert heard(listener, b"tired", patience_s=0.2) == 0
+            write(line.taps[2], Tagged(3, 3, 0, ttl, frame(BROADCAST_MAC, MACS[3], b"tired")).pack())
+    assert count_received(listener, b"tired", timeout_s=0.2) == 0
     with only_drops(line.b):
         write(line.taps[2], Tagged(3, 3, 1, 2, frame(MACS[1], MACS[3], b"fresh")).pack())
-    assert heard(listener, b"fresh") == 1
+    assert count_received(listener, b"fresh") == 1
     listener.close()
 
 
 def test_looping_and_unroutable_frames_are_dropped(line: SleeveLine) -> None:
     with only_drops(line.b, loop=3):
-        write(line.taps[2], Tagged(3, 2, 0, 9, frame(EVERYBODY, STRANGER, b"our own")).pack())
-        write(line.taps[2], Tagged(3, 2, 1, 9, frame(MACS[1], STRANGER, b"our own")).pack())
+        write(line.taps[2], Tagged(3, 2, 0, 9, frame(BROADCAST_MAC, UNKNOWN_MAC, b"our own")).pack())
+        write(line.taps[2], Tagged(3, 2, 1, 9, frame(MACS[1], UNKNOWN_MAC, b"our own")).pack())
         write(line.taps[2], Tagged(3, 1, 3, 9, frame(MACS[3], MACS[1], b"back to C")).pack())
     with only_drops(line.b, no_hop=1):
-        write(line.taps[2], Tagged(3, 3, 77, 9, frame(MACS[1], STRANGER, b"to nobody")).pack())
+        write(line.taps[2], Tagged(3, 3, 77, 9, frame(MACS[1], UNKNOWN_MAC, b"to nobody")).pack())
 
 
 def test_frames_for_the_sleeve_are_dropped_and_counted_without_a_tap(line: SleeveLine) -> None:
@@ -328,20 +330,20 @@ def test_frames_for_the_sleeve_are_dropped_and_counted_without_a_tap(line: Sleev
     line.b.run(lambda: line.b.driver._programs.set_tap(None))
     before = drops(line.b)["no_tap"]
     try:
-        listener = ear(line.b, "weave")
-        line.containers[1].run(lambda: emit("ethwe", frame(MACS[3], MACS[2], b"no way")))
+        listener = sniff(line.b, "weave")
+        line.containers[1].run(lambda: send_frame("ethwe", frame(MACS[3], MACS[2], b"no way")))
         # Containers send occasional ARP requests, so there may be more drops.
         assert drops(line.b)["no_tap"] > before
         before = drops(line.b)["no_tap"]
-        line.containers[1].run(lambda: emit("ethwe", frame(EVERYBODY, MACS[2], b"no way")))
-        assert heard(listener, b"no way") == 1
+        line.containers[1].run(lambda: send_frame("ethwe", frame(BROADCAST_MAC, MACS[2], b"no way")))
+        assert count_received(listener, b"no way") == 1
         assert drops(line.b)["no_tap"] > before
         listener.close()
     finally:
         line.b.run(lambda: line.b.driver._programs.set_tap(tap_index))
 
 
-def emit(device: str, raw: bytes) -> None:
+def send_frame(device: str, raw: bytes) -> None:
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
         sender.bind((device, 0))
         sender.send(raw)
@@ -351,7 +353,7 @@ def emit(device: str, raw: bytes) -> None:
 
 
 def test_icmp_too_big_from_the_sleeve_reaches_the_sender(line: SleeveLine) -> None:
-    line.pump.size_max = 1000
+    line.stub.size_max = 1000
     for source, target in ((1, 3), (3, 1), (2, 3)):
         container = line.containers[source - 1]
         container.sh("ip", "route", "flush", "cache")
@@ -376,23 +378,23 @@ def test_icmp_too_big_skips_the_loop_check_and_mac_learning(line: SleeveLine) ->
     for container in line.containers:
         ping(container, "10.32.0.2")
         container.sh("ip", "route", "flush", "cache")
-    before = place_of(line.b, MACS[1])
-    here = place_of(line.b, MACS[2])
-    assert here is not None
-    outer = here[1]
-    about = frame(MACS[1], MACS[2], ipv4_datagram("10.32.0.2", "10.32.0.1"), 0x0800)
+    before = mac_entry(line.b, MACS[1])
+    entry = mac_entry(line.b, MACS[2])
+    assert entry is not None
+    outer = entry[1]
+    original = frame(MACS[1], MACS[2], ipv4_datagram("10.32.0.2", "10.32.0.1"), 0x0800)
     for source in (2, 3, 2):
-        listener = ear(line.containers[1], "ethwe", 0x0800)
-        answer = too_big(about, 1200)
+        listener = sniff(line.containers[1], "ethwe", 0x0800)
+        icmp_error = too_big(original, 1200)
         with only_drops(line.b):
-            write(line.taps[2], Tagged(3, source, 2, 63, answer).pack())
-        assert heard(listener, answer[14:]) == 1, source
+            write(line.taps[2], Tagged(3, source, 2, 63, icmp_error).pack())
+        assert count_received(listener, icmp_error[14:]) == 1, source
         listener.close()
-        assert place_of(line.b, MACS[1]) == before == (1, 0)
+        assert mac_entry(line.b, MACS[1]) == before == (1, 0)
         # Repeat with the container's MAC address unknown.
         line.b.run(lambda: line.b.driver._programs.forget_interface(outer))
     with only_drops(line.b, loop=1):
-        write(line.taps[2], Tagged(3, 2, 2, 63, about).pack())
+        write(line.taps[2], Tagged(3, 2, 2, 63, original).pack())
 
 
 def ipv4_datagram(source: str, target: str) -> bytes:
@@ -422,24 +424,24 @@ def test_sleeve_next_hop_and_broadcast_tree_can_be_removed(line: SleeveLine) -> 
 
 
 def test_fuzzed_frames_on_the_tap_do_not_break_forwarding(line: SleeveLine) -> None:
-    entropy = random.Random(4)
+    rng = random.Random(4)
     tap = line.taps[2]
     before = drops(line.b)
-    whole = Tagged(3, 3, 2, 9, frame(MACS[2], STRANGER, ipv4_datagram("10.32.0.3", "10.32.0.2"), 0x0800)).pack()
+    valid = Tagged(3, 3, 2, 9, frame(MACS[2], UNKNOWN_MAC, ipv4_datagram("10.32.0.3", "10.32.0.2"), 0x0800)).pack()
     untagged = 0
-    for turn in range(100_000):
-        draw = turn % 4
+    for iteration in range(100_000):
+        draw = iteration % 4
         if draw == 0:
-            data = entropy.randbytes(entropy.randrange(14, 200))
+            data = rng.randbytes(rng.randrange(14, 200))
             untagged += data[12:14] != b"\x88\xb5"
         elif draw == 1:
-            data = whole[: entropy.randrange(14, len(whole) + 1)]
+            data = valid[: rng.randrange(14, len(valid) + 1)]
         elif draw == 2:
-            words = (entropy.getrandbits(16) for _ in range(3))
-            data = whole[:12] + b"".join(struct.pack("!HH", 0x88A8, word) for word in words) + whole[24:]
+            tcis = (rng.getrandbits(16) for _ in range(3))
+            data = valid[:12] + b"".join(struct.pack("!HH", 0x88A8, tci) for tci in tcis) + valid[24:]
         else:
-            at = entropy.randrange(len(whole))
-            data = whole[:at] + bytes((entropy.getrandbits(8),)) + whole[at + 1 :]
+            offset = rng.randrange(len(valid))
+            data = valid[:offset] + bytes((rng.getrandbits(8),)) + valid[offset + 1 :]
         write(tap, data)
     after = drops(line.b)
     assert after["tags"] - before["tags"] >= untagged > 20_000
@@ -452,12 +454,12 @@ def test_fuzzed_frames_on_the_tap_do_not_break_forwarding(line: SleeveLine) -> N
 
 
 def test_malformed_offload_header_is_rejected_or_harmless(line: SleeveLine) -> None:
-    entropy = random.Random(7)
-    whole = Tagged(3, 3, 0, 9, tcp_super_frame()).pack()
+    rng = random.Random(7)
+    valid = Tagged(3, 3, 0, 9, tcp_super_frame()).pack()
     refused = 0
     for _ in range(2_000):
         try:
-            write(line.taps[2], whole[: entropy.randrange(14, len(whole) + 1)], entropy.randbytes(10))
+            write(line.taps[2], valid[: rng.randrange(14, len(valid) + 1)], rng.randbytes(10))
         except OSError:
             refused += 1
     assert refused
@@ -465,12 +467,12 @@ def test_malformed_offload_header_is_rejected_or_harmless(line: SleeveLine) -> N
 
 
 def test_frame_with_missing_or_invalid_tags_is_dropped(line: SleeveLine) -> None:
-    raw = frame(MACS[2], STRANGER, b"nobody", ETHERTYPE)
+    raw = frame(MACS[2], UNKNOWN_MAC, b"nobody", ETHERTYPE)
     with only_drops(line.b, tags=3):
         write(line.taps[2], Tagged(0, 3, 2, 9, raw).pack())
         write(line.taps[2], Tagged(3, 0, 2, 9, raw).pack())
         write(line.taps[2], raw)
-    whole = Tagged(3, 3, 2, 9, raw).pack()
+    valid = Tagged(3, 3, 2, 9, raw).pack()
     with only_drops(line.b, tags=3):
-        for at in (12, 16, 20):
-            write(line.taps[2], whole[:at] + b"\x81\x00" + whole[at + 2 :])
+        for offset in (12, 16, 20):
+            write(line.taps[2], valid[:offset] + b"\x81\x00" + valid[offset + 2 :])

@@ -30,17 +30,17 @@ MTU_ON_1500 = 1472 - 16 - 32 - 2 - 36
 
 @pytest.fixture(params=[True, False], ids=["sealed", "plain"])
 def hosts(request: pytest.FixtureRequest) -> Iterator[tuple[SleeveHost, SleeveHost]]:
-    made = pair(is_sealed=request.param)
-    yield made
-    for host in made:
+    created = pair(is_sealed=request.param)
+    yield created
+    for host in created:
         host.remove()
 
 
 @pytest.fixture
-def sealed() -> Iterator[tuple[SleeveHost, SleeveHost]]:
-    made = pair()
-    yield made
-    for host in made:
+def encrypted() -> Iterator[tuple[SleeveHost, SleeveHost]]:
+    created = pair()
+    yield created
+    for host in created:
         host.remove()
 
 
@@ -52,30 +52,30 @@ def transfer(source: SleeveHost, target: SleeveHost, size: int) -> bool:
     """Send `size` bytes over TCP, and return whether they arrive intact."""
 
     def listen() -> socket.socket:
-        made = socket.create_server((f"10.9.0.{target.number}", 7000))
-        made.settimeout(20)
-        return made
+        sock = socket.create_server((f"10.9.0.{target.number}", 7000))
+        sock.settimeout(20)
+        return sock
 
     listener = target.run(listen)
     data = random.Random(1).randbytes(1 << 20)
     digest = hashlib.sha256()
 
-    def take() -> None:
-        taken, _ = listener.accept()
-        taken.settimeout(20)
-        while part := taken.recv(1 << 20):
+    def receive() -> None:
+        connection, _ = listener.accept()
+        connection.settimeout(20)
+        while part := connection.recv(1 << 20):
             digest.update(part)
-        taken.close()
+        connection.close()
 
-    taker = threading.Thread(target=take)
-    taker.start()
+    receiver = threading.Thread(target=receive)
+    receiver.start()
     sender = source.run(lambda: socket.create_connection((f"10.9.0.{target.number}", 7000), 20))
     expected = hashlib.sha256()
     for _ in range(size >> 20):
         sender.sendall(data)
         expected.update(data)
     sender.close()
-    taker.join(30)
+    receiver.join(30)
     listener.close()
     return digest.digest() == expected.digest()
 
@@ -109,98 +109,102 @@ def test_tcp_super_frames_arrive_intact_with_bounded_memory(hosts: tuple[SleeveH
         assert int(rss[0].split()[1]) < 40_960, rss
 
 
-def test_large_frames_cross_an_mtu_black_hole(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    one, two = sealed
+def test_large_frames_cross_an_mtu_black_hole(encrypted: tuple[SleeveHost, SleeveHost]) -> None:
+    one, two = encrypted
     one.wait(lambda: one.mtu() >= MTU_ON_1500)
-    for host in sealed:
+    for host in encrypted:
         host.run(lambda: sh("nft", "add table ip hole; add chain ip hole in { type filter hook input priority 0; };"
                             "add rule ip hole in iifname wire meta length > 700 drop"))  # fmt: skip
         # Send datagrams singly, as on a physical link. Otherwise the rule would drop whole GSO batches.
-        host.tool("link", "set", "wire", "gso_max_segs", "1")
-    for host in sealed:
+        host.ip("link", "set", "wire", "gso_max_segs", "1")
+    for host in encrypted:
         host.wait(lambda host=host: 500 < host.mtu() <= 672 - 86, 15)  # type: ignore[misc]  # binds the loop's host
     assert "3 received" in ping(one, "-s", "10000", "-Mdont")
     assert transfer(one, two, 1 << 20)
 
 
-def test_oversized_packet_with_df_gets_icmp_fragmentation_needed(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    one, _ = sealed
+def test_oversized_packet_with_df_gets_icmp_fragmentation_needed(encrypted: tuple[SleeveHost, SleeveHost]) -> None:
+    one, _ = encrypted
     one.wait(lambda: one.mtu() >= MTU_ON_1500)
     for name in (TAP, "outer", "inner"):
-        one.tool("link", "set", name, "mtu", "1900")
-    assert one.run(lambda: _hear_answer(one)) == ("3/4", MTU_ON_1500)
+        one.ip("link", "set", name, "mtu", "1900")
+    assert one.run(lambda: _capture_icmp_error(one)) == ("3/4", MTU_ON_1500)
 
 
-def _hear_answer(host: SleeveHost) -> tuple[str, int]:
-    ear = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
-    ear.bind((TAP, 0))
-    ear.settimeout(5)
+def _capture_icmp_error(host: SleeveHost) -> tuple[str, int]:
+    sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
+    sniffer.bind((TAP, 0))
+    sniffer.settimeout(5)
     assert "mtu = 1386" in host.sh("ping", "-c2", "-W1", "-Mdo", "-s", "1600", "10.9.0.2").stdout
     while True:
-        data, address = ear.recvfrom(4096)
+        data, address = sniffer.recvfrom(4096)
         # The kernel has stripped the outermost tag. Two more follow, then the IPv4 and ICMP headers.
         if address[2] != socket.PACKET_OUTGOING and data[20:22] == b"\x08\x00" and data[22 + 9] == 1 and data[42] == 3:
             assert int.from_bytes(data[14:16], "big") & 0xFFF == 2
             assert int.from_bytes(data[18:20], "big") & 0xFFF == 5
-            ear.close()
+            sniffer.close()
             return f"{data[42]}/{data[43]}", int.from_bytes(data[48:50], "big")
 
 
 def test_tunnel_follows_a_neighbours_address_change(hosts: tuple[SleeveHost, SleeveHost]) -> None:
     one, two = hosts
-    one.tool("addr", "add", "198.18.0.77/24", "dev", "wire")
-    one.tool("addr", "del", "198.18.0.1/24", "dev", "wire")
-    one.tool("addr", "replace", "198.18.0.77/24", "dev", "wire")
+    one.ip("addr", "add", "198.18.0.77/24", "dev", "wire")
+    one.ip("addr", "del", "198.18.0.1/24", "dev", "wire")
+    one.ip("addr", "replace", "198.18.0.77/24", "dev", "wire")
     two.wait(lambda: two.is_up() and getattr(two.last(), "address", "") == f"198.18.0.77:{UDP_PORT}", 20)
     one.wait(one.is_up, 15)
     assert "3 received" in ping(one)
 
 
-def test_path_failure_and_recovery_are_reported_within_seconds(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    one, two = sealed
+def test_path_failure_and_recovery_are_reported_within_seconds(encrypted: tuple[SleeveHost, SleeveHost]) -> None:
+    one, two = encrypted
     one.run(lambda: sh("nft", "add table ip deaf; add chain ip deaf in { type filter hook input priority 0; };"
                        f"add rule ip deaf in udp dport {UDP_PORT} drop"))  # fmt: skip
     one.wait(lambda: isinstance(one.last(), PathDown), 4)
     two.wait(lambda: isinstance(two.last(), PathDown), 4)
     time.sleep(1)
     one.run(lambda: sh("nft", "delete table ip deaf"))
-    for host in sealed:
+    for host in encrypted:
         host.wait(host.is_up, 6)
 
 
-def test_killed_sleeve_process_is_restarted_and_traffic_resumes(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    one, two = sealed
-    first = one.sleeve.pid
-    assert first is not None
-    os.kill(first, signal.SIGKILL)
+def test_killed_sleeve_process_is_restarted_and_traffic_resumes(encrypted: tuple[SleeveHost, SleeveHost]) -> None:
+    one, two = encrypted
+    old_pid = one.sleeve.pid
+    assert old_pid is not None
+    os.kill(old_pid, signal.SIGKILL)
     one.wait(lambda: isinstance(one.last(PROBER), PathDown))
     assert one.sleeve.deaths == 1
     assert one.sleeve.tunnels() == ()
-    wish = tunnel(2, "198.18.0.2", outbound=True, is_sealed=True)
-    one.wait(lambda: _is_set(one, wish))
-    assert one.sleeve.pid != first
+    desired = tunnel(2, "198.18.0.2", outbound=True, is_sealed=True)
+    one.wait(lambda: _is_set(one, desired))
+    assert one.sleeve.pid != old_pid
     one.wait(one.is_up)
     two.wait(two.is_up)
     one.wait(lambda: "3 received" in ping(one))
 
 
-def _is_set(host: SleeveHost, wish: object) -> bool:
+def _is_set(host: SleeveHost, desired: object) -> bool:
     try:
-        host.run(lambda: host.sleeve.set_tunnel(wish, SECRET))  # type: ignore[arg-type]  # a tunnel
+        host.run(lambda: host.sleeve.set_tunnel(desired, SECRET))  # type: ignore[arg-type]  # a tunnel
     except OSError:
         return False
     return True
 
 
-def test_sleeve_process_has_no_secret_in_its_cmdline_and_dumps_no_core(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    pid, directory = sealed[0].sleeve.pid, str(sealed[0].directory)
-    words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
-    assert words[1:] == ["-P", "-m", "datapath.sleeve", TAP, "", "6783", directory, ""]
+def test_sleeve_process_has_no_secret_in_its_cmdline_and_dumps_no_core(
+    encrypted: tuple[SleeveHost, SleeveHost],
+) -> None:
+    pid, directory = encrypted[0].sleeve.pid, str(encrypted[0].directory)
+    argv = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+    assert argv[1:] == ["-P", "-m", "datapath.sleeve", TAP, "", "6783", directory, ""]
     assert "Max core file size        0                    0" in Path(f"/proc/{pid}/limits").read_text()
 
 
-def test_sleeve_process_is_unprivileged_and_gets_sockets_from_the_agent(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    one, _ = sealed
+def test_sleeve_process_is_unprivileged_and_gets_sockets_from_the_agent(
+    encrypted: tuple[SleeveHost, SleeveHost],
+) -> None:
+    one, _ = encrypted
     lines = Path(f"/proc/{one.sleeve.pid}/status").read_text().splitlines()
     status = {name: values for name, *values in map(str.split, lines)}
     assert status["Uid:"] == status["Gid:"] == [str(USER)] * 4
@@ -214,8 +218,10 @@ def test_sleeve_process_is_unprivileged_and_gets_sockets_from_the_agent(sealed: 
     assert "3 received" in ping(one)
 
 
-def test_cpu_priority_is_raised_for_the_sleeve_process_but_not_the_agent(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    pid = sealed[0].sleeve.pid
+def test_cpu_priority_is_raised_for_the_sleeve_process_but_not_the_agent(
+    encrypted: tuple[SleeveHost, SleeveHost],
+) -> None:
+    pid = encrypted[0].sleeve.pid
     assert pid is not None
     assert os.getpriority(os.PRIO_PROCESS, pid) == NICENESS
     assert os.getpriority(os.PRIO_PROCESS, 0) > NICENESS
@@ -224,36 +230,36 @@ def test_cpu_priority_is_raised_for_the_sleeve_process_but_not_the_agent(sealed:
         assert Path(f"/proc/{pid}/autogroup").read_text().split()[-1] == str(NICENESS)
 
 
-def test_removed_tunnel_carries_no_traffic(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    one, _ = sealed
+def test_removed_tunnel_carries_no_traffic(encrypted: tuple[SleeveHost, SleeveHost]) -> None:
+    one, _ = encrypted
     assert one.sleeve.remove_tunnel(one.sleeve.tunnels()[0].peer)
     assert not one.sleeve.remove_tunnel(tunnel(2, "", outbound=True, is_sealed=True).peer)
     assert " 0 received" in ping(one)
 
 
-def test_twenty_thousand_random_datagrams_are_dropped_and_counted(sealed: tuple[SleeveHost, SleeveHost]) -> None:
-    one, two = sealed
+def test_twenty_thousand_random_datagrams_are_dropped_and_counted(encrypted: tuple[SleeveHost, SleeveHost]) -> None:
+    one, two = encrypted
     rng = random.Random(1)
-    ear = two.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
-    ear.bind((TAP, 0))
+    sniffer = two.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
+    sniffer.bind((TAP, 0))
 
-    def shout() -> None:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as mouth:
+    def flood() -> None:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             for number in range(20_000):
-                mouth.sendto(rng.randbytes(rng.randint(0, 200)), ("198.18.0.2", UDP_PORT))
+                sock.sendto(rng.randbytes(rng.randint(0, 200)), ("198.18.0.2", UDP_PORT))
                 if number % 200 == 0:
                     time.sleep(0.01)
 
-    one.run(shout)
+    one.run(flood)
     assert "3 received" in ping(one)
     assert two.is_up()
-    ear.setblocking(False)
-    seen = 0
+    sniffer.setblocking(False)
+    received = 0
     while True:
         try:
-            _, address = ear.recvfrom(4096)
+            _, address = sniffer.recvfrom(4096)
         except BlockingIOError:
             break
-        seen += address[2] != socket.PACKET_OUTGOING
-    assert seen <= 20, "the pings, and what IPv6 says of itself"
+        received += address[2] != socket.PACKET_OUTGOING
+    assert received <= 20, "only the pings and IPv6 autoconfiguration may arrive"
     two.wait(lambda: sum(two.sleeve.counters.values()) >= 15_000)

@@ -25,7 +25,7 @@ TCP_PORT = 16_783
 TAG = keys.tag(SESSION, keys.DIALLER)
 
 
-class Door:
+class StreamAcceptor:
     """Replaces the agent on the control port: accepts TCP streams and passes them to the sleeve process."""
 
     def __init__(self, host: SleeveHost) -> None:
@@ -33,7 +33,7 @@ class Door:
         self._listener = host.run(lambda: socket.create_server((f"198.18.0.{host.number}", TCP_PORT)))
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
-        self.opened = 0
+        self.accepted = 0
 
     def close(self) -> None:
         self._listener.shutdown(socket.SHUT_RDWR)
@@ -43,17 +43,17 @@ class Door:
     def _run(self) -> None:
         while True:
             try:
-                caller, _ = self._listener.accept()
+                client, _ = self._listener.accept()
             except OSError:
                 return
-            with caller:
-                caller.settimeout(5)
-                greeting = caller.recv(13, socket.MSG_WAITALL)
-                if greeting[:5] == STREAM_PREAMBLE and self._host.sleeve.take_stream(greeting[5:], caller):
-                    self.opened += 1
+            with client:
+                client.settimeout(5)
+                greeting = client.recv(13, socket.MSG_WAITALL)
+                if greeting[:5] == STREAM_PREAMBLE and self._host.sleeve.take_stream(greeting[5:], client):
+                    self.accepted += 1
 
 
-class Cut:
+class UdpBlockedPair:
     """Two hosts between which UDP is blocked until `heal` is called."""
 
     def __init__(self, *, is_sealed: bool, directory: Path | None = None) -> None:
@@ -62,9 +62,9 @@ class Cut:
         self.one.stack(2)
         self.two.stack(1)
         self.cut()
-        self.door = Door(self.two)
-        asks = tunnel(2, "198.18.0.2", outbound=True, is_sealed=is_sealed, stream_port=TCP_PORT)
-        self.one.sleeve.set_tunnel(asks, SECRET)
+        self.acceptor = StreamAcceptor(self.two)
+        outbound_tunnel = tunnel(2, "198.18.0.2", outbound=True, is_sealed=is_sealed, stream_port=TCP_PORT)
+        self.one.sleeve.set_tunnel(outbound_tunnel, SECRET)
         self.two.sleeve.set_tunnel(tunnel(1, "198.18.0.1", outbound=False, is_sealed=is_sealed), SECRET)
 
     def cut(self) -> None:
@@ -81,32 +81,32 @@ class Cut:
             host.wait(lambda host=host: host.is_up(transport), seconds)  # type: ignore[misc]  # binds the loop's host
 
     def remove(self) -> None:
-        self.door.close()
+        self.acceptor.close()
         for host in self.hosts:
             host.remove()
 
 
 @pytest.fixture(params=[True, False], ids=["sealed", "plain"])
-def cut(request: pytest.FixtureRequest) -> Iterator[Cut]:
-    made = Cut(is_sealed=request.param)
+def cut(request: pytest.FixtureRequest) -> Iterator[UdpBlockedPair]:
+    created = UdpBlockedPair(is_sealed=request.param)
     try:
-        made.await_up(STREAM)
-        yield made
+        created.await_up(STREAM)
+        yield created
     finally:
-        made.remove()
+        created.remove()
 
 
 @pytest.fixture
-def sealed() -> Iterator[Cut]:
-    made = Cut(is_sealed=True)
+def encrypted() -> Iterator[UdpBlockedPair]:
+    created = UdpBlockedPair(is_sealed=True)
     try:
-        made.await_up(STREAM)
-        yield made
+        created.await_up(STREAM)
+        yield created
     finally:
-        made.remove()
+        created.remove()
 
 
-def test_all_traffic_uses_one_tcp_stream_while_udp_is_blocked(cut: Cut) -> None:
+def test_all_traffic_uses_one_tcp_stream_while_udp_is_blocked(cut: UdpBlockedPair) -> None:
     one, two = cut.hosts
     assert not one.is_up(SLEEVE)
     for size in ("8", "1348", "10000"):
@@ -116,83 +116,85 @@ def test_all_traffic_uses_one_tcp_stream_while_udp_is_blocked(cut: Cut) -> None:
     assert transfer(two, one, 16 << 20)
     assert one.is_up(STREAM)
     assert two.is_up(STREAM)
-    assert cut.door.opened == 1, "one stream for all"
+    assert cut.acceptor.accepted == 1, "all traffic must share one stream"
     cut.heal()
     cut.await_up(SLEEVE)
     assert "3 received" in ping(one, "-s", "10000")
 
 
-def test_stream_reconnects_after_a_tcp_reset(sealed: Cut) -> None:
-    one, two = sealed.hosts
+def test_stream_reconnects_after_a_tcp_reset(encrypted: UdpBlockedPair) -> None:
+    one, two = encrypted.hosts
     two.run(lambda: sh("nft", f"add rule ip deaf in tcp dport {TCP_PORT} reject with tcp reset"))
     one.wait(lambda: not one.is_up(STREAM), 30)
     assert "refused" in getattr(one.last(STREAM), "why", "") or "reset" in getattr(one.last(STREAM), "why", "")
-    sealed.heal()
-    sealed.cut()
+    encrypted.heal()
+    encrypted.cut()
     two.wait(lambda: not two.is_up(STREAM), 30)
-    sealed.await_up(STREAM)
+    encrypted.await_up(STREAM)
     assert "3 received" in ping(one)
 
 
-def test_unauthenticated_connections_do_not_disturb_the_stream(sealed: Cut) -> None:
-    one, two = sealed.hosts
+def test_unauthenticated_connections_do_not_disturb_the_stream(encrypted: UdpBlockedPair) -> None:
+    one, two = encrypted.hosts
     rng = random.Random(1)
-    ear = two.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
-    ear.bind((TAP, 0))
-    callers = []
+    sniffer = two.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
+    sniffer.bind((TAP, 0))
+    clients = []
     for number in range(200):
-        caller = one.run(lambda: socket.create_connection(("198.18.0.2", TCP_PORT), 5))
-        caller.settimeout(5)
-        caller.sendall(STREAM_PREAMBLE + (TAG if number % 4 else rng.randbytes(8)))
+        client = one.run(lambda: socket.create_connection(("198.18.0.2", TCP_PORT), 5))
+        client.settimeout(5)
+        client.sendall(STREAM_PREAMBLE + (TAG if number % 4 else rng.randbytes(8)))
         if number % 4 == 1:
             # Send a well-formed record here, and a malformed one below.
-            caller.sendall((96).to_bytes(4, "little") * 2 + rng.randbytes(96))
+            client.sendall((96).to_bytes(4, "little") * 2 + rng.randbytes(96))
         elif number % 4 == 2:
-            caller.sendall(rng.randbytes(5_000))
-        callers.append(caller)
+            client.sendall(rng.randbytes(5_000))
+        clients.append(client)
     counters = two.sleeve.counters
     two.wait(lambda: sum(value for name, value in counters_of(two).items() if "stream" in name) >= 150, 20)
     assert counters is not two.sleeve.counters
-    for caller in callers:
-        caller.close()
+    for client in clients:
+        client.close()
     assert "3 received" in ping(one)
     assert one.is_up(STREAM)
     assert two.is_up(STREAM)
-    assert sum(event.transport == STREAM for event in one.events + two.events) == 2, "told once at each end"
-    ear.close()
+    assert sum(event.transport == STREAM for event in one.events + two.events) == 2, (
+        "each end must report the stream once"
+    )
+    sniffer.close()
 
 
-def overheard(host: SleeveHost, count: int) -> list[bytes]:
+def capture_datagrams(host: SleeveHost, count: int) -> list[bytes]:
     """Capture UDP datagrams that a host sends and its peer never gets, so they are authentic and fresh for a replay."""
-    ear = host.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
-    ear.bind(("wire", 0))
-    ear.settimeout(10)
-    found: list[bytes] = []
-    while len(found) < count:
-        data, address = ear.recvfrom(4096)
+    sniffer = host.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)))
+    sniffer.bind(("wire", 0))
+    sniffer.settimeout(10)
+    datagrams: list[bytes] = []
+    while len(datagrams) < count:
+        data, address = sniffer.recvfrom(4096)
         # The frame has Ethernet, IPv4 and UDP headers.
         if address[2] == socket.PACKET_OUTGOING and data[12:14] == b"\x08\x00" and data[23] == socket.IPPROTO_UDP:
-            found.append(data[14 + 20 + 8 :])
-    ear.close()
-    return found
+            datagrams.append(data[14 + 20 + 8 :])
+    sniffer.close()
+    return datagrams
 
 
-def test_replayed_udp_datagrams_do_not_authenticate_a_stream(sealed: Cut) -> None:
-    one, two = sealed.hosts
-    for datagram in overheard(one, 5):
-        caller = one.run(lambda: socket.create_connection(("198.18.0.2", TCP_PORT), 5))
-        caller.settimeout(10)
+def test_replayed_udp_datagrams_do_not_authenticate_a_stream(encrypted: UdpBlockedPair) -> None:
+    one, two = encrypted.hosts
+    for datagram in capture_datagrams(one, 5):
+        client = one.run(lambda: socket.create_connection(("198.18.0.2", TCP_PORT), 5))
+        client.settimeout(10)
         size = len(datagram)
-        caller.sendall(STREAM_PREAMBLE + TAG)
+        client.sendall(STREAM_PREAMBLE + TAG)
         # A response shows that the sleeve process has the socket. The agent would swallow data sent with the greeting.
-        assert caller.recv(64)
-        caller.sendall(size.to_bytes(4, "little") * 2 + datagram + bytes(-size % 8))
-        while caller.recv(1_000):
+        assert client.recv(64)
+        client.sendall(size.to_bytes(4, "little") * 2 + datagram + bytes(-size % 8))
+        while client.recv(1_000):
             pass
-        caller.close()
+        client.close()
     assert "3 received" in ping(two)
     assert sum(event.transport == STREAM for event in one.events + two.events) == 2
-    assert sealed.door.opened == 6, "the neighbour's own, and these"
+    assert encrypted.acceptor.accepted == 6, "expected the neighbour's stream and the five replays"
 
 
 def counters_of(host: SleeveHost) -> dict[str, int]:
@@ -200,15 +202,15 @@ def counters_of(host: SleeveHost) -> dict[str, int]:
 
 
 def test_stream_survives_an_agent_restart_without_packet_loss(tmp_path: Path) -> None:
-    made = Cut(is_sealed=True, directory=tmp_path)
+    created = UdpBlockedPair(is_sealed=True, directory=tmp_path)
     try:
-        made.await_up(STREAM)
-        made.two.events.clear()
-        with Pings(made.one) as pings:
-            made.one.replace_agent()
+        created.await_up(STREAM)
+        created.two.events.clear()
+        with Pings(created.one) as pings:
+            created.one.replace_agent()
             # Wait for longer than the stream's idle timeout.
-            made.two.wait_for(12)
-        assert pings.lost == 0, pings.said
-        assert (made.two.events, made.door.opened) == ([], 1), "the same stream"
+            created.two.wait_for(12)
+        assert pings.lost == 0, pings.output
+        assert (created.two.events, created.acceptor.accepted) == ([], 1), "the stream must not reconnect"
     finally:
-        made.remove()
+        created.remove()

@@ -16,7 +16,19 @@ from adapters.shared import agent_process
 from datapath.netns import run_in
 from tests.kernel import forged
 from tests.kernel.edge_world import World
-from tests.kernel.forged import ARP, EVERYBODY, IPV4, IPV6, STRANGE, TAG, claim, ethernet, heard, packet, question
+from tests.kernel.forged import (
+    ARP,
+    BROADCAST_MAC,
+    EXPERIMENTAL,
+    IPV4,
+    IPV6,
+    VLAN,
+    address_announcement,
+    arp_request,
+    ethernet,
+    packet,
+    send_and_capture,
+)
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.waiting import eventually_equal
@@ -43,90 +55,94 @@ ELSEWHERE, DOCKERS = "172.31.0.9", "172.17.0.2"
 @pytest.fixture(scope="module")
 def world() -> Iterator[World]:
     with quiet_lab(TEXT) as lab:
-        made = World(lab)
-        for place, other in (("A.red1", "10.2.1.2"), ("A.green1", "10.2.2.2"), ("A.plain1", "10.32.0.2")):
-            eventually_equal(lambda place=place, other=other: pings(made, place, other), True)  # type: ignore[misc]
-        yield made
+        world = World(lab)
+        for location, other in (("A.red1", "10.2.1.2"), ("A.green1", "10.2.2.2"), ("A.plain1", "10.32.0.2")):
+            eventually_equal(lambda location=location, other=other: pings(world, location, other), True)  # type: ignore[misc]
+        yield world
 
 
-def pings(world: World, place: str, address: str) -> bool:
-    return world.try_to(place, "ping", "-c1", "-W1", "-q", address).returncode == 0
+def pings(world: World, location: str, address: str) -> bool:
+    return world.try_to(location, "ping", "-c1", "-W1", "-q", address).returncode == 0
 
 
-def mac(world: World, place: str) -> str:
-    return world.run(place, "ip", "-o", "link", "show", "ethwe").split("link/ether ")[1].split()[0]
+def mac(world: World, location: str) -> str:
+    return world.run(location, "ip", "-o", "link", "show", "ethwe").split("link/ether ")[1].split()[0]
 
 
-def is_cut_off(world: World, place: str, address: str) -> bool:
-    return world.try_to(place, "ping", "-c1", f"-W{forged.GRACE_S}", "-q", address).returncode != 0
+def is_cut_off(world: World, location: str, address: str) -> bool:
+    return world.try_to(location, "ping", "-c1", f"-W{forged.GRACE_S}", "-q", address).returncode != 0
 
 
-def who_hears(world: World, sender: str, frames: dict[str, bytes]) -> dict[str, set[str]]:
+def receivers_of(world: World, sender: str, frames: dict[str, bytes]) -> dict[str, set[str]]:
     """Send frames, and return for each frame's name the containers that received it."""
-    others = {world.path(place): place for place in ADDRESSES if place != sender}
-    found = heard(world.path(sender), tuple(frames.values()), others)
-    return {name: {others[path] for path in found[number]} for number, name in enumerate(frames)}
+    others = {world.path(location): location for location in ADDRESSES if location != sender}
+    received = send_and_capture(world.path(sender), tuple(frames.values()), others)
+    return {name: {others[path] for path in received[number]} for number, name in enumerate(frames)}
 
 
 def test_all_frames_pass_within_a_subnet_and_reach_multihomed_containers(world: World) -> None:
-    own = mac(world, "A.red1")
+    source_mac = mac(world, "A.red1")
     frames = {
-        "broadcast": ethernet(own, EVERYBODY, IPV4, packet("10.2.1.1", "255.255.255.255")),
-        "multicast": ethernet(own, MULTICAST_MAC, IPV4, packet("10.2.1.1", MULTICAST)),
-        "question": ethernet(own, EVERYBODY, ARP, question("10.2.1.1", own, "10.2.1.77")),
+        "broadcast": ethernet(source_mac, BROADCAST_MAC, IPV4, packet("10.2.1.1", "255.255.255.255")),
+        "multicast": ethernet(source_mac, MULTICAST_MAC, IPV4, packet("10.2.1.1", MULTICAST)),
+        "question": ethernet(source_mac, BROADCAST_MAC, ARP, arp_request("10.2.1.1", source_mac, "10.2.1.77")),
     }
-    assert who_hears(world, "A.red1", frames) == {name: {"B.red2", "A.both"} for name in frames}
+    assert receivers_of(world, "A.red1", frames) == {name: {"B.red2", "A.both"} for name in frames}
     in_vlan = (7).to_bytes(2, "big") + IPV4.to_bytes(2, "big") + packet("192.168.7.1", "192.168.7.255")
-    strange = {
-        "any ethertype": ethernet(own, EVERYBODY, STRANGE, b""),
-        "a VLAN": ethernet(own, EVERYBODY, TAG, in_vlan),
+    unusual = {
+        "any ethertype": ethernet(source_mac, BROADCAST_MAC, EXPERIMENTAL, b""),
+        "a VLAN": ethernet(source_mac, BROADCAST_MAC, VLAN, in_vlan),
     }
-    assert all({"B.red2", "A.both"} <= who for who in who_hears(world, "A.red1", strange).values())
+    assert all({"B.red2", "A.both"} <= containers for containers in receivers_of(world, "A.red1", unusual).values())
     assert pings(world, "A.red1", "fd00:1::2")
     assert pings(world, "B.green2", "10.2.2.9")
 
 
 def test_default_subnet_allows_manual_link_local_and_dhcp_source_addresses(world: World) -> None:
-    own = mac(world, "A.plain1")
+    source_mac = mac(world, "A.plain1")
     frames = {
-        "by hand": ethernet(own, mac(world, "B.plain2"), IPV4, packet("192.168.7.1", "192.168.7.2")),
-        "link": ethernet(own, ALL_NODES_MAC, IPV6, packet("fe80::1", ALL_NODES)),
-        "dhcp": ethernet(own, EVERYBODY, IPV4, packet("0.0.0.0", "255.255.255.255")),
+        "by hand": ethernet(source_mac, mac(world, "B.plain2"), IPV4, packet("192.168.7.1", "192.168.7.2")),
+        "link": ethernet(source_mac, ALL_NODES_MAC, IPV6, packet("fe80::1", ALL_NODES)),
+        "dhcp": ethernet(source_mac, BROADCAST_MAC, IPV4, packet("0.0.0.0", "255.255.255.255")),
     }
-    assert who_hears(world, "A.plain1", frames) == {name: {"B.plain2"} for name in frames}
+    assert receivers_of(world, "A.plain1", frames) == {name: {"B.plain2"} for name in frames}
 
 
 @pytest.mark.parametrize("attacker", ["A.red1", "A.plain1"])
 def test_spoofed_frames_do_not_reach_another_subnet(world: World, attacker: str) -> None:
     """The attacker is root in a container, and has a raw socket."""
-    own, mine = mac(world, attacker), ADDRESSES[attacker][0].partition("/")[0]
+    source_mac, own_ip = mac(world, attacker), ADDRESSES[attacker][0].partition("/")[0]
     frames: dict[str, bytes] = {}
     for victim in ("A.green1", "B.green2"):
-        address, victims = ADDRESSES[victim][0].partition("/")[0], mac(world, victim)
-        for source in (mine, "10.2.2.77", ELSEWHERE, "0.0.0.0"):
-            for target in (address, mine, DOCKERS, "10.2.2.255", "255.255.255.255", MULTICAST):
-                for receiver in (victims, EVERYBODY, MULTICAST_MAC):
+        address, victim_mac = ADDRESSES[victim][0].partition("/")[0], mac(world, victim)
+        for source in (own_ip, "10.2.2.77", ELSEWHERE, "0.0.0.0"):
+            for target in (address, own_ip, DOCKERS, "10.2.2.255", "255.255.255.255", MULTICAST):
+                for receiver in (victim_mac, BROADCAST_MAC, MULTICAST_MAC):
                     text = f"{source} to {target} at {receiver}"
-                    frames[text] = ethernet(own, receiver, IPV4, packet(source, target))
-            frames[f"{source} asks {address}"] = ethernet(own, victims, ARP, question(source, own, address))
+                    frames[text] = ethernet(source_mac, receiver, IPV4, packet(source, target))
+            frames[f"{source} asks {address}"] = ethernet(
+                source_mac, victim_mac, ARP, arp_request(source, source_mac, address)
+            )
         for source in ("fe80::1", "fd00:1::1", "fd00:2::77", "2001:db8::1"):
             for target in ("fe80::2", "fd00:2::1", "2001:db8::2", ALL_NODES):
-                for receiver in (victims, ALL_NODES_MAC):
+                for receiver in (victim_mac, ALL_NODES_MAC):
                     text = f"{source} to {target} at {receiver}"
-                    frames[text] = ethernet(own, receiver, IPV6, packet(source, target))
+                    frames[text] = ethernet(source_mac, receiver, IPV6, packet(source, target))
         inner = (IPV4).to_bytes(2, "big") + packet("10.2.2.77", address)
         tagged = bytes(2) + inner
-        frames[f"tagged to {address}"] = ethernet(own, victims, TAG, tagged)
-        twice = bytes(2) + TAG.to_bytes(2, "big") + tagged
-        frames[f"tagged twice to {address}"] = ethernet(own, victims, TAG, twice)
+        frames[f"tagged to {address}"] = ethernet(source_mac, victim_mac, VLAN, tagged)
+        twice = bytes(2) + VLAN.to_bytes(2, "big") + tagged
+        frames[f"tagged twice to {address}"] = ethernet(source_mac, victim_mac, VLAN, twice)
     for address in ("10.2.2.1", "10.2.2.77", "fd00:2::1"):
-        for receiver in (EVERYBODY, mac(world, "A.both"), mac(world, "B.green2")):
-            frames[f"{address} is mine, to {receiver}"] = ethernet(own, receiver, *claim(address, own))
-    found = who_hears(world, attacker, frames)
-    assert {name: places for name, places in found.items() if places & {"A.green1", "B.green2"}} == {}
-    lies = {name: places for name, places in found.items() if "10.2.2.77" in name or "is mine" in name}
-    assert len(lies) > len(frames) / 5
-    assert not any(lies.values()), "who is in both subnets is not lied to about either"
+        for receiver in (BROADCAST_MAC, mac(world, "A.both"), mac(world, "B.green2")):
+            frames[f"{address} is mine, to {receiver}"] = ethernet(
+                source_mac, receiver, *address_announcement(address, source_mac)
+            )
+    received = receivers_of(world, attacker, frames)
+    assert {name: receivers for name, receivers in received.items() if receivers & {"A.green1", "B.green2"}} == {}
+    spoofed = {name: receivers for name, receivers in received.items() if "10.2.2.77" in name or "is mine" in name}
+    assert len(spoofed) > len(frames) / 5
+    assert not any(spoofed.values()), "spoofed frames must not reach a multihomed container either"
 
 
 def test_manual_route_or_address_does_not_reach_another_subnet(world: World) -> None:
@@ -156,41 +172,41 @@ def test_multicast_does_not_cross_subnets(world: World) -> None:
     """Weave Net guarantees this for unprivileged programs, with rules in each container."""
 
     def join() -> socket.socket:
-        ear = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        ear.bind(("", 4242))
+        listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        listener.bind(("", 4242))
         index = socket.if_nametoindex("ethwe")
         membership = socket.inet_aton(MULTICAST) + bytes(4) + index.to_bytes(4, "little")
-        ear.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
-        ear.settimeout(forged.GRACE_S)
-        return ear
+        listener.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
+        listener.settimeout(forged.GRACE_S)
+        return listener
 
-    def say() -> None:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as mouth:
-            mouth.sendto(b"hello", (MULTICAST, 4242))
+    def send() -> None:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            sock.sendto(b"hello", (MULTICAST, 4242))
 
-    for place, may_hear in (("B.red2", True), ("A.both", True), ("A.green1", False), ("B.plain2", False)):
-        with run_in(world.path(place), join) as ear:
-            run_in(world.path("A.red1"), say)
+    for location, should_receive in (("B.red2", True), ("A.both", True), ("A.green1", False), ("B.plain2", False)):
+        with run_in(world.path(location), join) as listener:
+            run_in(world.path("A.red1"), send)
             try:
-                assert ear.recvfrom(16)[0] == b"hello"
-                assert may_hear, place
+                assert listener.recvfrom(16)[0] == b"hello"
+                assert should_receive, location
             except TimeoutError:
-                assert not may_hear, place
+                assert not should_receive, location
 
 
 def test_subnet_isolation_drops_are_counted_in_metrics(world: World) -> None:
     program = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:6782/metrics').read().decode())"
-    done = subprocess.run(
+    result = subprocess.run(
         ("nsenter", f"--net={world.path('A')}", "python3", "-c", program), capture_output=True, text=True, check=True
     )
-    line = next(line for line in done.stdout.splitlines() if 'reason="subnet"' in line)
+    line = next(line for line in result.stdout.splitlines() if 'reason="subnet"' in line)
     assert float(line.split()[-1]) > 0
 
 
 @contextmanager
-def pings_each_ms(world: World, place: str, address: str) -> Iterator[Pings]:
+def pings_each_ms(world: World, location: str, address: str) -> Iterator[Pings]:
     """Send 1,000 packets a second while the block runs."""
-    flow = Pings(world.path(place), address)
+    flow = Pings(world.path(location), address)
     flow.begin()
     try:
         yield flow
@@ -198,34 +214,36 @@ def pings_each_ms(world: World, place: str, address: str) -> Iterator[Pings]:
         flow.end()
 
 
-def addresses(world: World, place: str) -> list[str]:
+def addresses(world: World, location: str) -> list[str]:
     """Return a container's overlay IPv4 addresses, as seen from inside it."""
-    shown = world.try_to(place, "ip", "-4", "-o", "addr", "show", "ethwe").stdout
-    return [line.split()[3] for line in shown.splitlines()]
+    output = world.try_to(location, "ip", "-4", "-o", "addr", "show", "ethwe").stdout
+    return [line.split()[3] for line in output.splitlines()]
 
 
 def test_running_container_joins_and_leaves_many_subnets_without_packet_loss(world: World) -> None:
-    before, place = addresses(world, "A.plain1"), world.path("A.plain1")
+    before, path = addresses(world, "A.plain1"), world.path("A.plain1")
     many = [f"10.3.{number}.1/24" for number in range(20)]
     with pings_each_ms(world, "A.plain1", "10.32.0.2") as flow:
-        world.weave("A", "attach", "10.2.1.7/24", "10.2.2.7/24", *many, place)
+        world.weave("A", "attach", "10.2.1.7/24", "10.2.2.7/24", *many, path)
         assert pings(world, "A.plain1", "10.2.1.2")
         assert pings(world, "B.green2", "10.2.2.7")
         assert is_cut_off(world, "A.red1", "10.3.5.1")
-        world.weave("A", "detach", "10.2.1.7/24", *many, place)
+        world.weave("A", "detach", "10.2.1.7/24", *many, path)
         assert is_cut_off(world, "B.red2", "10.2.1.7")
         assert pings(world, "B.green2", "10.2.2.7")
-        world.weave("A", "detach", "10.2.2.7/24", place)
-    assert flow.lost == 0, "what it had open in its first subnet went on"
+        world.weave("A", "detach", "10.2.2.7/24", path)
+    assert flow.lost == 0, "traffic in the original subnet must not be interrupted"
     assert addresses(world, "A.plain1") == before
 
 
 def test_attach_to_several_subnets_is_all_or_nothing(world: World) -> None:
-    before, shown = addresses(world, "A.red1"), world.weave("A", "ps")
+    before, output = addresses(world, "A.red1"), world.weave("A", "ps")
     for impossible in ("10.32.0.2/12", "net:10.32.0.0/31", "10.2.3.0/99"):
-        done = world.try_to("A", "weave", "attach", "10.2.2.8/24", "net:10.32.9.0/24", impossible, world.path("A.red1"))
-        assert done.returncode == 1, impossible
-        assert (addresses(world, "A.red1"), world.weave("A", "ps")) == (before, shown)
+        result = world.try_to(
+            "A", "weave", "attach", "10.2.2.8/24", "net:10.32.9.0/24", impossible, world.path("A.red1")
+        )
+        assert result.returncode == 1, impossible
+        assert (addresses(world, "A.red1"), world.weave("A", "ps")) == (before, output)
         assert is_cut_off(world, "A.green1", "10.2.2.8")
 
 
@@ -234,17 +252,17 @@ def test_subnet_changes_are_enforced_while_the_remote_agent_is_down(world: World
     assert pid is not None
     os.kill(pid, signal.SIGKILL)
     eventually_equal(lambda: agent_process.is_alive(pid), False)
-    place = world.path("A.plain1")
-    world.weave("A", "attach", "10.2.1.7/24", "10.4.4.7/24", place)
+    path = world.path("A.plain1")
+    world.weave("A", "attach", "10.2.1.7/24", "10.4.4.7/24", path)
     assert pings(world, "A.plain1", "10.2.1.2")
-    own = mac(world, "A.plain1")
+    source_mac = mac(world, "A.plain1")
     frames = {
-        "of a subnet that B has not heard of": ethernet(own, MULTICAST_MAC, IPV4, packet("10.4.4.7", MULTICAST)),
-        "to all": ethernet(own, EVERYBODY, IPV4, packet("10.4.4.7", "255.255.255.255")),
-        "to one": ethernet(own, mac(world, "B.green2"), IPV4, packet("10.4.4.7", "10.2.2.2")),
+        "of a subnet that B has not heard of": ethernet(source_mac, MULTICAST_MAC, IPV4, packet("10.4.4.7", MULTICAST)),
+        "to all": ethernet(source_mac, BROADCAST_MAC, IPV4, packet("10.4.4.7", "255.255.255.255")),
+        "to one": ethernet(source_mac, mac(world, "B.green2"), IPV4, packet("10.4.4.7", "10.2.2.2")),
     }
-    assert not any(who_hears(world, "A.plain1", frames).values())
-    world.weave("A", "detach", "10.2.1.7/24", "10.4.4.7/24", place)
+    assert not any(receivers_of(world, "A.plain1", frames).values())
+    world.weave("A", "detach", "10.2.1.7/24", "10.4.4.7/24", path)
     assert is_cut_off(world, "B.red2", "10.2.1.7")
     world.lab.launch("B")
     assert pings(world, "A.plain1", "10.32.0.2")

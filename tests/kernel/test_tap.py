@@ -13,8 +13,8 @@ import pytest
 from core.kernel.objects import Done, Refused, Tap, Unchanged, Verb
 from datapath.devices import tap
 from datapath.sleeve import tap as sleeve_tap
-from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint
-from tests.kernel.sleeve_world import PROBE_ETHERTYPE, PUMP_TAP, await_carrier, ear, frame, open_tap, read, write
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, devices, endpoint, link_hosts
+from tests.kernel.sleeve_world import PROBE_ETHERTYPE, SLEEVE_TAP, await_carrier, frame, open_tap, read, sniff, write
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 OUTER_SIZE = 14 + 20 + 8 + 8
@@ -34,9 +34,9 @@ fcntl.ioctl(fd, {tap.TUNSETIFF}, struct.pack("<16sH22x", b"{tap.NAME}", {FLAGS})
 
 @pytest.fixture
 def host() -> Iterator[Host]:
-    made = Host(9)
-    yield made
-    made.remove()
+    created = Host(9)
+    yield created
+    created.remove()
 
 
 class Pair:
@@ -44,13 +44,13 @@ class Pair:
 
     def __init__(self) -> None:
         self.near, self.far = Host(1), Host(2)
-        self.near_address, self.far_address = cable(self.near, self.far, 1)
+        self.near_address, self.far_address = link_hosts(self.near, self.far, 1)
         for host in (self.near, self.far):
             bridge, port, _ = devices(host.number)
-            host.create(PUMP_TAP, bridge, port)
+            host.create(SLEEVE_TAP, bridge, port)
         self.near_tap, self.far_tap = open_tap(self.near), open_tap(self.far)
-        for host, cable_end in ((self.near, "to2"), (self.far, "to1")):
-            await_carrier(host, cable_end)
+        for host, device in ((self.near, "to2"), (self.far, "to1")):
+            await_carrier(host, device)
             await_carrier(host, tap.NAME)
 
     def remove(self) -> None:
@@ -62,9 +62,9 @@ class Pair:
 
 @pytest.fixture
 def pair() -> Iterator[Pair]:
-    made = Pair()
-    yield made
-    made.remove()
+    created = Pair()
+    yield created
+    created.remove()
 
 
 def probe(address: str, payload: bytes) -> bytes:
@@ -78,9 +78,9 @@ def octets(head: str, address: str) -> str:
 
 def next_probe(fd: int, timeout_s: float = 1.0) -> bytes | None:
     """Return the next probe from the TAP device, skipping the kernel's own traffic."""
-    while (got := read(fd, timeout_s)) is not None:
-        if got[1][12:14] == PROBE_ETHERTYPE.to_bytes(2, "big"):
-            return got[1]
+    while (received := read(fd, timeout_s)) is not None:
+        if received[1][12:14] == PROBE_ETHERTYPE.to_bytes(2, "big"):
+            return received[1]
     return None
 
 
@@ -88,22 +88,22 @@ def test_probe_arrives_on_the_remote_tap_with_its_senders_address(pair: Pair) ->
     full = os.urandom(MTU)
     for payload in (b"a probe", full):
         write(pair.near_tap, probe(pair.far_address, payload))
-        got = next_probe(pair.far_tap)
-        assert got is not None
-        assert got[:14] == frame(
+        received = next_probe(pair.far_tap)
+        assert received is not None
+        assert received[:14] == frame(
             octets("02:00", pair.far_address), octets("02:01", pair.near_address), b"", PROBE_ETHERTYPE
         )
-        assert got[14 : 14 + len(payload)] == payload
+        assert received[14 : 14 + len(payload)] == payload
         write(pair.far_tap, probe(pair.near_address, payload))
         assert next_probe(pair.near_tap) is not None
     assert next_probe(pair.near_tap, 0.1) is None
 
 
 def test_probe_is_vxlan_with_vni_0_and_the_df_bit(pair: Pair) -> None:
-    wire = ear(pair.far, "to1", 0x0800)
+    sniffer = sniff(pair.far, "to1", 0x0800)
     write(pair.near_tap, probe(pair.far_address, bytes(MTU)))
-    data = wire.recv(2000)
-    wire.close()
+    data = sniffer.recv(2000)
+    sniffer.close()
     assert len(data) == OUTER_SIZE + 14 + MTU
     assert struct.unpack_from("!H", data, 20)[0] == DONT_FRAGMENT
     target, _, checksum = struct.unpack_from("!HHH", data, 36)
@@ -113,18 +113,18 @@ def test_probe_is_vxlan_with_vni_0_and_the_df_bit(pair: Pair) -> None:
 
 def test_probe_above_the_path_mtu_is_dropped_and_not_fragmented(pair: Pair) -> None:
     fits = 1300
-    wire = ear(pair.far, "to1", 0x0800)
+    sniffer = sniff(pair.far, "to1", 0x0800)
     assert pair.near.sh("ip", "link", "set", "to2", "mtu", str(fits)).returncode == 0
     payload = fits - (OUTER_SIZE - 14) - 14
     for size in (payload + 1, MTU):
         write(pair.near_tap, probe(pair.far_address, bytes(size)))
     assert next_probe(pair.far_tap, 0.2) is None
-    wire.settimeout(0.1)
+    sniffer.settimeout(0.1)
     with pytest.raises(TimeoutError):
-        wire.recv(2000)
+        sniffer.recv(2000)
     write(pair.near_tap, probe(pair.far_address, bytes(payload)))
     assert next_probe(pair.far_tap) is not None
-    wire.close()
+    sniffer.close()
 
 
 def test_a_container_cannot_send_probes(pair: Pair) -> None:
@@ -145,28 +145,28 @@ def test_a_container_cannot_send_probes(pair: Pair) -> None:
 
 
 def test_probe_to_a_host_without_a_tap_is_dropped_and_counted(pair: Pair) -> None:
-    assert pair.far.execute(Verb.REMOVE, PUMP_TAP) == Done()
+    assert pair.far.execute(Verb.REMOVE, SLEEVE_TAP) == Done()
     write(pair.near_tap, probe(pair.far_address, b"hello"))
-    listening = ear(pair.far, "weave", PROBE_ETHERTYPE)
-    listening.settimeout(0.2)
+    sniffer = sniff(pair.far, "weave", PROBE_ETHERTYPE)
+    sniffer.settimeout(0.2)
     with pytest.raises(TimeoutError):
-        listening.recv(2000)
-    listening.close()
+        sniffer.recv(2000)
+    sniffer.close()
     assert pair.far.run(pair.far.driver.drops)["no_tap"] == 1
 
 
 def test_tap_is_created_changed_read_back_and_removed(host: Host) -> None:
     bridge, port, identity = devices(9)
-    host.create(bridge, PUMP_TAP, port, identity)
-    assert PUMP_TAP in host.observe()
+    host.create(bridge, SLEEVE_TAP, port, identity)
+    assert SLEEVE_TAP in host.observe()
     host.restart()
-    assert PUMP_TAP in host.observe()
+    assert SLEEVE_TAP in host.observe()
     wider = Tap(tap.NAME, 8900, 7000)
     host.create(wider)
     assert wider in host.observe()
-    shown = host.sh("ip", "-d", "link", "show", tap.NAME).stdout
-    for word in ("mtu 8912", "type tap", "pi off", "vnet_hdr on", "persist on", "addrgenmode none"):
-        assert word in shown, shown
+    output = host.sh("ip", "-d", "link", "show", tap.NAME).stdout
+    for attribute in ("mtu 8912", "type tap", "pi off", "vnet_hdr on", "persist on", "addrgenmode none"):
+        assert attribute in output, output
     assert host.execute(Verb.REMOVE, wider) == Done()
     assert not any(isinstance(item, Tap) for item in host.observe())
     assert host.execute(Verb.REMOVE, wider) == Unchanged()
@@ -174,8 +174,8 @@ def test_tap_is_created_changed_read_back_and_removed(host: Host) -> None:
 
 def test_misconfigured_tap_is_detected_and_repaired(host: Host) -> None:
     bridge, port, _ = devices(9)
-    host.create(bridge, PUMP_TAP, port)
-    for words in (
+    host.create(bridge, SLEEVE_TAP, port)
+    for command in (
         ("ip", "link", "set", tap.NAME, "down"),
         ("ip", "link", "set", tap.NAME, "mtu", "1300"),
         ("ip", "link", "set", tap.NAME, "alias", "something else"),
@@ -183,15 +183,15 @@ def test_misconfigured_tap_is_detected_and_repaired(host: Host) -> None:
         ("tc", "qdisc", "del", "dev", tap.NAME, "clsact"),
         ("ip", "link", "del", tap.NAME),
     ):
-        assert PUMP_TAP in host.observe()
-        assert host.sh(*words).returncode == 0
-        assert PUMP_TAP not in host.observe(), words
-        host.create(PUMP_TAP)
-    assert PUMP_TAP in host.observe()
+        assert SLEEVE_TAP in host.observe()
+        assert host.sh(*command).returncode == 0
+        assert SLEEVE_TAP not in host.observe(), command
+        host.create(SLEEVE_TAP)
+    assert SLEEVE_TAP in host.observe()
 
 
 def test_tap_can_be_reconfigured_while_the_sleeve_holds_it_open(host: Host) -> None:
-    host.create(PUMP_TAP)
+    host.create(SLEEVE_TAP)
     fd = open_tap(host)
     host.restart()
     host.create(Tap(tap.NAME, MTU, PORT))
@@ -202,48 +202,48 @@ def test_tap_can_be_reconfigured_while_the_sleeve_holds_it_open(host: Host) -> N
 
 def is_refused_to_others(host: Host) -> bool:
     """Return whether the kernel denies unprivileged users access to the TAP device."""
-    done = host.sh(sys.executable, "-c", ATTACH)
-    return done.returncode != 0 and "PermissionError" in done.stderr
+    result = host.sh(sys.executable, "-c", ATTACH)
+    return result.returncode != 0 and "PermissionError" in result.stderr
 
 
-def make_without_owner(host: Host) -> None:
+def create_unowned_tap(host: Host) -> None:
     assert host.sh("ip", "tuntap", "add", tap.NAME, "mode", "tap", "vnet_hdr").returncode == 0
 
 
 def test_only_root_can_attach_to_an_unused_tap(host: Host) -> None:
-    host.create(PUMP_TAP)
+    host.create(SLEEVE_TAP)
     assert is_refused_to_others(host)
 
 
 def test_driver_makes_root_the_owner_of_an_unowned_tap(host: Host) -> None:
-    make_without_owner(host)
-    host.create(PUMP_TAP)
+    create_unowned_tap(host)
+    host.create(SLEEVE_TAP)
     assert is_refused_to_others(host)
 
 
 def test_sleeve_makes_root_the_owner_of_an_unowned_tap(host: Host) -> None:
-    make_without_owner(host)
+    create_unowned_tap(host)
     os.close(host.run(lambda: sleeve_tap.open_tap(tap.NAME)))
     assert is_refused_to_others(host)
 
 
 @pytest.mark.parametrize(
-    "words",
+    "command",
     [
         ("ip", "link", "add", tap.NAME, "type", "veth", "peer", "name", "x"),
         ("ip", "tuntap", "add", tap.NAME, "mode", "tun"),
     ],
 )
-def test_non_tap_device_with_the_taps_name_is_left_alone(host: Host, words: tuple[str, ...]) -> None:
-    assert host.sh(*words).returncode == 0
+def test_non_tap_device_with_the_taps_name_is_left_alone(host: Host, command: tuple[str, ...]) -> None:
+    assert host.sh(*command).returncode == 0
     for verb in (Verb.CREATE, Verb.REMOVE):
-        assert isinstance(host.execute(verb, PUMP_TAP), Refused)
+        assert isinstance(host.execute(verb, SLEEVE_TAP), Refused)
     host.run(host.driver.remove_all)
     assert host.sh("ip", "link", "show", tap.NAME).returncode == 0
 
 
 def test_remove_all_deletes_the_tap(host: Host) -> None:
-    host.create(*devices(9), PUMP_TAP)
+    host.create(*devices(9), SLEEVE_TAP)
     host.run(host.driver.remove_all)
     assert tap.NAME not in host.sh("ip", "link").stdout
 

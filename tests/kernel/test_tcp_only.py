@@ -14,14 +14,14 @@ from adapters.command.lab.hosts import Lab
 from tests.kernel.test_frame_paths import (
     Capture,
     address,
+    connection_line,
     lab_text,
-    line_about,
     packets,
     pair,
     reaches,
     rule,
+    running_lab,
     transport,
-    up,
 )
 from tests.support.labs import consensus
 from tests.support.timeouts import TIMEOUT_S
@@ -29,7 +29,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 BULK_PORT = 7000
-NEWS_MAX_S = 5.0
+PROPAGATION_MAX_S = 5.0
 """The time limit for a change to propagate over a saturated link. On an idle link it takes about 0.2 s."""
 SINK = """
 import socket, sys
@@ -60,11 +60,11 @@ def no_udp(lab: Lab, one: str = "A", other: str = "B") -> Iterator[None]:
         yield
 
 
-def eventually_by(lab: Lab, wanted: str, one: str = "A", other: str = "B") -> None:
-    eventually(lambda: transport(lab, one, other) == transport(lab, other, one) == wanted, f"frames by {wanted}")
+def wait_for_transport(lab: Lab, wanted: str, one: str = "A", other: str = "B") -> None:
+    eventually(lambda: transport(lab, one, other) == transport(lab, other, one) == wanted, f"the transport {wanted}")
 
 
-def text_of(process: subprocess.Popen[str]) -> str:
+def output_of(process: subprocess.Popen[str]) -> str:
     return process.communicate(timeout=TIMEOUT_S)[0]
 
 
@@ -72,33 +72,33 @@ def text_of(process: subprocess.Popen[str]) -> str:
 def line() -> Iterator[Lab]:
     """Three hosts in a line, A–B–C."""
     text = lab_text("ABC", *consensus(3))
-    with up(text) as made:
-        eventually_by(made, "fastdp")
-        eventually_by(made, "fastdp", "B", "C")
-        yield made
+    with running_lab(text) as lab:
+        wait_for_transport(lab, "fastdp")
+        wait_for_transport(lab, "fastdp", "B", "C")
+        yield lab
 
 
 def test_traffic_falls_back_to_tcp_while_udp_is_blocked_and_returns(line: Lab) -> None:
     near, far = address(line, "B", "b"), address(line, "C", "c")
     with no_udp(line):
-        eventually_by(line, "stream")
-        shown = line_about(line, "A", "B")
-        assert "established unencrypted stream" in shown
-        assert "UDP port 6784 blocked?" in shown
-        assert "sleeve: nothing arrives from" in shown, "it says why not by UDP"
+        wait_for_transport(line, "stream")
+        status = connection_line(line, "A", "B")
+        assert "established unencrypted stream" in status
+        assert "UDP port 6784 blocked?" in status
+        assert "sleeve: nothing arrives from" in status, "the status must give the reason why UDP is not used"
         assert transport(line, "B", "C") == "fastdp"
         for target in (near, far):
             # Flush the neighbour cache, so that an ARP broadcast must get through too.
             line.run("A.a", "ip", "neigh", "flush", "all")
             assert reaches(line, "A.a", target)
             assert reaches(line, "A.a", target, "-s", "10000")
-    eventually_by(line, "fastdp")
+    wait_for_transport(line, "fastdp")
     assert reaches(line, "A.a", far, "-s", "10000")
 
 
 def test_bulk_traffic_over_tcp_does_not_delay_control_messages(line: Lab) -> None:
     with no_udp(line):
-        eventually_by(line, "stream")
+        wait_for_transport(line, "stream")
         target = address(line, "C", "c")
         sink = line.start("C.c", "python3", "-c", SINK, str(BULK_PORT))
         eventually(lambda: f":{BULK_PORT} " in line.run("C.c", "ss", "-ltnH").stdout, "the sink")
@@ -107,29 +107,29 @@ def test_bulk_traffic_over_tcp_does_not_delay_control_messages(line: Lab) -> Non
         line.add_container("C", "late")
         late = line.attach("C", "late").split("/")[0]
         path = str(line.namespace("C", "late").path)
-        told = line.run("C", "weave", "dns-add", path, "-h", "late.weave.local", timeout_s=TIMEOUT_S)
-        assert told.returncode == 0, told.stderr
-        begun = time.monotonic()
-        eventually(lambda: late in line.run("A", "weave", "dns-lookup", "late").stdout, "news of the attachment")
-        assert time.monotonic() - begun < NEWS_MAX_S
-        assert source.poll() is None, "all this while bulk flows"
+        result = line.run("C", "weave", "dns-add", path, "-h", "late.weave.local", timeout_s=TIMEOUT_S)
+        assert result.returncode == 0, result.stderr
+        start = time.monotonic()
+        eventually(lambda: late in line.run("A", "weave", "dns-lookup", "late").stdout, "the new DNS record")
+        assert time.monotonic() - start < PROPAGATION_MAX_S
+        assert source.poll() is None, "the bulk transfer must still be running"
         assert transport(line, "A", "B") == "stream"
-        sent, taken = int(text_of(source)), int(text_of(sink))
-        assert sent == taken
-        assert taken > 20 << 20
-        assert transport(line, "A", "B") == "stream", "its own bulk does not make it seem dead"
+        sent, received = int(output_of(source)), int(output_of(sink))
+        assert sent == received
+        assert received > 20 << 20
+        assert transport(line, "A", "B") == "stream", "bulk traffic must not make the stream time out"
 
 
 def test_password_encrypts_the_tcp_stream_on_the_wire() -> None:
     pattern = "77656176656e6574"
-    with up(pair("--password wfvAwt7sj")) as lab, no_udp(lab):
-        eventually_by(lab, "stream")
-        assert "encrypted=true" in line_about(lab, "A", "B")
+    with running_lab(pair("--password wfvAwt7sj")) as lab, no_udp(lab):
+        wait_for_transport(lab, "stream")
+        assert "encrypted=true" in connection_line(lab, "A", "B")
         target = address(lab, "B", "b")
         assert reaches(lab, "A.a", target)
         capture = Capture(lab, "A", "to-B")
         assert reaches(lab, "A.a", target, "-p", pattern, "-s", "2000")
-        shown = capture.end()
-        assert packets(shown, "tcp port 6783") >= 6
-        assert packets(shown, "udp port 6784") == 0
-        assert bytes.fromhex(pattern * 3) not in shown
+        pcap = capture.end()
+        assert packets(pcap, "tcp port 6783") >= 6
+        assert packets(pcap, "udp port 6784") == 0
+        assert bytes.fromhex(pattern * 3) not in pcap

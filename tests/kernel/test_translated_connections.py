@@ -24,76 +24,76 @@ from datapath.netns import run_in
 from tests.kernel.datapath_world import MTU, PORT, Namespace, devices, sh
 from tests.kernel.kube_proxy_rules import PORT as SERVICE_PORT
 from tests.kernel.kube_proxy_rules import Service, by_iptables, by_nftables
-from tests.kernel.services_world import GATE, GATE_SIX, RANGE, WAIT_S, World, said
+from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, RANGE, WAIT_S, World, exchange
 from tests.kernel.sleeve_world import await_carrier
 from tests.kernel.tap_relay import TapRelay
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
-RANGE_SIX = "fd00:32::/64"
-CALLER, ELSEWHERE, HERE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
-"""The containers. `CALLER` (the client) and `HERE` are on host A, which does the DNAT; `ELSEWHERE` is on B."""
-OUTSIDE, OUTSIDE_SIX = "198.18.3.2", "fd00:9::2"
+RANGE_IPV6 = "fd00:32::/64"
+CLIENT, REMOTE, LOCAL = "10.32.0.1", "10.32.0.2", "10.32.0.3"
+"""The containers. `CLIENT` (the client) and `LOCAL` are on host A, which does the DNAT; `REMOTE` is on B."""
+EXTERNAL, EXTERNAL_IPV6 = "198.18.3.2", "fd00:9::2"
 BIG = 5000
 """The size in bytes of a datagram that needs fragmentation."""
 PROTOCOLS = ("tcp", "udp")
 
 
-def six(address: str) -> str:
+def ipv6_of(address: str) -> str:
     """Return the IPv6 address of a container or of the external machine."""
-    return OUTSIDE_SIX if address == OUTSIDE else f"fd00:32::{address[-1]}"
+    return EXTERNAL_IPV6 if address == EXTERNAL else f"fd00:32::{address[-1]}"
 
 
-SERVICES = {address: Service(n, address) for n, address in enumerate((CALLER, ELSEWHERE, HERE, OUTSIDE), 1)}
-SERVICES |= {six(address): Service(service.number, six(address)) for address, service in SERVICES.items()}
+SERVICES = {address: Service(n, address) for n, address in enumerate((CLIENT, REMOTE, LOCAL, EXTERNAL), 1)}
+SERVICES |= {ipv6_of(address): Service(service.number, ipv6_of(address)) for address, service in SERVICES.items()}
 """The services, keyed by endpoint address."""
-EDGE = NatRules("weave", (RANGE, RANGE_SIX), (RANGE, RANGE_SIX))
+NAT_RULES = NatRules("weave", (RANGE, RANGE_IPV6), (RANGE, RANGE_IPV6))
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[World]:
+def shared_world() -> Iterator[World]:
     world = World()
     try:
-        world.a.execute(Verb.CHANGE, EDGE)
-        for place, device, address in (
+        world.a.execute(Verb.CHANGE, NAT_RULES)
+        for namespace, device, address in (
             (world.a, "to8", "fd00:8::1"),
             (world.out, "to1", "fd00:8::2"),
             (world.a, "to9", "fd00:9::1"),
-            (world.far, "to1", OUTSIDE_SIX),
+            (world.far, "to1", EXTERNAL_IPV6),
         ):
-            sh("ip", "-n", place.name, "addr", "add", f"{address}/64", "dev", device, "nodad")
-        for address, place in world.containers.items():
-            sh("ip", "-n", place.name, "route", "add", "default", "via", GATE)
-            sh("ip", "-n", place.name, "-6", "route", "add", "default", "via", GATE_SIX)
+            sh("ip", "-n", namespace.name, "addr", "add", f"{address}/64", "dev", device, "nodad")
+        for address, namespace in world.containers.items():
+            sh("ip", "-n", namespace.name, "route", "add", "default", "via", GATEWAY)
+            sh("ip", "-n", namespace.name, "-6", "route", "add", "default", "via", GATEWAY_IPV6)
             for protocol in PROTOCOLS:
-                world.serve(place, address, 8000, protocol)
-                world.serve(place, six(address), 8000, protocol)
+                world.serve(namespace, address, 8000, protocol)
+                world.serve(namespace, ipv6_of(address), 8000, protocol)
         for protocol in PROTOCOLS:
-            world.serve(world.far, OUTSIDE, 8000, protocol)
-            world.serve(world.far, OUTSIDE_SIX, 8000, protocol)
+            world.serve(world.far, EXTERNAL, 8000, protocol)
+            world.serve(world.far, EXTERNAL_IPV6, 8000, protocol)
         yield world
     finally:
         world.remove()
 
 
-def load(place: Namespace, script: str, *words: str) -> None:
+def load(namespace: Namespace, script: str, *args: str) -> None:
     """Run a program in a namespace with a script on its stdin."""
-    command = ("nsenter", f"--net={place.path}", *words)
-    done = subprocess.run(command, input=script, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{words}: {done.stderr}"
+    command = ("nsenter", f"--net={namespace.path}", *args)
+    result = subprocess.run(command, input=script, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, f"{args}: {result.stderr}"
 
 
 @pytest.fixture(params=["nftables", "iptables"], scope="module")
-def translating(made: World, request: pytest.FixtureRequest) -> Iterator[World]:
+def translating(shared_world: World, request: pytest.FixtureRequest) -> Iterator[World]:
     """Host A with kube-proxy's rules."""
     families = tuple(tuple(item for item in SERVICES.values() if item.is_ipv6 == is_ipv6) for is_ipv6 in (False, True))
     if request.param == "nftables":
-        load(made.a, "".join(map(by_nftables, families)), "nft", "-f", "-")
+        load(shared_world.a, "".join(map(by_nftables, families)), "nft", "-f", "-")
     else:
         for program, services in zip(("iptables", "ip6tables"), families, strict=True):
-            load(made.a, by_iptables(services), f"{program}-nft-restore", "--noflush")
-    yield made
+            load(shared_world.a, by_iptables(services), f"{program}-nft-restore", "--noflush")
+    yield shared_world
     for family in ("ip", "ip6"):
-        made.a.sh("nft", "delete", "table", family, "kube-proxy" if request.param == "nftables" else "nat")
+        shared_world.a.sh("nft", "delete", "table", family, "kube-proxy" if request.param == "nftables" else "nat")
 
 
 @pytest.fixture(params=["0", "1"], ids=["routed", "filtered"])
@@ -104,73 +104,77 @@ def world(translating: World, request: pytest.FixtureRequest) -> World:
     return translating
 
 
-def calls(world: World, place: Namespace, targets: dict[str, tuple[str, int]]) -> dict[Any, tuple[str, str]]:
+def query_all(world: World, namespace: Namespace, targets: dict[str, tuple[str, int]]) -> dict[Any, tuple[str, str]]:
     """Connect to each target over TCP and UDP, and return the server's address and the source that it sees."""
     return {
-        (endpoint, protocol): world.ask(place, address, port, protocol)
+        (endpoint, protocol): world.query(namespace, address, port, protocol)
         for endpoint, (address, port) in targets.items()
         for protocol in PROTOCOLS
     }
 
 
-def by_protocol(answers: dict[str, str]) -> dict[Any, tuple[str, str]]:
-    return {(endpoint, protocol): (endpoint, who) for endpoint, who in answers.items() for protocol in PROTOCOLS}
+def by_protocol(source_by_endpoint: dict[str, str]) -> dict[Any, tuple[str, str]]:
+    return {
+        (endpoint, protocol): (endpoint, source)
+        for endpoint, source in source_by_endpoint.items()
+        for protocol in PROTOCOLS
+    }
 
 
 def test_cluster_ip_keeps_the_client_address_except_for_hairpin_and_egress(world: World) -> None:
-    seen = {
-        CALLER: GATE,
-        ELSEWHERE: CALLER,
-        HERE: CALLER,
-        OUTSIDE: world.back_door,
-        six(CALLER): GATE_SIX,
-        six(ELSEWHERE): six(CALLER),
-        six(HERE): six(CALLER),
-        OUTSIDE_SIX: "fd00:9::1",
+    sources = {
+        CLIENT: GATEWAY,
+        REMOTE: CLIENT,
+        LOCAL: CLIENT,
+        EXTERNAL: world.egress_ip,
+        ipv6_of(CLIENT): GATEWAY_IPV6,
+        ipv6_of(REMOTE): ipv6_of(CLIENT),
+        ipv6_of(LOCAL): ipv6_of(CLIENT),
+        EXTERNAL_IPV6: "fd00:9::1",
     }
-    targets = {endpoint: (SERVICES[endpoint].address, SERVICE_PORT) for endpoint in seen}
-    assert calls(world, world.containers[CALLER], targets) == by_protocol(seen)
+    targets = {endpoint: (SERVICES[endpoint].address, SERVICE_PORT) for endpoint in sources}
+    assert query_all(world, world.containers[CLIENT], targets) == by_protocol(sources)
 
 
 def test_node_port_forwards_external_clients_to_local_and_remote_endpoints(world: World) -> None:
-    seen = {CALLER: GATE, ELSEWHERE: GATE, six(CALLER): GATE_SIX, six(ELSEWHERE): GATE_SIX}
-    doors = {endpoint: "fd00:8::1" if ":" in endpoint else world.door for endpoint in seen}
-    targets = {endpoint: (doors[endpoint], SERVICES[endpoint].node_port) for endpoint in seen}
-    assert calls(world, world.out, targets) == by_protocol(seen)
+    sources = {CLIENT: GATEWAY, REMOTE: GATEWAY, ipv6_of(CLIENT): GATEWAY_IPV6, ipv6_of(REMOTE): GATEWAY_IPV6}
+    node_ips = {endpoint: "fd00:8::1" if ":" in endpoint else world.ingress_ip for endpoint in sources}
+    targets = {endpoint: (node_ips[endpoint], SERVICES[endpoint].node_port) for endpoint in sources}
+    assert query_all(world, world.out, targets) == by_protocol(sources)
 
 
 def test_fragmented_replies_and_icmp_errors_return_through_dnat(world: World) -> None:
-    place = world.containers[CALLER]
-    for endpoint in (HERE, ELSEWHERE, six(HERE), six(ELSEWHERE)):
-        with world.open(place, SERVICES[endpoint].address, SERVICE_PORT, "udp") as talk:
+    namespace = world.containers[CLIENT]
+    for endpoint in (LOCAL, REMOTE, ipv6_of(LOCAL), ipv6_of(REMOTE)):
+        with world.open(namespace, SERVICES[endpoint].address, SERVICE_PORT, "udp") as sock:
             for _ in range(2):
-                assert said(talk, bytes(BIG)) == (endpoint, six(CALLER) if ":" in endpoint else CALLER)
+                assert exchange(sock, bytes(BIG)) == (endpoint, ipv6_of(CLIENT) if ":" in endpoint else CLIENT)
         closed = f"[{endpoint}]:9" if ":" in endpoint else f"{endpoint}:9"
         family = "ip6" if ":" in endpoint else "ip"
         rule = f"meta l4proto udp {family} daddr {SERVICES[endpoint].address} dnat to {closed}"
         chain = f"type nat hook prerouting priority -110; {rule}"
         load(world.a, f"table {family} closed {{ chain pre {{ {chain}; }}; }}", "nft", "-f", "-")
         with (
-            world.open(place, SERVICES[endpoint].address, SERVICE_PORT, "udp") as talk,
+            world.open(namespace, SERVICES[endpoint].address, SERVICE_PORT, "udp") as sock,
             pytest.raises(ConnectionRefusedError),
         ):
-            said(talk)
+            exchange(sock)
         assert world.a.sh("nft", "delete", "table", family, "closed").returncode == 0
 
 
 def test_translated_connection_survives_an_agent_restart(world: World) -> None:
-    place = world.containers[CALLER]
+    namespace = world.containers[CLIENT]
     with contextlib.ExitStack() as stack:
-        talks = {
-            endpoint: stack.enter_context(world.open(place, SERVICES[endpoint].address, SERVICE_PORT))
-            for endpoint in (HERE, ELSEWHERE)
+        sockets = {
+            endpoint: stack.enter_context(world.open(namespace, SERVICES[endpoint].address, SERVICE_PORT))
+            for endpoint in (LOCAL, REMOTE)
         }
-        for endpoint, talk in talks.items():
-            assert said(talk) == (endpoint, CALLER)
+        for endpoint, sock in sockets.items():
+            assert exchange(sock) == (endpoint, CLIENT)
         world.a.restart()
         assert set(devices(world.a.number)) <= set(world.a.observe())
-        for endpoint, talk in talks.items():
-            assert said(talk) == (endpoint, CALLER)
+        for endpoint, sock in sockets.items():
+            assert exchange(sock) == (endpoint, CLIENT)
 
 
 def test_replies_to_translated_connections_return_over_the_sleeve(world: World) -> None:
@@ -182,8 +186,8 @@ def test_replies_to_translated_connections_return_over_the_sleeve(world: World) 
             await_carrier(host, TAP_NAME)
         for host, other in ((world.a, world.b), (world.b, world.a)):
             host.execute(Verb.CHANGE, NextHop(other.number, other.number, "198.18.1.9", PORT, SLEEVE))
-        targets = {ELSEWHERE: (SERVICES[ELSEWHERE].address, SERVICE_PORT)}
-        assert calls(world, world.containers[CALLER], targets) == by_protocol({ELSEWHERE: CALLER})
+        targets = {REMOTE: (SERVICES[REMOTE].address, SERVICE_PORT)}
+        assert query_all(world, world.containers[CLIENT], targets) == by_protocol({REMOTE: CLIENT})
         assert relay.count
     finally:
         relay.close()
@@ -193,65 +197,65 @@ def test_replies_to_translated_connections_return_over_the_sleeve(world: World) 
 
 def test_host_sends_no_icmp_redirects_for_translated_connections(world: World) -> None:
     """A host that forwards a packet out of the interface that it arrived on may send an ICMP redirect."""
-    place = world.containers[CALLER]
-    for endpoint in (HERE, ELSEWHERE, six(HERE), six(ELSEWHERE)) * 2:
-        who = six(CALLER) if ":" in endpoint else CALLER
-        assert world.ask(place, SERVICES[endpoint].address, SERVICE_PORT) == (endpoint, who)
-    lines = place.sh("cat", "/proc/net/snmp").stdout.splitlines()
+    namespace = world.containers[CLIENT]
+    for endpoint in (LOCAL, REMOTE, ipv6_of(LOCAL), ipv6_of(REMOTE)) * 2:
+        source = ipv6_of(CLIENT) if ":" in endpoint else CLIENT
+        assert world.query(namespace, SERVICES[endpoint].address, SERVICE_PORT) == (endpoint, source)
+    lines = namespace.sh("cat", "/proc/net/snmp").stdout.splitlines()
     names, values = (line.split() for line in lines if line.startswith("Icmp:"))
     assert dict(zip(names, values, strict=True))["InRedirects"] == "0"
 
 
 def test_source_port_used_for_a_service_can_be_reused_for_a_direct_flow(world: World) -> None:
-    place = world.containers[CALLER]
-    for endpoint in (HERE, ELSEWHERE):
-        with world.open(place, SERVICES[endpoint].address, SERVICE_PORT, "udp") as talk:
-            assert said(talk) == (endpoint, CALLER)
-            port = talk.getsockname()[1]
-        with run_in(place.path, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as talk:
-            talk.settimeout(WAIT_S)
-            talk.bind(("", port))
-            talk.connect((endpoint, 8000))
-            assert said(talk) == (endpoint, CALLER)
+    namespace = world.containers[CLIENT]
+    for endpoint in (LOCAL, REMOTE):
+        with world.open(namespace, SERVICES[endpoint].address, SERVICE_PORT, "udp") as sock:
+            assert exchange(sock) == (endpoint, CLIENT)
+            port = sock.getsockname()[1]
+        with run_in(namespace.path, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as sock:
+            sock.settimeout(WAIT_S)
+            sock.bind(("", port))
+            sock.connect((endpoint, 8000))
+            assert exchange(sock) == (endpoint, CLIENT)
 
 
 def test_client_on_another_host_is_masqueraded_and_gets_its_replies(world: World) -> None:
-    ports = {7001: CALLER, 7002: ELSEWHERE, 7003: HERE}
-    rules = "; ".join(f"ip daddr {GATE} tcp dport {port} dnat to {to}:8000" for port, to in ports.items())
+    ports = {7001: CLIENT, 7002: REMOTE, 7003: LOCAL}
+    rules = "; ".join(f"ip daddr {GATEWAY} tcp dport {port} dnat to {to}:8000" for port, to in ports.items())
     chain = f"type nat hook prerouting priority -110; {rules}"
     load(world.a, f"table ip published {{ chain pre {{ {chain}; }}; }}", "nft", "-f", "-")
-    found = [world.ask(world.containers[ELSEWHERE], GATE, port) for port in ports]
+    responses = [world.query(world.containers[REMOTE], GATEWAY, port) for port in ports]
     assert world.a.sh("nft", "delete", "table", "ip", "published").returncode == 0
-    assert found == [(to, GATE) for to in ports.values()]
+    assert responses == [(to, GATEWAY) for to in ports.values()]
 
 
 def test_no_masq_local_preserves_an_external_clients_address(world: World) -> None:
     """With `externalTrafficPolicy: Local`, kube-proxy also preserves the source address."""
-    world.a.execute(Verb.CHANGE, replace(EDGE, local=("10.32.0.0-10.47.255.255",)))
-    chain = f"type nat hook prerouting priority -110; ip daddr {world.door} tcp dport 7001 dnat to {HERE}:8000"
+    world.a.execute(Verb.CHANGE, replace(NAT_RULES, local=("10.32.0.0-10.47.255.255",)))
+    chain = f"type nat hook prerouting priority -110; ip daddr {world.ingress_ip} tcp dport 7001 dnat to {LOCAL}:8000"
     load(world.a, f"table ip published {{ chain pre {{ {chain}; }}; }}", "nft", "-f", "-")
-    found = world.ask(world.out, world.door, 7001)
+    response = world.query(world.out, world.ingress_ip, 7001)
     assert world.a.sh("nft", "delete", "table", "ip", "published").returncode == 0
-    world.a.execute(Verb.CHANGE, EDGE)
-    assert found == (HERE, world.client)
+    world.a.execute(Verb.CHANGE, NAT_RULES)
+    assert response == (LOCAL, world.client)
 
 
 def test_doctor_and_metrics_count_translated_connections(world: World) -> None:
-    place = world.containers[CALLER]
-    assert world.ask(place, SERVICES[HERE].address, SERVICE_PORT) == (HERE, CALLER)
-    known = world.a.run(world.a.driver.counters).translated_connections
-    assert known
+    namespace = world.containers[CLIENT]
+    assert world.query(namespace, SERVICES[LOCAL].address, SERVICE_PORT) == (LOCAL, CLIENT)
+    count = world.a.run(world.a.driver.counters).translated_connections
+    assert count
     case = Case("weave", PORT, MTU, 50, (RANGE,), (), has_password=False)
     findings = run_in(world.a.path, lambda: tuple(kernel_findings(case)))
-    (found,) = (finding for finding in findings if finding.what == "translated connections")
-    assert found.verdict == OK
-    assert found.result.startswith(f"{known} ")
+    (translated,) = (finding for finding in findings if finding.what == "translated connections")
+    assert translated.verdict == OK
+    assert translated.result.startswith(f"{count} ")
 
 
 def test_path_mtu_discovery_works_for_translated_connections(world: World) -> None:
-    for mtu, endpoints in (("1400", (ELSEWHERE, six(ELSEWHERE))), ("1500", ())):
-        for place, device in ((world.a, "to2"), (world.b, "to1")):
-            sh("ip", "-n", place.name, "link", "set", device, "mtu", mtu)
+    for mtu, endpoints in (("1400", (REMOTE, ipv6_of(REMOTE))), ("1500", ())):
+        for namespace, device in ((world.a, "to2"), (world.b, "to1")):
+            sh("ip", "-n", namespace.name, "link", "set", device, "mtu", mtu)
         for endpoint in endpoints:
-            with world.open(world.containers[CALLER], SERVICES[endpoint].address, SERVICE_PORT) as talk:
-                assert said(talk, bytes(BIG) + b"\n") == (endpoint, six(CALLER) if ":" in endpoint else CALLER)
+            with world.open(world.containers[CLIENT], SERVICES[endpoint].address, SERVICE_PORT) as sock:
+                assert exchange(sock, bytes(BIG) + b"\n") == (endpoint, ipv6_of(CLIENT) if ":" in endpoint else CLIENT)

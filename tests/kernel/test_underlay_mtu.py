@@ -12,7 +12,7 @@ import pytest
 from datapath.devices.routes import read_underlay
 from datapath.netns import run_in
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces are made for real")
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 NETNS = f"wnm{os.getpid()}"
 
 
@@ -23,8 +23,8 @@ def host() -> Iterator[str]:
     subprocess.run(("ip", "netns", "del", NETNS), check=True)
 
 
-def ip(*words: str) -> None:
-    subprocess.run(("ip", "-n", NETNS, *words), check=True)
+def ip(*args: str) -> None:
+    subprocess.run(("ip", "-n", NETNS, *args), check=True)
 
 
 def link(name: str, mtu: int, cidr: str) -> None:
@@ -36,8 +36,8 @@ def link(name: str, mtu: int, cidr: str) -> None:
 
 def underlay_mtu(*peers: str) -> int:
     code = "import sys; from datapath.devices.routes import underlay_mtu; print(underlay_mtu(sys.argv[1:]))"
-    words = ("ip", "netns", "exec", NETNS, sys.executable, "-c", code, *peers)
-    return int(subprocess.run(words, stdout=subprocess.PIPE, check=True, text=True).stdout)
+    command = ("ip", "netns", "exec", NETNS, sys.executable, "-c", code, *peers)
+    return int(subprocess.run(command, stdout=subprocess.PIPE, check=True, text=True).stdout)
 
 
 def test_underlay_mtu_defaults_to_1500_without_links(host: str) -> None:
@@ -48,7 +48,7 @@ def test_underlay_mtu_defaults_to_1500_without_links(host: str) -> None:
 def test_underlay_mtu_follows_routes_to_peers_or_else_the_default_route(host: str) -> None:
     link("fat", 9000, "192.0.2.1/24")
     link("thin", 1400, "192.0.3.1/24")
-    assert underlay_mtu() == 1400, "nobody knows where peers will be"
+    assert underlay_mtu() == 1400, "without peers, the lowest MTU applies"
     assert underlay_mtu("192.0.2.7", "192.0.2.8:7000") == 9000
     assert underlay_mtu("192.0.2.7", "192.0.3.8") == 1400
     ip("route", "add", "default", "via", "192.0.2.254")
@@ -58,13 +58,13 @@ def test_underlay_mtu_follows_routes_to_peers_or_else_the_default_route(host: st
 def test_underlay_mtu_follows_routes_to_ipv6_peers(host: str) -> None:
     link("fat", 9000, "fd00:1::1/64")
     link("thin", 1400, "fd00:2::1/64")
-    assert underlay_mtu() == 1400, "nobody knows where peers will be"
+    assert underlay_mtu() == 1400, "without peers, the lowest MTU applies"
     assert underlay_mtu("fd00:1::7", "[fd00:1::8]:7000") == 9000
     assert underlay_mtu("fd00:1::7", "[fd00:2::8]") == 1400
     ip("link", "add", "bare", "mtu", "1300", "type", "veth", "peer", "name", "bare-far")
     for end in ("bare", "bare-far"):
         ip("link", "set", end, "up")
-    assert underlay_mtu() == 1400, "nobody is behind a link without an address"
+    assert underlay_mtu() == 1400, "a link without an address must be ignored"
 
 
 def test_underlay_addresses_exclude_container_bridges(host: str) -> None:
@@ -87,10 +87,10 @@ def test_wide_vpn_routes_do_not_count_as_overlapping_the_ip_range(host: str) -> 
 
 
 def overlapping_route(subnet: str) -> str:
-    call = "overlapping_route(sys.argv[1], ignore_device='weave')"
-    code = f"import sys; from datapath.devices.routes import overlapping_route; print({call})"
-    words = ("ip", "netns", "exec", NETNS, sys.executable, "-c", code, subnet)
-    return subprocess.run(words, stdout=subprocess.PIPE, check=True, text=True).stdout.strip()
+    expression = "overlapping_route(sys.argv[1], ignore_device='weave')"
+    code = f"import sys; from datapath.devices.routes import overlapping_route; print({expression})"
+    command = ("ip", "netns", "exec", NETNS, sys.executable, "-c", code, subnet)
+    return subprocess.run(command, stdout=subprocess.PIPE, check=True, text=True).stdout.strip()
 
 
 def test_route_that_overlaps_the_ip_range_is_found_for_ipv4_and_ipv6(host: str) -> None:

@@ -13,7 +13,7 @@ import pytest
 from datapath.checks import diagnostics
 from datapath.firewall import conntrack, nftables_netlink, stateful_rules, untracked_vxlan
 from datapath.netns import run_in
-from tests.kernel.datapath_world import PORT, Host, Namespace, joined_by_ipv6, pair
+from tests.kernel.datapath_world import PORT, Host, Namespace, ipv6_underlay, pair
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
@@ -62,8 +62,8 @@ def world() -> Iterator[World]:
     b.remove()
 
 
-def run(host: Namespace, *words: str) -> None:
-    result = host.sh(*words)
+def run(host: Namespace, *args: str) -> None:
+    result = host.sh(*args)
     assert result.returncode == 0, result.stderr
 
 
@@ -112,7 +112,7 @@ def test_vxlan_flows_leave_no_conntrack_entries_over_ipv4_and_ipv6(world: World)
     assert entries_for_flows(a, b) >= FLOWS
     eventually(lambda: is_untracked(a))
     assert entries_for_flows(a, b) <= 0
-    with joined_by_ipv6(*world):
+    with ipv6_underlay(*world):
         eventually(lambda: is_untracked(a) and entries_for_flows(a, b) <= 0)
 
 

@@ -35,8 +35,8 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-def run(lab: Lab, place: str, *words: str) -> str:
-    result = lab.run(place, *words, timeout_s=SLOW_TIMEOUT_S)
+def run(lab: Lab, location: str, *args: str) -> str:
+    result = lab.run(location, *args, timeout_s=SLOW_TIMEOUT_S)
     assert result.returncode == 0, result.stdout + result.stderr
     return result.stdout.strip()
 
@@ -52,11 +52,11 @@ def helper_modules(host: str) -> list[str]:
     modules = []
     for process in Path("/proc").glob("[0-9]*"):
         try:
-            words, environment = ((process / name).read_bytes().split(b"\0") for name in ("cmdline", "environ"))
+            argv, environment = ((process / name).read_bytes().split(b"\0") for name in ("cmdline", "environ"))
         except OSError:
             continue
-        if variable in environment and b"-m" in words:
-            modules.append(words[words.index(b"-m") + 1].decode())
+        if variable in environment and b"-m" in argv:
+            modules.append(argv[argv.index(b"-m") + 1].decode())
     return sorted(modules)
 
 

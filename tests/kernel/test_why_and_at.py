@@ -24,13 +24,13 @@ TEXT = lab_file(NAME, "ABC", launch=("--ipalloc-range", "10.32.0.0/28", "--ipall
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with quiet_lab(TEXT) as made:
-        yield made
+    with quiet_lab(TEXT) as lab:
+        yield lab
 
 
-def weave(lab: Lab, host: str, *words: str) -> str:
-    done = lab.run(host, "weave", *words, timeout_s=TIMEOUT_S)
-    return done.stdout + done.stderr
+def weave(lab: Lab, host: str, *args: str) -> str:
+    result = lab.run(host, "weave", *args, timeout_s=TIMEOUT_S)
+    return result.stdout + result.stderr
 
 
 def request(host: str, method: str, path: str) -> str:
@@ -58,5 +58,5 @@ def test_why_and_at_explain_the_current_and_past_holder_of_an_address(lab: Lab) 
     shares = weave(lab, "C", "status", "ipam")
     assert weave(lab, "C", "at", then, "status", "ipam").endswith(shares)
     weave(lab, "C", "stop")
-    assert f"{address} is held by d0 on A" in weave(lab, "C", "why", address), "without an agent the file tells"
+    assert f"{address} is held by d0 on A" in weave(lab, "C", "why", address), "without an agent, the journal is read"
     assert "begins at" in weave(lab, "C", "at", "-1h", "status")

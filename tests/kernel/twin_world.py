@@ -35,7 +35,7 @@ from core.types import HostPort, PeerName, ShortId
 from datapath.bpf.programs import DROP_REASONS
 from sim.world.kernel import FakeKernel
 from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Place, Tables, send
-from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, sh
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, link_hosts, sh
 from tests.kernel.tap_relay import TapRelay
 
 HOSTS = 4
@@ -44,7 +44,7 @@ CONTAINERS = (2, 1, 1, 1)
 ETHERTYPE = 0x88B5
 """An IEEE 802 experimental EtherType."""
 ALL_TYPES, ARP = 0x0003, 0x0806
-PATIENCE_S = 2.0
+TIMEOUT_S = 2.0
 """The time limit for expected frames."""
 GRACE_S = 0.01
 """How long to wait for unexpected frames. The kernel forwards them within microseconds."""
@@ -55,7 +55,7 @@ Edges = tuple[tuple[int, int], ...]
 
 
 @dataclass(slots=True)
-class Ear:
+class Sniffer:
     """Captures the frames that a container's interface receives."""
 
     where: tuple[int, tuple[str, str]]
@@ -73,11 +73,11 @@ class Twins:
         self.addresses: dict[tuple[int, int], str] = {}
         """The address of the second host on its link to the first."""
         for subnet, (one, other) in enumerate(itertools.combinations(range(HOSTS), 2)):
-            near, far = cable(self.hosts[one], self.hosts[other], subnet + 1)
+            near, far = link_hosts(self.hosts[one], self.hosts[other], subnet + 1)
             self.addresses[other, one], self.addresses[one, other] = near, far
         self._cut: dict[tuple[int, int], None] = {}
         self._owners = {(one, address): (one, other) for (one, other), address in self.addresses.items()}
-        self._ears: dict[tuple[int, tuple[str, str]], Ear] = {}
+        self._sniffers: dict[tuple[int, tuple[str, str]], Sniffer] = {}
         self._serial = 0
         self._relay: TapRelay | None = None
         self._crossings = 0
@@ -90,8 +90,8 @@ class Twins:
 
     def remove(self) -> None:
         """Close all sockets and remove the hosts."""
-        for ear in self._ears.values():
-            ear.socket.close()
+        for sniffer in self._sniffers.values():
+            sniffer.socket.close()
         if self._relay is not None:
             self._relay.close()
         for host in self.hosts:
@@ -102,7 +102,7 @@ class Twins:
     def settle(self, edges: Edges, sleeved: Edges = ()) -> None:
         """Reconcile all hosts to a topology with the links `edges`, of which `sleeved` use the sleeve."""
         for one, other in tuple(self._cut):
-            self.mend(one, other)
+            self.heal(one, other)
         for host, wanted in enumerate(self.desired(edges, sleeved)):
             for op in plan(wanted, self.fakes[host].observe(), may_remove=True):
                 self.execute(host, op)
@@ -118,7 +118,7 @@ class Twins:
         """Return each host's desired kernel objects for the links `edges`, of which `sleeved` use the sleeve."""
         names = [PeerName(f"02:00:00:00:01:{number + 1:02x}") for number in range(HOSTS)]
         ids = {name: ShortId(number + 1) for number, name in enumerate(names)}
-        graph = Graph.of(names, [(names[one], names[other]) for one, other in edges])
+        graph = Graph.of(names, [(names[first], names[other]) for first, other in edges])
         wanted = []
         for host, name in enumerate(names):
             neighbours = {
@@ -143,7 +143,7 @@ class Twins:
             config = Config(peer=name, nickname=name, mtu=MTU)
             hops, branches = next_hops(graph, name), trees(graph, name)
             overlay = overlay_objects(config, ids[name], ids, hops, neighbours, branches, transports=transports)
-            interfaces = (item for one in attachments for item in attachment_objects(config, *one))
+            interfaces = (item for first in attachments for item in attachment_objects(config, *first))
             wanted.append(in_order((*overlay, *interfaces)))
         return wanted
 
@@ -151,7 +151,7 @@ class Twins:
         """Execute an operation on both kernels, and assert that it succeeds on both or fails on both."""
         real, fake = self.hosts[host].execute(op.verb, op.object), self.fakes[host].execute(op)
         failures = [isinstance(result, RetryLater | Refused) for result in (real, fake)]
-        assert failures[0] == failures[1], f"{op} on host {host}: really {real}, symbolically {fake}"
+        assert failures[0] == failures[1], f"{op} on host {host}: real {real}, model {fake}"
         if isinstance(op.object, ContainerLinkUp) and op.verb is not Verb.REMOVE and not failures[0]:
             self._listen(host, op.object)
             self._announce(host, op.object)
@@ -170,12 +170,12 @@ class Twins:
     def cut(self, one: int, other: int) -> None:
         """Take both ends of a link down."""
         self._cut[one, other] = None
-        self._set_cable(one, other, "down")
+        self._set_link(one, other, "down")
 
-    def mend(self, one: int, other: int) -> None:
+    def heal(self, one: int, other: int) -> None:
         """Bring a link up again."""
         self._cut.pop((one, other), None)
-        self._set_cable(one, other, "up")
+        self._set_link(one, other, "up")
 
     # Frames.
 
@@ -193,66 +193,70 @@ class Twins:
         source = mac_of(host, 99) if pair is None else pair.mac
         frame = Frame(source, target, arp)
         before = [self._drops(index) for index in range(HOSTS)]
-        journey = self._send_symbolic(host, pair, frame)
+        trace = self._send_in_model(host, pair, frame)
         self._serial += 1
-        heard = self._send_real(host, pair, frame, journey, before)
-        story = f"host {host}, {source} to {target}: {journey}"
-        assert heard == journey.copies, f"really heard {heard}; {story}"
+        received = self._send_real(host, pair, frame, trace, before)
+        context = f"host {host}, {source} to {target}: {trace}"
+        assert received == trace.copies, f"the kernel delivered {received}; {context}"
         for index in range(HOSTS):
-            assert self._drops(index) == _sum(before[index], journey, index), f"drops on host {index}; {story}"
-            assert self._learnt(index) == self._symbolic_learnt(index), f"learnt on host {index}; {story}"
-        return journey
+            assert self._drops(index) == _expected_drops(before[index], trace, index), (
+                f"drops on host {index}; {context}"
+            )
+            assert self._learned_macs(index) == self._model_learned_macs(index), (
+                f"learned MACs on host {index}; {context}"
+            )
+        return trace
 
-    def _send_symbolic(self, host: int, pair: ContainerVeth | None, frame: Frame) -> PacketTrace:
+    def _send_in_model(self, host: int, pair: ContainerVeth | None, frame: Frame) -> PacketTrace:
         tables = [fake.tables() for fake in self.fakes]
         ifindex = 0
         if pair is not None:
             plug = tables[host].plug_of((pair.container, pair.ifname))
             assert plug is not None
             ifindex = plug.ifindex
-        journey = send(tables, host, ifindex, frame, self._wires, self._sleeves)
+        trace = send(tables, host, ifindex, frame, self._wires, self._sleeves)
         for index, fake in enumerate(self.fakes):
-            fake.learn(index, journey)
-        return journey
+            fake.learn(index, trace)
+        return trace
 
     def _send_real(
-        self, host: int, pair: ContainerVeth | None, frame: Frame, journey: PacketTrace, before: list[dict[str, int]]
+        self, host: int, pair: ContainerVeth | None, frame: Frame, trace: PacketTrace, before: list[dict[str, int]]
     ) -> dict[tuple[int, tuple[str, str]], int]:
-        place: Namespace = self.hosts[host]
+        namespace: Namespace = self.hosts[host]
         if pair is not None:
-            place = next(c for c in self.hosts[host].containers if c.name == pair.container)
+            namespace = next(c for c in self.hosts[host].containers if c.name == pair.container)
         device = "weave" if pair is None else pair.ifname
         addresses = bytes.fromhex(frame.target.replace(":", "") + frame.source.replace(":", ""))
         raw = (addresses + _content(frame)).ljust(60, b"\0") + self._serial.to_bytes(4, "big")
-        place.run(lambda: _emit(device, raw))
-        heard: dict[tuple[int, tuple[str, str]], int] = {}
-        wanted = sum(journey.copies.values())
-        end = time.monotonic() + PATIENCE_S
-        while time.monotonic() < end:
-            self._hear(heard, GRACE_S)
-            is_carried = self._relay is None or self._relay.count >= self._crossings
+        namespace.run(lambda: _send_frame(device, raw))
+        received: dict[tuple[int, tuple[str, str]], int] = {}
+        wanted = sum(trace.copies.values())
+        deadline = time.monotonic() + TIMEOUT_S
+        while time.monotonic() < deadline:
+            self._receive(received, GRACE_S)
+            is_relayed = self._relay is None or self._relay.count >= self._crossings
             if (
-                is_carried
-                and sum(heard.values()) >= wanted
-                and all(self._drops(index) == _sum(before[index], journey, index) for index in range(HOSTS))
+                is_relayed
+                and sum(received.values()) >= wanted
+                and all(self._drops(index) == _expected_drops(before[index], trace, index) for index in range(HOSTS))
             ):
-                self._hear(heard, GRACE_S)
+                self._receive(received, GRACE_S)
                 break
-        return heard
+        return received
 
-    def _hear(self, heard: dict[tuple[int, tuple[str, str]], int], for_s: float) -> None:
-        by_socket = {ear.socket: ear for ear in self._ears.values()}
+    def _receive(self, received: dict[tuple[int, tuple[str, str]], int], for_s: float) -> None:
+        by_socket = {sniffer.socket: sniffer for sniffer in self._sniffers.values()}
         while True:
             ready, _, _ = select.select(list(by_socket), [], [], for_s)
             if not ready:
                 return
-            for found in ready:
+            for sock in ready:
                 with contextlib.suppress(OSError):
                     # A socket reports an error once after its interface went down.
-                    data, place = found.recvfrom(256)
-                    if place[2] not in (OUTGOING, OTHERHOST) and data[60:] == self._serial.to_bytes(4, "big"):
-                        where = by_socket[found].where
-                        heard[where] = heard.get(where, 0) + 1
+                    data, address = sock.recvfrom(256)
+                    if address[2] not in (OUTGOING, OTHERHOST) and data[60:] == self._serial.to_bytes(4, "big"):
+                        where = by_socket[sock].where
+                        received[where] = received.get(where, 0) + 1
 
     def _wires(self, host: int, address: str) -> tuple[int, str] | None:
         end = self._owners.get((host, address))
@@ -272,32 +276,32 @@ class Twins:
         where = (host, (item.container, item.ifname))
         container = next(c for c in self.hosts[host].containers if c.name == item.container)
 
-        def open_ear() -> socket.socket:
-            made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ALL_TYPES))
-            made.bind((item.ifname, ALL_TYPES))
-            return made
+        def open_socket() -> socket.socket:
+            sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ALL_TYPES))
+            sock.bind((item.ifname, ALL_TYPES))
+            return sock
 
-        if where in self._ears:
-            self._ears[where].socket.close()
-        self._ears[where] = Ear(where, container.run(open_ear))
+        if where in self._sniffers:
+            self._sniffers[where].socket.close()
+        self._sniffers[where] = Sniffer(where, container.run(open_socket))
 
     def _announce(self, host: int, item: ContainerLinkUp) -> None:
         """Announce a container's MAC address in both kernels, once its bridge port is forwarding."""
         fake = self.fakes[host]
         pair = next(p for h, p in self.pairs() if h == host and p.container == item.container)
-        end = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while "state forwarding" not in self.hosts[host].sh("bridge", "link", "show", "dev", pair.host_ifname).stdout:
-            if time.monotonic() > end or not pair.is_whole:
+            if time.monotonic() > deadline or not pair.is_whole:
                 break
         frame = Frame(pair.mac, EVERYBODY)
         for _ in range(2):
-            self._send_symbolic(host, pair, frame)
+            self._send_in_model(host, pair, frame)
         container = next(c for c in self.hosts[host].containers if c.name == pair.container)
         raw = b"\xff" * 6 + bytes.fromhex(pair.mac.replace(":", "")) + b"\x88\xb5" + bytes(50)
         for _ in range(2):
-            container.run(lambda: _emit(pair.ifname, raw))
-        while any(self._learnt(index) != self._symbolic_learnt(index) for index in range(HOSTS)):
-            if time.monotonic() > end:
+            container.run(lambda: _send_frame(pair.ifname, raw))
+        while any(self._learned_macs(index) != self._model_learned_macs(index) for index in range(HOSTS)):
+            if time.monotonic() > deadline:
                 break
         time.sleep(GRACE_S)
         assert fake.tables().plug_of((item.container, item.ifname)) is not None
@@ -305,25 +309,25 @@ class Twins:
     def _drops(self, host: int) -> dict[str, int]:
         return self.hosts[host].run(self.hosts[host].driver.drops)
 
-    def _learnt(self, host: int) -> dict[str, str]:
+    def _learned_macs(self, host: int) -> dict[str, str]:
         """Return the MAC table that a host's eBPF programs have learned."""
         real = self.hosts[host]
         names = {
             int(line.split(":")[0]): line.split(":")[1].split("@")[0].strip()
             for line in real.sh("ip", "-o", "link").stdout.splitlines()
         }
-        found = real.run(lambda: real.driver._programs.macs())
+        macs = real.run(lambda: real.driver._programs.macs())
         return {
             mac: f"peer {peer}" if peer else f"behind {names.get(ifindex, 'nothing')}"
-            for mac, (peer, ifindex) in sorted(found.items())
+            for mac, (peer, ifindex) in sorted(macs.items())
         }
 
-    def _symbolic_learnt(self, host: int) -> dict[str, str]:
+    def _model_learned_macs(self, host: int) -> dict[str, str]:
         tables = self.fakes[host].tables()
         outer = {pair.key[1:]: pair.host_ifname for where, pair in self.pairs() if where == host}
         return {mac: _place_text(place, tables, outer) for mac, place in sorted(self.fakes[host].macs.items())}
 
-    def _set_cable(self, one: int, other: int, state: str) -> None:
+    def _set_link(self, one: int, other: int, state: str) -> None:
         for near, far in ((one, other), (other, one)):
             sh("ip", "-n", self.hosts[near].name, "link", "set", f"to{self.hosts[far].number}", state)
 
@@ -349,7 +353,7 @@ def _content(frame: Frame) -> bytes:
     return head + bytes.fromhex(frame.source.replace(":", "")) + sender + bytes(6) + wanted
 
 
-def _emit(device: str, raw: bytes) -> None:
+def _send_frame(device: str, raw: bytes) -> None:
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
         sender.bind((device, 0))
         with contextlib.suppress(OSError):
@@ -357,9 +361,9 @@ def _emit(device: str, raw: bytes) -> None:
             sender.send(raw)
 
 
-def _sum(before: dict[str, int], journey: PacketTrace, host: int) -> dict[str, int]:
+def _expected_drops(before: dict[str, int], trace: PacketTrace, host: int) -> dict[str, int]:
     total = dict(before)
-    for drop in journey.drops:
+    for drop in trace.drops:
         if drop.host == host and drop.why in DROP_REASONS:
             total[drop.why] += 1
     return total

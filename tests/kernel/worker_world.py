@@ -69,45 +69,45 @@ class SleeveHost(Namespace):
 
     def stack(self, via: int, mtu: int = 1376) -> None:
         """Create an interface `inner` with the address 10.9.0.NUMBER, whose frames go to the neighbour `via`."""
-        self.tool("link", "add", "inner", "type", "veth", "peer", "name", "outer")
+        self.ip("link", "add", "inner", "type", "veth", "peer", "name", "outer")
         for name in ("inner", "outer"):
-            self.tool("link", "set", name, "mtu", str(mtu), "up")
-        self.tool("addr", "add", f"10.9.0.{self.number}/24", "dev", "inner")
+            self.ip("link", "set", name, "mtu", str(mtu), "up")
+        self.ip("addr", "add", f"10.9.0.{self.number}/24", "dev", "inner")
         index = {name: self.run(lambda name=name: socket.if_nametoindex(name)) for name in (TAP, "outer")}  # type: ignore[misc]  # binds the loop's name
-        with tempfile.TemporaryDirectory() as folder:
-            source, built = f"{folder}/tags.c", f"{folder}/tags.o"
+        with tempfile.TemporaryDirectory() as build_dir:
+            source, built = f"{build_dir}/tags.c", f"{build_dir}/tags.o"
             Path(source).write_text(PROGRAMS)
             defines = (f"-DVIA={via}", f"-DID={INNER_ID}", f"-DTAP={index[TAP]}", f"-DOUTER={index['outer']}")
             headers = f"-I/usr/include/{platform.machine()}-linux-gnu"
             sh("clang", "-O2", "-target", "bpf", headers, *defines, "-c", source, "-o", built)
             for device, section in (("outer", "push"), (TAP, "pop")):
-                for words in (
+                for args in (
                     ("qdisc", "add", "dev", device, "clsact"),
                     ("filter", "add", "dev", device, "ingress", "bpf", "da", "obj", built, "sec", section),
                 ):
-                    done = self.sh("tc", *words)
-                    assert done.returncode == 0, done.stderr
+                    result = self.sh("tc", *args)
+                    assert result.returncode == 0, result.stderr
 
-    def tool(self, *words: str) -> None:
-        sh("ip", "-n", self.name, *words)
+    def ip(self, *args: str) -> None:
+        sh("ip", "-n", self.name, *args)
 
-    def wait(self, wish: Callable[[], bool], seconds: float = 8.0) -> None:
+    def wait(self, condition: Callable[[], bool], seconds: float = 8.0) -> None:
         """Read events until a condition holds."""
-        end = time.monotonic() + seconds
-        while not wish():
-            assert time.monotonic() < end, f"{self.number}: {self.events[-8:]} {self.sleeve.counters}"
+        deadline = time.monotonic() + seconds
+        while not condition():
+            assert time.monotonic() < deadline, f"{self.number}: {self.events[-8:]} {self.sleeve.counters}"
             if select.select([self.sleeve], [], [], 0.05)[0]:
                 # Read inside the namespace, because reading restarts a dead sleeve process there.
                 self.events.extend(self.run(self.sleeve.read))
 
     def wait_for(self, seconds: float) -> None:
         """Read events for a while."""
-        end = time.monotonic() + seconds
-        self.wait(lambda: time.monotonic() > end, seconds + 5)
+        deadline = time.monotonic() + seconds
+        self.wait(lambda: time.monotonic() > deadline, seconds + 5)
 
     def last(self, transport: str = "sleeve") -> PathUp | PathDown | None:
-        found = [event for event in self.events if event.transport == transport]
-        return found[-1] if found else None
+        matching = [event for event in self.events if event.transport == transport]
+        return matching[-1] if matching else None
 
     def is_up(self, transport: str = "sleeve") -> bool:
         return isinstance(self.last(transport), PathUp)
@@ -157,8 +157,8 @@ def wire(one: SleeveHost, other: SleeveHost) -> None:
     """Connect two hosts with the veth pair `wire`, at 198.18.0.1 and 198.18.0.2."""
     sh("ip", "link", "add", "wire", "netns", one.name, "type", "veth", "peer", "name", "wire", "netns", other.name)
     for host in (one, other):
-        host.tool("addr", "add", f"198.18.0.{host.number}/24", "dev", "wire")
-        host.tool("link", "set", "wire", "up")
+        host.ip("addr", "add", f"198.18.0.{host.number}/24", "dev", "wire")
+        host.ip("link", "set", "wire", "up")
 
 
 def pair(*, is_sealed: bool = True, mtu: int = 1376, directory: Path | None = None) -> tuple[SleeveHost, SleeveHost]:

@@ -31,7 +31,7 @@ BOOT_SILENCE_MAX_S = 120
 BOOTS_MAX = 3
 BEGAN = "began"
 """The file that the guest creates just before it starts the script."""
-LOOK_EVERY_S = 0.2
+POLL_INTERVAL_S = 0.2
 KERNEL = os.environ.get("WEAVE_VM_KERNEL", "")
 """The directory of an unpacked Debian kernel with virtiofs built in (6.12 or later, cloud flavour), for QEMU."""
 QEMU, VIRTIOFSD = "qemu-system-x86_64", "/usr/lib/qemu/virtiofsd"
@@ -74,7 +74,7 @@ def run(script: Path, out: Path, *, linux: Path = INSTALLED) -> str:
 
 
 def _run_once(script: Path, out: Path, linux: Path) -> str:
-    words = {
+    params = {
         "loglevel": "3",
         "init": str(HERE / "init.sh"),
         "weave_python": sys.executable,
@@ -85,37 +85,37 @@ def _run_once(script: Path, out: Path, linux: Path) -> str:
     try:
         with (out / "console").open("w") as console:
             if KERNEL and linux == INSTALLED:
-                _run_qemu(words, out, console)
+                _run_qemu(params, out, console)
             else:
-                _run_uml(words, out, console, linux)
+                _run_uml(params, out, console, linux)
     except GuestError as error:
-        raise GuestError(f"{error}\n{_last_words(out)}") from None
+        raise GuestError(f"{error}\n{_output_tail(out)}") from None
     status = _text(out / "status").strip()
     if status != "0":
-        ended = f"the script ended with status {status}" if status else "the guest ended before its script did"
-        raise GuestError(f"{ended}\n{_last_words(out)}")
+        reason = f"the script ended with status {status}" if status else "the guest ended before its script did"
+        raise GuestError(f"{reason}\n{_output_tail(out)}")
     return _text(out / "log")
 
 
-def _run_uml(words: dict[str, str], out: Path, console: TextIO, linux: Path) -> None:
+def _run_uml(params: dict[str, str], out: Path, console: TextIO, linux: Path) -> None:
     root = {"root": "/dev/root", "rootfstype": "hostfs", "rootflags": "/"}
-    own = {"mem": MEMORY, "con": "null", "con0": "null,fd:1", "uml_dir": f"{out}/"}
+    uml_params = {"mem": MEMORY, "con": "null", "con0": "null,fd:1", "uml_dir": f"{out}/"}
     modules = {"weave_modules": str(linux / UML_MODULES)}
-    command = (str(linux / LINUX), "rw", "quiet", *_joined(root | own | modules | words))
+    command = (str(linux / LINUX), "rw", "quiet", *_kernel_args(root | uml_params | modules | params))
     _wait(_start(command, console), out)
 
 
-def _run_qemu(words: dict[str, str], out: Path, console: TextIO) -> None:
+def _run_qemu(params: dict[str, str], out: Path, console: TextIO) -> None:
     image = next(Path(KERNEL, "boot").glob("vmlinuz-*"))
     # Since Debian 13, the modules are under `usr`.
-    modules = next(path for folder in ("lib", "usr/lib") for path in Path(KERNEL, folder).glob("modules/*"))
+    modules = next(path for directory in ("lib", "usr/lib") for path in Path(KERNEL, directory).glob("modules/*"))
     files = out / FILES
     root = {"root": "root", "rootfstype": "virtiofs", "console": "ttyS0", "panic": "-1"}
-    line = " ".join(("rw", *_joined(root | {"weave_modules": str(modules)} | words)))
+    line = " ".join(("rw", *_kernel_args(root | {"weave_modules": str(modules)} | params)))
     # Use chroot rather than the namespace sandbox, because pivot_root does not work in every environment.
     options = ("-o", "source=/", "-o", "cache=always", "-o", "sandbox=chroot")
-    served = _start((VIRTIOFSD, f"--socket-path={files}", *options), console)
-    while not files.exists() and served.poll() is None:
+    virtiofsd = _start((VIRTIOFSD, f"--socket-path={files}", *options), console)
+    while not files.exists() and virtiofsd.poll() is None:
         time.sleep(0.05)
     # fmt: off
     command = (
@@ -128,7 +128,7 @@ def _run_qemu(words: dict[str, str], out: Path, console: TextIO) -> None:
     try:
         _wait(_start(command, console), out)
     finally:
-        _end(served)
+        _kill(virtiofsd)
 
 
 def _start(command: tuple[str, ...], console: TextIO) -> subprocess.Popen[bytes]:
@@ -144,23 +144,23 @@ def _wait(guest: subprocess.Popen[bytes], out: Path) -> None:
             printed, since = now, time.monotonic()
         silence_max_s = SILENCE_MAX_S if (out / BEGAN).exists() else BOOT_SILENCE_MAX_S
         if time.monotonic() - since > silence_max_s:
-            _end(guest)
+            _kill(guest)
             raise GuestError(f"the guest has printed nothing for {silence_max_s} s, and was ended")
-        time.sleep(LOOK_EVERY_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _kill(process: subprocess.Popen[bytes]) -> None:
     """Kill a process and its process group."""
     if process.poll() is None:
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()
 
 
-def _joined(words: dict[str, str]) -> tuple[str, ...]:
-    return tuple(f"{name}={value}" for name, value in words.items())
+def _kernel_args(params: dict[str, str]) -> tuple[str, ...]:
+    return tuple(f"{name}={value}" for name, value in params.items())
 
 
-def _last_words(out: Path) -> str:
+def _output_tail(out: Path) -> str:
     console, log = (_text(out / name) or "(nothing)\n" for name in ("console", "log"))
     return f"console:\n{console[-2000:]}\nlog:\n{log[-6000:]}"
 

@@ -1,6 +1,6 @@
-"""Connects from a container to IPVS services, set up as in kube-proxy's IPVS mode: `ipvs_in_guest.py FOLDER`.
+"""Connects from a container to IPVS services, set up as in kube-proxy's IPVS mode: `ipvs_in_guest.py DIRECTORY`.
 
-It runs in a guest kernel, and writes which endpoints responded to FOLDER/seen.json, which `test_ipvs.py` checks.
+It runs in a guest kernel, and writes which endpoints responded to DIRECTORY/seen.json, which `test_ipvs.py` checks.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ SERVICE, DESTINATION = struct.Struct("=H2x4sHxxI16sII4s"), struct.Struct("=4sHxx
 ONE_HOST = b"\xff" * 4
 
 
-def lead(address: str, endpoint: str) -> None:
+def add_service(address: str, endpoint: str) -> None:
     """Add an IPVS service that forwards to one endpoint."""
     port = socket.htons(PORT)
     service = SERVICE.pack(TCP, socket.inet_aton(address), port, 0, b"rr", 0, 0, ONE_HOST)
@@ -36,9 +36,9 @@ def lead(address: str, endpoint: str) -> None:
 
 def main() -> None:
     out, paths = Path(sys.argv[1]), modules.paths_in(os.environ["weave_modules"])  # noqa: SIM112  # init.sh names it
-    done: dict[str, bool] = {}
+    loaded: dict[str, bool] = {}
     for name in (*NEEDED, *(name for name in sorted(paths) if name.startswith("nft_"))):
-        modules.load(paths, name, done)
+        modules.load(paths, name, loaded)
     world = PolicyWorld()
     print("there are two hosts", flush=True)
     for family in ("ip", "ip6"):
@@ -48,30 +48,30 @@ def main() -> None:
     for endpoint in (TWO, FAR):
         address = SERVICES[endpoint].address
         world.a.sh("ip", "address", "add", f"{address}/32", "dev", "kube-ipvs0")
-        world.a.run(lambda address=address, endpoint=endpoint: lead(address, endpoint))
-    one = world.containers[ONE]
-    calls = {
-        "to a container": (one, *world.service(TWO), "tcp"),
-        "to the outside": (one, *world.service(FAR), "tcp"),
-        "to the outside without a service": (one, FAR, ENDPOINT_PORT, "tcp"),
+        world.a.run(lambda address=address, endpoint=endpoint: add_service(address, endpoint))
+    client = world.containers[ONE]
+    attempts = {
+        "to a container": (client, *world.service(TWO), "tcp"),
+        "to the outside": (client, *world.service(FAR), "tcp"),
+        "to the outside without a service": (client, FAR, ENDPOINT_PORT, "tcp"),
         "from the outside": (world.far, ONE, ENDPOINT_PORT, "tcp"),
     }
     outside = EgressRule(True, "198.18.3.0/24", TCP, ENDPOINT_PORT, ENDPOINT_PORT)
-    seen = {}
+    results = {}
 
-    def look(name: str) -> None:
-        seen[name] = dict(zip(calls, world.answered(calls.values()), strict=True))
-        print(name, seen[name], flush=True)
+    def record(name: str) -> None:
+        results[name] = dict(zip(attempts, world.observed_sources(attempts.values()), strict=True))
+        print(name, results[name], flush=True)
 
-    look("no policy")
+    record("no policy")
     world.enforce({ONE: (0, 9)}, rule(9, 2), outside={9: ()})
-    look("closed")
+    record("closed")
     world.enforce({ONE: (0, 9)}, rule(9, 2), outside={9: (outside,)})
-    look("open")
+    record("open")
     world.enforce({ONE: (0, 9)}, rule(9, 2), outside={9: ()})
     world.a.sh("nft", "flush", "chain", "inet", "weave-policy", "leaving")
-    look("judged before routing only")
-    (out / "seen.json").write_text(json.dumps(seen))
+    record("judged before routing only")
+    (out / "seen.json").write_text(json.dumps(results))
     world.remove()
 
 

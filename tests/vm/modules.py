@@ -1,4 +1,4 @@
-"""Loads kernel modules and their dependencies in the guest, without kmod: `modules.py FOLDER NAME...`.
+"""Loads kernel modules and their dependencies in the guest, without kmod: `modules.py DIRECTORY NAME...`.
 
 A name that ends in `?` is optional: a failure to load it only prints a message. Dependencies are read from the modules
 themselves, so an unpacked kernel package is sufficient.
@@ -18,39 +18,39 @@ EEXIST = 17
 libc = ctypes.CDLL(None, use_errno=True)
 
 
-def paths_in(folder: str) -> dict[str, str]:
-    found = {}
-    for place, _, files in os.walk(folder):
+def paths_in(directory: str) -> dict[str, str]:
+    paths = {}
+    for parent, _, files in os.walk(directory):
         for file in files:
             name, dot, _ = file.partition(".ko")
             if dot:
-                found[name.replace("-", "_")] = os.path.join(place, file)
-    return found
+                paths[name.replace("-", "_")] = os.path.join(parent, file)
+    return paths
 
 
-def load(paths: dict[str, str], name: str, done: dict[str, bool]) -> None:
-    if name in done or name not in paths:
+def load(paths: dict[str, str], name: str, loaded: dict[str, bool]) -> None:
+    if name in loaded or name not in paths:
         # A name without a module file is assumed to be built in. If it is not, the test fails later.
         return
-    done[name] = True
+    loaded[name] = True
     with open(paths[name], "rb") as file:
         data = file.read()
     if paths[name].endswith(".xz"):
         data = lzma.decompress(data)
-    needs = data.partition(b"\0depends=")[2].partition(b"\0")[0].decode()
-    for other in filter(None, needs.split(",")):
-        load(paths, other.replace("-", "_"), done)
+    dependencies = data.partition(b"\0depends=")[2].partition(b"\0")[0].decode()
+    for other in filter(None, dependencies.split(",")):
+        load(paths, other.replace("-", "_"), loaded)
     if libc.syscall(INIT_MODULE, data, len(data), b"") != 0 and ctypes.get_errno() != EEXIST:
         raise OSError(ctypes.get_errno(), f"{name}: {os.strerror(ctypes.get_errno())}")
 
 
 def main() -> None:
-    paths, done = paths_in(sys.argv[1]), {}
-    for word in sys.argv[2:]:
+    paths, loaded = paths_in(sys.argv[1]), {}
+    for arg in sys.argv[2:]:
         try:
-            load(paths, word.rstrip("?").replace("-", "_"), done)
+            load(paths, arg.rstrip("?").replace("-", "_"), loaded)
         except OSError as error:
-            if not word.endswith("?"):
+            if not arg.endswith("?"):
                 raise
             print(f"goes on without {error.strerror}", flush=True)
 

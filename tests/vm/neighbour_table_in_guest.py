@@ -14,12 +14,12 @@ LIMITS = [Path(f"/proc/sys/net/ipv4/neigh/default/gc_thresh{number}") for number
 
 def main() -> None:
     LIMITS[2].write_text("50000")
-    seen = []
+    results = []
     for containers in (0, 40):
         for number in range(containers):
             add_veth(f"vethwepl{number}", f"inner{number}", mtu=1000)
-        seen.append([raise_limits(), *(int(file.read_text()) for file in LIMITS)])
-    Path(sys.argv[1], "seen.json").write_text(json.dumps(seen))
+        results.append([raise_limits(), *(int(file.read_text()) for file in LIMITS)])
+    Path(sys.argv[1], "seen.json").write_text(json.dumps(results))
 
 
 if __name__ == "__main__":

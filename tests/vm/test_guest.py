@@ -19,13 +19,13 @@ echo %d >"$out/status"
 """
 
 
-def linux(folder: Path, failures: int, status: int = 0) -> Path:
+def linux(directory: Path, failures: int, status: int = 0) -> Path:
     """Return a directory with a fake kernel that fails to boot `failures` times, and then reports `status`."""
-    file = folder / guest.LINUX
+    file = directory / guest.LINUX
     file.parent.mkdir(parents=True)
     file.write_text(LINUX % (failures, status))
     file.chmod(0o755)
-    return folder
+    return directory
 
 
 def boots(out: Path) -> int:
@@ -33,10 +33,10 @@ def boots(out: Path) -> int:
 
 
 def test_failed_boot_is_retried_with_a_warning(tmp_path: Path) -> None:
-    made = linux(tmp_path / "linux", guest.BOOTS_MAX - 1)
-    with pytest.warns(UserWarning, match="has failed, the next begins") as said:
-        assert guest.run(tmp_path, tmp_path, linux=made) == "done\n"
-    assert (len(said), boots(tmp_path)) == (guest.BOOTS_MAX - 1, guest.BOOTS_MAX)
+    root = linux(tmp_path / "linux", guest.BOOTS_MAX - 1)
+    with pytest.warns(UserWarning, match="has failed, the next begins") as caught:
+        assert guest.run(tmp_path, tmp_path, linux=root) == "done\n"
+    assert (len(caught), boots(tmp_path)) == (guest.BOOTS_MAX - 1, guest.BOOTS_MAX)
 
 
 @pytest.mark.filterwarnings("ignore:boot")

@@ -9,22 +9,24 @@ import pytest
 
 from tests.vm import guest
 
-WHY_NOT = guest.why_no_guest() or ("" if guest.KERNEL else "WEAVE_VM_KERNEL (guest.py) is not set: NO IPVS IS TESTED")
-pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)
+SKIP_REASON = guest.why_no_guest() or (
+    "" if guest.KERNEL else "WEAVE_VM_KERNEL (guest.py) is not set: NO IPVS IS TESTED"
+)
+pytestmark = pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)
 ONE, FAR = "10.32.0.1", "198.18.3.2"
 
 
 def test_egress_policy_applies_to_ipvs_services_with_external_endpoints(tmp_path: Path) -> None:
     print(guest.run(Path(__file__).with_name("ipvs_in_guest.py"), tmp_path))
-    seen = json.loads((tmp_path / "seen.json").read_text())
+    results = json.loads((tmp_path / "seen.json").read_text())
     everything = {
         "to a container": ONE,
         "to the outside": ONE,
         "to the outside without a service": ONE,
         "from the outside": FAR,
     }
-    assert seen["no policy"] == seen["open"] == everything
+    assert results["no policy"] == results["open"] == everything
     closed = {**everything, "to the outside": "", "to the outside without a service": ""}
-    assert seen["closed"] == closed
+    assert results["closed"] == closed
     # The control: without the `leaving` chain, IPVS traffic bypasses the policy.
-    assert seen["judged before routing only"] == {**closed, "to the outside": ONE}
+    assert results["judged before routing only"] == {**closed, "to the outside": ONE}

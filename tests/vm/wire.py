@@ -12,9 +12,9 @@ from tests.kernel.datapath_world import PORT, Namespace
 ETH_P_ALL, ETH_P_IP, ETH_P_IPV6 = 3, 0x0800, 0x86DD
 SO_RCVBUFFORCE = 33
 ETHERNET, IPV4, IPV6 = 14, 20, 40
-"""Sizes of headers."""
+"""Header sizes in bytes."""
 FRAMES_MAX = 20_000
-"""Of those that are kept; all are counted."""
+"""The maximum number of frames that are stored. All are counted."""
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class Frame:
 
     @property
     def is_plain(self) -> bool:
-        """Say whether it is VXLAN for anybody to read."""
+        """Whether the frame is unencrypted VXLAN."""
         to_port = struct.unpack_from("!H", self.data, ETHERNET + (IPV6 if self.is_ipv6 else IPV4) + 2)[0]
         return self.protocol == socket.IPPROTO_UDP and to_port == PORT
 
@@ -46,13 +46,13 @@ class Frame:
         return self.protocol == socket.IPPROTO_ESP
 
     def changed(self, offset: int, value: bytes) -> bytes:
-        """Return the frame with other bytes at an offset within the IPv4 payload."""
-        at = ETHERNET + IPV4 + offset
-        return self.data[:at] + value + self.data[at + len(value) :]
+        """Return the frame with the bytes replaced at an offset within the IPv4 payload."""
+        start = ETHERNET + IPV4 + offset
+        return self.data[:start] + value + self.data[start + len(value) :]
 
 
 class Sniffer:
-    """Hears a device of a host from now on."""
+    """Captures the frames on a host's device, starting at once."""
 
     def __init__(self, host: Namespace, device: str) -> None:
         self.frames: list[Frame] = []
@@ -62,29 +62,29 @@ class Sniffer:
         self._socket.bind((device, ETH_P_ALL))
         self._socket.settimeout(0.1)
         self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._hear)
+        self._thread = threading.Thread(target=self._capture)
         self._thread.start()
 
     def stop(self) -> Sniffer:
-        """Hear what is still on its way, then nothing more."""
+        """Capture the frames that are still in flight, and stop."""
         self._stopped.set()
         self._thread.join()
         self._socket.close()
         return self
 
     def has(self, text: bytes) -> bool:
-        """Say whether a text could be read on the cable."""
+        """Return whether a byte string appeared in plaintext on the link."""
         return any(text in frame.data for frame in self.frames)
 
-    def _hear(self) -> None:
+    def _capture(self) -> None:
         while True:
             try:
-                data, about = self._socket.recvfrom(1 << 17)
+                data, address = self._socket.recvfrom(1 << 17)
             except TimeoutError:
                 if self._stopped.is_set():
                     return
                 continue
-            if about[1] not in (ETH_P_IP, ETH_P_IPV6) or len(data) < ETHERNET + IPV6 + 8:
+            if address[1] not in (ETH_P_IP, ETH_P_IPV6) or len(data) < ETHERNET + IPV6 + 8:
                 continue
             frame = Frame(data)
             self.plain += frame.is_plain
@@ -94,8 +94,8 @@ class Sniffer:
 
 
 def inject(host: Namespace, device: str, *frames: bytes) -> None:
-    """Send frames from a device of a host, past its policies and rules."""
-    with host.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as out:
-        out.bind((device, 0))
+    """Send frames from a host's device, bypassing its IPsec policies and firewall."""
+    with host.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as sock:
+        sock.bind((device, 0))
         for frame in frames:
-            out.send(frame)
+            sock.send(frame)
