@@ -45,7 +45,7 @@ class Layers(Generic[T]):
 
     def remove(self, lo: int, hi: int, layer: Layer[T]) -> None:
         """Remove a layer that was added with the same `[lo, hi)`."""
-        self._change(lo, hi, lambda stack: tuple(one for one in stack if one is not layer))
+        self._change(lo, hi, lambda stack: tuple(other for other in stack if other is not layer))
 
     def at(self, point: int) -> tuple[Layer[T], ...]:
         """Return the layers over one point, greatest first."""

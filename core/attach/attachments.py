@@ -153,7 +153,7 @@ class Attachments(Component):
         if problem:
             self._context.refuse(event.request, problem)
             return
-        had = next((one.addresses for one in (record, kept) if one is not None), ())
+        had = next((item.addresses for item in (record, kept) if item is not None), ())
         try:
             leaving = select_addresses(self._context.config, event.addresses, had)
         except ValueError as error:

@@ -268,7 +268,7 @@ class GratuitousArp(Component):
         self._repeat_missed(is_large=pause_ms > 0)
         if self._rounds and now_ms >= self._next_repetition_ms:
             self._rounds, self._next_repetition_ms = self._rounds - 1, now_ms + pause_ms
-            self._due.update((one, None) for one, until_ms in self._new_until_ms.items() if now_ms < until_ms)
+            self._due.update((key, None) for key, until_ms in self._new_until_ms.items() if now_ms < until_ms)
         if pause_ms <= 0:
             self._start_backoff(self._due, BACKOFF_MS)
         finished = frozenset(peer for peer, rounds in self._rounds_left_of.items() if rounds == 1)

@@ -148,7 +148,7 @@ class Interfaces:
         for container, ifname, record in self.records(attachments):
             self._in_progress.pop((container, ifname), None)
             yield from self._objects((container, ifname), record)
-        yield from (pair for one, pair in self._in_progress.items() if attachments is None or one in attachments)
+        yield from (pair for key, pair in self._in_progress.items() if attachments is None or key in attachments)
 
     def is_up(self, attachment: AttachmentId, record: AttachmentRecord) -> bool:
         """Return whether the kernel has everything that belongs to a record."""
@@ -188,7 +188,7 @@ class Interfaces:
 
         A refusal counts only if the object is still wanted: it may be about an earlier namespace of the container.
         """
-        failures = [one for one in self._reconciler.failures if isinstance(one.result, Refused)]
+        failures = [failure for failure in self._reconciler.failures if isinstance(failure.result, Refused)]
         wanted = tuple(self._objects(attachment, record)) if failures else ()
         for failure in failures:
             op = failure.op

@@ -210,7 +210,7 @@ class Orphans(Component):
                 text = f"removing unknown interface {what}: {result}; attach the container"
                 self._context.note(LogLevel.WARNING, f"{text} again to get a new address")
                 return
-            has_route = any(isinstance(one, ContainerRoute) and one.destination == MULTICAST for one in orphan.objects)
+            has_route = any(isinstance(obj, ContainerRoute) and obj.destination == MULTICAST for obj in orphan.objects)
             at_ms = self._context.at.wall_ms
             mac = self._interfaces.mac_of(attachment) if orphan.pair is None else orphan.pair.mac
             record = AttachmentRecord(mac, orphan.addresses, orphan.netns, has_route, WHY.stored, at_ms)

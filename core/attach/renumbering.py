@@ -65,7 +65,9 @@ class Renumbering(Component):
         origin = (facts.version_of_ours(FounderRecord), facts.adopted(context.me))
         if origin == self._origin_of_leases and not self._has_provisional:
             return
-        leases = [(key, one) for key, one in facts.of(context.me, AddressRecord) if Mark.PROVISIONAL in one.why.marks]
+        leases = [
+            (key, lease) for key, lease in facts.of(context.me, AddressRecord) if Mark.PROVISIONAL in lease.why.marks
+        ]
         self._origin_of_leases, self._has_provisional = origin, bool(leases)
         for key, lease in leases if has_recovered(context) else ():
             if lease.address not in self._requested:

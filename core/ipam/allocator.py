@@ -386,8 +386,8 @@ class Allocator(Component):
         if early_requests:
             # Serve our own containers first, so that none of their addresses is granted to others.
             self._serve_pending()
-        for source, ask in early_requests:
-            self.received(source, ask)
+        for source, request in early_requests:
+            self.received(source, request)
         # This precedes the early return below, because reachability can change without any change of facts.
         parts.takeover.step()
         parts.hand_backs.facts_changed()

@@ -124,7 +124,7 @@ class DuplicateAddressDetection:
 
     def answered(self, event: AddressesProbed, pending: Mapping[str, PendingAllocation]) -> None:
         """Handle the result of a probe. `pending` are the requests by key."""
-        probes = [(key, one) for key, one in self._probes.items() if one.number == event.probe]
+        probes = [(key, probe) for key, probe in self._probes.items() if probe.number == event.probe]
         answers = dict(event.answers)
         for key, probe in probes:
             allocation = pending[key]
@@ -153,7 +153,7 @@ class DuplicateAddressDetection:
     def timer(self) -> None:
         """Forget devices that answered long ago."""
         now_ms = self._context.at.mono_ms
-        for address in [address for address, one in self.foreign_addresses.items() if one.until_ms <= now_ms]:
+        for address in [address for address, entry in self.foreign_addresses.items() if entry.until_ms <= now_ms]:
             del self.foreign_addresses[address]
         self._set_timer()
 
@@ -201,5 +201,5 @@ class DuplicateAddressDetection:
         self._set_timer()
 
     def _set_timer(self) -> None:
-        due = [one.until_ms for one in self.foreign_addresses.values()]
+        due = [entry.until_ms for entry in self.foreign_addresses.values()]
         self._context.timer(TIMER, min(due) - self._context.at.mono_ms if due else None)

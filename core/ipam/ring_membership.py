@@ -79,7 +79,9 @@ class RingMembership:
         """Return the other peers that have published our ring, ascending."""
         every = self._context.facts.all(HomeRecord)
         here = (self._universe, self.ring)
-        return tuple(peer for peer, _, one in every if peer != self._context.me and (one.universe, one.ring) == here)
+        return tuple(
+            peer for peer, _, record in every if peer != self._context.me and (record.universe, record.ring) == here
+        )
 
     def count(self, ring: str) -> int:
         """Return how many peers are in a ring of our range."""

@@ -194,13 +194,13 @@ class SpaceRequests:
         lo, hi, exact = request.key
         request.is_pausing = False
         network, ranked = self._context.network, self._ranked(request)
-        ask = SpaceAsk(lo, hi, exact, self._ring.ring_id, is_ephemeral=self._context.config.ephemeral_ms > 0)
+        message = SpaceAsk(lo, hi, exact, self._ring.ring_id, is_ephemeral=self._context.config.ephemeral_ms > 0)
         for index, (hint, owner) in enumerate(ranked):
             if self._membership.is_on_other_ring(owner):
                 request.tried[owner] = Outcome.ELSEWHERE
             elif not hint and not exact:
                 request.tried[owner] = Outcome.FULL
-            elif network.reachable(owner) and network.send_to(owner, ask):
+            elif network.reachable(owner) and network.send_to(owner, message):
                 if request.tried:
                     self._context.mark("ipam.asked-next-owner")
                 has_choice = any(free and network.reachable(other) for free, other in ranked[index + 1 :])

@@ -353,7 +353,9 @@ def _conflicts(
     users: dict[int, dict[tuple[PeerName, str], None]] = {}
     counts = Counter(record.address for _, _, record in context.facts.all(AddressRecord))
     # A reinstalled host reuses addresses of its former self. If the other host does return, one of them is replaced.
-    provisional = {one.address for _, _, one in context.facts.all(AddressRecord) if Mark.PROVISIONAL in one.why.marks}
+    provisional = {
+        lease.address for _, _, lease in context.facts.all(AddressRecord) if Mark.PROVISIONAL in lease.why.marks
+    }
     for peer, key, record in context.facts.all(AddressRecord):
         is_superseded = record.address in provisional and not context.network.reachable(peer)
         if counts[record.address] > 1 and peer not in dead and not is_superseded:

@@ -243,7 +243,7 @@ class ClusterNodes(Component):
     def _records(self, event: NodesListed) -> dict[PeerName, NodeRecord]:
         """Return the node records of all peers in this cluster, including this host."""
         every = self._context.facts.all(NodeRecord)
-        return {peer: one for peer, key, one in every if key == node_key() and one.cluster == event.cluster}
+        return {peer: record for peer, key, record in every if key == node_key() and record.cluster == event.cluster}
 
     def _due(self) -> tuple[PeerName, ...]:
         """Return the peers to remove now; none while it is another host's turn, or a peer must be waited for.

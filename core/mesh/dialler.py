@@ -58,7 +58,7 @@ LOST_MS = 300_000
 prolongs them."""
 LOST_WAIT_MS = 1_000
 """The interval between dials to such a target."""
-LOST_CALLS_MS = 250
+LOST_DIAL_GAP_MS = 250
 """The minimum interval between dials across all such targets: at most four per second."""
 REFUSED_MS = 30_000
 """The interval between dials to a peer that rejects this host as a duplicate. Only the operator can fix that."""
@@ -195,7 +195,7 @@ class Dialler(Component):
             entry.is_named = True
             if entry.state == "final":
                 entry.state = "idle"
-            entry.due_ms, entry.wait_ms = self._first_call_ms(len(targets)), 0
+            entry.due_ms, entry.wait_ms = self._first_dial_ms(len(targets)), 0
             self._stop_forgetting(self._peer_at(target, by_address))
         self._identify_targets()
         self.dial_due()
@@ -225,7 +225,7 @@ class Dialler(Component):
         self._awaits_nodes = False
         for target in targets:
             if target not in self._dial_targets and len(self._dial_targets) < TARGETS_MAX:
-                self._dial_targets[target] = DialTarget(target, False, self._first_call_ms(len(targets)))
+                self._dial_targets[target] = DialTarget(target, False, self._first_dial_ms(len(targets)))
         for target, entry in tuple(self._dial_targets.items()):
             entry.is_listed = target in targets
             self._drop_if_unwanted(entry)
@@ -500,7 +500,7 @@ class Dialler(Component):
     def _are_many(self, targets: int) -> bool:
         return self._context.config.discovery and targets > max(DIALS_MAX, self._context.config.full_mesh_max)
 
-    def _first_call_ms(self, targets: int) -> int:
+    def _first_dial_ms(self, targets: int) -> int:
         """Return when to first dial one of several new targets.
 
         Hosts with the same long list start with different targets.
@@ -518,7 +518,7 @@ class Dialler(Component):
             entry.due_ms = self._context.at.mono_ms + self._jittered(REFUSED_MS)
             return
         if self._was_lost_recently(entry):
-            entry.wait_ms = max(LOST_WAIT_MS, LOST_CALLS_MS * self._waiting)
+            entry.wait_ms = max(LOST_WAIT_MS, LOST_DIAL_GAP_MS * self._waiting)
             entry.due_ms = self._context.at.mono_ms + self._jittered(entry.wait_ms)
             return
         wait_max_ms = min(DIAL_INTERVAL_MS * max(1, self._waiting), WAIT_MAX_MS)

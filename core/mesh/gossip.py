@@ -124,7 +124,7 @@ class Gossip(Component):
         lost = self._pending.lost(link, self._context.at.mono_ms)
         if lost:
             self._context.mark("gossip.asked-neighbour-lost")
-            if not self._ask_others(lost):
+            if not self._request_from_others(lost):
                 self._compare()
 
     def persisted(self, _event: Persisted) -> None:
@@ -143,7 +143,7 @@ class Gossip(Component):
         silent = frozenset(link for link, peer in self._neighbours.items() if is_silent(own_links.get(peer)))
         self._pending.unreliable = silent
         if silent:
-            self._ask_others(self._pending.overdue(self._context.at.mono_ms))
+            self._request_from_others(self._pending.overdue(self._context.at.mono_ms))
 
     def new_incarnation(self) -> None:
         """Compare again with all neighbours, because this host has begun a new incarnation."""
@@ -170,7 +170,7 @@ class Gossip(Component):
             late = self._pending.overdue(self._context.at.mono_ms)
             if late:
                 self._context.mark("gossip.asked-again")
-            self._ask_others(late)
+            self._request_from_others(late)
             self._arm_retry()
 
     def received(self, link: LinkId, message: Message) -> None:
@@ -346,25 +346,25 @@ class Gossip(Component):
                 to_catch_up[origin] = max(seq, to_catch_up.get(origin, 0))
             if self._pending.offered(origin, seq, link, now):
                 needs.append((origin, known))
-        self._ask(link, needs)
+        self._request(link, needs)
         self._check_caught_up(link)
 
-    def _ask(self, link: LinkId, needs: list[tuple[Origin, int]]) -> None:
+    def _request(self, link: LinkId, needs: list[tuple[Origin, int]]) -> None:
         if needs:
             self._context.emit(Send(link, Need(tuple(needs))))
             self._arm_retry()
 
-    def _ask_others(self, next_asked: Iterable[tuple[Origin, LinkId | None]]) -> bool:
+    def _request_from_others(self, retries: Iterable[tuple[Origin, LinkId | None]]) -> bool:
         """Request origins from other neighbours; return whether each origin had one."""
         needs: dict[LinkId, list[tuple[Origin, int]]] = {}
         is_complete = True
-        for origin, link in next_asked:
+        for origin, link in retries:
             if link is None:
                 is_complete = False
                 continue
             needs.setdefault(link, []).append((origin, self._context.store.seq(origin)))
         for link, known in needs.items():
-            self._ask(link, known)
+            self._request(link, known)
         return is_complete
 
     def _arm_retry(self) -> None:
@@ -391,13 +391,13 @@ class Gossip(Component):
 
     def _join(self, link: LinkId, deltas: tuple[Delta, ...]) -> str | None:
         needs: list[tuple[Origin, int]] = []
-        next_asked: list[tuple[Origin, LinkId | None]] = []
+        retries: list[tuple[Origin, LinkId | None]] = []
         now, me = self._context.at.mono_ms, self._context.me
         for delta in deltas:
             origin = delta.origin
             offers, next_link = self._pending.answered(origin, delta.head.seq, link, now)
             if next_link is not None:
-                next_asked.append((origin, next_link))
+                retries.append((origin, next_link))
             if origin.peer == me and self._is_own_stream(origin, delta.head.seq):
                 continue
             result = self._context.learn(delta)
@@ -423,8 +423,8 @@ class Gossip(Component):
                     # The copy here may be the wrong one, so request the whole stream.
                     self._context.mark("gossip.corrupt-replaced")
                     needs.append((origin, 0))
-        self._ask(link, needs)
-        self._ask_others(next_asked)
+        self._request(link, needs)
+        self._request_from_others(retries)
         self._check_caught_up(link)
         return None
 

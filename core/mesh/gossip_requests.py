@@ -71,7 +71,7 @@ class PendingRequests:
         if max(request.offers.values(), default=0) <= seq:
             del self._requests[origin]
             return request.offers, None
-        return request.offers, self._ask_next(origin, now_ms) if request.link == link else None
+        return request.offers, self._try_next_link(origin, now_ms) if request.link == link else None
 
     def lost(self, link: LinkId, now_ms: int) -> tuple[tuple[Origin, LinkId | None], ...]:
         """Remove a neighbour; return the origins requested from it, each with a fallback neighbour, if any."""
@@ -81,14 +81,14 @@ class PendingRequests:
             request.offers.pop(link, None)
             if request.link == link:
                 orphaned.append(origin)
-        return tuple((origin, self._ask_next(origin, now_ms)) for origin in orphaned)
+        return tuple((origin, self._try_next_link(origin, now_ms)) for origin in orphaned)
 
     def overdue(self, now_ms: int) -> tuple[tuple[Origin, LinkId | None], ...]:
         """Return the origins whose requests have timed out, each with a fallback neighbour, if any."""
         late = [origin for origin, request in self._requests.items() if self._is_late(request, now_ms)]
         for origin in late:
             self._requests[origin].offers.pop(self._requests[origin].link, None)
-        return tuple((origin, self._ask_next(origin, now_ms)) for origin in late)
+        return tuple((origin, self._try_next_link(origin, now_ms)) for origin in late)
 
     def _is_late(self, request: _Request, now_ms: int) -> bool:
         if request.link in self.unreliable and not self.unreliable.issuperset(request.offers):
@@ -97,7 +97,7 @@ class PendingRequests:
         since_ms = max(request.at_ms, answered_ms) if requested_ms <= request.at_ms else request.at_ms
         return now_ms - since_ms >= REQUEST_TIMEOUT_MS
 
-    def _ask_next(self, origin: Origin, now_ms: int) -> LinkId | None:
+    def _try_next_link(self, origin: Origin, now_ms: int) -> LinkId | None:
         """Choose the neighbour that has announced the highest number; without any, drop the request."""
         request = self._requests[origin]
         if not request.offers:

@@ -35,7 +35,7 @@ RETIRE_MS = 5_000
 """By then, all packets sent with the previous SA have arrived."""
 RENEW_MIN_MS = 10_000
 """The minimum interval between new epochs, even after failures."""
-ASK_FACTOR = 2
+REQUEST_FACTOR = 2
 """The sender requests a new key only at this multiple of the limit. The receiver rekeys before that, unless half of the
 traffic is lost in transit."""
 LOST = -1
@@ -295,7 +295,7 @@ class IpsecRekey(Component):
             self._arm_timer(peer, state)
         spi = state.outbound.get(state.used)
         theirs = None if spi is None else present.get(self._outbound(state, state.used, spi).key)
-        if theirs is not None and theirs.size_bytes >= ASK_FACTOR * limit and state.renewal_requested < state.used:
+        if theirs is not None and theirs.size_bytes >= REQUEST_FACTOR * limit and state.renewal_requested < state.used:
             state.renewal_requested = state.used
             self._send(peer, EspTaken(LOST))
 

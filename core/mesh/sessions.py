@@ -360,7 +360,7 @@ class Sessions(Component):
         if existing is not None:
             assert existing.hello is not None, "its session is up"
             if existing.hello.uid != hello.uid:
-                self._ask_existing(existing, session, hello)
+                self._probe_existing(existing, session, hello)
                 return
             if self._rank(existing, hello.peer) > self._rank(session, hello.peer):
                 session.hello = hello
@@ -396,7 +396,7 @@ class Sessions(Component):
             if closed.remote.host == session.remote.host and session.since_ms - closed.at_ms < ANSWER_MS:
                 self._failed_inbound.remove(closed)
 
-    def _ask_existing(self, existing: Session, session: Session, hello: Hello) -> None:
+    def _probe_existing(self, existing: Session, session: Session, hello: Hello) -> None:
         """Queue a new session, and send a liveness check to the existing neighbour of that name."""
         self._questions += 1
         session.state, session.queued, session.question = SessionState.WAITING, [hello], self._questions

@@ -258,8 +258,8 @@ class SparseGraph(Component):
         now_ms, links = self._context.at.mono_ms, self._links
         sessions = {peer: self._session(peer) for peer in self._sessions.links}
         # Until a neighbour has sent other messages, it may still announce a lower need.
-        heard = (peer for peer, session in sessions.items() if session.state is SessionState.ACCEPTED)
-        new = [peer for peer in heard if sessions[peer].is_link and links.is_private(peer) and self._is_ready(peer)]
+        accepted = (peer for peer, session in sessions.items() if session.state is SessionState.ACCEPTED)
+        new = [peer for peer in accepted if sessions[peer].is_link and links.is_private(peer) and self._is_ready(peer)]
         self._spare = [peer for peer, session in sessions.items() if not session.is_link and not links.is_private(peer)]
         is_urgent = any(peer not in self._framed for peer in new)
         if is_urgent or ((new or self._spare) and now_ms >= self._next_write_ms):

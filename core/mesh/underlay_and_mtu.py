@@ -87,7 +87,9 @@ class Underlay(Component):
         # A host that publishes no MTU would not follow an increase above the launch MTU.
         silent = max(self._launch_mtu, context.config.mtu)
         others = (peer for peer in context.facts.peers() if peer != context.me and peer in context.network.reached)
-        return self._usable(min((self._mtu_max, *(_record_of(context.facts, one).mtu_max or silent for one in others))))
+        return self._usable(
+            min((self._mtu_max, *(_record_of(context.facts, peer).mtu_max or silent for peer in others)))
+        )
 
     def _usable(self, mtu: int) -> int:
         """Clamp an MTU to the minimum that the local containers' address families require."""

@@ -149,7 +149,9 @@ class KeptForRestart:
             if not isinstance(record, AttachmentRecord):
                 continue
             wanted = tuple(map(cidr_of, record.addresses))
-            left = [cidr for cidr in wanted if cidr in cidrs or not any(cidr.address in one.subnet for one in cidrs)]
+            left = [
+                cidr for cidr in wanted if cidr in cidrs or not any(cidr.address in other.subnet for other in cidrs)
+            ]
             record = replace(record, addresses=tuple(map(str, left)))
             if not left:
                 self.drop(kept)

@@ -151,16 +151,16 @@ class Tables:
         self._turns.pop((peer, address), None)
         if turn is not None:
             self._turns[peer, address] = turn
-        self.moved.update((each, None) for each in self._holders.get(address, ()) if each in self._local)
+        self.moved.update((holder, None) for holder in self._holders.get(address, ()) if holder in self._local)
         self._write_address(address)
 
     def hold(self, sets: Iterable[SetId]) -> None:
         """Keep these sets, because interfaces in the kernel still have them, and release all others."""
         in_kernel = dict.fromkeys(sets)
-        before, self._held = self._held, {each: None for each in in_kernel if each in self.sets}
-        for each in before:
-            if each not in self._held:
-                self._drop_unused(each)
+        before, self._held = self._held, {set_id: None for set_id in in_kernel if set_id in self.sets}
+        for set_id in before:
+            if set_id not in self._held:
+                self._drop_unused(set_id)
         for key in [key for key, rule in self._leftover_rules.items() if rule.set_id not in in_kernel]:
             rule = self._leftover_rules.pop(key)
             if key not in self.entries:
@@ -206,11 +206,13 @@ class Tables:
         Of several, it is the one that keeps it on its interface (`core.attach.address_conflicts`).
         """
 
-        def rank(each: WorkloadId) -> tuple[int, str, bool, str]:
-            turn, container = self._turns.get((each[0], address), (0, ""))
-            return -turn, each[0], each[1] != container, each[1]
+        def rank(holder: WorkloadId) -> tuple[int, str, bool, str]:
+            turn, container = self._turns.get((holder[0], address), (0, ""))
+            return -turn, holder[0], holder[1] != container, holder[1]
 
-        return min((each for each in self._holders.get(address, ()) if at in ("", each[0])), key=rank, default=None)
+        return min(
+            (holder for holder in self._holders.get(address, ()) if at in ("", holder[0])), key=rank, default=None
+        )
 
     def sets_of(self, workload_id: WorkloadId) -> Sets:
         """Return the set IDs of a local container."""
@@ -228,11 +230,11 @@ class Tables:
         namespace_labels, labels = self.classes.labels_of(workload.namespace, workload.cluster), dict(workload.labels)
         spaces = [self._by_namespace.get(space, {}) for space in dict.fromkeys(("", workload.namespace))]
         candidates = [(self.policies[key], version) for space in spaces for key, version in space.items()]
-        candidates = [one for one in candidates if one[0].rules(is_into=is_into) is not None]
+        candidates = [entry for entry in candidates if entry[0].rules(is_into=is_into) is not None]
         return tuple(
             sorted(
-                (one for one in candidates if one[0].subject.selects(namespace_labels, labels)),
-                key=lambda one: order(one[0]),
+                (entry for entry in candidates if entry[0].subject.selects(namespace_labels, labels)),
+                key=lambda entry: order(entry[0]),
             )
         )
 
@@ -309,9 +311,9 @@ class Tables:
         selecting = self.selecting(workload, is_into=is_into)
         if not selecting:
             return NO_SET
-        policies, versions = tuple(one for one, _ in selecting), tuple(version for _, version in selecting)
+        policies, versions = tuple(policy for policy, _ in selecting), tuple(version for _, version in selecting)
         port_names = {
-            ports.name: None for one in policies if is_into for rule in one.ingress or () for ports in rule.ports
+            ports.name: None for policy in policies if is_into for rule in policy.ingress or () for ports in rule.ports
         }
         own_ports = tuple(port for port in workload.ports if port[0] in port_names)
         content = (is_into, versions, own_ports)
@@ -391,18 +393,18 @@ class Tables:
         self._class_users[class_id] = self._class_users.get(class_id, 0) + 1
         if class_id != ANY_CLASS and class_id not in self._identities:
             self._identities[class_id] = identity
-            for each in self.sets.values():
-                self._add_rules(each, class_id)
+            for rule_set in self.sets.values():
+                self._add_rules(rule_set, class_id)
         return class_id
 
     def _drop_unused_classes(self) -> None:
-        for class_id in [each for each, users in self._class_users.items() if not users]:
+        for class_id in [class_id for class_id, users in self._class_users.items() if not users]:
             del self._class_users[class_id]
             if class_id == ANY_CLASS:
                 continue
             self._numbers.forget(self._identities.pop(class_id))
-            for each in self.sets.values():
-                for rule in each.rules.pop(class_id, ()):
+            for rule_set in self.sets.values():
+                for rule in rule_set.rules.pop(class_id, ()):
                     self._put(rule.key, None)
 
     def _add_rules(self, rule_set: RuleSet, class_id: ClassId) -> None:
@@ -413,14 +415,14 @@ class Tables:
             verdicts = verdicts if verdicts[0][-1] else verdicts[1:]
         elif verdicts == self.verdicts(rule_set, UNKNOWN_IDENTITY):
             return
-        rules = tuple(PolicyRule(rule_set.set_id, class_id, *each) for each in verdicts)
+        rules = tuple(PolicyRule(rule_set.set_id, class_id, *verdict) for verdict in verdicts)
         rule_set.rules[class_id] = rules
         for rule in rules:
             self._put(rule.key, rule)
 
     def verdicts(self, rule_set: RuleSet, identity: PeerIdentity) -> tuple[Verdict, ...]:
         """Return a set's verdicts for an identity, for every protocol and port."""
-        matched = tuple(each for each in identity.seen(is_into=rule_set.is_into) if each in rule_set.index)
+        matched = tuple(number for number in identity.seen(is_into=rule_set.is_into) if number in rule_set.index)
         cache_key = PeerIdentity(matched, () if rule_set.is_into else identity.ports)
         verdicts = rule_set.known.get(cache_key)
         if verdicts is None:

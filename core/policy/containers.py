@@ -63,8 +63,10 @@ class Containers:
                 if container:
                     changed[peer, container] = None
         self._changed_keys.clear()
-        for each in changed:
-            self._tables.set_workload(each, self._workload(each), is_local=each[0] == self._context.me)
+        for workload_id in changed:
+            self._tables.set_workload(
+                workload_id, self._workload(workload_id), is_local=workload_id[0] == self._context.me
+            )
 
     def interfaces_of(self, container: WorkloadId) -> tuple[AttachmentId, ...]:
         """Return a container's interfaces, including those that do not exist in the kernel yet."""
@@ -75,7 +77,7 @@ class Containers:
         if not interfaces:
             self._attachments.pop(container, None)
             return None
-        addresses = {cidr_of(text).address: None for one in interfaces.values() for text in one.addresses}
+        addresses = {cidr_of(text).address: None for record in interfaces.values() for text in record.addresses}
         ascending = tuple(sorted(addresses))
         facts, peer = self._context.facts, PeerName(container[0])
         if container[1] == EXPOSED[0]:

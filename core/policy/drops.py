@@ -15,7 +15,7 @@ POLICIES_SHOWN = 3
 def drops_text(context: Context, tables: Tables, drops: tuple[PolicyDrop, ...]) -> str:
     """Return a line for each sender, receiver and port, the latest first."""
     lines = []
-    for drop in sorted(drops, key=lambda one: one.age_ms):
+    for drop in sorted(drops, key=lambda drop: drop.age_ms):
         source, target = title_at(context, tables, drop.source), title_at(context, tables, drop.destination)
         protocol = NAMES.get(drop.protocol, f"protocol {drop.protocol}")
         to = f"{target} on {drop.port}/{protocol}" if drop.port else f"{target} over {protocol}"

@@ -69,7 +69,7 @@ class Enforcement(Component):
         universe = context.config.universe
         self.tables = Tables(() if universe is None else tuple(universe.parts))
         self._containers: Containers | None = None
-        self._gate: EgressFirewall | None = None
+        self._firewall: EgressFirewall | None = None
         self._is_report_due = False
         self._writer_state: tuple[object, ...] = ()
         self._writes = False
@@ -123,10 +123,10 @@ class Enforcement(Component):
         """Process changed policies and containers."""
         was_active = self.is_active
         self._hold_sets()
-        for each in changed:
-            known, (key, cluster) = self.registry.known.get(each), each
+        for policy_id in changed:
+            known, (key, cluster) = self.registry.known.get(policy_id), policy_id
             content = None if known is None else known.content
-            self.tables.set_policy(each, content if isinstance(content, Policy) else None)
+            self.tables.set_policy(policy_id, content if isinstance(content, Policy) else None)
             if key.endswith("/"):
                 labels = content[1] if isinstance(content, tuple) else {}
                 self.tables.set_namespace(key.split("/")[1], labels, cluster)
@@ -144,7 +144,7 @@ class Enforcement(Component):
 
     def desired_objects(self) -> tuple[KernelObject, ...]:
         """Return the objects that belong to the host rather than to a container."""
-        return () if self._gate is None else (self._gate,)
+        return () if self._firewall is None else (self._firewall,)
 
     # Kernel events, which the reconciler has already processed.
 
@@ -211,20 +211,20 @@ class Enforcement(Component):
         """Recompile after changes, and mark the affected interfaces for reconciliation."""
         self.tables.refresh()
         # Sets are immutable, so the egress firewall changes only when a container's set does.
-        gate = self._make_gate() if self.tables.moved or is_all else self._gate
+        firewall = self._build_firewall() if self.tables.moved or is_all else self._firewall
         moved = dict(self.tables.moved)
         self.tables.moved.clear()
         if is_all:
-            self._gate = gate
+            self._firewall = firewall
             self._context.kernel.dirty()
             return
         ports = (self._reconciler.policy_ports() or ()) if moved else ()
         owners = [(port.container, port.ifname) for port in ports if (self._context.me, port.container) in moved]
         if self._containers is not None:
             # An interface may be about to be created with the previous policy.
-            owners.extend(interface for each in moved for interface in self._containers.interfaces_of(each))
-        if gate != self._gate:
-            self._gate = gate
+            owners.extend(interface for key in moved for interface in self._containers.interfaces_of(key))
+        if firewall != self._firewall:
+            self._firewall = firewall
             owners.append(EXPOSED)
         if owners:
             self._context.kernel.dirty(*owners)
@@ -239,7 +239,7 @@ class Enforcement(Component):
         """Keep the sets that interfaces in the kernel have."""
         ports = self._reconciler.policy_ports()
         if ports is not None:
-            self.tables.hold(each for port in ports for each in (port.into, port.out_of) if each != NO_SET)
+            self.tables.hold(set_id for port in ports for set_id in (port.into, port.out_of) if set_id != NO_SET)
 
     def _port_of(self, item: ContainerVeth | LibnetworkVeth) -> PolicyPort | None:
         """Return an interface's `PolicyPort`.
@@ -250,19 +250,19 @@ class Enforcement(Component):
         workload, sets = self.tables.classes.workloads.get(me), self.tables.sets_of(me)
         if workload is None:
             observed = self._reconciler.observed_of((item.container, item.ifname))
-            return next((one for one in observed if isinstance(one, PolicyPort)), None)
+            return next((obj for obj in observed if isinstance(obj, PolicyPort)), None)
         key = attachment_key(item.container, item.ifname)
         record = self._context.facts.get(self._context.me, key, AttachmentRecord)
         own = () if record is None else record.addresses
         addresses = tuple(sorted(address_text(cidr_of(text).address) for text in own))
         return PolicyPort(item.container, item.ifname, item.host_ifname, sets.into, sets.out_of, addresses)
 
-    def _make_gate(self) -> EgressFirewall | None:
+    def _build_firewall(self) -> EgressFirewall | None:
         sources = {
-            address_text(address): self.tables.sets_of(each).out_of
-            for each in self.tables.local()
-            for address in self.tables.classes.workloads[each].addresses
-            if self.tables.sets_of(each).out_of != NO_SET and self.tables.holder(address, at=each[0]) == each
+            address_text(address): self.tables.sets_of(key).out_of
+            for key in self.tables.local()
+            for address in self.tables.classes.workloads[key].addresses
+            if self.tables.sets_of(key).out_of != NO_SET and self.tables.holder(address, at=key[0]) == key
         }
         if not sources:
             return None

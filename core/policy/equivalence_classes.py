@@ -137,7 +137,7 @@ class Classes:
         """Return the class of a container at one of its addresses."""
         matched = {**self._groups[_group_of(workload)].matched, **self._blocks.around(address, 128)}
         ports = tuple(port for port in workload.ports if port[0] in self._port_names)
-        own = [each for each in workload.underlay if is_v4(each) == is_v4(address)]
+        own = [ip for ip in workload.underlay if is_v4(ip) == is_v4(address)]
         if own:
             return SomeHost(tuple(sorted(matched)), as_client=self._blocks.of_host(address, own))
         return PeerIdentity(tuple(sorted(matched)), ports)
@@ -257,8 +257,8 @@ class Classes:
         near, far = (self._selectors_by_namespace.get(name, {}) for name in (namespace, ""))
         return {
             number: None
-            for one in (near, far)
-            for number, peer in one.items()
+            for selectors in (near, far)
+            for number, peer in selectors.items()
             if peer.selects(namespace_labels, group.labels)
         }
 
@@ -293,8 +293,8 @@ class _Blocks:
     def of_host(self, inner: Address, own: list[Address]) -> tuple[int, ...]:
         """Return the blocks that contain any address of a host and exclude none of its underlay addresses,
         ascending."""
-        blocks = {number: block for each in (inner, *own) for number, block in self.around(each, 128).items()}
-        excepting = {key for key, block in blocks.items() for part in block.excepts for each in own if each in part}
+        blocks = {number: block for ip in (inner, *own) for number, block in self.around(ip, 128).items()}
+        excepting = {key for key, block in blocks.items() for part in block.excepts for ip in own if ip in part}
         return tuple(number for number in sorted(blocks) if number not in excepting)
 
     def around(self, address: Address, length: int) -> dict[int, Block]:
@@ -302,9 +302,9 @@ class _Blocks:
         width = 32 if is_v4(address) else 128
         subnet = Subnet(address, length - 128 + width)
         matching: dict[int, Block] = {}
-        for each, same in self._by_length.items():
-            if each <= length:
-                blocks = same.get(address >> 128 - each << 128 - each, {})
+        for prefix, same in self._by_length.items():
+            if prefix <= length:
+                blocks = same.get(address >> 128 - prefix << 128 - prefix, {})
                 matching.update((number, block) for number, block in blocks.items() if block.has(subnet))
         return matching
 
@@ -312,7 +312,7 @@ class _Blocks:
 def _common(labels: Iterable[dict[str, str]]) -> dict[str, str]:
     """Return the labels that are equal in all of these."""
     first, *others = tuple(labels) or ({},)
-    return {key: value for key, value in first.items() if all(one.get(key) == value for one in others)}
+    return {key: value for key, value in first.items() if all(other.get(key) == value for other in others)}
 
 
 def _group_of(workload: Workload) -> GroupKey:

@@ -40,7 +40,7 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
     """Return the answer, several lines. Raises: Unclear."""
     protocol, port = _port(command.port)
     sources, targets = _ends(context, tables, command.source), _ends(context, tables, command.target)
-    pairs = [(one, other) for one in sources for other in targets if is_v4(one.address) == is_v4(other.address)]
+    pairs = [(src, dst) for src in sources for dst in targets if is_v4(src.address) == is_v4(dst.address)]
     if not pairs:
         raise AmbiguousTarget(f"{command.source} and {command.target} have no addresses of the same family")
     source, target = pairs[0]

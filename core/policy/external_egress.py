@@ -28,7 +28,7 @@ def outside_rules(tables: Tables, set_id: SetId) -> EgressRules:
                 if isinstance(peer, Block):
                     blocks.update(dict.fromkeys((peer.cidr, *peer.excepts)))
     rules: list[EgressRule] = []
-    for block in sorted(blocks, key=lambda one: (-one.prefix, one.lo)):
+    for block in sorted(blocks, key=lambda block: (-block.prefix, block.lo)):
         identity = tables.classes.class_of_block(block) or UNKNOWN_IDENTITY
         rules.extend(_rules(str(block), tables.verdicts(rule_set, identity)))
     default = tables.verdicts(rule_set, UNKNOWN_IDENTITY)

@@ -207,7 +207,7 @@ def policy_within(policy: Policy, cluster: str) -> Policy:
         return Workloads(Selector(tuple(sorted((*some.namespaces.requirements, own)))), some.containers)
 
     def peer(original: Peer) -> Peer:
-        if isinstance(original, Block) or any(one.key == CLUSTER_LABEL for one in original.namespaces.requirements):
+        if isinstance(original, Block) or any(term.key == CLUSTER_LABEL for term in original.namespaces.requirements):
             return original
         return narrowed(original)
 

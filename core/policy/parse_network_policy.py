@@ -122,7 +122,7 @@ def identity_of(document: Any) -> tuple[str, str, str]:
 def label_name(value: Any, where: str) -> str:
     """Parse the name of a policy or namespace."""
     name = text(value, where)
-    if len(name) > NAME_MAX or not all(each.isascii() and (each.isalnum() or each in "-._") for each in name):
+    if len(name) > NAME_MAX or not all(char.isascii() and (char.isalnum() or char in "-._") for char in name):
         raise PolicyError(f"{where}: expected letters, digits, '-', '_' and '.', not {shown(value)}")
     return name
 
@@ -140,17 +140,17 @@ def _network_policy(value: Any, where: str, namespace: str, name: str) -> Policy
         INGRESS,
         *([EGRESS] if spec.get("egress") else []),
     ]
-    for each in types:
-        if each not in (INGRESS, EGRESS):
-            raise PolicyError(f"{where}.policyTypes: expected {INGRESS} or {EGRESS}, not {shown(each)}")
+    for policy_type in types:
+        if policy_type not in (INGRESS, EGRESS):
+            raise PolicyError(f"{where}.policyTypes: expected {INGRESS} or {EGRESS}, not {shown(policy_type)}")
     subject = Workloads(_named(namespace), selector(spec.get("podSelector", {}), f"{where}.podSelector"))
     ingress = tuple(
-        _rule(each, f"{where}.ingress[{index}]", "from", namespace, f"ingress rule {index + 1}")
-        for index, each in enumerate(items(spec.get("ingress"), f"{where}.ingress"))
+        _rule(entry, f"{where}.ingress[{index}]", "from", namespace, f"ingress rule {index + 1}")
+        for index, entry in enumerate(items(spec.get("ingress"), f"{where}.ingress"))
     )
     egress = tuple(
-        _rule(each, f"{where}.egress[{index}]", "to", namespace, f"egress rule {index + 1}")
-        for index, each in enumerate(items(spec.get("egress"), f"{where}.egress"))
+        _rule(entry, f"{where}.egress[{index}]", "to", namespace, f"egress rule {index + 1}")
+        for index, entry in enumerate(items(spec.get("egress"), f"{where}.egress"))
     )
     into, out_of = ingress if INGRESS in types else None, egress if EGRESS in types else None
     # Such a name matches no port. The other rules of a policy that exists stay as they are.
@@ -161,8 +161,8 @@ def _network_policy(value: Any, where: str, namespace: str, name: str) -> Policy
 def _rule(value: Any, where: str, end: str, namespace: str, name: str) -> Rule:
     spec = fields(value, where, (end, "ports"))
     entries = items(spec.get(end), f"{where}.{end}")
-    peers = tuple(_peer(each, f"{where}.{end}[{index}]", namespace) for index, each in enumerate(entries))
-    ports = tuple(_port(each, f"{where}.ports") for each in items(spec.get("ports"), f"{where}.ports"))
+    peers = tuple(_peer(entry, f"{where}.{end}[{index}]", namespace) for index, entry in enumerate(entries))
+    ports = tuple(_port(entry, f"{where}.ports") for entry in items(spec.get("ports"), f"{where}.ports"))
     return Rule(Action.ACCEPT, peers or None, ports, name)
 
 
@@ -173,10 +173,10 @@ def _peer(value: Any, where: str, namespace: str) -> Peer:
             raise PolicyError(f"{where}: ipBlock cannot be combined with selectors; use two entries")
         block = fields(spec["ipBlock"], f"{where}.ipBlock", ("cidr", "except"))
         cidr = _subnet(block.get("cidr"), f"{where}.ipBlock.cidr")
-        excepts = [_subnet(each, f"{where}.ipBlock.except") for each in items(block.get("except"), where)]
-        for each in excepts:
-            if each.width != cidr.width or not (cidr.lo <= each.lo and each.hi <= cidr.hi):
-                raise PolicyError(f"{where}.ipBlock.except: {each} is not within {cidr}")
+        excepts = [_subnet(entry, f"{where}.ipBlock.except") for entry in items(block.get("except"), where)]
+        for subnet in excepts:
+            if subnet.width != cidr.width or not (cidr.lo <= subnet.lo and subnet.hi <= cidr.hi):
+                raise PolicyError(f"{where}.ipBlock.except: {subnet} is not within {cidr}")
         return Block(cidr, tuple(sorted(dict.fromkeys(excepts))))
     if not spec:
         raise PolicyError(f"{where}: expected podSelector, namespaceSelector or ipBlock")
@@ -229,8 +229,8 @@ def _cluster_policy(value: Any, where: str, name: str) -> Policy:
     for direction, end in (("ingress", "from"), ("egress", "to")):
         entries = items(spec.get(direction), f"{where}.{direction}")
         rules[direction] = tuple(
-            _cluster_rule(each, f"{where}.{direction}[{index}]", end, f"{direction} rule {index + 1}", problems)
-            for index, each in enumerate(entries)
+            _cluster_rule(entry, f"{where}.{direction}[{index}]", end, f"{direction} rule {index + 1}", problems)
+            for index, entry in enumerate(entries)
         )
     into, out_of = rules["ingress"] or None, rules["egress"] or None
     return Policy(tier, "", name, subject, into, out_of, priority, "; ".join(problems[:3]))
@@ -247,18 +247,18 @@ def _cluster_rule(value: Any, where: str, end: str, name: str, problems: list[st
     title = text(spec.get("name") or name, f"{where}.name")
     before = len(problems)
     problems.extend(
-        f"{where}: unknown field {shown(each)}" for each in spec if each not in ("name", "action", end, "protocols")
+        f"{where}: unknown field {shown(key)}" for key in spec if key not in ("name", "action", end, "protocols")
     )
     peers: list[Peer] = []
-    for index, each in enumerate(items(spec.get(end), f"{where}.{end}")):
-        peers.extend(_cluster_peers(each, f"{where}.{end}[{index}]", problems, has_networks=end == "to"))
+    for index, entry in enumerate(items(spec.get(end), f"{where}.{end}")):
+        peers.extend(_cluster_peers(entry, f"{where}.{end}[{index}]", problems, has_networks=end == "to"))
     if not items(spec.get(end), where):
         problems.append(f"{where}: no {end}")
     has_unknown = len(problems) > before
     ports: list[Ports] = []
     protocols = items(spec.get("protocols"), f"{where}.protocols")
-    for index, each in enumerate(protocols):
-        ports.extend(_cluster_ports(each, f"{where}.protocols[{index}]", problems))
+    for index, entry in enumerate(protocols):
+        ports.extend(_cluster_ports(entry, f"{where}.protocols[{index}]", problems))
     if len(problems) > before and action is not Action.ACCEPT:
         return Rule(Action.DENY, None, name=title)
     is_void = has_unknown or (bool(protocols) and not ports)
@@ -267,7 +267,7 @@ def _cluster_rule(value: Any, where: str, end: str, name: str, problems: list[st
 
 def _cluster_peers(value: Any, where: str, problems: list[str], *, has_networks: bool) -> list[Peer]:
     if has_networks and isinstance(value, dict) and list(value) == ["networks"]:
-        return [Block(_subnet(each, f"{where}.networks")) for each in items(value["networks"], f"{where}.networks")]
+        return [Block(_subnet(cidr, f"{where}.networks")) for cidr in items(value["networks"], f"{where}.networks")]
     workloads = _workloads(value, where)
     if workloads is None:
         names = ", ".join(map(str, value)) if isinstance(value, dict) and value else "nothing"

@@ -189,7 +189,7 @@ class PolicyRegistry:
             self._count(known, 1)
         for known in before.values():
             self._count(known, -1)
-        return tuple(each for each in {**before, **now} if before.get(each) != now.get(each))
+        return tuple(policy_id for policy_id in {**before, **now} if before.get(policy_id) != now.get(policy_id))
 
     def _count(self, known: Known, change: int) -> None:
         """Add an entry to the digest, or remove it. An entry that several clusters share is included once."""

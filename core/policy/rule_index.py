@@ -24,9 +24,9 @@ class RuleIndex:
         self._policies = policies
         self._is_into = is_into
         self._rules = [
-            (position, rule) for position, one in enumerate(policies) for rule in one.rules(is_into=is_into) or ()
+            (position, rule) for position, policy in enumerate(policies) for rule in policy.rules(is_into=is_into) or ()
         ]
-        self._isolating = [position for position, one in enumerate(policies) if one.tier == Tier.NAMESPACE][:1]
+        self._isolating = [position for position, policy in enumerate(policies) if policy.tier == Tier.NAMESPACE][:1]
         """One NetworkPolicy is always kept: it isolates the container even if none of its rules matches."""
         self._for_any_peer = [rank for rank, (_, rule) in enumerate(self._rules) if rule.peers is None]
         self._by_peer: dict[int, list[int]] = {UNKNOWN: []}

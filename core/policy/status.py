@@ -69,42 +69,46 @@ def describe(context: Context, registry: PolicyRegistry, tables: Tables, problem
         for policy in rule_set.policies:
             users.setdefault((policy.cluster, policy.title), {}).update(rule_set.users)
     count = len(tables.classes.workloads) * len(tables.policies)
-    clusters = dict.fromkeys(one.record.cluster for one in registry.known.values() if one.record.cluster)
+    clusters = dict.fromkeys(known.record.cluster for known in registry.known.values() if known.record.cluster)
     policies = [
         OnePolicy(
-            one.content.title,
-            _kind(one.content),
-            len(users.get((one.content.cluster, one.content.title), ())),
-            one.content.problem,
-            f"{one.record.author} {one.record.cluster[:8]}".rstrip() if len(clusters) > 1 else one.record.author,
-            one.record.at_ms,
-            one.record.document,
-            *(_reach(tables, one.content) if count <= REACH_MAX else ()),
+            known.content.title,
+            _kind(known.content),
+            len(users.get((known.content.cluster, known.content.title), ())),
+            known.content.problem,
+            f"{known.record.author} {known.record.cluster[:8]}".rstrip() if len(clusters) > 1 else known.record.author,
+            known.record.at_ms,
+            known.record.document,
+            *(_reach(tables, known.content) if count <= REACH_MAX else ()),
         )
-        for one in registry.known.values()
-        if isinstance(one.content, Policy)
+        for known in registry.known.values()
+        if isinstance(known.content, Policy)
     ]
     here = (container for _, container in tables.local() if container != EXPOSED[0])
-    has_none = (one for one in here if context.facts.get(context.me, workload_key(one), WorkloadRecord) is None)
-    by_name, reached = sorted(policies, key=lambda one: (one.name, one.author)), context.network.reached
+    has_none = (ident for ident in here if context.facts.get(context.me, workload_key(ident), WorkloadRecord) is None)
+    by_name, reached = sorted(policies, key=lambda policy: (policy.name, policy.author)), context.network.reached
     same = f"{registry.digest:016x}"
-    enforcing = [peer for peer, _, one in context.facts.all(EnforcedRecord) if peer in reached and one.digest == same]
+    enforcing = [
+        peer for peer, _, record in context.facts.all(EnforcedRecord) if peer in reached and record.digest == same
+    ]
     return PolicyStatus(tuple(by_name), tuple(sorted(has_none)), len(reached), len(enforcing), problem)
 
 
 def _reach(tables: Tables, policy: Policy) -> Iterator[tuple[WorkloadId, ...] | None]:
     """Yield the containers that a policy selects, its allowed sources, and its allowed destinations. O(containers)."""
     classes = tables.classes
-    containers = {key: one for key, one in classes.workloads.items() if one.namespace is not None}
+    containers = {key: workload for key, workload in classes.workloads.items() if workload.namespace is not None}
     selected = (
         key
-        for key, one in containers.items()
-        if policy.subject.selects(classes.labels_of(one.namespace or "", one.cluster), dict(one.labels))
+        for key, workload in containers.items()
+        if policy.subject.selects(classes.labels_of(workload.namespace or "", workload.cluster), dict(workload.labels))
     )
     yield tuple(sorted(selected))
     matched = {
-        key: {each: None for address in one.addresses for each in classes.identity_of(one, address).matched}
-        for key, one in containers.items()
+        key: {
+            number: None for address in workload.addresses for number in classes.identity_of(workload, address).matched
+        }
+        for key, workload in containers.items()
     }
     for rules in (policy.ingress, policy.egress):
         accepting = [rule for rule in rules or () if rule.action is Action.ACCEPT]

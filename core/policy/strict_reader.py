@@ -80,8 +80,8 @@ def selector(value: Any, where: str) -> Selector:
         Requirement(text(key, where), Operator.IN.value, (text(content, f"{where}.{key}", may_be_empty=True),))
         for key, content in labels.items()
     ]
-    for index, each in enumerate(items(spec.get("matchExpressions"), where)):
-        requirements.append(_requirement(each, f"{where}.matchExpressions[{index}]"))
+    for index, expression in enumerate(items(spec.get("matchExpressions"), where)):
+        requirements.append(_requirement(expression, f"{where}.matchExpressions[{index}]"))
     return Selector(tuple(sorted(dict.fromkeys(requirements))))
 
 

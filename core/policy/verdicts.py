@@ -128,12 +128,12 @@ def _with_rules_for(policy: Policy, matched: Collection[int], *, is_into: bool, 
 
 def _for_unknown(rule: Rule, matched: Collection[int], *, is_into: bool) -> Rule:
     """Widen a rule for an unknown peer: it matches if it could, and its named ports become all ports."""
-    may_match = rule_matches(rule, matched) or any(isinstance(one, Workloads) for one in rule.peers or ())
+    may_match = rule_matches(rule, matched) or any(isinstance(peer, Workloads) for peer in rule.peers or ())
     ports = rule.ports
-    if not is_into and any(one.name for one in ports):
-        plain = (one for one in ports if not one.name)
-        kinds = (one.protocol for one in ports if one.name)
-        named = (Ports(kind) for one in kinds for kind in (PROTOCOLS.values() if one == ANY_PROTOCOL else (one,)))
+    if not is_into and any(entry.name for entry in ports):
+        plain = (entry for entry in ports if not entry.name)
+        kinds = (entry.protocol for entry in ports if entry.name)
+        named = (Ports(kind) for proto in kinds for kind in (PROTOCOLS.values() if proto == ANY_PROTOCOL else (proto,)))
         ports = tuple(dict.fromkeys((*plain, *named)))
     return replace(rule, peers=None if may_match else rule.peers, ports=ports)
 
@@ -152,7 +152,9 @@ def _sweep(
     up the ports and keeps the rules that cover the current one in a heap per tier.
     """
     rules = [(policy.tier, rule) for policy in policies for rule in policy.rules(is_into=is_into) or ()]
-    is_isolated = any(one.tier == Tier.NAMESPACE and one.rules(is_into=is_into) is not None for one in policies)
+    is_isolated = any(
+        policy.tier == Tier.NAMESPACE and policy.rules(is_into=is_into) is not None for policy in policies
+    )
     starting: dict[int, list[tuple[int, int]]] = {0: []}
     for rank, (_, rule) in enumerate(rules):
         for first, last in _ranges(rule, protocol, named):

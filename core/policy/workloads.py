@@ -129,7 +129,7 @@ class Workloads(Component):
             return ""
         pod = (command.namespace, command.name)
         ours = self._context.facts.of(self._context.me, WorkloadRecord)
-        first = next((one for _, one in ours if one.uid == command.uid and (one.namespace, one.name) != pod), None)
+        first = next((item for _, item in ours if item.uid == command.uid and (item.namespace, item.name) != pod), None)
         if first is None:
             return ""
         return f"{command.namespace}/{command.name} has the same UID as {title_of(first)}, {command.uid}; it is ignored"
@@ -139,7 +139,7 @@ class Workloads(Component):
         context, size = self._context, _size(_record(command, 0))
         if size <= USUAL_SIZE:
             return ""
-        before = (workload_of(context.facts, context.me, one) for one in self._containers_of(command))
+        before = (workload_of(context.facts, context.me, container) for container in self._containers_of(command))
         growth = sum(size - (0 if record is None else _size(record)) for record in before)
         left = max(0, context.size_left - RESERVED_STREAM_SIZE)
         if growth <= left:
@@ -181,8 +181,8 @@ def workload_of(facts: FactIndex, peer: PeerName, container: str) -> WorkloadRec
         parts.append(part)
     if len(parts) == 1:
         return first
-    labels = tuple(label for one in parts for label in one.labels)
-    return replace(first, labels=labels, ports=tuple(port for one in parts for port in one.ports))
+    labels = tuple(label for part in parts for label in part.labels)
+    return replace(first, labels=labels, ports=tuple(port for part in parts for port in part.ports))
 
 
 def workloads_of(facts: FactIndex, peer: PeerName) -> Iterator[WorkloadRecord]:

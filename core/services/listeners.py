@@ -76,9 +76,9 @@ class EndpointSelection:
         chosen = near or [item for _, item in endpoints]
         if len(chosen) > TARGETS_MAX:
             ordered = sorted(chosen, key=self._preference)
-            four = [item for item in ordered if is_v4(Address(item.address))]
-            six = [item for item in ordered if not is_v4(Address(item.address))]
-            chosen = [*four[:TARGETS_MAX], *six[:TARGETS_MAX]]
+            ipv4 = [item for item in ordered if is_v4(Address(item.address))]
+            ipv6 = [item for item in ordered if not is_v4(Address(item.address))]
+            chosen = [*ipv4[:TARGETS_MAX], *ipv6[:TARGETS_MAX]]
         addresses = {(address_text(Address(item.address)), item.port): None for item in chosen}
         subnets = {str(Cidr(Address(item.address), item.prefix).subnet): None for item in chosen}
         selected = SelectedEndpoints(tuple(sorted(addresses)), tuple(sorted(subnets)))

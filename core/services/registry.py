@@ -89,7 +89,9 @@ class ServiceRegistry:
     def removed(self) -> tuple[ServiceRecord, ...]:
         """Return the removals that this host has written, oldest first."""
         own = (by_peer.get(self._context.me) for by_peer in self._records.values())
-        return tuple(sorted((one for one in own if one and one.kind == REMOVED), key=lambda one: (one.at_ms, one.name)))
+        return tuple(
+            sorted((item for item in own if item and item.kind == REMOVED), key=lambda item: (item.at_ms, item.name))
+        )
 
     def is_own(self, record: ServiceRecord) -> bool:
         """Return whether this host has written the given revision of a service."""

@@ -34,9 +34,9 @@ class Target:
 def target_of(text: str, port: int = 0) -> Target:
     """Parse a target. `port` is the default port, or 0 for none. Raises: ValueError, with a message for the user."""
     matched = _TARGET.fullmatch(text) if len(text) <= HOST_SIZE_MAX + 8 else None
-    six, host, number = matched.groups() if matched else (None, "", "")
-    target = _with_address(six or host or "", int(number or port))
-    is_host = target.address is not None if six is not None else bool(_HOST.fullmatch(target.host))
+    ipv6, host, number = matched.groups() if matched else (None, "", "")
+    target = _with_address(ipv6 or host or "", int(number or port))
+    is_host = target.address is not None if ipv6 is not None else bool(_HOST.fullmatch(target.host))
     if not is_host or not 0 < target.port <= PORT_MAX:
         raise ValueError(f"{text[:64]!r} is not a valid service target: use HOST:PORT, such as web:8080")
     return target

@@ -28,15 +28,15 @@ def alarms(status: Status) -> tuple[str, ...]:
 
     A problem with the verdict `wrong` is shown as an alarm unless the status has a section for it.
     """
-    problems = (one for one in (*_dns_server(status), *_connections(status)) if one.verdict == WRONG)
+    problems = (problem for problem in (*_dns_server(status), *_connections(status)) if problem.verdict == WRONG)
     tables = (f"{item.what}: {item.why}" for item in status.kernel if item.is_alarm)
-    return tuple(dict.fromkeys((*status.alarms, *tables, *(one.result for one in problems))))
+    return tuple(dict.fromkeys((*status.alarms, *tables, *(problem.result for problem in problems))))
 
 
 def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
     """Return all problems, those with the verdict `wrong` first."""
     problems = [*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
-    known = {one.result: None for one in problems}
+    known = {problem.result: None for problem in problems}
     known |= {f"{item.what}: {item.why}": None for item in status.kernel}
     clashes = {clash.alarm: clash for clash in status.mesh.name_clashes}
     problems[:0] = [
@@ -46,7 +46,7 @@ def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
             for item in status.kernel
         ),
     ]
-    return tuple(sorted(problems, key=lambda one: one.verdict != WRONG))
+    return tuple(sorted(problems, key=lambda problem: problem.verdict != WRONG))
 
 
 def _alarm(status: Status, text: str, clash: NameClash | None) -> ReportedProblem:

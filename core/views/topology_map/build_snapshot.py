@@ -69,15 +69,15 @@ def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
         "ranges": () if status.ipam is None else _ranges(status.ipam),
         "alarms": _alarms(status),
     }
-    picture: dict[str, Section] = {}
+    snapshot: dict[str, Section] = {}
     cut: dict[str, Item] = {}
     for name, items in sections.items():
         rest = iter(items)
-        picture[name] = dict(islice(rest, ITEMS_MAX))
+        snapshot[name] = dict(islice(rest, ITEMS_MAX))
         if next(rest, None) is not None:
             text = f"there are more than {ITEMS_MAX} {name}: the others are not shown"
             cut[text] = {"text": text, "hint": "see 'weave report'"}
-    return {**picture, "alarms": {**picture["alarms"], **cut}} if cut else picture
+    return {**snapshot, "alarms": {**snapshot["alarms"], **cut}} if cut else snapshot
 
 
 def link_id(one: str, other: str) -> str:
@@ -257,8 +257,8 @@ def _policies(status: Status) -> Iterator[tuple[str, Item]]:
 def _services(status: Status) -> Iterator[tuple[str, Item]]:
     for service in status.services:
         endpoints: tuple[Value, ...] = tuple(
-            {"address": address_text(one.address), "port": one.port, "peer": one.peer, "trouble": one.problem}
-            for one in service.endpoints
+            {"address": address_text(item.address), "port": item.port, "peer": item.peer, "trouble": item.problem}
+            for item in service.endpoints
         )
         yield (
             service.name,

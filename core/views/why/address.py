@@ -101,9 +101,9 @@ def _earlier(evidence: Evidence, address: Address) -> Iterator[Step]:
             why = evidence.plain(str(fact.body.why))
             text = f"previously, {evidence.of(fact.peer)} allocated it to {read_address_key(fact.key)[0]} ({why})"
             steps.append(Step(text, fact.body.at_ms, fact.cited, 1))
-    for one in evidence.deletions(lambda key: read_address_key(key)[1] == address):
-        text = f"{evidence.of(one.origin.peer)} released it from {read_address_key(one.fact.key)[0]}"
-        steps.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
+    for deletion in evidence.deletions(lambda key: read_address_key(key)[1] == address):
+        text = f"{evidence.of(deletion.origin.peer)} released it from {read_address_key(deletion.fact.key)[0]}"
+        steps.append(Step(text, deletion.at_ms, cited(deletion.origin, deletion.fact.seq), 1))
     yield from sorted(steps, key=lambda step: -step.at_ms)[:EARLIER_MAX]
     if evidence.history_error:
         yield Step(f"previous holders are unknown: {evidence.history_error}", depth=1)

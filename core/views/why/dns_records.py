@@ -54,9 +54,9 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
             f"{record.name}"
         )
         steps += [Step(text, record.at_ms, port.cited), *_why_withheld(evidence, port.peer)]
-    for one in texts:
-        text = f"{evidence.of(one.peer)} registered the TXT record {', '.join(one.body.texts)!r}"
-        steps += [Step(text, one.body.at_ms, one.cited), *_why_withheld(evidence, one.peer)]
+    for txt in texts:
+        text = f"{evidence.of(txt.peer)} registered the TXT record {', '.join(txt.body.texts)!r}"
+        steps += [Step(text, txt.body.at_ms, txt.cited), *_why_withheld(evidence, txt.peer)]
     return headline, (*steps, *_earlier(evidence, name))
 
 
@@ -85,9 +85,9 @@ def _earlier(evidence: Evidence, name: str) -> Iterator[Step]:
         for fact in evidence.replaced(NameRecord)
         if fact.body.name.lower() == name
     ]
-    for one in evidence.deletions(lambda key: read_name_key(key)[0] == name):
-        text = f"{evidence.of(one.origin.peer)} removed the record of {read_name_key(one.fact.key)[1]}"
-        steps.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
+    for deletion in evidence.deletions(lambda key: read_name_key(key)[0] == name):
+        text = f"{evidence.of(deletion.origin.peer)} removed the record of {read_name_key(deletion.fact.key)[1]}"
+        steps.append(Step(text, deletion.at_ms, cited(deletion.origin, deletion.fact.seq), 1))
     yield from sorted(steps, key=lambda step: -step.at_ms)[:EARLIER_MAX]
     if evidence.history_error:
         yield Step(f"previous records are unknown: {evidence.history_error}", depth=1)

@@ -23,7 +23,7 @@ from core.views.why.history import HistoryFact
 from crdt.fact import Fact, Origin
 
 B = TypeVar("B", bound=Body)
-HEARD_LATE_MS = 2_000
+RECEIVED_LATE_MS = 2_000
 """If a fact took longer to arrive, or clocks differ by more, an explanation mentions it."""
 PEER_NAME = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 
@@ -112,16 +112,18 @@ class Evidence:
 
     def replaced(self, kind: type[B]) -> Iterator[ParsedFact[B]]:
         """Yield facts of a kind that were replaced since, oldest first, as far as the history goes."""
-        for one in self._history:
-            body = _body(one.fact) if one.fact.kind == _name(kind) else None
-            if isinstance(body, kind) and not self._is_live(one.origin, one.fact):
-                yield ParsedFact(one.origin, one.fact.seq, one.fact.key, body, False, 0 if one.is_older else one.at_ms)
+        for entry in self._history:
+            body = _body(entry.fact) if entry.fact.kind == _name(kind) else None
+            if isinstance(body, kind) and not self._is_live(entry.origin, entry.fact):
+                yield ParsedFact(
+                    entry.origin, entry.fact.seq, entry.fact.key, body, False, 0 if entry.is_older else entry.at_ms
+                )
 
     def deletions(self, matches: Callable[[str], bool]) -> Iterator[HistoryFact]:
         """Yield deletions of keys, oldest first, as far as the history goes."""
-        for one in self._history:
-            if one.fact.body is None and matches(one.fact.key):
-                yield one
+        for entry in self._history:
+            if entry.fact.body is None and matches(entry.fact.key):
+                yield entry
 
     def history(self) -> tuple[HistoryFact, ...]:
         return self._history
@@ -141,13 +143,13 @@ class Evidence:
     def heard(self, parsed: ParsedFact[B], at_ms: int) -> str:
         """Return a note on when this host received a fact written at `at_ms`; empty if that is unknown or about the
         same."""
-        if parsed.peer == self.me or not parsed.heard_ms or abs(parsed.heard_ms - at_ms) < HEARD_LATE_MS:
+        if parsed.peer == self.me or not parsed.heard_ms or abs(parsed.heard_ms - at_ms) < RECEIVED_LATE_MS:
             return ""
         return f"; received here {utc_text(parsed.heard_ms)}"
 
     @cached_property
     def _received_ms(self) -> dict[tuple[Origin, int], int]:
-        return {(one.origin, one.fact.seq): 0 if one.is_older else one.at_ms for one in self._history}
+        return {(entry.origin, entry.fact.seq): 0 if entry.is_older else entry.at_ms for entry in self._history}
 
     @cached_property
     def _facts(self) -> dict[str, list[tuple[Origin, Fact]]]:

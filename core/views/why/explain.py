@@ -170,7 +170,7 @@ def _containers(what: str, evidence: Evidence) -> tuple[str, ...]:
     if by_prefix:
         return tuple(by_prefix) if len(by_prefix) == 1 else ()
     # It may be the identity of an earlier container; then the history knows it.
-    return (what,) if any(_ident_in(one.fact.key) == what for one in evidence.history()) else ()
+    return (what,) if any(_ident_in(entry.fact.key) == what for entry in evidence.history()) else ()
 
 
 def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, ...]]:
@@ -194,8 +194,8 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
             hosts[evidence.of(lease.peer)] = None
             addresses[Address(lease.body.address)] = None
     is_here = bool(hosts)
-    for one in () if is_here else evidence.deletions(lambda key: _ident_in(key) == ident):
-        steps.append(Step(f"{evidence.of(one.origin.peer)} removed {_shown(one.fact.key)}", one.at_ms))
+    for deletion in () if is_here else evidence.deletions(lambda key: _ident_in(key) == ident):
+        steps.append(Step(f"{evidence.of(deletion.origin.peer)} removed {_shown(deletion.fact.key)}", deletion.at_ms))
     for address in tuple(addresses)[:ADDRESSES_MAX]:
         headline, chain = address_steps(evidence, address)
         steps += [Step(headline), *(step.one_level_deeper() for step in chain)]

@@ -72,11 +72,11 @@ def _fenced(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
 
 def _incarnations(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     first: dict[Origin, Step] = {}
-    for one in evidence.history():
-        if one.origin.peer == peer and one.fact.key == peer_key() and one.origin not in first:
-            when = "already known when this host's history began" if one.is_older else "first seen by this host"
-            text = f"incarnation {one.origin.incarnation} was {when}"
-            first[one.origin] = Step(text, one.at_ms, cited(one.origin, one.fact.seq))
+    for entry in evidence.history():
+        if entry.origin.peer == peer and entry.fact.key == peer_key() and entry.origin not in first:
+            when = "already known when this host's history began" if entry.is_older else "first seen by this host"
+            text = f"incarnation {entry.origin.incarnation} was {when}"
+            first[entry.origin] = Step(text, entry.at_ms, cited(entry.origin, entry.fact.seq))
     for fact in evidence.standing(PeerRecord):
         if fact.peer == peer and fact.origin not in first:
             first[fact.origin] = Step(f"incarnation {fact.origin.incarnation} is known", 0, fact.cited)
@@ -103,9 +103,9 @@ def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         text = f"{evidence.of(fact.peer)} has a connection to {evidence.of(other)} at {where}, which {state}"
         steps.append(Step(text, fact.heard_ms, fact.cited))
     yield from steps[:LINKS_MAX]
-    for one in evidence.deletions(lambda key: key == link_key(peer)):
-        text = f"{evidence.of(one.origin.peer)} lost its connection to it"
-        yield Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1)
+    for deletion in evidence.deletions(lambda key: key == link_key(peer)):
+        text = f"{evidence.of(deletion.origin.peer)} lost its connection to it"
+        yield Step(text, deletion.at_ms, cited(deletion.origin, deletion.fact.seq), 1)
     if evidence.history_error:
         yield Step(f"earlier events are unknown: {evidence.history_error}", depth=1)
 

@@ -21,8 +21,8 @@ def services(evidence: Evidence) -> tuple[str, ...]:
 
 def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     """Return a headline and the steps that explain a service, even if it was removed."""
-    revisions = [one for one in evidence.live(ServiceRecord) if _is_valid(one) and one.body.name == name]
-    revisions.sort(key=lambda one: (one.body.revision, one.peer))
+    revisions = [fact for fact in evidence.live(ServiceRecord) if _is_valid(fact) and fact.body.name == name]
+    revisions.sort(key=lambda fact: (fact.body.revision, fact.peer))
     newest = revisions[-1]
     record = newest.body
     received = evidence.heard(newest, record.at_ms)
@@ -67,13 +67,13 @@ def _earlier(
     Some may still be in the stream of a host that has not seen the newest.
     """
     name = newest.body.name
-    replaced = [one for one in evidence.replaced(ServiceRecord) if one.body.name == name and _is_valid(one)]
-    before = {(one.origin, one.seq): one for one in (*replaced, *revisions) if one is not newest}
-    order = sorted(before.values(), key=lambda one: (one.body.revision, one.peer), reverse=True)
-    for one in order[:EARLIER_MAX]:
-        record = one.body
+    replaced = [fact for fact in evidence.replaced(ServiceRecord) if fact.body.name == name and _is_valid(fact)]
+    before = {(fact.origin, fact.seq): fact for fact in (*replaced, *revisions) if fact is not newest}
+    order = sorted(before.values(), key=lambda fact: (fact.body.revision, fact.peer), reverse=True)
+    for fact in order[:EARLIER_MAX]:
+        record = fact.body
         how = "removed it" if record.kind == REMOVED else f"had its port {record.port}/{record.protocol}"
         where = "" if record.kind == REMOVED else f" {_forwarding_text(record).replace('forwards', 'forward', 1)}"
-        yield Step(f"previously, {evidence.of(one.peer)} {how}{where}", record.at_ms, cited(one.origin, one.seq), 1)
+        yield Step(f"previously, {evidence.of(fact.peer)} {how}{where}", record.at_ms, cited(fact.origin, fact.seq), 1)
     if evidence.history_error:
         yield Step(f"previous definitions are unknown: {evidence.history_error}", depth=1)
