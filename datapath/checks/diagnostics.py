@@ -292,4 +292,4 @@ def _versions(case: Case) -> tuple[int, ...]:
 
 
 def _versions_of(cidrs: tuple[str, ...]) -> tuple[int, ...]:
-    return tuple(sorted({6 if ":" in each else 4 for each in cidrs}))
+    return tuple(sorted({6 if ":" in cidr else 4 for cidr in cidrs}))

@@ -177,7 +177,7 @@ def remove_address(item: ContainerAddress) -> bool:
         link = find(item.ifname)
         if link is None:
             return False
-        if item.is_ipv4 and sum(":" not in each.cidr for each in addresses(link.index)) > 1:
+        if item.is_ipv4 and sum(":" not in address.cidr for address in addresses(link.index)) > 1:
             # Otherwise, removing the primary address also removes the subnet's secondary addresses and all routes.
             set_ipv4_sysctl(item.ifname, "promote_secondaries", "1")
         was_there = _unless_error(errno.EADDRNOTAVAIL, lambda: changes.remove_address(link.index, item.cidr))

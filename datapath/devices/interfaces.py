@@ -174,7 +174,7 @@ def subscribe() -> socket.socket:
 def addresses(index: int = 0) -> tuple[IpAddress, ...]:
     """Return the IP addresses of one interface, or of all. Raises: OSError."""
     messages = _dump_of_interface(RTM_GETADDR, iproute.message(ifaddrmsg, index=index))
-    parsed = (_parse_address(each) for each in messages if each["family"] in IP_FAMILIES)
+    parsed = (_parse_address(message) for message in messages if message["family"] in IP_FAMILIES)
     return tuple(dict.fromkeys(address for address in parsed if index in (0, address.index)))
 
 
@@ -182,14 +182,16 @@ def global_addresses() -> tuple[IpAddress, ...]:
     """Return the IP addresses of all interfaces that have global scope. Raises: OSError."""
     dump = client.dump(socket.NETLINK_ROUTE, RTM_GETADDR, iproute.encode(iproute.message(ifaddrmsg)))
     # Every veth has a link-local address, so check the family and scope fields before decoding.
-    payloads = (each for each in dump.bodies if each[0] in IP_FAMILIES and each[3] == SCOPE_UNIVERSE)
-    return tuple(dict.fromkeys(_parse_address(iproute.decode(ifaddrmsg, each)) for each in payloads))
+    payloads = (body for body in dump.bodies if body[0] in IP_FAMILIES and body[3] == SCOPE_UNIVERSE)
+    return tuple(dict.fromkeys(_parse_address(iproute.decode(ifaddrmsg, body)) for body in payloads))
 
 
 def routes(family: int, index: int = 0) -> tuple[Route, ...]:
     """Return the IPv4 or IPv6 routes of all tables, through one interface or through any. Raises: OSError."""
     request = iproute.message(rtmsg, [("RTA_OIF", index)] if index else [], family=family)
-    parsed = (_parse_route(each) for each in _dump_of_interface(RTM_GETROUTE, request) if each["family"] == family)
+    parsed = (
+        _parse_route(message) for message in _dump_of_interface(RTM_GETROUTE, request) if message["family"] == family
+    )
     return tuple(dict.fromkeys(route for route in parsed if index in (0, route.index)))
 
 
@@ -198,7 +200,7 @@ def default_routes(family: int) -> tuple[Route, ...]:
     payloads = client.dump(socket.NETLINK_ROUTE, RTM_GETROUTE, iproute.encode(iproute.message(rtmsg, family=family)))
     # A router may have a million routes, so check the first two fields, family and prefix length, before decoding.
     prefix = bytes((family, 0))
-    return tuple(_parse_route(iproute.decode(rtmsg, each)) for each in payloads.bodies if each.startswith(prefix))
+    return tuple(_parse_route(iproute.decode(rtmsg, body)) for body in payloads.bodies if body.startswith(prefix))
 
 
 def route_to(address: str, mark: int = 0) -> tuple[int, str]:
@@ -213,7 +215,7 @@ def route_to(address: str, mark: int = 0) -> tuple[int, str]:
 def routing_rules(family: int) -> tuple[RoutingRule, ...]:
     """Return the IPv4 or IPv6 policy routing rules. Raises: OSError."""
     messages = iproute.dump(RTM_GETRULE, iproute.message(fibmsg, family=family))
-    return tuple(_parse_rule(each) for each in messages if each["family"] == family)
+    return tuple(_parse_rule(message) for message in messages if message["family"] == family)
 
 
 def parse_rule(body: bytes) -> RoutingRule | None:

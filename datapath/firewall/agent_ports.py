@@ -122,7 +122,7 @@ def _script(wanted: AgentPortFirewall, bridges: Iterable[str]) -> list[Command]:
     return [
         *({verb: table} for verb in ("add", "delete", "add")),
         _set("bridges", "ifname", list(bridges)),
-        *(_set(*each) for each in _peer_sets(wanted.peers)),
+        *(_set(*peer_set) for peer_set in _peer_sets(wanted.peers)),
         *(_add("chain", name=hook, type="filter", hook=hook, prio=PRIORITY) for hook in ("input", "forward")),
         *(
             _add("rule", chain=chain, comment=str(wanted.port), expr=[*conditions, *drop])

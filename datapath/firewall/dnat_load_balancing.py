@@ -86,7 +86,7 @@ class DnatMaps:
     def parse(self, items: Iterable[dict[str, Any]]) -> Elements:
         """Return the elements of all maps and sets in nft's JSON listing of a table."""
         collections = filter(None, (item.get("set") or item.get("map") for item in items))
-        return dict(self._parse(each["name"], element) for each in collections for element in each.get("elem", ()))
+        return dict(self._parse(item["name"], element) for item in collections for element in item.get("elem", ()))
 
     def _parse(self, name: str, element: Any) -> tuple[tuple[str, str], str]:
         """Convert one element. An unknown form yields an element that we never write, so the table gets repaired."""
@@ -122,7 +122,7 @@ def element_commands(verb: str, table: str, elements: Iterable[tuple[tuple[str, 
     for (name, key), value in elements:
         by_name.setdefault(name, []).append(f"{key} : {value}" if value else key)
     return "".join(
-        f"{verb} element {FAMILY} {table} {name} {{ {', '.join(each)} }}\n" for name, each in by_name.items()
+        f"{verb} element {FAMILY} {table} {name} {{ {', '.join(items)} }}\n" for name, items in by_name.items()
     )
 
 

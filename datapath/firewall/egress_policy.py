@@ -208,8 +208,8 @@ def _rules(wanted: EgressFirewall, bridge: str) -> dict[str, list[tuple[str, str
         "allowed": [("allowed", f"meta mark set meta mark & {0xFFFF_FFFF ^ PENDING}")],
         "refused": [*refused, ("drop", "drop")],
     }
-    for each in wanted.rules:
-        chains[f"set{each.out_of}"] = [*map(_outside_rule, each.rules), ("rest", "goto refused")]
+    for rule_set in wanted.rules:
+        chains[f"set{rule_set.out_of}"] = [*map(_outside_rule, rule_set.rules), ("rest", "goto refused")]
     networks = [(f"network {cidr}", f"{VERSIONS[_version(cidr)]} daddr {cidr} {allowed}") for cidr in wanted.networks]
     sources = [(f"sources{version}", f"{ip} saddr vmap @sources{version}") for version, ip in VERSIONS.items()]
     chains["judge"] = [
@@ -267,7 +267,7 @@ def _read(bridge: str) -> EgressFirewall | None:
     sets = sorted(int(name.removeprefix("set")) for name in comments if re.fullmatch(r"set\d+", name))
     rules = tuple(EgressRules(SetId(number), tuple(_parse(comments[f"set{number}"]))) for number in sets)
     firewall = EgressFirewall(networks, tuple(sorted(sources)), rules)
-    wanted = {chain: [comment for comment, _ in each] for chain, each in _rules(firewall, bridge).items()}
+    wanted = {chain: [comment for comment, _ in rules] for chain, rules in _rules(firewall, bridge).items()}
     return replace(firewall, is_whole=chains == CHAINS and comments == wanted)
 
 

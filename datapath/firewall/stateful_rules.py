@@ -194,7 +194,9 @@ def _from_nftables(items: list[Json], port: int) -> Table:
     for rule in (item["rule"] for item in items if "rule" in item):
         if not any(_excludes(part["match"], port) for part in rule["expr"] if "match" in part):
             actions = [_nft_actions(rule["expr"], state, anywhere) for state in STATES]
-            chains[rule["chain"]].append(NOT_UNDERSTOOD if None in actions else Rule(*(each or () for each in actions)))
+            chains[rule["chain"]].append(
+                NOT_UNDERSTOOD if None in actions else Rule(*(action or () for action in actions))
+            )
     base_chains = filter(_filters_our_packets, declared)
     return Table(chains, {chain["name"]: chain.get("policy") == "drop" for chain in base_chains})
 

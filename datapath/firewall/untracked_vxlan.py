@@ -98,7 +98,7 @@ class UntrackedVxlan:
 
     def _exemptions(self, neighbours: Iterable[str]) -> tuple[AddressPair, ...]:
         known = self._pairs
-        self._pairs = {each: known[each] if each in known else self._tracked_pair(each) for each in neighbours}
+        self._pairs = {peer: known[peer] if peer in known else self._tracked_pair(peer) for peer in neighbours}
         pairs = tuple(filter(None, self._pairs.values()))
         if pairs and self._needs_tracking is None:
             try:

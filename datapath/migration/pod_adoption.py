@@ -114,14 +114,14 @@ def mark_exposed(bridge: str) -> None:
     # The agent does not read the addresses of a bridge that accepts router advertisements.
     ipv6.refuse_router_advertisements(bridge)
     set_ipv4_sysctl(bridge, "promote_secondaries", "1")
-    present = [one for one in addresses(index) if one.label is not None]
-    for one in present:
-        if one.label != label and not one.cidr.endswith("/32"):
-            copy = f"{one.cidr.partition('/')[0]}/32"
+    present = [address for address in addresses(index) if address.label is not None]
+    for address in present:
+        if address.label != label and not address.cidr.endswith("/32"):
+            copy = f"{address.cidr.partition('/')[0]}/32"
             with contextlib.suppress(FileExistsError):
                 changes.add_address(index, copy)
-            changes.remove_address(index, one.cidr)
-            changes.add_address(index, one.cidr, label=label)
+            changes.remove_address(index, address.cidr)
+            changes.add_address(index, address.cidr, label=label)
             changes.remove_address(index, copy)
 
 
@@ -174,7 +174,7 @@ def remove_ipsets() -> None:
             raise
         # This kernel has no IP sets.
         return
-    names = dict.fromkeys(one.get_attr("IPSET_ATTR_SETNAME") for one in sets)
+    names = dict.fromkeys(entry.get_attr("IPSET_ATTR_SETNAME") for entry in sets)
     # Sets contain each other, so all are flushed first.
     for command in (ipset.IPSET_CMD_FLUSH, ipset.IPSET_CMD_DESTROY):
         for name in (name for name in names if name.startswith(IPSET_PREFIXES)):
@@ -197,7 +197,7 @@ def _namespaces() -> Iterator[str]:
 
 def _veth_ends() -> list[tuple[Interface, tuple[str, ...]]]:
     return [
-        (link, tuple(one.cidr for one in addresses(link.index) if one.scope == SCOPE_UNIVERSE))
+        (link, tuple(address.cidr for address in addresses(link.index) if address.scope == SCOPE_UNIVERSE))
         for link in interfaces(kind="veth")
     ]
 

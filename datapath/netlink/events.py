@@ -101,8 +101,8 @@ class Monitor:
         """Last properties of each of our devices, by index. Containers' interfaces are added once they are complete."""
         self._read_all()
         self._epoll = select.epoll()
-        for each in self._sockets:
-            self._epoll.register(each.fileno(), select.EPOLLIN)
+        for sock in self._sockets:
+            self._epoll.register(sock.fileno(), select.EPOLLIN)
 
     def fileno(self) -> int:
         """Return a descriptor that is readable when there are notifications."""
@@ -111,12 +111,12 @@ class Monitor:
     def close(self) -> None:
         """Unsubscribe."""
         self._epoll.close()
-        for each in self._sockets:
-            each.close()
+        for sock in self._sockets:
+            sock.close()
 
     def read(self) -> Part:
         """Read the notifications that have arrived; return the part in which our objects have changed, or may have."""
-        return reduce(or_, [self._read(each) for each in self._sockets], NOTHING)
+        return reduce(or_, [self._read(sock) for sock in self._sockets], NOTHING)
 
     def _read(self, sock: socket.socket) -> Part:
         changed = NOTHING

@@ -151,9 +151,9 @@ class Decoder:
             return None
         authenticated = None
         for index in range(run.length):
-            one = Run(run.word + index * datagram.STEP, run.counter + index, 1)
+            single = Run(run.word + index * datagram.STEP, run.counter + index, 1)
             length = min(spacing, size - index * spacing)
-            authenticated = self._open_run(one, at + index * spacing, length, length) or authenticated
+            authenticated = self._open_run(single, at + index * spacing, length, length) or authenticated
         return authenticated
 
     def _open_whole(self, tunnel: ReceiveState, aead: Aead, run: Run, at: int, spacing: int, last: int) -> bool:

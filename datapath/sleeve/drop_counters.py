@@ -29,7 +29,7 @@ class DropCounters:
         values = dict(self._counts)
         values.update({f"datagrams {drop.value}": count for drop, count in decoder.drops.items()})
         values["frames of which pieces are missing"] = decoder.pieces.given_up
-        values["datagrams that the kernel did not take"] = sum(each.endpoint.errors for each in neighbours)
+        values["datagrams that the kernel did not take"] = sum(item.endpoint.errors for item in neighbours)
         lost = self.overrun + sum(map(count_overruns, sockets))
         values["datagrams, or trains of them, that came faster than they could be read"] = lost
         return {what: count for what, count in values.items() if count}

@@ -59,7 +59,7 @@ _SO_PEERCRED = 17
 
 
 def _fingerprint() -> str:
-    schema = [(kind.__name__, [(each.name, each.type) for each in fields(kind)]) for kind in (Place, SetTunnel, Way)]
+    schema = [(kind.__name__, [(item.name, item.type) for item in fields(kind)]) for kind in (Place, SetTunnel, Way)]
     return "1/" + blake2b(repr(schema).encode(), digest_size=6).hexdigest()
 
 
@@ -106,8 +106,8 @@ class WorkerState:
     def close(self) -> None:
         """Close all descriptors."""
         os.close(self.tap)
-        ways = (fds for each in self.tunnels for fds in (each.datagrams, each.stream))
-        for fds in (self.listener, *self.unconnected, *ways):
+        tunnel_sockets = (fds for tunnel in self.tunnels for fds in (tunnel.datagrams, tunnel.stream))
+        for fds in (self.listener, *self.unconnected, *tunnel_sockets):
             if fds is not None:
                 fds.close()
 
@@ -178,11 +178,11 @@ def accept_successor(listener: socket.socket) -> socket.socket | None:
 def hand_over(connection: socket.socket, state: WorkerState) -> None:
     """Send the state to the next worker. Raises: OSError if that worker has exited, in which case this one
     continues."""
-    _send(connection, state.place, state.tap, state.listener.fileno(), *(each.fileno() for each in state.unconnected))
-    for each in state.tunnels:
-        _send(connection, each.wanted, secret=each.secret)
-        _send(connection, each.way, *(fds.fileno() for fds in (each.datagrams, each.stream) if fds is not None))
-        for data in each.stream_buffers:
+    _send(connection, state.place, state.tap, state.listener.fileno(), *(sock.fileno() for sock in state.unconnected))
+    for tunnel in state.tunnels:
+        _send(connection, tunnel.wanted, secret=tunnel.secret)
+        _send(connection, tunnel.way, *(fds.fileno() for fds in (tunnel.datagrams, tunnel.stream) if fds is not None))
+        for data in tunnel.stream_buffers:
             for at in range(0, len(data), CHUNK_SIZE):
                 connection.send(data[at : at + CHUNK_SIZE])
     _send(connection, Done())
@@ -196,7 +196,7 @@ def state_of(neighbour: Neighbour, secret: bytearray, *, is_up: bool) -> TunnelS
     )
     stream_buffers = (b"", b"") if stream is None else stream.buffers
     host, port = neighbour.endpoint.remote
-    way = Way(
+    path = Way(
         host=host,
         port=port,
         is_up=is_up and not neighbour.by_stream,
@@ -209,25 +209,25 @@ def state_of(neighbour: Neighbour, secret: bytearray, *, is_up: bool) -> TunnelS
         queued=len(stream_buffers[1]),
     )
     return TunnelState(
-        wanted, secret, way, neighbour.endpoint.socket, None if stream is None else stream.connection, stream_buffers
+        wanted, secret, path, neighbour.endpoint.socket, None if stream is None else stream.connection, stream_buffers
     )
 
 
-def restore(neighbour: Neighbour, way: Way, now_ms: int, worker: WorkerActions) -> None:
+def restore(neighbour: Neighbour, path: Way, now_ms: int, worker: WorkerActions) -> None:
     """Replay the neighbour's last probes to an inherited tunnel, so that neither end notices an interruption."""
-    neighbour.receiving.replay.resume(way.seen)
-    flags = packet_format.HEARS | packet_format.HAS_AES * way.has_aes
+    neighbour.receiving.replay.resume(path.seen)
+    flags = packet_format.HEARS | packet_format.HAS_AES * path.has_aes
     for _ in range(HEARD_FIRST):
-        if way.is_up:
+        if path.is_up:
             neighbour.handle_message(packet_format.MESSAGE.pack(packet_format.PROBE, flags), now_ms, worker)
-        if way.has_stream:
+        if path.has_stream:
             neighbour.handle_message(
                 packet_format.MESSAGE.pack(packet_format.STREAM_PROBE, flags), now_ms, worker, by_stream=True
             )
     # This tick reads the MTU from the kernel. Only then does the tunnel accept the previously confirmed size.
     neighbour.tick(now_ms, worker)
-    if way.is_up:
-        neighbour.handle_message(packet_format.MESSAGE.pack(packet_format.SIZE_ACK, way.capacity), now_ms, worker)
+    if path.is_up:
+        neighbour.handle_message(packet_format.MESSAGE.pack(packet_format.SIZE_ACK, path.capacity), now_ms, worker)
 
 
 def _receive_state(connection: socket.socket) -> WorkerState:
@@ -236,8 +236,8 @@ def _receive_state(connection: socket.socket) -> WorkerState:
     Datagram counters serve as nonces and must not be reused, so each tunnel moves to a new range of counters (the
     tunnel's next incarnation).
     """
-    place, _, fds = _receive(connection)
-    if not isinstance(place, Place) or len(fds) < 3:
+    config, _, fds = _receive(connection)
+    if not isinstance(config, Place) or len(fds) < 3:
         raise ControlError("a worker begins with its place")
     tap, listener, *unconnected = fds
     tunnels = []
@@ -245,19 +245,23 @@ def _receive_state(connection: socket.socket) -> WorkerState:
         wanted, secret, _ = _receive(connection)
         if isinstance(wanted, Done):
             break
-        way, _, fds = _receive(connection)
-        if not isinstance(wanted, SetTunnel) or not isinstance(way, Way) or len(fds) != way.has_socket + way.has_stream:
+        path, _, fds = _receive(connection)
+        if (
+            not isinstance(wanted, SetTunnel)
+            or not isinstance(path, Way)
+            or len(fds) != path.has_socket + path.has_stream
+        ):
             raise ControlError("a tunnel has a way")
         sockets = [_socket(fd) for fd in fds]
-        tunnel = TunnelState(replace(wanted, incarnation=wanted.incarnation + 1), secret, way)
-        tunnel.datagrams = sockets.pop(0) if way.has_socket else None
-        tunnel.stream = sockets.pop(0) if way.has_stream else None
-        tunnel.stream_buffers = _read(connection, way.received), _read(connection, way.queued)
+        tunnel = TunnelState(replace(wanted, incarnation=wanted.incarnation + 1), secret, path)
+        tunnel.datagrams = sockets.pop(0) if path.has_socket else None
+        tunnel.stream = sockets.pop(0) if path.has_stream else None
+        tunnel.stream_buffers = _read(connection, path.received), _read(connection, path.queued)
         tunnels.append(tunnel)
     listening = _socket(listener)
     # Listen again, because SO_PEERCRED reports the process that last called listen() to a connecting worker.
     listening.listen(1)
-    return WorkerState(place, tap, listening, tuple(map(_socket, unconnected)), tuple(tunnels))
+    return WorkerState(config, tap, listening, tuple(map(_socket, unconnected)), tuple(tunnels))
 
 
 def _send(connection: socket.socket, message: Message, *fds: int, secret: bytearray | None = None) -> None:

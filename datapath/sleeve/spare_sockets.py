@@ -21,9 +21,9 @@ POOL_SIZE = 16
 class SpareSockets:
     """The pool of unbound sockets, by address family."""
 
-    def __init__(self, ask: Callable[[Spare], object]) -> None:
-        """Fill the pool; `ask` sends a message to the agent. Raises: OSError."""
-        self._send_to_agent = ask
+    def __init__(self, send_to_agent: Callable[[Spare], object]) -> None:
+        """Fill the pool; `send_to_agent` sends a message to the agent. Raises: OSError."""
+        self._send_to_agent = send_to_agent
         self._pool: dict[int, list[socket.socket]] = {}
         for family in (socket.AF_INET, socket.AF_INET6):
             try:

@@ -119,11 +119,11 @@ class Worker:
             self._ordinary_frames = NativeForwarder(
                 library, (self._poll.fileno(), self._tap), self._encoder, self._decoder, self._tunnels, count
             )
-        for fd in (self._tap, *(each.fileno() for each in (control, *self._unconnected, self._listener))):
+        for fd in (self._tap, *(sock.fileno() for sock in (control, *self._unconnected, self._listener))):
             self._poll.register(fd, select.EPOLLIN)
-        self._sockets.update((each.fileno(), (each, None)) for each in self._unconnected)
-        for each in () if previous is None else previous.tunnels:
-            self._resume_tunnel(each)
+        self._sockets.update((sock.fileno(), (sock, None)) for sock in self._unconnected)
+        for tunnel in () if previous is None else previous.tunnels:
+            self._resume_tunnel(tunnel)
 
     def run(self) -> None:
         """Serve until the agent stops this worker or another takes over. Raises: OSError, also if the TAP device is
@@ -366,8 +366,8 @@ class Worker:
         if connection is None:
             return
         tunnels = tuple(
-            handover.state_of(each, self._tunnels.secrets[each], is_up=self._tunnels.carries(each))
-            for each in self._tunnels.in_order_of_use()
+            handover.state_of(neighbour, self._tunnels.secrets[neighbour], is_up=self._tunnels.carries(neighbour))
+            for neighbour in self._tunnels.in_order_of_use()
         )
         with connection, contextlib.suppress(OSError):
             handover.hand_over(
@@ -377,16 +377,16 @@ class Worker:
 
     def _resume_tunnel(self, state: handover.TunnelState) -> None:
         """Resume a tunnel of the previous worker."""
-        now_ms, way = self.now_ms(), state.way
+        now_ms, path = self.now_ms(), state.way
         neighbour = Neighbour(state.wanted, state.secret, self._host, self._port, now_ms)
         self._tunnels.add_inherited(neighbour, state.secret, now_ms)
         self._decoder.tunnels[neighbour.receiving.receiver] = neighbour.receiving
         if state.datagrams is not None:
-            neighbour.endpoint.inherit(state.datagrams, (way.host, way.port))
+            neighbour.endpoint.inherit(state.datagrams, (path.host, path.port))
             self._watch_socket(neighbour)
         if state.stream is not None:
             self._streams.inherit(state.stream, neighbour, state.stream_buffers, now_ms)
-        handover.restore(neighbour, way, now_ms, self)
+        handover.restore(neighbour, path, now_ms, self)
 
     def connect(self, neighbour: Neighbour, remote: Address) -> None:
         unbound = self._spares.take(remote[0])
