@@ -307,7 +307,7 @@ def user_facing_parts(
         node = node_agent(cluster, replica, requests.command, report, note)
         others += node_parts(node, settings, requests.command, connector, note)
         if switch is not None:
-            others += migration_parts(switch, node, settings, replica, ask=requests.command, loop=loop, note=note)
+            others += migration_parts(switch, node, settings, replica, submit=requests.command, loop=loop, note=note)
     status = StatusReader(replica, journal, name_server, others)
     history = HistoryRoutes(settings, replica)
     served = [

@@ -156,13 +156,17 @@ class MigrationPart(AgentPart):
         but the unmigrated hosts must keep resolving the containers of a host that is being migrated.
         """
         entries = await asyncio.to_thread(self._api.entries)
-        old = {(one.name, one.address) for one in entries if one.origin != gateway and not one.is_deleted}
-        deleted = {(one.name, one.address) for one in entries if one.origin != gateway and one.is_deleted}
-        at_gateway = {(one.name, one.address) for one in entries if one.origin == gateway and not one.is_deleted}
+        old = {(entry.name, entry.address) for entry in entries if entry.origin != gateway and not entry.is_deleted}
+        deleted = {(entry.name, entry.address) for entry in entries if entry.origin != gateway and entry.is_deleted}
+        at_gateway = {
+            (entry.name, entry.address) for entry in entries if entry.origin == gateway and not entry.is_deleted
+        }
         ours, copies = set[DnsRecord](), set[DnsRecord]()
-        for one in self._replica.zone.describe():
-            if one.is_present and family_of(one.address) == IPV4:
-                (copies if one.container == COPIED_RECORDS else ours).add((one.name, address_text(one.address)))
+        for record in self._replica.zone.describe():
+            if record.is_present and family_of(record.address) == IPV4:
+                (copies if record.container == COPIED_RECORDS else ours).add(
+                    (record.name, address_text(record.address))
+                )
         now_ms = int(time.monotonic() * 1000)
         if self._retained is None:
             # They may be records of a host that is being migrated, such as this one.

@@ -183,9 +183,9 @@ def framed(verb: str, usage: str) -> str:
 
 def usage_of(verb: str) -> str:
     """Return a command's lines in USAGE; only its name if it is not listed there."""
-    calls, where, terms = USAGE.partition("where ")
+    synopsis, where, terms = USAGE.partition("where ")
     lines, is_selected = [], False
-    for line in calls.splitlines():
+    for line in synopsis.splitlines():
         if line[6:7].strip():
             # Command names start in this column; continuation lines are indented further.
             is_selected = line[6:].split()[0] == verb

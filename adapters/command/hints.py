@@ -61,7 +61,7 @@ def _on_status(args: list[str]) -> Hint:
         from adapters.shared.problems import fetch_problems, finding_text
 
         try:
-            problems = [one for one in fetch_problems(control_socket()) if one.advice]
+            problems = [problem for problem in fetch_problems(control_socket()) if problem.advice]
         except AgentError:
             return ""
         more = "'weave doctor' shows more" if problems[PROBLEMS_MAX:] else ""

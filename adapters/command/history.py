@@ -24,7 +24,7 @@ from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.docker.unattached_containers import explain_unattached
 from adapters.shared.http_message import RequestError
 
-Ask = Callable[[str, str], str]
+Fetch = Callable[[str, str], str]
 ID_PREFIX_MIN = 6
 
 
@@ -36,7 +36,7 @@ class QueryFailed(Exception):
     """The query failed; the message explains why."""
 
 
-def at(args: list[str], ask: Ask) -> str:
+def at(args: list[str], fetch: Fetch) -> str:
     """Return the output of `at TIME status|report|ps|why …`. Raises: BadArguments, QueryFailed."""
     if args[1:2] == ["ago"] or (len(args) > 1 and re.fullmatch(r"\d\d?:\d\d(:\d\d)?", args[1])):
         args = [f"{args[0]} {args[1]}", *args[2:]]
@@ -52,25 +52,25 @@ def at(args: list[str], ask: Ask) -> str:
     else:
         raise BadArguments
     query = {"time": when, "what": what, "argument": argument}
-    answer = _query(ask, f"/at?{urlencode(query)}", ("at", when, what, argument))
+    answer = _query(fetch, f"/at?{urlencode(query)}", ("at", when, what, argument))
     return "".join(f"{line}\n" for line in ps_lines(answer, containers)) if what == "ps" else answer
 
 
-def why(args: list[str], ask: Ask) -> str:
+def why(args: list[str], fetch: Fetch) -> str:
     """Return the output of `why [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: BadArguments, QueryFailed."""
     is_json = "--json" in args
     rest = [arg for arg in args if arg != "--json"]
     if len(rest) != 1 or rest[0].startswith("-"):
         raise BadArguments
     what = rest[0]
-    line = _why_in_docker(what, ask)
+    line = _why_in_docker(what, fetch)
     if not line:
-        return _why(what, ask, is_json=is_json)
+        return _why(what, fetch, is_json=is_json)
     # The argument may also name a host, or a container on another host.
-    explanation = json.loads(_why(what, ask, is_json=True))
+    explanation = json.loads(_why(what, fetch, is_json=True))
     is_known = explanation["kind"] != "unknown"
     if not is_json:
-        return f"{_why(what, ask, is_json=False) if is_known else ''}{line}\n"
+        return f"{_why(what, fetch, is_json=False) if is_known else ''}{line}\n"
     if is_known:
         explanation["steps"].append({"text": line, "at_ms": None, "depth": 0, "fact": None})
     else:
@@ -78,15 +78,15 @@ def why(args: list[str], ask: Ask) -> str:
     return json.dumps(explanation, indent=4) + "\n"
 
 
-def why_unattached(arg: str, ask: Ask) -> str:
+def why_unattached(arg: str, fetch: Fetch) -> str:
     """Explain why a Docker container is not attached, and how to attach it; empty if that does not apply."""
-    container, attached = _docker_container(arg, ask)
+    container, attached = _docker_container(arg, fetch)
     return _off_network_text(container, attached) if container else ""
 
 
-def _why_in_docker(arg: str, ask: Ask) -> str:
+def _why_in_docker(arg: str, fetch: Fetch) -> str:
     """Return the problems of a Docker container that the agent cannot see; empty if there are none."""
-    container, attached = _docker_container(arg, ask)
+    container, attached = _docker_container(arg, fetch)
     if not container:
         return ""
     ports = unreachable_ports(container, attached.get(container["Id"], ()))
@@ -103,13 +103,13 @@ def _off_network_text(container: Mapping[str, Any], attached: Collection[str]) -
     return f"{text}. To change that, {unattached.remedy}"
 
 
-def _docker_container(arg: str, ask: Ask) -> tuple[Mapping[str, Any], dict[str, list[str]]]:
+def _docker_container(arg: str, fetch: Fetch) -> tuple[Mapping[str, Any], dict[str, list[str]]]:
     """Return a container's inspect result and the addresses of all attached containers; both empty if it is unknown."""
     if docker_queries.is_stopped(docker_queries.address(os.environ)):
         return {}, {}
     try:
         container = docker_queries.inspect(arg, docker_queries.NAMES_TIMEOUT_S)
-        attached = {fields[0]: fields[2:] for fields in map(str.split, ask("GET", "/ps").splitlines()) if fields}
+        attached = {fields[0]: fields[2:] for fields in map(str.split, fetch("GET", "/ps").splitlines()) if fields}
     except RequestError:
         # Most arguments are not container names, and many hosts have no Docker.
         return {}, {}
@@ -118,21 +118,21 @@ def _docker_container(arg: str, ask: Ask) -> tuple[Mapping[str, Any], dict[str, 
     return (container, attached) if is_match else ({}, {})
 
 
-VERBS: dict[str, Callable[[list[str], Ask], str]] = {"at": at, "why": why}
+VERBS: dict[str, Callable[[list[str], Fetch], str]] = {"at": at, "why": why}
 
 
-def _why(what: str, ask: Ask, *, is_json: bool) -> str:
+def _why(what: str, fetch: Fetch, *, is_json: bool) -> str:
     query = {"what": what, "format": "json" if is_json else ""}
-    return _query(ask, f"/why?{urlencode(query)}", ("why", what, *(["json"] if is_json else [])))
+    return _query(fetch, f"/why?{urlencode(query)}", ("why", what, *(["json"] if is_json else [])))
 
 
-def _query(ask: Ask, path: str, args: Sequence[str]) -> str:
+def _query(fetch: Fetch, path: str, args: Sequence[str]) -> str:
     """Return the agent's response or, without an agent, the output of its program for these arguments.
 
     Raises: QueryFailed.
     """
     try:
-        return ask("GET", path)
+        return fetch("GET", path)
     except (Refused, PermissionDenied) as error:
         raise QueryFailed(str(error)) from None
     except NotRunning:

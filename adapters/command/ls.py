@@ -40,7 +40,7 @@ def ls(args: list[str]) -> str:
         return json.dumps(hosts, indent=4) + "\n"
     if not hosts:
         raise Failure(f"no host, container, name or address matches {' or '.join(terms)}")
-    rows = [_row(one) for host in hosts for one in host["Containers"]]
+    rows = [_row(container) for host in hosts for container in host["Containers"]]
     widths = [max((len(row[column]) for row in rows), default=0) for column in (0, 1)]
     lines = [line for host in hosts for line in ("", *_lines(host, widths))][1:]
     if len(lines) > LINES_MAX and len(hosts) > 1 and is_terminal():
@@ -58,23 +58,23 @@ def _hosts() -> list[Item]:
     by_name, local = {host["Name"]: host for host in hosts}, hosts[0]
     for host in hosts:
         host |= {"Troubles": [NOT_CONNECTED] if host["State"] == "not connected" else [], "NotAttached": []}
-    for one in fetch_problems(control_socket()):
-        host = by_name.get(one.peer, local)
+    for problem in fetch_problems(control_socket()):
+        host = by_name.get(problem.peer, local)
         others = (other for other in host["Troubles"] if other is not NOT_CONNECTED)
-        host["Troubles"] = [*others, {"Text": one.result, "Advice": one.advice}]
-    nameless = [one for host in hosts for one in host["Containers"] if not one["Name"]]
-    names = with_names("\n".join(one["ID"].replace("\n", "?") for one in nameless)).split("\n")
+        host["Troubles"] = [*others, {"Text": problem.result, "Advice": problem.advice}]
+    nameless = [container for host in hosts for container in host["Containers"] if not container["Name"]]
+    names = with_names("\n".join(container["ID"].replace("\n", "?") for container in nameless)).split("\n")
     for container, name in zip(nameless, names, strict=False):
         container["Name"] = name
     for host in hosts:
-        host["Containers"].sort(key=lambda one: one["Name"])
+        host["Containers"].sort(key=lambda container: container["Name"])
     try:
-        unattached = unattached_containers([one["ID"] for one in local["Containers"]])
+        unattached = unattached_containers([container["ID"] for container in local["Containers"]])
     except DockerError:
         # Many hosts have no Docker. Where the agent uses it, `weave doctor` reports an unresponsive daemon.
         unattached = []
     local["NotAttached"] = [
-        {"ID": one.id, "Name": one.name, "Why": one.why, "Advice": one.remedy} for one in unattached
+        {"ID": item.id, "Name": item.name, "Why": item.why, "Advice": item.remedy} for item in unattached
     ]
     return hosts
 
@@ -134,8 +134,8 @@ def _lines(host: Item, widths: list[int]) -> Iterator[str]:
         yield f"  {name:<{widths[0]}}  {addresses:<{widths[1]}}  {names}"
     if not host["Containers"] and not host["NotAttached"]:
         yield "  no containers on the network"
-    notes = [(f"- {one['Name']} is not on the network: {one['Why']}", one["Advice"]) for one in host["NotAttached"]]
-    for text, advice in (*notes, *((f"! {one['Text']}", one["Advice"]) for one in host["Troubles"])):
+    notes = [(f"- {item['Name']} is not on the network: {item['Why']}", item["Advice"]) for item in host["NotAttached"]]
+    for text, advice in (*notes, *((f"! {item['Text']}", item["Advice"]) for item in host["Troubles"])):
         yield f"  {text}"
         if advice:
             yield f"    → {advice}"

@@ -47,7 +47,7 @@ UNCHANGED_KEY = re.compile(r"0|[1-9][0-9]*|true|false")
 def documents(path: str) -> Iterator[Any]:
     """Yield the objects of a file, or of standard input for `-`. Raises: Failure."""
     try:
-        parsed = [one for one in map(_value, yaml.compose_all(_text(path), _Loader)) if one is not None]
+        parsed = [document for document in map(_value, yaml.compose_all(_text(path), _Loader)) if document is not None]
     except _LineError as error:
         raise Failure(f"{path}, {error}") from error
     except (yaml.YAMLError, ValueError, RecursionError) as error:

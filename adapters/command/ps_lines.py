@@ -7,14 +7,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from adapters.shared.container_ids import DOCKER_ID, ENDPOINT, SHORT_ID_SIZE
 
 
-def with_containers(text: str, ask: Callable[[], Mapping[str, str]]) -> str:
+def with_containers(text: str, fetch_containers: Callable[[], Mapping[str, str]]) -> str:
     """Replace Docker endpoint IDs in the agent's response with the IDs of their containers.
 
-    `ask` maps endpoint IDs to container IDs. Unknown endpoints are left unchanged.
+    `fetch_containers` maps endpoint IDs to container IDs. Unknown endpoints are left unchanged.
     """
     if f"\n{ENDPOINT}" not in f"\n{text}":
         return text
-    containers = ask()
+    containers = fetch_containers()
     lines = [line.partition(" ") for line in text.splitlines()]
     return "".join(f"{containers.get(name.removeprefix(ENDPOINT), name)}{space}{rest}\n" for name, space, rest in lines)
 

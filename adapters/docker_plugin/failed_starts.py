@@ -23,7 +23,7 @@ CONTAINER_FILE = "containers/{}/config.v2.json"
 
 async def start_failed(docker: Docker, networks: Networks, note: WriteLog) -> bool:
     """Try once to start each such container; return whether all have started. Raises: DockerError."""
-    failed = list(filter(None, await asyncio.gather(*(_if_failed(docker, one) for one in await docker.exited()))))
+    failed = list(filter(None, await asyncio.gather(*(_if_failed(docker, ident) for ident in await docker.exited()))))
     ours = [inspected for inspected in failed if await _is_on_ours(docker, networks, inspected)]
     # A container that shares another one's network namespace has failed along with it.
     modes = [

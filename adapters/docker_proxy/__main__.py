@@ -63,7 +63,7 @@ class Proxy:
         watch = Watch(docker, agent_client, attacher, static_addresses, _note)
         intercept = Interceptor(Docker(options.docker, self._context_to_daemon), attacher, options)
         service = HelperService(agent, setup, lambda: listeners, watch.resync_all)
-        accepting = [self._accept(one, intercept) for one in listeners.values()]
+        accepting = [self._accept(listener, intercept) for listener in listeners.values()]
         self._publish(options.listen)
         service.begin()
         await first_of(*accepting, watch.run(), service.leaving.wait())

@@ -170,7 +170,7 @@ class Attacher:
         Raises: RequestError.
         """
         networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
-        endpoints = [str(one.get("EndpointID") or "") for name, one in networks.items() if name not in BUILTIN_NETWORKS]
+        endpoints = [str(net.get("EndpointID") or "") for name, net in networks.items() if name not in BUILTIN_NETWORKS]
         if any(endpoints):
             names = [f"{ENDPOINT}{endpoint}" for endpoint in endpoints if endpoint]
             await self._agent.label(names, workload_form(inspected))

@@ -217,7 +217,7 @@ class Agent:
     async def label(self, containers: Iterable[str], workload: Iterable[tuple[str, str]]) -> None:
         """Publish the network policy identity of those containers that are attached."""
         try:
-            await self._request("POST", "/labels", [*(("container", one) for one in containers), *workload])
+            await self._request("POST", "/labels", [*(("container", ident) for ident in containers), *workload])
         except RouteNotFound:
             # An agent of 0.1.0 has no policies.
             return

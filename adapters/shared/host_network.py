@@ -84,10 +84,10 @@ def listening_on(ports: Sequence[tuple[str, int]], *, on_loopback: bool = False)
     """
     protocols = dict.fromkeys(protocol for protocol, _ in ports)
     in_use = {
-        (protocol, each.port)
+        (protocol, listener.port)
         for protocol in protocols
-        for each in listening_sockets(protocol)
-        if _is_loopback(each.address) == on_loopback
+        for listener in listening_sockets(protocol)
+        if _is_loopback(listener.address) == on_loopback
     }
     return tuple(port for port in ports if port in in_use)
 

@@ -65,7 +65,7 @@ def warnings_about(password: str) -> list[str]:
 def stretched(password: str) -> bytes:
     """Derive the key of each password in a result of `split`, followed by `NEWLINE_MARKER` if one has a newline."""
     passwords = password.split(SEPARATOR)
-    keys = b"".join(_key(one) if one else NO_KEY for one in passwords)
+    keys = b"".join(_key(password) if password else NO_KEY for password in passwords)
     return keys + NEWLINE_MARKER * any(map(_trailing_newline, passwords))
 
 
@@ -120,7 +120,7 @@ def split(args: Sequence[str], env: Mapping[str, str]) -> tuple[str, list[str]]:
     new, old = new or env.get(VARIABLE, ""), old or env.get(OLD_VARIABLE, "")
     if not old:
         return new, rest
-    both = ["" if one.strip() == NONE else one for one in (new, old)]
+    both = ["" if password.strip() == NONE else password for password in (new, old)]
     if not new or not any(both):
         # An unreadable password file must not turn encryption off.
         text = f"{OLD_VARIABLE} or {OLD_OPTION} is set, but there is no new password"

@@ -254,8 +254,8 @@ class DnsServerProcess(AgentPart):
 
     def _connect(self) -> socket.socket:
         # `start` has taken these sockets already.
-        for one in self._process.find_existing().values():
-            one.close()
+        for sock in self._process.find_existing().values():
+            sock.close()
         try:
             return self._process.connect({})
         except OSError as error:
@@ -346,7 +346,7 @@ def encode_effect(effect: ServeNames) -> Iterator[bytes]:
 def _row(answers: NameAnswers) -> tuple[object, ...]:
     """Return the arguments of `Table.set`."""
     hosts = [(host.name, host.address.to_bytes(16), host.ttl_s, host.rank) for host in answers.hosts]
-    services = [(one.target, one.port, one.priority, one.weight, one.ttl_s, one.rank) for one in answers.services]
+    services = [(srv.target, srv.port, srv.priority, srv.weight, srv.ttl_s, srv.rank) for srv in answers.services]
     texts = [(text.text, text.ttl_s) for text in answers.texts]
     aliased = [host.address.to_bytes(16) for host in answers.hosts if host.is_alias]
     return answers.key, hosts, services, texts, aliased

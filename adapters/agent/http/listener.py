@@ -223,7 +223,9 @@ class HttpListener:
         # The newest connection is not in this list yet.
         before_s = self._clock_s() - LOOK_S
         for protocol in [
-            one for one, timer in self._idle.items() if one not in open_connections and timer.since_s < before_s
+            protocol
+            for protocol, timer in self._idle.items()
+            if protocol not in open_connections and timer.since_s < before_s
         ]:
             del self._idle[protocol]
 

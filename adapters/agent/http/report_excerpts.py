@@ -26,7 +26,7 @@ def peers_json(status: Status) -> str:
             "Name": config.peer,
             "Encryption": config.has_password,
             "Targets": list(mesh.targets),
-            "Connections": [{"Address": one.address, "State": one.state} for one in mesh.connections],
+            "Connections": [{"Address": conn.address, "State": conn.state} for conn in mesh.connections],
             "Peers": peers,
         },
         "Weavenet": {
@@ -43,11 +43,11 @@ def waiting_json(status: Status) -> str:
     waiting: Waiting = {
         "InSync": status.mesh.in_sync,
         "Disk": status.disk or "ok",
-        "PendingReasons": [{"Ident": one.ident, "Why": one.why, "Obstacle": one.obstacle.value} for one in pending],
+        "PendingReasons": [{"Ident": item.ident, "Why": item.why, "Obstacle": item.obstacle.value} for item in pending],
         "Attachments": [
-            {"Container": one.container, "Interface": one.ifname, "Up": False, "WaitsFor": one.waits_for}
-            for one in status.attachments
-            if not one.is_up
+            {"Container": item.container, "Interface": item.ifname, "Up": False, "WaitsFor": item.waits_for}
+            for item in status.attachments
+            if not item.is_up
         ],
     }
     return json.dumps({"Weavenet": waiting})

@@ -43,7 +43,7 @@ class ServiceRoutes(AgentPart):
     async def _set(self, request: web.Request) -> web.Response:
         form = await request.post()
         kind, port, check = (str(form.get(field, "")) for field in ("kind", "port", "check"))
-        hosts, targets = (tuple(str(one) for one in form.getall(field, [])) for field in ("host", "target"))
+        hosts, targets = (tuple(str(value) for value in form.getall(field, [])) for field in ("host", "target"))
         if kind not in (EXPORT, IMPORT):
             return web.Response(status=400, text=f"invalid service kind {kind[:64]!r}: expected {EXPORT} or {IMPORT}\n")
         command = ServiceSet(request.match_info["name"], kind, port, hosts, targets, check)
@@ -52,7 +52,7 @@ class ServiceRoutes(AgentPart):
         return reply if reply.text else web.Response(status=204)
 
     async def _bind(self, request: web.Request) -> web.Response:
-        targets = tuple(str(one) for one in (await request.post()).getall("target", []))
+        targets = tuple(str(value) for value in (await request.post()).getall("target", []))
         return await self._commands.carry_out(ServiceBind(request.match_info["name"], targets), empty=True)
 
     async def _remove(self, request: web.Request) -> web.Response:

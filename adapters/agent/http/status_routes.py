@@ -157,7 +157,7 @@ class StatusRoutes(AgentPart):
 
         def as_json(status: Status) -> str:
             problems = map(asdict, list_problems(status))
-            return json.dumps([{key: one[key] for key in one if key != omitted} for one in problems])
+            return json.dumps([{key: problem[key] for key in problem if key != omitted} for problem in problems])
 
         text = await (await self._status.snapshot()).text(f"troubles/{omitted}", as_json)
         return web.json_response(text=text)

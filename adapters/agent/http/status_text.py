@@ -99,7 +99,7 @@ def ipam_text(status: Status) -> str:
     for index, part in enumerate(status.ipam.parts):
         # With a single range, keep Weave Net's wording, which scripts parse.
         range_label = "total" if len(status.ipam.parts) == 1 else part.cidr
-        lines += [_owner_line(one, index, part, range_label, is_us=one is first) for one in status.ipam.owners]
+        lines += [_owner_line(owner, index, part, range_label, is_us=owner is first) for owner in status.ipam.owners]
     notes = [f"{wait.ident} is waiting for {' '.join(wait.wants)}: {wait.why}" for wait in status.ipam.pending]
     notes += [
         f"{entry.ident} is gone: {' '.join(map(str, entry.left))} will be released soon unless it restarts"
@@ -154,7 +154,7 @@ def _policies(policy: PolicyStatus) -> Iterator[tuple[str, str]]:
     yield "Service", "policy"
     yield "Policies", str(len(policy.policies))
     yield "InForce", f"{policy.enforcing} of {policy.hosts} hosts"
-    yield from (("Trouble", f"{one.name}: {one.problem}") for one in policy.policies if one.problem)
+    yield from (("Trouble", f"{item.name}: {item.problem}") for item in policy.policies if item.problem)
     if policy.problem:
         yield "Trouble", f"this host is stricter than the policies: {policy.problem}"
 

@@ -44,14 +44,14 @@ def node_of(item: Json) -> Node | None:
     if labels.get(MIGRATION_LABEL) in (PENDING, REQUESTED):
         # Its port belongs to Weave Net's router, and a starting agent would wait for it.
         addresses = []
-    inside = tuple(_text(one.get("address")) for one in addresses if one.get("type") == "InternalIP")
-    outside = tuple(_text(one.get("address")) for one in addresses if one.get("type") == "ExternalIP")
+    inside = tuple(_text(entry.get("address")) for entry in addresses if entry.get("type") == "InternalIP")
+    outside = tuple(_text(entry.get("address")) for entry in addresses if entry.get("type") == "ExternalIP")
     conditions = _list(status, "conditions")
     return Node(
         ClusterNode(name, uid, inside or outside),
         created=_text(about.get("creationTimestamp")),
         has_agent=labels.get("kubernetes.io/os", "linux") == "linux" and labels.get("type") != "virtual-kubelet",
-        is_marked=any(one.get("type") == NETWORK and one.get("status") == "False" for one in conditions),
+        is_marked=any(item.get("type") == NETWORK and item.get("status") == "False" for item in conditions),
     )
 
 
@@ -67,8 +67,8 @@ def pod_of(item: Json) -> SetWorkload | None:
         return None
     labels = tuple(f"{key}={value}" for key, value in _part(about, "labels").items() if isinstance(value, str))
     # An init container that always restarts is a sidecar, and runs alongside the others.
-    early = [one for one in _list(spec, "initContainers") if one.get("restartPolicy") == "Always"]
-    ports = (port for one in (*_list(spec, "containers"), *early) for port in _named_ports(one))
+    early = [container for container in _list(spec, "initContainers") if container.get("restartPolicy") == "Always"]
+    ports = (port for container in (*_list(spec, "containers"), *early) for port in _named_ports(container))
     if is_static(item):
         uid = _text(_part(about, "annotations").get(CONFIG_HASH)) or uid
     return SetWorkload("", namespace, name, uid, tuple(sorted(labels)), tuple(sorted(dict.fromkeys(ports))))
@@ -145,7 +145,7 @@ def _part(item: Json, name: str) -> Json:
 
 def _list(item: Json, name: str) -> list[Json]:
     value = item.get(name)
-    return [one for one in value if isinstance(one, Mapping)] if isinstance(value, list) else []
+    return [item for item in value if isinstance(item, Mapping)] if isinstance(value, list) else []
 
 
 def _text(value: object) -> str:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from adapters.agent.kubernetes.node_agent import Ask
+from adapters.agent.kubernetes.node_agent import SubmitCommand
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni.install import InstallError
 from adapters.agent.runtimes.cni.request import REFUSED, CniError
@@ -32,7 +32,7 @@ class NetworkConfigWriter(AgentPart):
 
     def __init__(
         self,
-        ask: Ask,
+        submit: SubmitCommand,
         connector: Connector,
         address: str,
         offer: Callable[[], Awaitable[None]],
@@ -43,7 +43,7 @@ class NetworkConfigWriter(AgentPart):
         `offer` writes the configuration, or raises InstallError. `note` logs a message, given its level and text.
         """
         self._offer = offer
-        self._ask = ask
+        self._submit = submit
         self._connector = connector
         self._address = address
         self._note = note
@@ -51,7 +51,7 @@ class NetworkConfigWriter(AgentPart):
     async def run(self) -> None:
         """Retry until the configuration is written."""
         while True:
-            reply = await self._ask(Prime())
+            reply = await self._submit(Prime())
             try:
                 if not isinstance(reply, Refusal):
                     await self._connector.expose(self._address)

@@ -114,7 +114,9 @@ def _crio(process: Path, socket: str) -> Runtime | None:
 
 def _tables(patterns: Iterable[PurePath]) -> list[Table]:
     """Parse the matching files on the node. Raises: OSError, ValueError."""
-    names = (one.parent / file.name for one in patterns for file in sorted(node_path(str(one.parent)).glob(one.name)))
+    names = (
+        glob.parent / file.name for glob in patterns for file in sorted(node_path(str(glob.parent)).glob(glob.name))
+    )
     return [tomllib.loads(node_path(str(name)).read_text(encoding="utf-8-sig")) for name in names]
 
 

@@ -54,7 +54,7 @@ NODES, PODS, NAMESPACES = "/api/v1/nodes", "/api/v1/pods", "/api/v1/namespaces"
 FIRST_NAMESPACE = "kube-system"
 """Every cluster has this namespace for its whole lifetime, so its UID identifies the cluster."""
 
-Ask = Callable[[Command], Awaitable[Ok | Refusal]]
+SubmitCommand = Callable[[Command], Awaitable[Ok | Refusal]]
 """Executes a command on the replica, and returns the response."""
 
 
@@ -66,7 +66,7 @@ class UnknownPod(Exception):
 class AgentInterface:
     """The functions that the rest of the agent provides."""
 
-    ask: Ask
+    submit: SubmitCommand
     report: Callable[[Event], None]
     wants_nodes: Callable[[], bool]
     """Whether the replica needs a new node list."""
@@ -82,13 +82,13 @@ class AgentInterface:
 
 
 def node_agent(
-    options: KubernetesOptions, replica: Replica, ask: Ask, report: Callable[[Event], None], note: WriteLog
+    options: KubernetesOptions, replica: Replica, submit: SubmitCommand, report: Callable[[Event], None], note: WriteLog
 ) -> NodeAgent:
     """Return the part of an agent that talks to the API server. Raises: AccessError."""
 
     def workloads() -> Iterable[SetWorkload]:
         own_workloads = workloads_of(replica.facts, PeerName(replica.facts.me.peer))
-        return (SetWorkload("", one.namespace, one.name, one.uid, one.labels, one.ports) for one in own_workloads)
+        return (SetWorkload("", pod.namespace, pod.name, pod.uid, pod.labels, pod.ports) for pod in own_workloads)
 
     def policy_copy(key: str, cluster: str) -> str:
         record = replica.policy.registry.newest(key, cluster)
@@ -100,7 +100,7 @@ def node_agent(
     bootstrap, nodes = replica.allocator.bootstrap, replica.cluster_nodes
     universe = str(bootstrap.universe) if bootstrap is not None and bootstrap.is_kept_by_api_server else ""
     side = AgentInterface(
-        ask, report, lambda: nodes.wants_list, workloads, universe, nodes.division, policy_copy, cluster_policies
+        submit, report, lambda: nodes.wants_list, workloads, universe, nodes.division, policy_copy, cluster_policies
     )
     return NodeAgent(load_api_access(options, os.environ), options, side, note)
 
@@ -136,7 +136,7 @@ class NodeAgent(AgentPart):
         self._division = RangeDivision(self._client, agent.universe, agent.division, self._divided, note)
         self._pods: dict[str, SetWorkload] = {}
         self._unpublished: dict[str, SetWorkload] = {}
-        self._before = {one.uid: one for one in agent.workloads()}
+        self._before = {workload.uid: workload for workload in agent.workloads()}
         """The pods in the journal at startup. The journal drops a pod's old container before its new one exists."""
         self._has_changes = asyncio.Event()
         self._is_unmarked = asyncio.Event()
@@ -344,7 +344,7 @@ class NodeAgent(AgentPart):
 
     def _published(self) -> dict[str, SetWorkload]:
         """Return the pods that are published, or were at startup, by UID."""
-        return {**self._before, **{one.uid: one for one in self._agent.workloads()}}
+        return {**self._before, **{workload.uid: workload for workload in self._agent.workloads()}}
 
     def _owner_of(self, pod: SetWorkload) -> SetWorkload | None:
         """Return the other pod that owns this pod's UID; None if there is no conflict."""
@@ -362,7 +362,7 @@ class NodeAgent(AgentPart):
             self._has_changes.clear()
             while self._unpublished:
                 workload = self._unpublished.pop(next(iter(self._unpublished)))
-                reply = await self._agent.ask(workload)
+                reply = await self._agent.submit(workload)
                 if isinstance(reply, Refusal):
                     self._note(LogLevel.WARNING, f"labels and ports of a pod are not published: {reply.why}")
 

@@ -7,7 +7,7 @@ import os
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.cluster_change import ClusterChange
 from adapters.agent.kubernetes.cni_config_writer import NetworkConfigWriter
-from adapters.agent.kubernetes.node_agent import Ask, NodeAgent
+from adapters.agent.kubernetes.node_agent import NodeAgent, SubmitCommand
 from adapters.agent.kubernetes.node_plugins import NodePlugins
 from adapters.agent.kubernetes.service_ranges import ServiceRanges
 from adapters.agent.kubernetes.uninstall import Removal
@@ -18,7 +18,9 @@ from adapters.shared.options.settings import Settings
 from core.log_level import WriteLog
 
 
-def node_parts(node: NodeAgent, settings: Settings, ask: Ask, connector: Connector, note: WriteLog) -> list[AgentPart]:
+def node_parts(
+    node: NodeAgent, settings: Settings, submit: SubmitCommand, connector: Connector, note: WriteLog
+) -> list[AgentPart]:
     """Return the components, including `node`."""
     options, universe = settings.of(KubernetesOptions), settings.config.universe
     assert options is not None, "this host is a node"
@@ -27,7 +29,7 @@ def node_parts(node: NodeAgent, settings: Settings, ask: Ask, connector: Connect
         node,
         ClusterChange(settings.data, node.access, node.cluster_identity, note),
         plugins,
-        NetworkConfigWriter(ask, connector, options.expose, plugins.offer, note),
+        NetworkConfigWriter(submit, connector, options.expose, plugins.offer, note),
         ServiceRanges(ApiClient(node.access), () if universe is None else tuple(map(str, universe.parts)), os.environ),
         Removal(ApiClient(node.access), os.environ, note),
     ]

@@ -173,7 +173,7 @@ class PolicyWatch:
     async def _served_version(self) -> str:
         """Return a version that has the kind, a known one if possible; empty for none. Raises: ApiError."""
         versions = await self._discovered(f"/apis/{GROUP}", "versions", "version")
-        for version in sorted(filter(str.isalnum, versions), key=lambda one: one not in VERSIONS)[:VERSIONS_MAX]:
+        for version in sorted(filter(str.isalnum, versions), key=lambda name: name not in VERSIONS)[:VERSIONS_MAX]:
             # The group has other kinds, too, in other versions.
             if RESOURCE in await self._discovered(f"/apis/{GROUP}/{version}", "resources", "name"):
                 return version

@@ -31,15 +31,15 @@ DEL_TIMEOUT_S = 30.0
 PAUSE_S = 0.05
 """The retry delay while another request is changing the same interface."""
 
-Ask = Callable[[Callable[[RequestId], Event]], Awaitable[Ok | Refusal]]
+SubmitRequest = Callable[[Callable[[RequestId], Event]], Awaitable[Ok | Refusal]]
 
 
 class Connector:
     """Connects containers for the plugins of one agent."""
 
-    def __init__(self, state: AttachmentReader, ask: Ask, report: Callable[[Event], None]) -> None:
+    def __init__(self, state: AttachmentReader, submit: SubmitRequest, report: Callable[[Event], None]) -> None:
         self._state = state
-        self._ask = ask
+        self._submit = submit
         self._report = report
         self.turns = KeyedLocks()
         """Per-interface locks that serialise requests. Callers of `connect` and `detach` must hold the lock."""
@@ -92,7 +92,7 @@ class Connector:
         """Attach an interface; return its addresses. Raises: CniError."""
         try:
             async with asyncio.timeout(ADD_TIMEOUT_S):
-                reply = await self._ask(lambda number: replace(event, request=number))
+                reply = await self._submit(lambda number: replace(event, request=number))
         except TimeoutError as error:
             raise CniError(TRY_AGAIN, "no address is available yet; see 'weave status ipam' for the reason") from error
         if isinstance(reply, Refusal):
@@ -168,7 +168,7 @@ class Connector:
             record = self._state.attachment(attachment)
             addresses = () if record is None else record.addresses
             event = DetachRequested(RequestId(0), *attachment, addresses, is_ended=not is_chosen)
-            reply = await self._ask(lambda number: replace(event, request=number))  # noqa: B023
+            reply = await self._submit(lambda number: replace(event, request=number))  # noqa: B023
             if isinstance(reply, Refusal):
                 # Another request is changing the interface.
                 why = reply.why

@@ -39,7 +39,7 @@ EVENTS_KEPT = 200
 """The number of recent change messages that a new client receives."""
 
 
-class PictureSource(Protocol):
+class TopologySource(Protocol):
     """Provides the topology map: `LiveSource`, or a fake in tests."""
 
     def revision(self) -> object:
@@ -95,7 +95,7 @@ class EventStream:
 
     def __init__(
         self,
-        source: PictureSource,
+        source: TopologySource,
         *,
         clock_s: Callable[[], float] = time.monotonic,
         spent_s: Callable[[], float] = time.thread_time,
@@ -105,7 +105,7 @@ class EventStream:
         self._clock_s = clock_s
         self._spent_s = spent_s
         self._clients: dict[Client, None] = {}
-        self._picture: Picture = {}
+        self._topology: Picture = {}
         self._revision: object = None
         self._seq = 0
         self._snapshot = (-1, b"")
@@ -138,7 +138,7 @@ class EventStream:
         """Return the topology map as JSON, recomputing it if the CPU budget allows."""
         self.refresh()
         if self._text[0] != self._seq:
-            self._text = (self._seq, json.dumps(self._picture, separators=(",", ":")).encode())
+            self._text = (self._seq, json.dumps(self._topology, separators=(",", ":")).encode())
         return self._text[1]
 
     def leave(self, client: Client) -> None:
@@ -167,17 +167,17 @@ class EventStream:
         if is_quiet or begin_s < self._due_s:
             return
         before_s = self._spent_s()
-        picture, self._revision, self._computed_s = self._source.picture(), revision, begin_s
-        changes = differences(self._picture, picture)
+        topology, self._revision, self._computed_s = self._source.picture(), revision, begin_s
+        changes = differences(self._topology, topology)
         self._has_just_changed = bool(changes)
         if changes:
             lines: list[dict[str, object]] = []
             at_ms = now().wall_ms
             if self._clients:
                 # Without clients nothing was polling, so the times of the changes are unknown.
-                lines = [{"at_ms": at_ms, **asdict(line)} for line in describe_changes(self._picture, picture)]
+                lines = [{"at_ms": at_ms, **asdict(line)} for line in describe_changes(self._topology, topology)]
                 self._event_log.extend(lines)
-            self._picture = picture
+            self._topology = topology
             self._seq += 1
             self._broadcast("change", {"seq": self._seq, "at_ms": at_ms, "changes": changes, "news": lines})
         self._due_s = self._clock_s() + (self._spent_s() - before_s) / SHARE_MAX
@@ -197,7 +197,7 @@ class EventStream:
             payload = {
                 "seq": self._seq,
                 "at_ms": now().wall_ms,
-                "picture": self._picture,
+                "picture": self._topology,
                 "news": tuple(self._event_log),
             }
             self._snapshot = (self._seq, event("picture", payload))

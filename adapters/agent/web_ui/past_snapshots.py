@@ -47,12 +47,12 @@ class TopologyHistory:
         since_ms = _milliseconds(since) if since else at_ms
         try:
             state = past(self._file(), at_ms)
-            picture = self._draw(state)
+            snapshot = self._draw(state)
             lines: tuple[LogEntry, ...] = ()
             if since_ms < state.entry_ms:
                 with contextlib.suppress(HistoryError):
                     # If the history begins after `since`, no changes are shown.
-                    lines = describe_changes(self._draw(past(self._file(), since_ms)), picture)
+                    lines = describe_changes(self._draw(past(self._file(), since_ms)), snapshot)
         except HistoryError as error:
             raise QueryError(str(error)) from None
         document = {
@@ -63,7 +63,7 @@ class TopologyHistory:
             "gap": state.gap,
             "since_ms": since_ms,
             "news": [{"at_ms": state.entry_ms, **asdict(line)} for line in lines],
-            "picture": picture,
+            "picture": snapshot,
         }
         return json.dumps(document, separators=(",", ":"))
 

@@ -54,7 +54,7 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
     while True:
         report = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)
         names = _neighbours(report)
-        if names or all(one["State"] in ("failed", "departed") for one in report["Router"]["Connections"]):
+        if names or all(conn["State"] in ("failed", "departed") for conn in report["Router"]["Connections"]):
             break
         if time.monotonic() > end_s:
             break
@@ -64,19 +64,19 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
         yield f"It is connected to {', '.join(names[:SHOWN_MAX])}{more}."
     # A user-chosen password is never shown. A generated one is already on the screen, in the token.
     problems = fetch_problems(settings.socket, shown_password=password if token.GENERATED.fullmatch(password) else "")
-    problems = [one for one in problems if one.verdict == WRONG or (one.what == "peers" and not names)]
+    problems = [problem for problem in problems if problem.verdict == WRONG or (problem.what == "peers" and not names)]
     if problems:
-        is_waiting = not names and any(one.what in ("peers", "peer name") for one in problems)
+        is_waiting = not names and any(problem.what in ("peers", "peer name") for problem in problems)
         yield "It is not connected yet, and keeps retrying:" if is_waiting else "Problems:"
-    for one in problems[:SHOWN_MAX]:
-        yield f"  {one.result}" + (f"\n  → {one.advice}" if one.advice else "")
+    for problem in problems[:SHOWN_MAX]:
+        yield f"  {problem.result}" + (f"\n  → {problem.advice}" if problem.advice else "")
 
 
 def _neighbours(report: Peers) -> list[str]:
     """Return the peers with which this host has an established connection."""
     router = report["Router"]
     # Link facts survive a restart, so only links with a current connection count.
-    established = [one["Address"] for one in router["Connections"] if one["State"] == "established"]
+    established = [conn["Address"] for conn in router["Connections"] if conn["State"] == "established"]
     links = router["Peers"][0]["Connections"] if report["Weavenet"]["InSync"] else ()
     return [
         link["NickName"] or link["Name"] for link in links if link["Established"] and link["Address"] in established

@@ -170,8 +170,8 @@ def _is_same(launch: Launch, args: Sequence[str], env: Mapping[str, str], key: b
     if wanted.config.resume:
         # A restarted agent has resumed already.
         wanted, current = (
-            replace(one, config=replace(one.config, resume=False, targets=(), may_give_way=False))
-            for one in (wanted, current)
+            replace(settings, config=replace(settings.config, resume=False, targets=(), may_give_way=False))
+            for settings in (wanted, current)
         )
     elif launch.resume:
         return False

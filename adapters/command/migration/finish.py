@@ -32,7 +32,7 @@ def finish(dead: Sequence[str], *, is_dry: bool) -> None:
     if not gateway.is_here() and not migration["Unclaimed"]:
         log("The migration is finished; 'weave import --clean' removes what Weave Net has left on this host")
         return
-    left = remaining(_old_peers(), [tuple(one) for one in migration["Unclaimed"]])
+    left = remaining(_old_peers(), [tuple(entry) for entry in migration["Unclaimed"]])
     # Without the gateway's fact, an earlier attempt has taken the ranges over already.
     if migration["Gateway"] or migration["Unclaimed"]:
         check(left, dead)

@@ -42,10 +42,10 @@ def is_here() -> bool:
 def addresses_of_others(report: OldReport) -> list[str]:
     """Return `HOST:PORT` of the other routers that this host may dial. What it sees itself counts first."""
     addresses: dict[str, str] = {}
-    for one in sorted(report.connections, key=lambda one: (one.source != report.name, not one.port)):
-        is_allowed = report.has_discovery or one.source == report.name
-        if is_allowed and one.target not in (report.name, *report.gateways):
-            addresses.setdefault(one.target, f"{one.host}:{one.port or report.port}")
+    for conn in sorted(report.connections, key=lambda conn: (conn.source != report.name, not conn.port)):
+        is_allowed = report.has_discovery or conn.source == report.name
+        if is_allowed and conn.target not in (report.name, *report.gateways):
+            addresses.setdefault(conn.target, f"{conn.host}:{conn.port or report.port}")
     return list(addresses.values())
 
 

@@ -37,7 +37,9 @@ def links(netns: str = "") -> dict[str, Description]:
 
 def cidrs_of(link: Description) -> tuple[str, ...]:
     """Return the IPv4 addresses of an interface."""
-    return tuple(f"{one['local']}/{one['prefixlen']}" for one in link.get("addr_info") or () if one["family"] == "inet")
+    return tuple(
+        f"{addr['local']}/{addr['prefixlen']}" for addr in link.get("addr_info") or () if addr["family"] == "inet"
+    )
 
 
 def docker(method: str, path: str, body: Description | None = None) -> Any:  # JSON of any kind

@@ -67,7 +67,7 @@ def find_all(bridge: str) -> tuple[list[Interface], list[str]]:
 def endpoints_of(container: Description) -> dict[str, str]:
     """Return the ids of a container's endpoints on Docker's networks, by MAC address."""
     networks = (container["NetworkSettings"].get("Networks") or {}).values()
-    return {str(one.get("MacAddress")): str(one.get("EndpointID")) for one in networks}
+    return {str(network.get("MacAddress")): str(network.get("EndpointID")) for network in networks}
 
 
 def of_container(
@@ -119,9 +119,9 @@ def mark_exposed(bridge: str) -> None:
     # The agent does not read the addresses of a bridge that accepts router advertisements.
     if (accept_ra := Path("/proc/sys/net/ipv6/conf", bridge, "accept_ra")).exists():
         accept_ra.write_text("0")
-    for one in links()[bridge].get("addr_info") or ():
-        if one["family"] == "inet" and one.get("label") != label:
-            cidr, copy = f"{one['local']}/{one['prefixlen']}", f"{one['local']}/{32 - (one['prefixlen'] == 32)}"
+    for addr in links()[bridge].get("addr_info") or ():
+        if addr["family"] == "inet" and addr.get("label") != label:
+            cidr, copy = f"{addr['local']}/{addr['prefixlen']}", f"{addr['local']}/{32 - (addr['prefixlen'] == 32)}"
             steps = (f"add {copy}", f"del {cidr}", f"add {cidr} label {label}", f"del {copy}")
             lines += [f"address {step} dev {bridge}\n" for step in steps]
     if lines:

@@ -84,8 +84,8 @@ def _shim_steps(settings: Settings) -> Iterator[Step]:
     """
     volumes, proxy = Path(docker("GET", "/info")["DockerRootDir"], "volumes"), settings.proxy
     descriptions = filter(None, (inspect(item["Id"]) for item in docker("GET", "/containers/json?all=1")))
-    waiting = (one for one in descriptions if one["Path"] == SHIM)
-    binds = (mount for one in waiting for mount in one["Mounts"] if mount["Type"] == "bind")
+    waiting = (container for container in descriptions if container["Path"] == SHIM)
+    binds = (mount for container in waiting for mount in container["Mounts"] if mount["Type"] == "bind")
     sources = {Path(mount["Source"]) for mount in binds if mount["Destination"] == MOUNT}
     for source in sorted(sources):
         is_volume = source.name == "_data" and source.parents[1] == volumes and not source.parent.is_symlink()
@@ -98,7 +98,7 @@ def _link_to_shim(volume: Path, shim: Path) -> None:
     if not (shim / "w").exists():
         log(f"WARNING: this agent runs without the Docker proxy, so containers that mount {volume} cannot restart")
         return
-    if any(one["Name"] == volume.name for one in docker("GET", "/volumes")["Volumes"] or ()):
+    if any(entry["Name"] == volume.name for entry in docker("GET", "/volumes")["Volumes"] or ()):
         docker("DELETE", f"/volumes/{volume.name}")
     if volume.exists():
         # Docker creates the source of a bind mount that is missing.

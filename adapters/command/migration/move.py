@@ -171,9 +171,11 @@ def _await_first_host(saved: State) -> None:
 
     def obstacle() -> str:
         connections = json.loads(request_or_fail("GET", "/report?format=%7B%7Bjson%20.Router.Connections%7D%7D")) or ()
-        if any(one["State"] in ("established", "pending") for one in connections):
+        if any(conn["State"] in ("established", "pending") for conn in connections):
             return ""
-        return "no connection to the first host: " + "; ".join(f"{one['Address']} {one['Info']}" for one in connections)
+        return "no connection to the first host: " + "; ".join(
+            f"{conn['Address']} {conn['Info']}" for conn in connections
+        )
 
     if not gateway.is_here() and (why := wait_until_empty(obstacle, CONNECT_TIMEOUT_S)):
         raise Failure(why)

@@ -106,11 +106,11 @@ def _note_agent_state(saved: State, router: Router) -> None:
     saved.others = {name: label or name for name, label in peers.items() if name not in (me, WEAVE_NET)}
     saved.leases = parse_leases(json.loads(request_or_fail("GET", "/ip"))) if ipam else {}
     bridge = settings_of(saved.launch).config.bridge
-    containers = {ENDPOINT + one.endpoint: one.container for one in interfaces.find_all(bridge)[0]}
+    containers = {ENDPOINT + interface.endpoint: interface.container for interface in interfaces.find_all(bridge)[0]}
     saved.records = [
-        [containers.get(one.holder, one.holder), one.name, one.address]
-        for one in parse_entries((report.get("DNS") or {}).get("Entries"))
-        if one.origin == me and one.holder != COPIED_RECORDS and ":" not in one.address
+        [containers.get(entry.holder, entry.holder), entry.name, entry.address]
+        for entry in parse_entries((report.get("DNS") or {}).get("Entries"))
+        if entry.origin == me and entry.holder != COPIED_RECORDS and ":" not in entry.address
     ]
     saved.exposed = {cidr: saved.exposed.get(cidr, True) for cidr in cidrs_of(links()[bridge])}
 
@@ -158,16 +158,16 @@ def _connect_ports(saved: State) -> None:
         # Its container may have ended meanwhile.
         with contextlib.suppress(Failure):
             ip("link", "set", "dev", port, "master", bridge)
-    for one in interfaces.find_all(bridge)[0]:
+    for interface in interfaces.find_all(bridge)[0]:
         with contextlib.suppress(Failure):
             run(
                 "nsenter",
-                f"--net={one.netns}",
+                f"--net={interface.netns}",
                 "--",
                 sys.executable,
                 "-m",
                 "datapath.devices.checksum_offload",
-                one.ifname,
+                interface.ifname,
             )
 
 
@@ -205,7 +205,7 @@ def _obstacle(api: RouterApi, saved: State, others: dict[str, str]) -> str:
             except RouterError as error:
                 return str(error)
     _signal(api, saved)
-    done = {one.origin for one in report.entries if one.holder == SIGNAL and not one.is_deleted}
+    done = {entry.origin for entry in report.entries if entry.holder == SIGNAL and not entry.is_deleted}
     late = [label for name, label in others.items() if name not in done]
     return f"{', '.join(late)} must still claim addresses" if late else ""
 
@@ -231,9 +231,9 @@ def _point_resolvers(api: RouterApi, saved: State) -> None:
     def change(text: str) -> str:
         return pointed(text, [server], search) if BEGIN in text else text
 
-    for one in interfaces.find_all(settings_of(saved.launch).config.bridge)[0]:
-        path = (inspect(one.container) or {}).get("ResolvConfPath", "")
+    for interface in interfaces.find_all(settings_of(saved.launch).config.bridge)[0]:
+        path = (inspect(interface.container) or {}).get("ResolvConfPath", "")
         try:
-            change_file(path, one.container, "resolv.conf", change)
+            change_file(path, interface.container, "resolv.conf", change)
         except HostsError as error:
-            log(f"WARNING: {one.label} cannot resolve container names until it is recreated: {error}")
+            log(f"WARNING: {interface.label} cannot resolve container names until it is recreated: {error}")

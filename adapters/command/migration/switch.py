@@ -146,10 +146,10 @@ def _prepare(router: Router, saved: State) -> list[interfaces.Interface]:
 
 def _note_what_to_carry_over(router: Router, saved: State, known: list[interfaces.Interface]) -> None:
     """Record the DNS records, and the leases that have no interface that the agent will find."""
-    endpoints = {cidr.partition("/")[0]: one.endpoint for one in known if one.endpoint for cidr in one.cidrs}
+    endpoints = {cidr.partition("/")[0]: item.endpoint for item in known if item.endpoint for cidr in item.cidrs}
     saved.records = [
-        [ENDPOINT + endpoints[one.address] if one.address in endpoints else one.holder, one.name, one.address]
-        for one in saved.old.own_entries
+        [ENDPOINT + endpoints[entry.address] if entry.address in endpoints else entry.holder, entry.name, entry.address]
+        for entry in saved.old.own_entries
     ]
     adopted = {cidr for interface in known for cidr in interface.cidrs}
     saved.leases = {

@@ -44,13 +44,13 @@ def unreachable_ports(container: Mapping[str, Any], cidrs: Collection[str]) -> I
     """Yield the unreachable ports. `container` is the inspect result, and `cidrs` are its weavenet addresses."""
     network = container.get("NetworkSettings") or {}
     # Addresses that Docker knows are those of the plugin, which Docker may forward to.
-    docker_addresses = [one.get("IPAddress") for one in (network.get("Networks") or {}).values()]
+    docker_addresses = [endpoint.get("IPAddress") for endpoint in (network.get("Networks") or {}).values()]
     ours = [ipaddress.ip_interface(cidr).ip for cidr in cidrs if cidr.partition("/")[0] not in docker_addresses]
     for port, bindings in (network.get("Ports") or {}).items():
         number, _, protocol = port.partition("/")
         if not bindings or protocol not in LISTENING:
             continue
-        bound = [one for one in _listeners(container["State"]["Pid"], protocol, int(number)) if not one.is_loopback]
+        bound = [ip for ip in _listeners(container["State"]["Pid"], protocol, int(number)) if not ip.is_loopback]
         if bound and all(address in ours for address in bound):
             yield UnreachablePort(container["Name"].removeprefix("/"), port, bindings[0]["HostPort"], str(bound[0]))
 

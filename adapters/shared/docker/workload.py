@@ -40,7 +40,7 @@ def workload_form(inspected: Mapping[str, Any]) -> list[tuple[str, str]]:
         if size <= SIZE_MAX:
             kept.append(text)
     namespace = next(
-        (one for name in (NAMESPACE, COMPOSE_PROJECT) if _is_name(one := str(labels.get(name) or ""))), DEFAULT
+        (value for name in (NAMESPACE, COMPOSE_PROJECT) if _is_name(value := str(labels.get(name) or ""))), DEFAULT
     )
     name = str(inspected.get("Name") or "").strip("/") or str(inspected["Id"])[:12]
     return [("namespace", namespace), ("workload", name), *(("label", text) for text in sorted(kept))]
@@ -52,4 +52,4 @@ def _is_selectable(key: str, value: str) -> bool:
 
 
 def _is_name(text: str) -> bool:
-    return 0 < len(text) <= VALUE_MAX and all(one.isascii() and (one.isalnum() or one in "-._") for one in text)
+    return 0 < len(text) <= VALUE_MAX and all(char.isascii() and (char.isalnum() or char in "-._") for char in text)

@@ -113,7 +113,7 @@ class Settings:
 
     def of(self, kind: type[Kind]) -> Kind | None:
         """Return the options of a feature; None if it is disabled."""
-        return next((one for one in self.features if isinstance(one, kind)), None)
+        return next((feature for feature in self.features if isinstance(feature, kind)), None)
 
     @property
     def socket(self) -> Path:

@@ -76,4 +76,4 @@ class RouterApi:
 
 def parse_leases(response: Any) -> Leases:  # JSON of any kind
     """Parse the response to `GET /ip`, which is the same in both products. Raises: one of `MALFORMED`."""
-    return {str(one["containerid"]): list(map(str, one["addrs"] or ())) for one in response["owned"] or ()}
+    return {str(lease["containerid"]): list(map(str, lease["addrs"] or ())) for lease in response["owned"] or ()}

@@ -45,7 +45,7 @@ def remove_rules(*, bridge: str, docker_bridge: str, port: int) -> None:
     for program, saved in saved_rules().items():
         tables: dict[str, str] = {}
         for _, table, *args in removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
-            tables[table] = tables.get(table, "") + " ".join(f'"{one}"' if " " in one else one for one in args) + "\n"
+            tables[table] = tables.get(table, "") + " ".join(f'"{arg}"' if " " in arg else arg for arg in args) + "\n"
         if tables:
             script = "".join(f"*{table}\n{lines}COMMIT\n" for table, lines in tables.items())
             run(f"{program}-restore", "--wait", "--noflush", stdin=script)

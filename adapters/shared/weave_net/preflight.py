@@ -25,8 +25,8 @@ def gateway_name(report: OldReport) -> str:
 
 def first_host(report: OldReport) -> str:
     """Return the address of the host that runs the gateway, as this host or another sees it; empty if there is none."""
-    seen = [one for one in report.connections if one.target in report.gateways]
-    return min(seen, key=lambda one: one.source != report.name).host if seen else ""
+    seen = [conn for conn in report.connections if conn.target in report.gateways]
+    return min(seen, key=lambda conn: conn.source != report.name).host if seen else ""
 
 
 def check_first_host(report: OldReport, advice: str) -> None:

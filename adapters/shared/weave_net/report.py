@@ -93,7 +93,7 @@ class OldReport:
 
     def cut_off_from(self, start: str, *, without: str) -> tuple[OldPeer, ...]:
         """Return the connected peers that `start` would not reach once the peer `without` has stopped."""
-        links = ((one.source, one.target) for one in self.connections if one.source != without)
+        links = ((conn.source, conn.target) for conn in self.connections if conn.source != without)
         reached = _reachable(start, links) | {without}
         return tuple(peer for peer in self.peers if peer.is_connected and peer.name not in reached)
 
@@ -134,7 +134,7 @@ def parse_entries(entries: Any) -> tuple[DnsEntry, ...]:  # JSON of any kind
 def _topology(router: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     """Return the peers that the router can reach. It lists a stopped one until its next garbage collection."""
     peers = router.get("Peers") or ()
-    links = ((str(peer["Name"]), str(one["Name"])) for peer in peers for one in peer.get("Connections") or ())
+    links = ((str(peer["Name"]), str(conn["Name"])) for peer in peers for conn in peer.get("Connections") or ())
     reached = _reachable(str(router["Name"]), links)
     return [peer for peer in peers if peer["Name"] in reached and peer.get("NickName") != TRANSIENT_NICKNAME]
 
@@ -180,10 +180,10 @@ def _ranges(token: str, size: int, cidr: str) -> Iterator[Range]:
 
 def _connections(topology: Iterable[Mapping[str, Any]]) -> Iterator[Connection]:
     for peer in topology:
-        for one in peer.get("Connections") or ():
-            if one.get("Established"):
-                host, _, port = str(one["Address"]).rpartition(":")
-                yield Connection(str(peer["Name"]), str(one["Name"]), host, int(port) if one.get("Outbound") else 0)
+        for conn in peer.get("Connections") or ():
+            if conn.get("Established"):
+                host, _, port = str(conn["Address"]).rpartition(":")
+                yield Connection(str(peer["Name"]), str(conn["Name"]), host, int(port) if conn.get("Outbound") else 0)
 
 
 def _cidr(text: str) -> str:

@@ -19,7 +19,7 @@ from adapters.agent.kubernetes.migration import old_add_on
 from adapters.agent.kubernetes.migration.cluster import DONE
 from adapters.agent.kubernetes.migration.state import NodeState
 from adapters.agent.kubernetes.migration.switch import Switch
-from adapters.agent.kubernetes.node_agent import Ask
+from adapters.agent.kubernetes.node_agent import SubmitCommand
 from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni.install import InstallError, plugin_directory
@@ -48,7 +48,7 @@ class Adoption(AgentPart):
         settings: Settings,
         replica: Replica,
         *,
-        ask: Ask,
+        submit: SubmitCommand,
         loop: Loop,
         note: WriteLog,
     ) -> None:
@@ -57,7 +57,7 @@ class Adoption(AgentPart):
         self._replica = replica
         self._cluster = switch.cluster
         self._kernel = switch.kernel
-        self._ask = ask
+        self._submit = submit
         self._loop = loop
         self._note = note
         self._started_s = time.monotonic()
@@ -116,7 +116,7 @@ class Adoption(AgentPart):
     async def _publish_labels(self) -> None:
         """Publish the pods' labels before the pods are adopted, so that no host sees a pod without its labels."""
         pods = [pod for pod in self._state.pods if self._kernel.pods.exists(pod.interface)]
-        for reply in await asyncio.gather(*(self._ask(pod.workload) for pod in pods)):
+        for reply in await asyncio.gather(*(self._submit(pod.workload) for pod in pods)):
             if isinstance(reply, Refusal):
                 raise Failure(f"cannot publish the labels of a pod: {reply.why}")
 
@@ -147,7 +147,7 @@ class Adoption(AgentPart):
         firewall.remove_rules(
             bridge=config.bridge, docker_bridge=self._settings.name_server.docker_bridge, port=config.port
         )
-        addresses = [cidr.partition("/")[0] for one in pods for cidr in one.cidrs if ":" not in cidr]
+        addresses = [cidr.partition("/")[0] for pod in pods for cidr in pod.cidrs if ":" not in cidr]
         self._kernel.adopt_connections(f"vxlan-{config.vxlan_port}", addresses)
         for interface in pods:
             self._kernel.pods.release(interface)

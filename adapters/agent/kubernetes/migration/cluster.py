@@ -65,8 +65,8 @@ class Cluster:
     async def has_old_pod(self) -> bool:
         """Return whether this node has a pod of Weave Net that is not being deleted."""
         pods, _ = await self.client.items(f"{NAMESPACES}/{NAMESPACE}/pods", f"spec.nodeName={self.node}")
-        old = (one for one in map(metadata_of, pods) if (one.get("labels") or {}).get("name") == OLD_DAEMON_SET)
-        return any(not one.get("deletionTimestamp") for one in old)
+        old = (meta for meta in map(metadata_of, pods) if (meta.get("labels") or {}).get("name") == OLD_DAEMON_SET)
+        return any(not meta.get("deletionTimestamp") for meta in old)
 
     async def await_old_pod_deletion(self) -> None:
         """Wait until the DaemonSet controller has begun to delete this node's pod of Weave Net."""
@@ -80,7 +80,7 @@ class Cluster:
         annotations = metadata.get("annotations") or {}
         try:
             peers = json.loads(annotations.get(PEER_LIST) or "{}").get("Peers") or []
-            others = [one for one in peers if one["PeerName"] != peer]
+            others = [entry for entry in peers if entry["PeerName"] != peer]
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise ApiError(f"the annotation {PEER_LIST} of ConfigMap {NAME} is malformed: {error!r}") from error
         if others != peers:

@@ -16,7 +16,7 @@ from adapters.agent.kubernetes.migration.adoption import Adoption
 from adapters.agent.kubernetes.migration.kernel import Uplink
 from adapters.agent.kubernetes.migration.remote_pods import RemotePods
 from adapters.agent.kubernetes.migration.switch import Switch
-from adapters.agent.kubernetes.node_agent import Ask, NodeAgent
+from adapters.agent.kubernetes.node_agent import NodeAgent, SubmitCommand
 from adapters.agent.loop import Loop
 from adapters.agent.migration import POLL_S, gateway_netns
 from adapters.agent.part import AgentPart
@@ -34,7 +34,7 @@ def migration_parts(
     settings: Settings,
     replica: Replica,
     *,
-    ask: Ask,
+    submit: SubmitCommand,
     loop: Loop,
     note: WriteLog,
 ) -> list[AgentPart]:
@@ -47,7 +47,7 @@ def migration_parts(
         is_finished=lambda: is_finished(replica.facts, replica.allocator.ring),
         listed=switch.pods,
     )
-    parts = [Adoption(switch, settings, replica, ask=ask, loop=loop, note=note), remote_pods]
+    parts = [Adoption(switch, settings, replica, submit=submit, loop=loop, note=note), remote_pods]
     return [*parts, GatewayUplink(switch.kernel.uplink, settings)] if switch.state.is_gateway else parts
 
 

@@ -35,7 +35,7 @@ from adapters.agent.runtimes.cni.request import (
     response,
 )
 from adapters.agent.runtimes.cni.versions import FIRST_WITH, NEWEST, SUPPORTED, error_text, is_known, result_text
-from adapters.agent.runtimes.connector import Ask, Connector
+from adapters.agent.runtimes.connector import Connector, SubmitRequest
 from core.effects import Refusal
 from core.events import CommandReceived, Prime, SetWorkload
 from core.kernel.plan import AttachmentId
@@ -54,10 +54,12 @@ class Pods(Protocol):
 class CniPlugin(AgentPart):
     """The agent's side of the CNI plugin."""
 
-    def __init__(self, state: AttachmentReader, ask: Ask, connector: Connector, pods: Pods | None = None) -> None:
+    def __init__(
+        self, state: AttachmentReader, submit: SubmitRequest, connector: Connector, pods: Pods | None = None
+    ) -> None:
         """`pods` is set only on a Kubernetes node."""
         self._state = state
-        self._ask = ask
+        self._submit = submit
         self._connector = connector
         self._pods = pods
 
@@ -146,7 +148,7 @@ class CniPlugin(AgentPart):
     async def _status(self, _call: Call) -> None:
         try:
             async with asyncio.timeout(STATUS_TIMEOUT_S):
-                reply = await self._ask(lambda number: CommandReceived(number, Prime()))
+                reply = await self._submit(lambda number: CommandReceived(number, Prime()))
         except TimeoutError:
             reply = Refusal("the peers have not yet agreed on how to divide the IP range; see 'weave status ipam'")
         if isinstance(reply, Refusal):

@@ -85,7 +85,7 @@ def _of(mapping: Json, addresses: Iterable[str]) -> Iterator[Listener]:
     container_port, host_port, count = (mapping.get(name) or 0 for name in ("container_port", "host_port", "range"))
     count, host = count or 1, str(mapping.get("host_ip") or "")
     ends = (container_port, host_port, count) if isinstance(count, int) else (0,)
-    if not all(isinstance(one, int) and 0 < one <= PORT_MAX + 1 - count for one in ends[:2]) or count > PORTS_MAX:
+    if not all(isinstance(port, int) and 0 < port <= PORT_MAX + 1 - count for port in ends[:2]) or count > PORTS_MAX:
         raise CniError(BAD_CONFIGURATION, f"-p: invalid port range: {count} ports from {host_port} to {container_port}")
     try:
         listen_address = "" if not host or host in WILDCARDS else address_text(address_of(host))
