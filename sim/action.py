@@ -57,20 +57,20 @@ class Action:
 
     def caption(self, names: tuple[str, ...]) -> str:
         """Describe the action in a few words, without its own host. `names` are the nicknames of all hosts."""
-        words = [action_name(self).replace("-", " ")]
+        parts = [action_name(self).replace("-", " ")]
         for name, hint in field_types(type(self)).items():
             value = getattr(self, name)
             if name == "host":
                 continue
             if hint is HostIndex:
-                words.append(f"{name} {names[value]}")
+                parts.append(f"{name} {names[value]}")
             elif HostIndex in get_args(hint):
-                words.append(f"{name} {' '.join(names[index] for index in value)}")
+                parts.append(f"{name} {' '.join(names[index] for index in value)}")
             elif isinstance(value, tuple):
-                words.append(f"{name} {listed(tuple(map(str, value)))}")
+                parts.append(f"{name} {listed(tuple(map(str, value)))}")
             else:
-                words.append(f"{name} {value}")
-        return re.sub(r"\s+", " ", " ".join(words))
+                parts.append(f"{name} {value}")
+        return re.sub(r"\s+", " ", " ".join(parts))
 
 
 @dataclass(frozen=True, slots=True)

@@ -162,16 +162,16 @@ def _timeline(args: argparse.Namespace) -> int:
     argument = args.scenario
     try:
         scenario = _seed_or_file(argument)
-        picture = show(scenario, profile=args.profile, from_s=args.begin, until_s=args.until)
+        timeline = show(scenario, profile=args.profile, from_s=args.begin, until_s=args.until)
         for path, output_format in ((args.html, "html"), (args.svg, "svg")):
             if path is not None:
-                path.write_text(getattr(picture, output_format), encoding="utf-8")
+                path.write_text(getattr(timeline, output_format), encoding="utf-8")
     except TooManyHostsError as error:
         raise Failure(f"{argument}: {error}") from error
     except OSError as error:
         raise Failure(f"cannot write {error.filename}: {error.strerror}") from error
     if args.html is None and args.svg is None:
-        _print_safely(picture.text.rstrip("\n"))
+        _print_safely(timeline.text.rstrip("\n"))
     return 0
 
 

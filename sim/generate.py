@@ -150,8 +150,8 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
             settings(entropy, count) if entropy.random() < OWN_OPTIONS_PROBABILITY else Settings() for _ in hosts
         ]
         hosts = tuple(
-            replace(host, universe=one.universe, ring=one.ring, among=one.among)
-            for host, one in zip(hosts, options, strict=True)
+            replace(host, universe=option.universe, ring=option.ring, among=option.among)
+            for host, option in zip(hosts, options, strict=True)
         )
     if profile == "ephemeral":
         permanent = entropy.choice((0, 1, 1, 1, 2))
@@ -214,8 +214,8 @@ def _families(entropy: random.Random, universe: str, *, kernels: bool) -> str:
     # With kernels, containers stay until the end, and all of them need addresses.
     narrower = 0 if kernels else entropy.choice(NARROWER)
     prefix = min(int(universe.rpartition("/")[2]) + 96 + narrower, NARROWEST)
-    six = f"fd00::/{prefix}"
-    return six if entropy.random() < WITH_IPV6 else f"{universe},{six}"
+    ipv6 = f"fd00::/{prefix}"
+    return ipv6 if entropy.random() < WITH_IPV6 else f"{universe},{ipv6}"
 
 
 def _data_plane(

@@ -208,7 +208,7 @@ class LargeNetwork:
             self.world.start(host)
             writer, _ = self._entropy.choice(self.running)
             self.world.apply(writer, CommandReceived(writer.next_request(), Allocate(f"after-{host.name}", "")))
-            self._until(lambda: all(one.mesh.in_sync for _, one in self.running))
+            self._until(lambda: all(replica.mesh.in_sync for _, replica in self.running))
             assert _is_one_network(self.running), f"a host is unreachable after the upgrade of {host.name}"
         took_s = self.settle()
         assert len(self._addresses()) == before + len(self.running), "each container has an address of its own"

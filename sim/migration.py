@@ -110,7 +110,7 @@ class _Migration:
         # As the Docker proxy does when it starts.
         for index, name in self._adopted:
             if index == host.index:
-                self._ask(host, name)
+                self._request_attach(host, name)
         return True
 
     def _attach(self) -> bool:
@@ -118,7 +118,7 @@ class _Migration:
         if host is not None:
             name = f"new{self._world.now_us}"
             host.netns[netns_of(name)] = None
-            self._ask(host, name)
+            self._request_attach(host, name)
         return host is not None
 
     def _crash(self) -> bool:
@@ -167,7 +167,7 @@ class _Migration:
         running = [host for host in self._moved if host.replica is not None]
         return self._random.choice(running) if running else None
 
-    def _ask(self, host: Host, name: str) -> None:
+    def _request_attach(self, host: Host, name: str) -> None:
         self._world.apply(host, AttachRequested(host.next_request(), name, IFNAME, netns_of(name), (), False))
 
     def _wait(self, span_us: int) -> None:

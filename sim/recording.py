@@ -161,11 +161,11 @@ class Replay:
         self.outcome = replace(self.outcome, ended=self._why_it_ends())
 
     def _step(self, entry: Entry, at_ms: int) -> Step:
-        told, recorded = entry.told, entry.decided
+        given, recorded = entry.told, entry.decided
         effects: tuple[Effect, ...] = ()
         failure = error_text = ""
         try:
-            effects = tuple(self.replica.apply(told.event, told.at))
+            effects = tuple(self.replica.apply(given.event, given.at))
         except Exception as error:
             # The recording may contain the same failure, which is compared below.
             failure, error_text = "".join(traceback.format_exception(error)), repr(error)
@@ -180,7 +180,7 @@ class Replay:
                 difference = f"recorded: the replica failed: {then}\nnow it fails in another way: {error_text}"
             case _:
                 difference = ""
-        return Step(entry.number, at_ms, told.at, told.event, effects, failure, difference)
+        return Step(entry.number, at_ms, given.at, given.event, effects, failure, difference)
 
     def _why_it_ends(self) -> str:
         recording = self._recording

@@ -220,11 +220,11 @@ class Run:
 
     def _apply(self, step: Step) -> None:
         """Apply a step, and record it unless it was skipped. A step that raises a violation is recorded."""
-        took_place = True
+        is_applied = True
         try:
-            took_place = self.simulation.apply(step.action)
+            is_applied = self.simulation.apply(step.action)
         finally:
-            if took_place:
+            if is_applied:
                 self._steps.append(step)
 
     def _settle(self) -> int:

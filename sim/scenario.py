@@ -188,7 +188,7 @@ class Scenario:
             )
             for index, host in enumerate(self.hosts)
         )
-        return tuple(replace(one, full_mesh_max=3, circles=1) for one in configs) if self.sparse else configs
+        return tuple(replace(cfg, full_mesh_max=3, circles=1) for cfg in configs) if self.sparse else configs
 
     def shared_by(self, universe: str) -> Universe | None:
         """Return the allocation range for a host's `universe` setting, which is empty for the scenario's default."""

@@ -91,9 +91,9 @@ def check(scenario: Scenario) -> None:
             problem = f"{expectation.at_ms} is earlier than the previous time, {last_ms}"
             raise ScenarioError(f"field 'expect[{index}].at_ms': {problem}")
         last_ms = expectation.at_ms
-    for place, host in _host_numbers(scenario):
+    for path, host in _host_numbers(scenario):
         if not 0 <= host < count:
-            raise ScenarioError(f"field '{place}': expected a host from 0 to {count - 1}, found {host}")
+            raise ScenarioError(f"field '{path}': expected a host from 0 to {count - 1}, found {host}")
 
 
 def _check_settings(scenario: Scenario) -> None:
@@ -102,27 +102,27 @@ def _check_settings(scenario: Scenario) -> None:
     for index, step in enumerate(scenario.steps):
         if isinstance(step.action, Relaunch):
             launches.append((f"steps[{index}].", step.action))
-    rings = [("ring", scenario.ring), *((f"{place}ring", one.ring) for place, one in launches)]
-    for place, ring in rings:
-        if ring not in RINGS and (ring or place == "ring"):
-            raise ScenarioError(f"field '{place}': expected one of {', '.join(RINGS)}, found {ring!r}")
+    rings = [("ring", scenario.ring), *((f"{path}ring", launch.ring) for path, launch in launches)]
+    for path, ring in rings:
+        if ring not in RINGS and (ring or path == "ring"):
+            raise ScenarioError(f"field '{path}': expected one of {', '.join(RINGS)}, found {ring!r}")
     releases = [(f"hosts[{index}].release", host.release) for index, host in enumerate(scenario.hosts)]
     releases += [
         (f"steps[{index}].release", step.action.release)
         for index, step in enumerate(scenario.steps)
         if isinstance(step.action, Upgrade)
     ]
-    for place, release in releases:
+    for path, release in releases:
         if release not in (TODAY, NEXT):
-            raise ScenarioError(f"field '{place}': expected '{NEXT}' or '' for this version, found {release!r}")
-    universes = [("universe", scenario.universe), *((f"{place}universe", one.universe) for place, one in launches)]
-    for place, text in universes:
-        if text in ("", "none") and place != "universe":
+            raise ScenarioError(f"field '{path}': expected '{NEXT}' or '' for this version, found {release!r}")
+    universes = [("universe", scenario.universe), *((f"{path}universe", launch.universe) for path, launch in launches)]
+    for path, text in universes:
+        if text in ("", "none") and path != "universe":
             continue
         try:
             universe_of(text)
         except ValueError as error:
-            raise ScenarioError(f"field '{place}': {error}") from error
+            raise ScenarioError(f"field '{path}': {error}") from error
 
 
 def _host_numbers(scenario: Scenario) -> Iterator[tuple[str, int]]:
@@ -136,15 +136,15 @@ def _host_numbers(scenario: Scenario) -> Iterator[tuple[str, int]]:
         yield from _numbers_in(expectation, f"expect[{index}].")
 
 
-def _numbers_in(record: Any, place: str) -> Iterator[tuple[str, int]]:
+def _numbers_in(record: Any, path: str) -> Iterator[tuple[str, int]]:
     for name, hint in field_types(type(record)).items():
         value = getattr(record, name)
         if hint is HostIndex:
-            yield f"{place}{name}", value
+            yield f"{path}{name}", value
         elif HostIndex in get_args(hint):
-            yield from ((f"{place}{name}[{index}]", number) for index, number in enumerate(value))
+            yield from ((f"{path}{name}[{index}]", number) for index, number in enumerate(value))
         elif name in ("walls", "firewalls", "tcp_only"):
-            yield from ((f"{place}{name}[{index}]", number) for index, pair in enumerate(value) for number in pair)
+            yield from ((f"{path}{name}[{index}]", number) for index, pair in enumerate(value) for number in pair)
 
 
 def _step_record(step: Step) -> dict[str, object]:
@@ -152,23 +152,23 @@ def _step_record(step: Step) -> dict[str, object]:
     return {"at_ms": step.at_ms, "do": action_name(step.action), **asdict(step.action)}
 
 
-def _read(kind: type[T], value: object, place: str = "") -> T:
-    """Convert parsed JSON to a type. `place` is the path of the value in the file. Raises: ScenarioError."""
+def _read(kind: type[T], value: object, path: str = "") -> T:
+    """Convert parsed JSON to a type. `path` is the path of the value in the file. Raises: ScenarioError."""
     try:
         result: T = codec_of(cast(type, kind)).typed(value)
     except PlainError as error:
-        raise ScenarioError(f"field '{error.within(place).place if place else error.place}': {error.rule}") from error
+        raise ScenarioError(f"field '{error.within(path).place if path else error.place}': {error.rule}") from error
     return result
 
 
-def _read_step(value: object, place: str) -> Step:
+def _read_step(value: object, path: str) -> Step:
     if not isinstance(value, dict):
-        raise ScenarioError(f"field '{place}': expected an object, found {shown(value)}")
+        raise ScenarioError(f"field '{path}': expected an object, found {shown(value)}")
     arguments = dict(value)
-    at_ms, name = _read(int, arguments.pop("at_ms", None), f"{place}.at_ms"), arguments.pop("do", None)
+    at_ms, name = _read(int, arguments.pop("at_ms", None), f"{path}.at_ms"), arguments.pop("do", None)
     if at_ms < 0:
-        raise ScenarioError(f"field '{place}.at_ms': expected a non-negative integer, found {at_ms}")
+        raise ScenarioError(f"field '{path}.at_ms': expected a non-negative integer, found {at_ms}")
     kind = ACTIONS.get(name) if isinstance(name, str) else None
     if kind is None:
-        raise ScenarioError(f"field '{place}.do': expected one of {', '.join(ACTIONS)}, found {shown(name)}")
-    return Step(at_ms, _read(kind, arguments, place))
+        raise ScenarioError(f"field '{path}.do': expected one of {', '.join(ACTIONS)}, found {shown(name)}")
+    return Step(at_ms, _read(kind, arguments, path))

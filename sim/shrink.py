@@ -86,9 +86,9 @@ def kind_of(violation: str) -> str:
     if not violation.startswith(CRASH):
         return violation.partition(":")[0]
     lines = violation.strip().splitlines()
-    places = [line.strip() for line in lines if line.strip().startswith("File ")]
-    place = places[-1].rpartition(" in ")[2] if places else ""
-    return f"{CRASH} {lines[-1].partition(':')[0]} in {place}"
+    frames = [line.strip() for line in lines if line.strip().startswith("File ")]
+    function = frames[-1].rpartition(" in ")[2] if frames else ""
+    return f"{CRASH} {lines[-1].partition(':')[0]} in {function}"
 
 
 @dataclass

@@ -60,16 +60,16 @@ class Simulation:
         Faults outside the fault model are skipped unless the scenario allows them: a disk is wiped or rolled back only
         while all other hosts hold a copy of its replicated state, and only a powered-off machine may be declared dead.
         """
-        took_place = action.apply(self)
+        is_applied = action.apply(self)
         self.world.tunnels.look()
-        if took_place:
+        if is_applied:
             name = action_name(action)
             self.done[name] = self.done.get(name, 0) + 1
             # This text is part of every trace hash, so it must not change.
             self.world.trace.add(self.world.now_us, "stage", repr(action))
             if self.on_applied is not None:
                 self.on_applied(action)
-        return took_place
+        return is_applied
 
     # Queries for generators.
 

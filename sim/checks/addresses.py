@@ -93,5 +93,5 @@ def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterato
         ]
         # If the hosts' ranges differ, the address may be an allocated one for some of them. I2 covers that case.
         if len(holders) != 1 and not any(is_managed(host, address) for host, _ in holders):
-            places = [f"{item.container} at {host.name}" for host, item in holders]
-            yield f"I12: {address} is on {' and '.join(places) or 'no interface'}"
+            locations = [f"{item.container} at {host.name}" for host, item in holders]
+            yield f"I12: {address} is on {' and '.join(locations) or 'no interface'}"

@@ -51,12 +51,12 @@ class AllowedDuplicates:
     def note_removals(self) -> None:
         """Process new removals. Every address that an affected host uses may now be allocated again."""
         now = {(taker, key): record for taker, key, record in self._facts.all(RetiredRecord)}
-        fresh = {place: record for place, record in now.items() if self._seen.get(place) != record}
+        fresh = {fact_id: record for fact_id, record in now.items() if self._seen.get(fact_id) != record}
         self._seen = now
-        for place, record in fresh.items():
-            decided = self._decided.get(place)
+        for fact_id, record in fresh.items():
+            decided = self._decided.get(fact_id)
             is_same = decided is not None and decided[0] == record
-            self._skipped[place] = decided[1] if decided and is_same else self._non_voters(place[0])
+            self._skipped[fact_id] = decided[1] if decided and is_same else self._non_voters(fact_id[0])
         for host in self._world.hosts:
             if not self._concerning(host, fresh):
                 continue
@@ -93,12 +93,12 @@ class AllowedDuplicates:
             self._expected.allowed_duplicates.update(dict.fromkeys(configured_ips))
         for fact in own:
             body = None if fact.body is None else parse(fact.kind, fact.body)
-            place = (host.config.peer, fact.key)
+            fact_id = (host.config.peer, fact.key)
             if isinstance(body, RetiredRecord):
-                before = self._decided.get(place)
+                before = self._decided.get(fact_id)
                 if before is None or before[0] != body:
                     # The record may become durable much later, when the remover knows more hosts.
-                    self._decided[place] = (body, self._non_voters(host.config.peer))
+                    self._decided[fact_id] = (body, self._non_voters(host.config.peer))
             elif not is_unaware:
                 continue
             elif isinstance(body, AddressRecord):
@@ -135,8 +135,8 @@ class AllowedDuplicates:
         concerning = self._concerning(host, self._seen)
         if not concerning:
             return False
-        heard = {(taker, key): record for taker, key, record in replica.facts.all(RetiredRecord)}
-        return any(heard.get(place) != record for place, record in concerning.items())
+        known = {(taker, key): record for taker, key, record in replica.facts.all(RetiredRecord)}
+        return any(known.get(fact_id) != record for fact_id, record in concerning.items())
 
     def _non_voters(self, taker: PeerName) -> dict[PeerName, None]:
         """Return the hosts that are not among a remover's voters."""
@@ -150,7 +150,7 @@ class AllowedDuplicates:
         """Return the removals that may have taken addresses from a host."""
         peer = host.config.peer
         return {
-            place: record
-            for place, record in removals.items()
-            if place[1] == retired_key(peer) or peer in record.missing or peer in self._skipped[place]
+            fact_id: record
+            for fact_id, record in removals.items()
+            if fact_id[1] == retired_key(peer) or peer in record.missing or peer in self._skipped[fact_id]
         }

@@ -62,8 +62,8 @@ class ClusterChecks:
         for cluster, policies in server.policies.items():
             for host, replica in replicas:
                 known = replica.policy.registry.known.values()
-                documents = [json.loads(one.record.document) for one in known if one.record.cluster == cluster]
-                if {one["metadata"]["name"]: one["spec"] for one in documents} != {
+                documents = [json.loads(entry.record.document) for entry in known if entry.record.cluster == cluster]
+                if {document["metadata"]["name"]: document["spec"] for document in documents} != {
                     name: json.loads(document)["spec"] for name, document in policies.items()
                 }:
                     yield f"{host.name} does not know the policies of {cluster}"

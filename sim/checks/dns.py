@@ -158,8 +158,8 @@ def _orphans(host: Host, replica: Replica) -> Iterator[str]:
 
 def _served(host: Host) -> Iterator[DnsRecord]:
     for key, answers in host.served.items():
-        for one in answers.hosts:
-            yield key, address_text(one.address)
+        for record in answers.hosts:
+            yield key, address_text(record.address)
         for service in answers.services:
             yield key, f"{service.target}:{service.port}"
         for text in answers.texts:

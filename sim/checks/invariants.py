@@ -154,8 +154,8 @@ class Checks:
                     continue
                 if self._rings.are_in_different_rings(host, other, _user(holder), ip):
                     continue
-                places = f"{user} at {host.name} and {_user(holder)} at {other.name}"
-                raise Violation(f"I2: {item.cidr} is on {places}")
+                users = f"{user} at {host.name} and {_user(holder)} at {other.name}"
+                raise Violation(f"I2: {item.cidr} is on {users}")
 
     def crashed(self, host: Host) -> None:
         """Drop the expectations that a crash invalidates."""
@@ -337,8 +337,8 @@ class Checks:
         for address, holders in self._expected.shared.items():
             if not all(self._world.hosts[holder.host].replica is not None for holder in holders):
                 continue
-            one = address_of(address)
-            if status is not None and (one, one + 1) not in status.disputed:
+            number = address_of(address)
+            if status is not None and (number, number + 1) not in status.disputed:
                 raise Violation(f"I2: {address} is in use twice ({holders}), but {host.name} does not report it")
 
     def _unanswered(self, host: Host, replica: Replica) -> Iterator[str]:

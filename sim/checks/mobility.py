@@ -116,10 +116,10 @@ class MobilityChecks:
     def _flows(self) -> Iterator[tuple[Host, Plug, str]]:
         """Yield the flows to check: those that were stale at the previous snapshot, and some more."""
         every = [(host, plug) for host in self._hosts for plug in self._traffic.plugs(host)]
-        by_place = {(host.index, plug.endpoint): (host, plug) for host, plug in every}
+        by_endpoint = {(host.index, plug.endpoint): (host, plug) for host, plug in every}
         for index, endpoint, ip in self._lost:
-            if (index, endpoint) in by_place:
-                yield (*by_place[index, endpoint], ip)
+            if (index, endpoint) in by_endpoint:
+                yield (*by_endpoint[index, endpoint], ip)
         if len(every) < 2:
             return
         moving = self._simulation.moving

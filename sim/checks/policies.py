@@ -62,7 +62,7 @@ class PolicyChecks:
         if not isinstance(replica, Replica) or self._world.now_us - since_us < SETTLED_US:
             return
         workload = replica.policy.tables.classes.workloads.get((host.config.peer, item.container))
-        ports = [one for one in host.kernel.observe() if isinstance(one, PolicyPort) and one.key[1:] == item.key[1:]]
+        ports = [obj for obj in host.kernel.observe() if isinstance(obj, PolicyPort) and obj.key[1:] == item.key[1:]]
         for is_into in (True, False) if workload else ():
             number = (ports[0].into if is_into else ports[0].out_of) if ports else NO_SET
             if workload and _selecting(replica, workload, is_into=is_into) and number == NO_SET:
@@ -92,8 +92,8 @@ class PolicyChecks:
 def _wrong_holders(host: Host, replica: Replica, members: list[Host]) -> Iterator[str]:
     """Yield the addresses that a host's policy maps attribute to the wrong container."""
     tables, peers = replica.policy.tables, [other.config.peer for other in members]
-    for each, workload in tables.classes.workloads.items():
-        for address in workload.addresses if each[0] in peers and workload.namespace is not None else ():
+    for key, workload in tables.classes.workloads.items():
+        for address in workload.addresses if key[0] in peers and workload.namespace is not None else ():
             text = address_text(address)
             holders = [
                 (other.config.peer, item.container)
@@ -101,8 +101,8 @@ def _wrong_holders(host: Host, replica: Replica, members: list[Host]) -> Iterato
                 for item in other.kernel.using(text)
                 if isinstance(item, ContainerAddress)
             ]
-            if tables.holder(address) == each and holders and each not in holders:
-                yield f"{host.name} attributes {text} to {each[1]} in its policies, but {holders[0][1]} has it"
+            if tables.holder(address) == key and holders and key not in holders:
+                yield f"{host.name} attributes {text} to {key[1]} in its policies, but {holders[0][1]} has it"
 
 
 def leaks(host: Host, replica: Replica) -> Iterator[str]:
@@ -115,8 +115,8 @@ def leaks(host: Host, replica: Replica) -> Iterator[str]:
     up = dict.fromkeys(item.container for item in objects if isinstance(item, ContainerLinkUp))
     rules = {key: item for key, item in host.kernel.policy.items() if isinstance(item, PolicyRule)}
     holder = replica.policy.tables.holder
-    given = ((address, each) for each, one in known.items() for address in one.addresses)
-    others = [(address, known[each]) for address, each in given if holder(address) == each][:OTHERS_MAX]
+    given = ((address, key) for key, workload in known.items() for address in workload.addresses)
+    others = [(address, known[key]) for address, key in given if holder(address) == key][:OTHERS_MAX]
     classes = {address: _class_at(host, address) for address, _ in others}
     for container in up:
         own, port = known.get((me, container)), ports.get(container)
@@ -128,8 +128,12 @@ def leaks(host: Host, replica: Replica) -> Iterator[str]:
             for address, other in others if policies else ():
                 for protocol, to in TESTED_PORTS:
                     passes = verdict(rules, number, classes[address], protocol, to)
-                    end, call = (address, other), (protocol, to)
-                    if other is not own and passes and not _is_allowed(replica, policies, end, call, is_into=is_into):
+                    end, service = (address, other), (protocol, to)
+                    if (
+                        other is not own
+                        and passes
+                        and not _is_allowed(replica, policies, end, service, is_into=is_into)
+                    ):
                         direction = "from" if is_into else "to"
                         yield f"{container} allows traffic {direction} {address_text(address)} on {protocol}/{to}"
 
@@ -142,7 +146,7 @@ def _is_allowed(
     protocol, port = to
 
     def matches(rule: Rule) -> bool:
-        if rule.ports and not any(names_port(one, protocol, port, ()) for one in rule.ports):
+        if rule.ports and not any(names_port(entry, protocol, port, ()) for entry in rule.ports):
             return False
         return rule.peers is None or any(
             peer.has(Subnet(address, 32 if is_v4(address) else 128))
@@ -165,11 +169,11 @@ def _selecting(replica: Replica, workload: Workload, *, is_into: bool) -> list[P
     contents = (known.content for known in replica.policy.registry.known.values())
     return sorted(
         (
-            one
-            for one in contents
-            if isinstance(one, Policy)
-            and one.rules(is_into=is_into) is not None
-            and one.subject.selects(namespace_labels, dict(workload.labels))
+            policy
+            for policy in contents
+            if isinstance(policy, Policy)
+            and policy.rules(is_into=is_into) is not None
+            and policy.subject.selects(namespace_labels, dict(workload.labels))
         ),
         key=order,
     )
@@ -179,6 +183,6 @@ def _class_at(host: Host, address: Address) -> ClassId:
     exact = host.kernel.policy.get(("address", address_text(address)))
     if isinstance(exact, AddressClass):
         return exact.class_id
-    blocks = [(subnet_of(one.cidr), one.class_id) for one in host.kernel.policy.values() if isinstance(one, BlockClass)]
+    blocks = [(subnet_of(obj.cidr), obj.class_id) for obj in host.kernel.policy.values() if isinstance(obj, BlockClass)]
     around = [(block.size, class_id) for block, class_id in blocks if address in block]
     return min(around)[1] if around else ANY_CLASS

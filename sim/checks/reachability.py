@@ -80,9 +80,9 @@ class ReachabilityChecks:
         item = op.object
         if op.verb is Verb.REMOVE:
             self._check_removal(host, op)
-        place = attachment_of(item)
-        if place is not None:
-            self._check_configured(host, place)
+        attachment = attachment_of(item)
+        if attachment is not None:
+            self._check_configured(host, attachment)
         elif isinstance(item, OverlayFirewall | PlaintextPeer | EspPolicy | EspAssociation | VxlanPort):
             self._check_encrypted(host)
         elif isinstance(item, BroadcastTree):

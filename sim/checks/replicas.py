@@ -95,8 +95,8 @@ class RelayedFacts:
             return
         if delta.since == 0:
             # This delta is the whole stream, so missing facts were deleted and their tombstones dropped.
-            for place in [place for place in self._facts if place[0] == delta.origin]:
-                del self._facts[place]
+            for key in [key for key in self._facts if key[0] == delta.origin]:
+                del self._facts[key]
         for fact in delta.facts:
             before = self._facts.get((delta.origin, fact.key))
             if before is None or before.seq < fact.seq:

@@ -32,7 +32,7 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
             # The service may never have reached another host.
             continue
         expected = dict.fromkeys(
-            place for host, replica in replicas for place in _healthy_endpoints(host, replica, promised.container)
+            target for host, replica in replicas for target in _healthy_endpoints(host, replica, promised.container)
         )
         for host, replica in replicas:
             service = next((item for item in replica.services.describe() if item.name == f"s{number}"), None)
@@ -58,10 +58,10 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
 def _is_complete(targets: Targets, expected: Targets) -> bool:
     """Return whether the port forwards to all expected endpoints, up to the limit per address family."""
     count = 0
-    for is_six in (False, True):
-        family = sum((":" in address) == is_six for address, _ in expected)
+    for is_ipv6 in (False, True):
+        family = sum((":" in address) == is_ipv6 for address, _ in expected)
         count += min(family, TARGETS_MAX)
-    return len(targets) == count and all(place in expected for place in targets)
+    return len(targets) == count and all(target in expected for target in targets)
 
 
 def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator[tuple[str, int]]:
@@ -74,12 +74,12 @@ def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator
         attachments = [
             record for key, record in facts.of(me, AttachmentRecord) if read_attachment_key(key)[0] == container
         ]
-        places = [(container, text.partition("/")[0]) for record in attachments for text in record.addresses]
+        endpoints = [(container, text.partition("/")[0]) for record in attachments for text in record.addresses]
     else:
         together = (record for _, record in facts.of(me, NameRecord) if record.name == TOGETHER)
         names = [record for record in together if record.why.cause is Cause.ATTACH]
-        places = [(record.container, address_text(Address(record.address))) for record in names]
-    for holder, address in places:
+        endpoints = [(record.container, address_text(Address(record.address))) for record in names]
+    for holder, address in endpoints:
         # Another local container may have taken over the address.
         holders = {item.container: None for item in host.kernel.using(address) if isinstance(item, ContainerAddress)}
         if holder not in host.sick and holder in holders:

@@ -168,7 +168,7 @@ class ExpectedState:
 
     def ring_of(self, host: int, user: str, address: str) -> str:
         """Return the ring from which a user's address was allocated; empty if there is none."""
-        rings = (one.ring for one in self._holders.get(address, ()) if (one.host, one.user) == (host, user))
+        rings = (holder.ring for holder in self._holders.get(address, ()) if (holder.host, holder.user) == (host, user))
         return next(rings, "")
 
     def crashed(self, host: int) -> None:
@@ -180,7 +180,7 @@ class ExpectedState:
         self.pending[host].clear()
 
     def _release(self, address: str, host: int, name: str) -> None:
-        left = tuple(one for one in self._holders.get(address, ()) if (one.host, one.user) != (host, name))
+        left = tuple(holder for holder in self._holders.get(address, ()) if (holder.host, holder.user) != (host, name))
         if left:
             self._holders[address] = left
         else:
@@ -196,7 +196,7 @@ class ExpectedState:
             self._holders[address] = (holder,)
             return
         held = (*others, holder)
-        if address not in self.allowed_duplicates and len({one.ring: None for one in held}) < len(held):
+        if address not in self.allowed_duplicates and len({holder.ring: None for holder in held}) < len(held):
             raise Violation(
                 f"I2: {address} was allocated to {holder.user} on host {holder.host}, "
                 f"but {others[0].user} on host {others[0].host} has it"

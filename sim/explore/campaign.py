@@ -176,7 +176,7 @@ def file_name(result: Result) -> str:
     return f"{(result.invariant or 'seed').lower()}-{profile}{result.seed}.json"
 
 
-def _add_outcome(campaign: Campaign, outcome: Finding | Lost, folder: Path | None, watcher: Watcher | None) -> None:
+def _add_outcome(campaign: Campaign, outcome: Finding | Lost, directory: Path | None, watcher: Watcher | None) -> None:
     """Add a seed's outcome to the campaign. Failures from a resumed file are not reported again."""
     if isinstance(outcome, Lost):
         campaign.lost.append(outcome)
@@ -185,17 +185,17 @@ def _add_outcome(campaign: Campaign, outcome: Finding | Lost, folder: Path | Non
         return
     campaign.tally.add(outcome.result)
     if outcome.result.violation:
-        _add_failure(campaign, outcome, folder, watcher)
+        _add_failure(campaign, outcome, directory, watcher)
     if watcher is not None:
         watcher.step(campaign.tally)
 
 
-def _add_failure(campaign: Campaign, outcome: Finding, folder: Path | None, watcher: Watcher | None) -> None:
+def _add_failure(campaign: Campaign, outcome: Finding, directory: Path | None, watcher: Watcher | None) -> None:
     """Write the scenario of a failed seed, and report it."""
     result = outcome.result
     path = None
-    if folder is not None and outcome.scenario and len(campaign.failures) < FAILURES_SHOWN_MAX:
-        path = folder / file_name(result)
+    if directory is not None and outcome.scenario and len(campaign.failures) < FAILURES_SHOWN_MAX:
+        path = directory / file_name(result)
         title = f"Seed {result.seed}: {result.headline}"
         path.write_text(dump(replace(load(outcome.scenario), title=title)), "utf-8", errors="backslashreplace")
     failure = Failure(result, path)

@@ -138,8 +138,8 @@ class EndContainer(HostAction):
         # namespace is gone.
         user = simulation.expected.users[host.index].get(name)
         is_coming = any(
-            one.user == name and one.kind.startswith("attach")
-            for one in simulation.expected.pending[host.index].values()
+            request.user == name and request.kind.startswith("attach")
+            for request in simulation.expected.pending[host.index].values()
         )
         if (
             user is None

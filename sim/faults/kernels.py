@@ -34,7 +34,7 @@ LEFT_ADDRESS = "192.168.77.7/24"
 """An address from an earlier agent with a different range."""
 
 KERNEL_FAULT_MAX_PERCENT = 30
-STRANGERS_MAX = 6
+FOREIGN_ADDRESSES_MAX = 6
 """Exclusive upper bound on the number of addresses of a foreign machine."""
 KINDS_MAX = 3
 """Maximum kinds of failure in one kernel."""
@@ -344,7 +344,7 @@ def strangers(context: GeneratorContext) -> Iterator[Action]:
     part = entropy.choice(universe.parts)
     used = [item.cidr.partition("/")[0] for item in host.kernel.observe() if isinstance(item, ContainerAddress)]
     start = address_of(entropy.choice(used)) if used else part.lo
-    for offset in range(1, entropy.randint(2, STRANGERS_MAX)):
+    for offset in range(1, entropy.randint(2, FOREIGN_ADDRESSES_MAX)):
         yield Intrude(index, address_text(Address(min(start + offset, part.hi - 1))))
     context.later(entropy.choice(REPAIR_MS), lambda: iter((Expel(index),)))
 

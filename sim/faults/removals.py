@@ -204,7 +204,7 @@ def _stop(context: GeneratorContext, remover: Host, others: list[Host], _dead: l
 def _compete(context: GeneratorContext, _remover: Host, others: list[Host], dead: list[Host]) -> Iterator[Action]:
     """Have a second operator remove the same hosts."""
     host = context.entropy.choice(others)
-    yield RemovePeers(HostIndex(host.index), tuple(HostIndex(one.index) for one in dead), False)
+    yield RemovePeers(HostIndex(host.index), tuple(HostIndex(peer.index) for peer in dead), False)
 
 
 def _targets(host: Host) -> tuple[str, ...]:

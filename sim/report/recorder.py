@@ -207,11 +207,11 @@ class RunRecorder:
     def _arrive(self, host: Host, link: LinkId, message: Message) -> None:
         """Mark a message as delivered. Connections preserve order, so any earlier ones were lost."""
         queue = self._in_flight.get((host.index, link), [])
-        for place, (_, _, sent, _) in enumerate(queue):
+        for position, (_, _, sent, _) in enumerate(queue):
             if sent is message or sent == message:
-                self._end_messages(host.index, queue[:place], DeliveryStatus.LOST)
-                self._end_messages(host.index, queue[place : place + 1], DeliveryStatus.ARRIVED)
-                del queue[: place + 1]
+                self._end_messages(host.index, queue[:position], DeliveryStatus.LOST)
+                self._end_messages(host.index, queue[position : position + 1], DeliveryStatus.ARRIVED)
+                del queue[: position + 1]
                 return
 
     def _lose_messages(self, host: int, link: LinkId, fate: DeliveryStatus) -> None:

@@ -20,7 +20,7 @@ STEP_US = 1_000_000
 """Interval at which due registrations and requests are processed."""
 REGISTER_US = (0, 5_000_000)
 """Delay from a machine's start until its node is registered."""
-ASK_US = (3_000_000, 15_000_000)
+LIST_INTERVAL_US = (3_000_000, 15_000_000)
 """Interval between an agent's node listings. The real agent watches for changes, and rarely lists."""
 ANSWER_US = (2_000, 50_000)
 CLUSTER = "cluster"
@@ -110,7 +110,7 @@ class ApiServer:
                 self._history.append((*self.nodes, node))
                 # An agent watches the nodes, so it sees its own node at once.
                 self._due_us["ask", index] = self._world.now_us
-            if self._is_due("ask", host, ASK_US):
+            if self._is_due("ask", host, LIST_INTERVAL_US):
                 self._list_nodes(host)
             self._send_policies(host)
             self._receive_division(host)
@@ -118,11 +118,11 @@ class ApiServer:
 
     def _is_due(self, what: str, host: Host, span_us: tuple[int, int]) -> bool:
         """Return whether a periodic activity is due, and if so schedule its next occurrence."""
-        now_us, place = self._world.now_us, (what, host.index)
-        due_us = self._due_us.get(place)
+        now_us, key = self._world.now_us, (what, host.index)
+        due_us = self._due_us.get(key)
         if due_us is None or due_us <= now_us:
             # An agent lists the nodes as soon as it starts, whereas registration takes some time.
-            self._due_us[place] = now_us + self._entropy.randint(*span_us)
+            self._due_us[key] = now_us + self._entropy.randint(*span_us)
         return due_us <= now_us if due_us is not None else what == "ask"
 
     def _list_nodes(self, host: Host) -> None:

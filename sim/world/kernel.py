@@ -97,8 +97,8 @@ class FakeKernel:
         if part.has_policy:
             return (PolicyTables(tuple(self.policy.values())),)
         known = KnownObjects(self._objects.values())
-        found = (item for owner in known.owners(part) for item in known.of(owner))
-        return tuple(sorted(found, key=creation_order))
+        objects = (item for owner in known.owners(part) for item in known.of(owner))
+        return tuple(sorted(objects, key=creation_order))
 
     def tunnels(self) -> tuple[Tunnel, ...]:
         """Return the tunnels of the sleeve process: the agent's, then former ones that it keeps for a while."""
@@ -116,7 +116,7 @@ class FakeKernel:
     def dump(self, part: Part = EVERYTHING) -> tuple[KernelObject, ...]:
         """Return the managed objects of a part to the agent, and note that it has seen their out-of-band changes."""
         names = dict.fromkeys(part.interfaces)
-        seen = (place for place in self.meddled if part.is_everything or host_ifname(*place) in names)
+        seen = (endpoint for endpoint in self.meddled if part.is_everything or host_ifname(*endpoint) in names)
         self.meddled |= dict.fromkeys(seen, True)
         for key, item in self._objects.items():
             if isinstance(item, EspAssociation):
@@ -143,20 +143,20 @@ class FakeKernel:
             return Refused(f"{' '.join(item.key)} exists and is not ours", "remove or rename it")
         self._tables = None
         result = self._remove(item) if op.verb is Verb.REMOVE else self._ensure(item)
-        place = attachment_of(item)
+        endpoint = attachment_of(item)
         # A repair may start with removals. The exemption from the checks ends with the first object that is created. A
         # policy change is not a repair.
-        is_repair = not changes_policy(op) and not (op.verb is Verb.REMOVE and place and self._is_bare(place))
-        if place is not None and self.meddled.get(place) and is_repair:
-            del self.meddled[place]
+        is_repair = not changes_policy(op) and not (op.verb is Verb.REMOVE and endpoint and self._is_bare(endpoint))
+        if endpoint is not None and self.meddled.get(endpoint) and is_repair:
+            del self.meddled[endpoint]
         return result
 
-    def _is_bare(self, place: EndpointId) -> bool:
+    def _is_bare(self, endpoint: EndpointId) -> bool:
         """Return whether an endpoint is up without an address."""
         is_up = any(
-            isinstance(item, ContainerLinkUp) and attachment_of(item) == place for item in self._objects.values()
+            isinstance(item, ContainerLinkUp) and attachment_of(item) == endpoint for item in self._objects.values()
         )
-        return is_up and not self.addresses_of(place)
+        return is_up and not self.addresses_of(endpoint)
 
     def locks(self) -> VxlanRules:
         """Return the VXLAN firewall and IPsec rules. The result is valid until the next change."""
@@ -172,10 +172,10 @@ class FakeKernel:
             self._vxlan_rules = None
         return self._tables
 
-    def learn(self, host: int, journey: PacketTrace) -> None:
+    def learn(self, host: int, trace: PacketTrace) -> None:
         """Store what the eBPF programs learned from a frame. `host` is this host's index in the trace."""
-        self.macs.update((mac, place) for where, mac, place in journey.learnt if where == host)
-        for (where, ip), holder in journey.holders.items():
+        self.macs.update((mac, entry) for where, mac, entry in trace.learnt if where == host)
+        for (where, ip), holder in trace.holders.items():
             if where == host and holder is None:
                 self.holders.pop(ip, None)
             elif where == host and holder is not None:
@@ -190,9 +190,9 @@ class FakeKernel:
         programs.
         """
         self._tables = None
-        place = attachment_of(item)
-        if place is not None:
-            self.meddled[place] = False
+        endpoint = attachment_of(item)
+        if endpoint is not None:
+            self.meddled[endpoint] = False
         self._drop(item.key)
         if isinstance(item, VxlanPort) and not is_held:
             self.macs.clear()
@@ -290,7 +290,7 @@ class FakeKernel:
         if isinstance(item, ContainerVeth):
             # A redirect to the deleted interface would drop the frame.
             gone = self._interfaces.get(item.key, 0)
-            for mac in [mac for mac, place in self.macs.items() if not place.peer and place.ifindex == gone]:
+            for mac in [mac for mac, entry in self.macs.items() if not entry.peer and entry.ifindex == gone]:
                 del self.macs[mac]
         return Done() if self._drop(item.key) else Unchanged()
 
@@ -351,8 +351,8 @@ class FakeKernel:
         if isinstance(item, ContainerVeth | LibnetworkVeth):
             return "" if any(isinstance(other, Bridge) for other in self._objects.values()) else "bridge"
         if isinstance(item, PolicyPort):
-            places = [(kind, item.container, item.ifname) for kind in ("endpoint", "pair")]
-            return "" if any(place in self._objects for place in places) else f"interface {item.host_ifname}"
+            keys = [(kind, item.container, item.ifname) for kind in ("endpoint", "pair")]
+            return "" if any(key in self._objects for key in keys) else f"interface {item.host_ifname}"
         if isinstance(item, ContainerAddress | ContainerRoute | ContainerLinkUp):
             pair = self._objects.get(("endpoint", item.container, item.ifname))
             if not isinstance(pair, ContainerVeth) or pair.netns != item.netns:
@@ -377,14 +377,19 @@ class FakeKernel:
                 case NextHop():
                     hops[item.destination] = Exit(item.address, item.via, item.by == SLEEVE)
                 case BroadcastTree():
-                    exits = tuple(Exit(place, child, child in item.sleeved) for child, place in item.children)
+                    exits = tuple(Exit(address, child, child in item.sleeved) for child, address in item.children)
                     trees[item.source] = Branch(item.parent, exits, item.parent_number or 0)
                 case ContainerVeth():
-                    place = (item.container, item.ifname)
+                    endpoint = (item.container, item.ifname)
                     ifindex = self._interfaces[key]
-                    is_up = ("up", *place) in self._objects
+                    is_up = ("up", *endpoint) in self._objects
                     plugs[ifindex] = Plug(
-                        place, item.mac, ifindex, is_up, key not in self._off_bridge, key not in self._without_program
+                        endpoint,
+                        item.mac,
+                        ifindex,
+                        is_up,
+                        key not in self._off_bridge,
+                        key not in self._without_program,
                     )
         accepted = tuple(tunnel.address for tunnel in self.tunnels() if tunnel.tries_fastdp)
         arp = (DirectedArp().key in self._objects, self.holders)

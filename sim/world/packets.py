@@ -235,15 +235,15 @@ class _Walk:
         self._learn(host, Place(0, plug.ifindex))
         if not self._is_group:
             self._learn_holder(host, 0)
-        place = None if self._is_group else self._place(host)
-        if place is None or (not place.peer and place.ifindex == plug.ifindex):
+        entry = None if self._is_group else self._look_up_mac(host)
+        if entry is None or (not entry.peer and entry.ifindex == plug.ifindex):
             self._to_bridge(host, plug)
-        elif not place.peer:
-            self._redirect(host, place.ifindex)
-        elif not here.number or place.peer not in here.hops:
+        elif not entry.peer:
+            self._redirect(host, entry.ifindex)
+        elif not here.number or entry.peer not in here.hops:
             self._to_bridge(host, plug)
         else:
-            self._cross(host, here.hops[place.peer], here.number, place.peer, TTL)
+            self._cross(host, here.hops[entry.peer], here.number, entry.peer, TTL)
 
     def _to_bridge(self, host: int, plug: Plug) -> None:
         if plug.is_plugged:
@@ -291,18 +291,18 @@ class _Walk:
             return
         if frame.target.startswith(LINK_LOCAL):
             return
-        place = None if self._is_group else self._place(host)
+        entry = None if self._is_group else self._look_up_mac(host)
         holder = self._arp_destination(host) if self._is_group else None
         if holder == 0:
             return
         if holder is not None and holder in here.hops:
             self._cross(host, here.hops[holder], here.number, holder, TTL)
-        elif place is not None and not place.peer:
+        elif entry is not None and not entry.peer:
             self._drop(host, "local", f"{frame.target} was last seen here")
-        elif place is not None and place.peer not in here.hops:
-            self._drop(host, "no_hop", f"to number {place.peer}")
-        elif place is not None:
-            self._cross(host, here.hops[place.peer], here.number, place.peer, TTL)
+        elif entry is not None and entry.peer not in here.hops:
+            self._drop(host, "no_hop", f"to number {entry.peer}")
+        elif entry is not None:
+            self._cross(host, here.hops[entry.peer], here.number, entry.peer, TTL)
         elif here.number not in here.trees:
             self._drop(host, "no_tree", f"of number {here.number}")
         else:
@@ -320,7 +320,7 @@ class _Walk:
         host, remote, via, source, target, ttl = crossing
         previous_hop = f"number {via}" if via else remote
         here = self._tables[host]
-        place = None if self._is_group else self._place(host)
+        entry = None if self._is_group else self._look_up_mac(host)
         if not here.number:
             self._drop(host, "no_id", "no number yet")
         elif source == here.number:
@@ -333,8 +333,8 @@ class _Walk:
             self._learn(host, Place(source, 0))
             self._learn_holder(host, source)
             self._count(host)
-            if place is not None and not place.peer and place.ifindex:
-                self._redirect(host, place.ifindex)
+            if entry is not None and not entry.peer and entry.ifindex:
+                self._redirect(host, entry.ifindex)
             else:
                 self._from_overlay(host)
         elif target not in here.hops:
@@ -353,8 +353,8 @@ class _Walk:
             self._drop(host, "no_tree", f"of number {source}")
             return
         if not is_from_parent(tree, remote, via):
-            one, other = (f"number {via}", tree.parent_number) if via else (remote, tree.parent)
-            self._drop(host, "parent", f"{one} is not our parent {other} in the tree of number {source}")
+            sender, parent = (f"number {via}", tree.parent_number) if via else (remote, tree.parent)
+            self._drop(host, "parent", f"{sender} is not our parent {parent} in the tree of number {source}")
             return
         self._learn(host, Place(source, 0))
         self._learn_holder(host, source)
@@ -417,17 +417,17 @@ class _Walk:
 
     # Learning and bookkeeping.
 
-    def _place(self, host: int) -> Place | None:
+    def _look_up_mac(self, host: int) -> Place | None:
         """Return the location of the destination in a host's table, including entries learned from this frame."""
-        for where, mac, place in reversed(self.learnt):
+        for where, mac, entry in reversed(self.learnt):
             if where == host and mac == self._frame.target:
-                return place
+                return entry
         return self._tables[host].macs.get(self._frame.target)
 
-    def _learn(self, host: int, place: Place) -> None:
+    def _learn(self, host: int, entry: Place) -> None:
         mac = self._frame.source
-        if self._is_learnable and self._tables[host].macs.get(mac) != place:
-            self.learnt.append((host, mac, place))
+        if self._is_learnable and self._tables[host].macs.get(mac) != entry:
+            self.learnt.append((host, mac, entry))
 
     def _learn_holder(self, host: int, number: int) -> bool:
         """Learn the host of an ARP sender, and return whether the entry has changed."""

@@ -21,7 +21,7 @@ from sim.world.tcp_connections import Connection, End, Network
 
 DIAL_TIMEOUT_US = 5_000_000
 """The agent's timeout for a dial."""
-ASK_US = (0, 1_000_000, 3_000_000)
+SYN_TIMES_US = (0, 1_000_000, 3_000_000)
 """When Linux sends and retransmits the SYN."""
 NO_ROUTE_US = 100_000
 FIRST_EPHEMERAL_PORT = 32_768
@@ -92,8 +92,10 @@ class TcpHandshakes:
         for delay_us in self._network.datagrams_us(attempt.host.index, attempt.other.index):
             self._schedule(delay_us, lambda: self._receive_syn(attempt))
         attempt.syn_count += 1
-        if attempt.syn_count < len(ASK_US):
-            self._schedule(ASK_US[attempt.syn_count] - ASK_US[attempt.syn_count - 1], lambda: self._send_syn(attempt))
+        if attempt.syn_count < len(SYN_TIMES_US):
+            self._schedule(
+                SYN_TIMES_US[attempt.syn_count] - SYN_TIMES_US[attempt.syn_count - 1], lambda: self._send_syn(attempt)
+            )
 
     def _receive_syn(self, attempt: Call) -> None:
         other = attempt.other
@@ -130,9 +132,9 @@ class TcpHandshakes:
 
     def _end(self, attempt: Call) -> None:
         attempt.is_over = True
-        place = (attempt.host.index, attempt.target)
-        if self._in_progress.get(place) is attempt:
-            del self._in_progress[place]
+        key = (attempt.host.index, attempt.target)
+        if self._in_progress.get(key) is attempt:
+            del self._in_progress[key]
 
     def _source_address(self, near: End) -> HostPort:
         """Return the source address of a connection, as the acceptor sees it."""

@@ -54,12 +54,12 @@ class Traffic:
 
     def announce(self, host: Host, container: str, ifname: str, addresses: tuple[str, ...] = ()) -> None:
         """Announce addresses of an endpoint, by default all of them, with gratuitous ARP or its IPv6 equivalent."""
-        place = (container, ifname)
-        plug = None if place == EXPOSED else host.kernel.tables().plug_of(place)
-        if place != EXPOSED and (plug is None or not plug.is_up):
+        endpoint = (container, ifname)
+        plug = None if endpoint == EXPOSED else host.kernel.tables().plug_of(endpoint)
+        if endpoint != EXPOSED and (plug is None or not plug.is_up):
             return
         mac = host.config.peer if plug is None else plug.mac
-        for ip in _ips(addresses or host.kernel.addresses_of(place)) or ("",):
+        for ip in _ips(addresses or host.kernel.addresses_of(endpoint)) or ("",):
             trace = self.send(host, plug, EVERYBODY, _arp(ip, ip))
             self.neighbours.announced(trace, mac, ip)
             self.announcements[ip] = (self._clock(), trace)
@@ -77,9 +77,9 @@ class Traffic:
         """Send one frame to a MAC address."""
         tables = [other.kernel.tables() for other in self._hosts]
         source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
-        place = host.kernel.macs.get(target)
-        if arp is None and place is not None and place.peer in tables[host.index].hops:
-            self.talked.setdefault(host.index, {})[place.peer] = None
+        entry = host.kernel.macs.get(target)
+        if arp is None and entry is not None and entry.peer in tables[host.index].hops:
+            self.talked.setdefault(host.index, {})[entry.peer] = None
         trace = send(tables, host.index, ifindex, Frame(source, target, arp), self._wires, self._tunnels.sleeve)
         for other in self._hosts:
             other.kernel.learn(other.index, trace)
@@ -184,7 +184,7 @@ class NeighbourCaches:
 
     def _solicit(self, host: Host, plug: Plug, mac: str, ip: str) -> str:
         """Send a request for an IP address to a MAC address. Return the replying MAC address, or empty."""
-        own = next((one for one in _ips(host.kernel.addresses_of(plug.endpoint)) if "." in one), "")
+        own = next((addr for addr in _ips(host.kernel.addresses_of(plug.endpoint)) if "." in addr), "")
         for index, endpoint in self._send(host, plug, mac, _arp(own, ip) if "." in ip else None).copies:
             other = self._hosts[index]
             responder = other.kernel.tables().plug_of(endpoint)

@@ -77,16 +77,16 @@ class Tunnels:
         network: Network,
         *,
         schedule: Callable[[int, Callable[[], None]], None],
-        tell: Callable[[Host, Event], None],
+        deliver: Callable[[Host, Event], None],
     ) -> None:
-        """`tell` delivers a sleeve's event to its agent."""
+        """`deliver` passes a sleeve's event to its agent."""
         self._seed = seed
         self._entropy = random.Random(f"{seed}/tunnels")
         self._stream_entropy = random.Random(f"{seed}/streams")
         self._hosts = hosts
         self._network = network
         self._schedule = schedule
-        self._tell = tell
+        self._deliver = deliver
         self._states: dict[Watch, _State] = {}
         self._moves: dict[int, int] = {}
         self._stalls: dict[int, int] = {}
@@ -209,7 +209,7 @@ class Tunnels:
             if state.told is None and is_open and watch[2] != STREAM:
                 delay_us += self._late_us(watch[1])
                 if delay_us > FIRST_US:
-                    self._schedule(FIRST_US, lambda: self._say_down(watch, state))
+                    self._schedule(FIRST_US, lambda: self._report_down(watch, state))
             self._report(watch, state, delay_us)
         return state
 
@@ -218,9 +218,9 @@ class Tunnels:
         entropy = random.Random(f"{self._seed}/late/{session}")
         return 0 if entropy.randrange(LATE_ONE_IN) else entropy.randint(*LATE_US)
 
-    def _say_down(self, watch: Watch, state: _State) -> None:
+    def _report_down(self, watch: Watch, state: _State) -> None:
         if self._states.get(watch) is state and state.told is None:
-            self._tell(self._hosts[watch[0]], PathDown(watch[1], watch[2], NO_ANSWER))
+            self._deliver(self._hosts[watch[0]], PathDown(watch[1], watch[2], NO_ANSWER))
 
     def _report(self, watch: Watch, state: _State, delay_us: int) -> None:
         """Report a state after a delay, unless it has changed by then."""
@@ -237,9 +237,9 @@ class Tunnels:
             host = self._hosts[index]
             near = next(item for item in host.kernel.tunnels() if item.session == session)
             if state.is_open:
-                self._tell(host, PathUp(session, transport, near.mtu, self._heard_at(near, transport)))
+                self._deliver(host, PathUp(session, transport, near.mtu, self._source_address(near, transport)))
             else:
-                self._tell(host, PathDown(session, transport, NO_ANSWER))
+                self._deliver(host, PathDown(session, transport, NO_ANSWER))
 
         self._schedule(delay_us, report)
 
@@ -247,9 +247,9 @@ class Tunnels:
         if transport == SLEEVE:
             return self._carries_sleeve(source, target, far) and self._carries_sleeve(target, source, near)
         if transport == STREAM:
-            has_asker = bool(near.stream_port or far.stream_port)
-            ways = ((source, target), (target, source))
-            return has_asker and all(self._network.carries(*way, STREAM) for way in ways)
+            has_dialler = bool(near.stream_port or far.stream_port)
+            paths = ((source, target), (target, source))
+            return has_dialler and all(self._network.carries(*path, STREAM) for path in paths)
         if not far.tries_fastdp or not (self.carries_vxlan(source, target) and self.carries_vxlan(target, source)):
             return False
         if not all(self._hosts[host].kernel.tables().has_port for host in (source, target)):
@@ -268,14 +268,14 @@ class Tunnels:
     def _carries_stream(self, source: int, target: int, far: Tunnel) -> bool:
         """Return whether a stream is established at both ends, and not currently blocked."""
         states = [self._states.get((host, far.session, STREAM)) for host in (source, target)]
-        stands = all(state is not None and state.told for state in states)
-        return stands and self._network.carries(source, target, STREAM)
+        is_established = all(state is not None and state.told for state in states)
+        return is_established and self._network.carries(source, target, STREAM)
 
     def _far_end(self, near: Tunnel) -> tuple[int, Tunnel | None]:
         host = self._by_address[near.address]
         return host.index, next((item for item in host.kernel.tunnels() if item.session == near.session), None)
 
-    def _heard_at(self, near: Tunnel, transport: str) -> str:
+    def _source_address(self, near: Tunnel, transport: str) -> str:
         """Return the source address of a neighbour's frames, after NAT."""
         target, _ = self._far_end(near)
         if self._network.nat(target) is None:

@@ -123,7 +123,7 @@ class World:
         self.trace = Trace()
         self.hosts = tuple(_host(seed, index, config) for index, config in enumerate(configs))
         self.network = Network(seed, schedule=self.schedule, clock=lambda: self.now_us, machines=self)
-        self.tunnels = Tunnels(seed, self.hosts, self.network, schedule=self.schedule, tell=self.apply)
+        self.tunnels = Tunnels(seed, self.hosts, self.network, schedule=self.schedule, deliver=self.apply)
         self.traffic = Traffic(self.hosts, self.network, self.tunnels, lambda: self.now_us)
         self._dials = TcpHandshakes(self.network, self.hosts, schedule=self.schedule, apply=self.apply)
         self._health_checks = EndpointChecks(self.schedule, self.apply)

@@ -109,11 +109,11 @@ class Axis:
         """Return the x coordinate of a time, clamped to the strip."""
         if at_us > self.end_us:
             return self.right
-        place = max(0, bisect_right(self.spans, at_us, key=lambda span: span.begin_us) - 1)
-        if place and self.spans[place].is_break and self.spans[place].begin_us == at_us:
+        index = max(0, bisect_right(self.spans, at_us, key=lambda span: span.begin_us) - 1)
+        if index and self.spans[index].is_break and self.spans[index].begin_us == at_us:
             # The end of a scene belongs to that scene, not to the break after it.
-            place -= 1
-        span = self.spans[place]
+            index -= 1
+        span = self.spans[index]
         return span.x(min(max(at_us, span.begin_us), span.end_us))
 
     def ticks(self) -> tuple[Tick, ...]:
@@ -253,7 +253,7 @@ def _strips(pieces: Sequence[_Piece], width: float) -> list[list[_Piece]]:
             else:
                 moved = [strips[-1].pop()] if len(strips[-1]) > 1 and strips[-1][-1].is_break else []
                 strips.append(moved)
-            used = sum(each.width for each in strips[-1])
+            used = sum(other.width for other in strips[-1])
         strips[-1].append(rest)
         used += rest.width
     return [strip for strip in strips if strip]

@@ -133,8 +133,8 @@ def _head(log: RunLog) -> tuple[list[str], float]:
     style = "kept" if verdict.is_kept else "broken"
     parts.append(svg.box(GUTTER, top, WIDTH - 2 * GUTTER, height, rx=4.0, class_=f"card {style}"))
     parts.append(svg.box(GUTTER, top, 5.0, height, class_=f"verdict {style}"))
-    for place, (row, name) in enumerate(rows):
-        parts.append(svg.text(row, x=GUTTER + 18, y=top + 22 + 20 * place, class_=f"{name} {style}"))
+    for index, (row, name) in enumerate(rows):
+        parts.append(svg.text(row, x=GUTTER + 18, y=top + 22 + 20 * index, class_=f"{name} {style}"))
     return parts, top + height + 30
 
 

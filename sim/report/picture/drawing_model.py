@@ -150,10 +150,10 @@ def _flags(log: RunLog, describer: Describer) -> Iterator[Flag]:
     names = log.names
     captioned: dict[tuple[int, int, ActionCategory], None] = {}
     for item in log.all(Performed):
-        caption, place, tone = item.action.caption(names), item.action.place, item.action.tone
-        lane = NETWORK if place is None else place
+        caption, host, tone = item.action.caption(names), item.action.place, item.action.tone
+        lane = NETWORK if host is None else host
         captioned[item.at_us, lane, tone] = None
-        where = "" if place is None else f"{names[place]}: "
+        where = "" if host is None else f"{names[host]}: "
         yield Flag(item.at_us, lane, caption, tone.value, (f"{where}{caption}",))
     for ended in log.all(Ended):
         if (ended.at_us, ended.host, ActionCategory.FAULT) not in captioned and ended.at_us < log.faults_end_us:
@@ -237,8 +237,8 @@ def _isolated(pairs: tuple[tuple[int, int], ...], names: tuple[str, ...]) -> dic
         no_inbound = [other for other in lost[host] if other not in both and (other, host) in pairs]
         no_outbound = [other for other in lost[host] if other not in both and (host, other) in pairs]
         parts = [
-            f"{words} {', '.join(names[other] for other in sorted(others))}"
-            for words, others in (
+            f"{label} {', '.join(names[other] for other in sorted(others))}"
+            for label, others in (
                 ("partitioned from", both),
                 ("cannot receive from", no_inbound),
                 ("cannot send to", no_outbound),

@@ -21,12 +21,12 @@ def legend(model: DrawingModel, strips: Sequence[Strip], left: float, width: flo
     """Return the legend for the given strips, and its height."""
     x, y = left, 14.0
     parts: list[str] = []
-    for sample, words in _entries(model, strips):
-        size = SAMPLE + 8 + text_width(words, SIZE) + BETWEEN
+    for sample, label in _entries(model, strips):
+        size = SAMPLE + 8 + text_width(label, SIZE) + BETWEEN
         if x + size - BETWEEN > left + width and x > left:
             x, y = left, y + ROW
         parts.append(sample(x, y - 4))
-        parts.append(svg.text(words, x=x + SAMPLE + 8, y=y, class_="caption quiet"))
+        parts.append(svg.text(label, x=x + SAMPLE + 8, y=y, class_="caption quiet"))
         x += size
     return "".join(parts), y + 8
 
@@ -64,14 +64,14 @@ def _entries(model: DrawingModel, strips: Sequence[Strip]) -> Iterator[tuple[Sam
         (any(is_shown(d.begin_us, d.end_us) and d.state is not None for d in model.downs), _down, "not running"),
         (any(span.is_break for axis in spans for span in axis.spans), _gap, "idle time omitted"),
     ]
-    yield from ((sample, words) for is_used, sample, words in symbols if is_used)
+    yield from ((sample, label) for is_used, sample, label in symbols if is_used)
 
 
 def _flag(style: str) -> Sample:
     def draw(x: float, y: float) -> str:
         pole = svg.line(x + 8, y + 7, x + 8, y - 7, class_=f"pole {style}")
-        cloth = svg.box(x + 8, y - 8, 20.0, 9.0, rx=2.0, class_=f"flag {style}")
-        return pole + cloth + svg.disc(x + 8, y + 6, 3.4, class_=f"mark {style}")
+        banner = svg.box(x + 8, y - 8, 20.0, 9.0, rx=2.0, class_=f"flag {style}")
+        return pole + banner + svg.disc(x + 8, y + 6, 3.4, class_=f"mark {style}")
 
     return draw
 

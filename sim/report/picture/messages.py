@@ -112,8 +112,8 @@ def _arrow(strip: Strip, flight: MessageGroup, taken: list[Box]) -> Iterator[str
     style = "bundle" if is_bundle else "arrow"
     yield svg.tag("path", d=_path(x1, y_from, x2, y_to, has_head=has_head), class_=style)
     if is_bundle:
-        places = tuple((x1 + (x2 - x1) * at, y_from + (y_to - y_from) * at) for at in COUNT_AT)
-        yield from _count(len(flight.messages), places, taken)
+        positions = tuple((x1 + (x2 - x1) * at, y_from + (y_to - y_from) * at) for at in COUNT_AT)
+        yield from _count(len(flight.messages), positions, taken)
 
 
 def _path(x1: float, y1: float, x2: float, y2: float, *, has_head: bool) -> str:
@@ -129,10 +129,10 @@ def _path(x1: float, y1: float, x2: float, y2: float, *, has_head: bool) -> str:
     return f"{path}M{svg.number(ax)} {svg.number(ay)}{tip}{svg.number(bx)} {svg.number(by)}"
 
 
-def _count(count: int, places: tuple[tuple[float, float], ...], taken: list[Box]) -> Iterator[str]:
+def _count(count: int, positions: tuple[tuple[float, float], ...], taken: list[Box]) -> Iterator[str]:
     text = f"{count:,}"
     width = text_width(text, COUNT_SIZE, is_bold=True) + 10
-    for x, y in places:
+    for x, y in positions:
         box = Box(x - width / 2, y - COUNT_HEIGHT / 2, width, COUNT_HEIGHT)
         if not any(box.touches(other) for other in taken):
             taken.append(box)

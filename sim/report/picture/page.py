@@ -39,8 +39,8 @@ def _page(log: RunLog, sheet: Sheet) -> str:
     result_html += f"<p class='soft'>Invariant: {escape(verdict.promise)}.</p>" if verdict.promise else ""
     key, key_height = legend(sheet.model, sheet.strips, GUTTER, WIDTH - 2 * GUTTER)
     figures = "\n".join(
-        f"<figure>{drawing(sheet.strip(strip), strip.height, _label(sheet, place))}</figure>"
-        for place, strip in enumerate(sheet.strips)
+        f"<figure>{drawing(sheet.strip(strip), strip.height, _label(sheet, index))}</figure>"
+        for index, strip in enumerate(sheet.strips)
     )
     notes = "".join(f"<p>{_clean(note)}</p>" for note in sheet.notes)
     facts = f"seed {scenario.seed} · {scenario.universe} by {scenario.ring} · proof {log.report.proof}"
@@ -81,8 +81,8 @@ def _script(log: RunLog) -> str:
     return f"<details><summary>Scenario file that reproduces this run</summary><pre>{_clean(text)}</pre></details>"
 
 
-def _label(sheet: Sheet, place: int) -> str:
-    return f"Part {place + 1} of {len(sheet.strips)}: lanes of {len(sheet.model.log.names)} hosts over time"
+def _label(sheet: Sheet, index: int) -> str:
+    return f"Part {index + 1} of {len(sheet.strips)}: lanes of {len(sheet.model.log.names)} hosts over time"
 
 
 def _clean(text: str) -> str:

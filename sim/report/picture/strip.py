@@ -196,10 +196,10 @@ def _cut(strip: Strip, cut: LaneInterval, names: tuple[str, ...]) -> str:
 
 def _flag(lane: Lane, placed: Placed) -> str:
     top = lane.flag_top(placed)
-    cloth = svg.box(placed.x, top, placed.width, HEIGHT, rx=2.5, class_=f"flag {placed.flag.style}")
-    words = svg.text(placed.text, x=placed.x + PADDING, y=top + HEIGHT - 5, class_=f"caption {placed.flag.style}")
+    banner = svg.box(placed.x, top, placed.width, HEIGHT, rx=2.5, class_=f"flag {placed.flag.style}")
+    label = svg.text(placed.text, x=placed.x + PADDING, y=top + HEIGHT - 5, class_=f"caption {placed.flag.style}")
     mark = svg.disc(placed.x, lane.y, 4.2, class_=f"mark {placed.flag.style}")
-    return svg.titled(mark + cloth + words, moment_text(placed.flag.at_us), *placed.flag.title)
+    return svg.titled(mark + banner + label, moment_text(placed.flag.at_us), *placed.flag.title)
 
 
 def _write(lane: Lane, strip: Strip, writes: Sequence[Wrote], model: DrawingModel) -> str:
