@@ -59,21 +59,21 @@ class Browser:
         self.console: list[str] = []
         """The page's console messages and errors, including Content Security Policy violations."""
         self._home = tempfile.TemporaryDirectory(prefix="weave-page-", ignore_cleanup_errors=True)
-        told, self._to = os.pipe()
-        self._from, answers = os.pipe()
+        commands, self._to = os.pipe()
+        self._from, responses = os.pipe()
         options = (*OPTIONS, f"--window-size={size[0]},{size[1]}", f"--user-data-dir={self._home.name}", "about:blank")
         # Chromium reads commands from file descriptor 3 and writes responses to 4.
-        moving = f'exec 3<&{told} 4>&{answers} && exec "$@"'
+        redirect = f'exec 3<&{commands} 4>&{responses} && exec "$@"'
         self._process = subprocess.Popen(
-            (*prefix, "/bin/bash", "-c", moving, "bash", program, *options),
-            pass_fds=(told, answers),
+            (*prefix, "/bin/bash", "-c", redirect, "bash", program, *options),
+            pass_fds=(commands, responses),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
-        os.close(told)
-        os.close(answers)
+        os.close(commands)
+        os.close(responses)
         self._rest = b""
         self._last_id = 0
         self._session = ""
@@ -117,10 +117,10 @@ class Browser:
 
     def evaluate(self, expression: str) -> Any:  # Any: the type depends on the expression.
         """Evaluate a JavaScript expression, await it if it is a promise, and return its value. Raises: BrowserError."""
-        told = self._call("Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True)
-        if "exceptionDetails" in told:
-            raise BrowserError(f"{expression}: {told['exceptionDetails']}")
-        return told["result"].get("value")
+        response = self._call("Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True)
+        if "exceptionDetails" in response:
+            raise BrowserError(f"{expression}: {response['exceptionDetails']}")
+        return response["result"].get("value")
 
     def wait_for(self, expression: str, timeout_s: float = TIMEOUT_S) -> Any:  # Any: as in `evaluate`.
         """Poll an expression until it is truthy, and return its value. Raises: BrowserError."""
@@ -192,8 +192,8 @@ class Browser:
             entry = message["params"]["entry"]
             self.console.append(f"{entry['level']}: {entry['text']} {entry.get('url', '')}")
         elif message["method"] == "Runtime.consoleAPICalled":
-            said = " ".join(str(item.get("value", item.get("description", ""))) for item in message["params"]["args"])
-            self.console.append(f"{message['params']['type']}: {said}")
+            text = " ".join(str(item.get("value", item.get("description", ""))) for item in message["params"]["args"])
+            self.console.append(f"{message['params']['type']}: {text}")
         elif message["method"] == "Runtime.exceptionThrown":
             details = message["params"]["exceptionDetails"]
             self.console.append(f"exception: {details['text']} {details.get('exception', {}).get('description', '')}")

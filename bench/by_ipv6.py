@@ -59,7 +59,7 @@ def main() -> int:
                     costs.setdefault((path.name, kind), []).append(cost(program, path, kind, amount))
     for kind, unit in (("udp", "datagram"), ("tcp", "KiB")):
         for path in paths:
-            ratios = [one / bare for one, bare in zip(costs[path.name, kind], costs["native", kind], strict=True)]
+            ratios = [spent / bare for spent, bare in zip(costs[path.name, kind], costs["native", kind], strict=True)]
             median = statistics.median(costs[path.name, kind])
             print(f"{path.name:8}{median:9.1f} ns per {unit:9}{statistics.median(ratios):6.2f}× the baseline")
     return 0
@@ -67,8 +67,8 @@ def main() -> int:
 
 def cost(program: Path, path: Network, kind: str, amount: int) -> float:
     """Return the CPU time in nanoseconds, per datagram or per KiB."""
-    words = (str(program), path.source, path.target, path.address, kind, str(amount))
-    return float(subprocess.run(words, capture_output=True, text=True, check=True).stdout)
+    command = (str(program), path.source, path.target, path.address, kind, str(amount))
+    return float(subprocess.run(command, capture_output=True, text=True, check=True).stdout)
 
 
 if __name__ == "__main__":

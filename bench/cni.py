@@ -47,9 +47,9 @@ def cni_figures() -> dict[str, float]:
         print(f"{REFERENCE} is missing, so CNI is not measured: install containernetworking-plugins", flush=True)
         return {}
     figures = dict[str, float]()
-    with tempfile.TemporaryDirectory() as folder, Lab(parse(LAB), text=LAB, say=lambda _: None) as lab:
+    with tempfile.TemporaryDirectory() as directory, Lab(parse(LAB), text=LAB, say=lambda _: None) as lab:
         ours = {"type": PLUGIN}
-        ranges = {"type": "host-local", "dataDir": folder, "ranges": [[{"subnet": "10.244.0.0/16"}]]}
+        ranges = {"type": "host-local", "dataDir": directory, "ranges": [[{"subnet": "10.244.0.0/16"}]]}
         theirs = {
             "type": "bridge",
             "bridge": "cni0",

@@ -99,15 +99,15 @@ class Crowd:
 
     def _links(self) -> dict[tuple[int, int], str]:
         """Link the hosts in a line with chords, about three links per host. Some links have no working transport."""
-        count, found = len(self.names), dict(self._line())
+        count, links = len(self.names), dict(self._line())
         for _ in range(2 * count):
             one, two = sorted(self._random.sample(range(count), 2))
             is_near = self._random.random() < 0.85
             if is_near:
                 two = min(count - 1, one + self._random.randint(2, 9))
             if one != two:
-                found[one, two] = self._random.choice((*TRANSPORTS, *TRANSPORTS, ""))
-        return found
+                links[one, two] = self._random.choice((*TRANSPORTS, *TRANSPORTS, ""))
+        return links
 
     def _line(self) -> Iterator[tuple[tuple[int, int], str]]:
         for index in range(len(self.names) - 1):

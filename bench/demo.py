@@ -96,28 +96,28 @@ class Demo:
     def converge(self, text: str) -> None:
         """Wait until all hosts report the same, complete topology."""
         begin = time.monotonic()
-        views = self.wait_for_views(lambda found: is_whole(found) and are_equal(found))
+        views = self.wait_for_views(lambda current: is_whole(current) and are_equal(current))
         self.check(text, is_whole(views) and are_equal(views), f"{time.monotonic() - begin:.1f} s")
 
     def show(self) -> None:
         """Print the output of the status commands on each host."""
-        for words in (("status",), ("status", "connections"), ("status", "peers"), ("status", "ipam"), ("ps",)):
-            title(f"weave {' '.join(words)}")
+        for args in (("status",), ("status", "connections"), ("status", "peers"), ("status", "ipam"), ("ps",)):
+            title(f"weave {' '.join(args)}")
             for host in HOSTS:
-                done = self.lab.run(host, "weave", *words, timeout_s=PROCESS_TIMEOUT_S)
+                done = self.lab.run(host, "weave", *args, timeout_s=PROCESS_TIMEOUT_S)
                 print(f"  [{host}]\n{done.stdout.strip()}", flush=True)
                 if done.returncode or not done.stdout.strip():
-                    self.check(f"weave {' '.join(words)} on {host}", False, done.stderr.strip() or "no output")
+                    self.check(f"weave {' '.join(args)} on {host}", False, done.stderr.strip() or "no output")
 
     def read_addresses(self) -> None:
         """Read the addresses from the containers' interfaces instead of relying on the agent."""
         for container in self.lab.file.containers:
-            place = f"{container.host}.{container.name}"
-            shown = self.lab.run(place, "ip", "-4", "-o", "addr", "show", "dev", DEVICE).stdout
-            found = re.search(r"inet ([0-9.]+)/", shown)
-            if found is None:
-                raise LabError(f"container {place} has no address on {DEVICE}")
-            self.addresses[place] = found[1]
+            name = f"{container.host}.{container.name}"
+            shown = self.lab.run(name, "ip", "-4", "-o", "addr", "show", "dev", DEVICE).stdout
+            match = re.search(r"inet ([0-9.]+)/", shown)
+            if match is None:
+                raise LabError(f"container {name} has no address on {DEVICE}")
+            self.addresses[name] = match[1]
 
     def ping_all(self, text: str) -> None:
         """Ping every container from every other, concurrently."""
@@ -142,27 +142,27 @@ class Demo:
 
     def flood(self) -> None:
         """Send one broadcast and one multicast from each container. All others must receive each exactly once."""
-        ears = {p: self.lab.start(p, *PROBE, "listen", GROUP, str(PORT), DEVICE) for p in self.addresses}
-        for ear in ears.values():
-            assert ear.stdout is not None
-            ear.stdout.readline()
-        for place in self.addresses:
+        listeners = {p: self.lab.start(p, *PROBE, "listen", GROUP, str(PORT), DEVICE) for p in self.addresses}
+        for listener in listeners.values():
+            assert listener.stdout is not None
+            listener.stdout.readline()
+        for sender in self.addresses:
             for kind, target in (("broadcast", BROADCAST), ("multicast", GROUP)):
-                done = self.lab.run(place, *PROBE, "say", target, str(PORT), DEVICE, f"{kind} {place}")
+                done = self.lab.run(sender, *PROBE, "say", target, str(PORT), DEVICE, f"{kind} {sender}")
                 if done.returncode:
-                    self.check(f"{place} sends a {kind}", False, done.stderr.strip())
+                    self.check(f"{sender} sends a {kind}", False, done.stderr.strip())
         time.sleep(SETTLE_S)
-        heard = {}
-        for place, ear in ears.items():
-            ear.terminate()
-            output, errors = ear.communicate(timeout=PROCESS_TIMEOUT_S)
-            heard[place] = json.loads(output) if output.strip() else {"nothing": errors}
+        received = {}
+        for receiver, listener in listeners.items():
+            listener.terminate()
+            output, errors = listener.communicate(timeout=PROCESS_TIMEOUT_S)
+            received[receiver] = json.loads(output) if output.strip() else {"nothing": errors}
         for kind in ("broadcast", "multicast"):
             wrong = [
-                f"{speaker}→{place}: {heard[place].get(f'{kind} {speaker}', 0)} copies"
-                for place in self.addresses
-                for speaker in self.addresses
-                if speaker != place and heard[place].get(f"{kind} {speaker}", 0) != 1
+                f"{sender}→{receiver}: {received[receiver].get(f'{kind} {sender}', 0)} copies"
+                for receiver in self.addresses
+                for sender in self.addresses
+                if sender != receiver and received[receiver].get(f"{kind} {sender}", 0) != 1
             ]
             pairs = len(self.addresses) * (len(self.addresses) - 1)
             text = f"each {kind} arrives exactly once at every other container ({pairs} pairs)"
@@ -200,9 +200,9 @@ class Demo:
                 ping.send_signal(signal.SIGINT)
         ping.wait()
         answers = [int(number) for number in re.findall(r"bytes from .* icmp_seq=(\d+)", reading.result())]
-        found = re.search(r"(\d+) packets transmitted", reading.result())
+        match = re.search(r"(\d+) packets transmitted", reading.result())
         # The last ping may still be in flight when `ping` exits.
-        sent = int(found[1]) - 1 if found else 0
+        sent = int(match[1]) - 1 if match else 0
         lost = (Counter(number % 65_536 for number in range(1, sent + 1)) - Counter(answers)).total()
         extra = ", with duplicates" if "duplicates" in reading.result() else ""
         detail = f"{sent} sent, {sent - lost} answered{extra}"
@@ -305,7 +305,7 @@ def main() -> int:
     except KeyboardInterrupt:
         print("demo: interrupted; everything is removed", file=sys.stderr)
         return 130
-    left = [found.name for found in lab_kernel.namespaces() if found.lab == lab.file.name]
+    left = [netns.name for netns in lab_kernel.namespaces() if netns.lab == lab.file.name]
     title("Clean up")
     demo.check(
         "the hosts' namespaces and files are removed", not left and not lab_kernel.directory(lab.file.name).exists()

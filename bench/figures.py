@@ -80,9 +80,9 @@ class Figures:
             kinds.setdefault(kind, []).append(value)
 
 
-def inside(netns: str, *words: str) -> str:
+def inside(netns: str, *args: str) -> str:
     """Run a command in a namespace."""
-    return sh("nsenter", f"--net={netns}", *words)
+    return sh("nsenter", f"--net={netns}", *args)
 
 
 def tcp_figures(path: Network) -> dict[str, float]:
@@ -106,9 +106,9 @@ def round_trip(path: Network) -> dict[str, float]:
 
 
 @contextmanager
-def _server(path: Network, *words: str) -> Iterator[subprocess.Popen[str]]:
+def _server(path: Network, *args: str) -> Iterator[subprocess.Popen[str]]:
     """Start a probe server in the target namespace, and wait until it is listening."""
-    command = ("nsenter", f"--net={path.target}", *PROBE, *words)
+    command = ("nsenter", f"--net={path.target}", *PROBE, *args)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         server.stdout.readline()
@@ -172,6 +172,6 @@ def cpu_seconds(pid: int) -> float:
 
 def resident_mb(pid: int) -> float:
     """Return the resident set size of a process."""
-    found = re.search(r"VmRSS:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
-    assert found
-    return int(found[1]) / 1024
+    match = re.search(r"VmRSS:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
+    assert match
+    return int(match[1]) / 1024

@@ -39,11 +39,11 @@ def lab_text(count: int, *launch: str) -> str:
 def processes(lab: Lab, host: str) -> Iterator[tuple[str, int]]:
     """Yield the role and PID of each process in a host's network namespace."""
     inode = os.stat(lab.namespace(host).path).st_ino
-    for folder in Path("/proc").glob("[0-9]*"):
+    for directory in Path("/proc").glob("[0-9]*"):
         try:
-            if os.stat(folder / "ns/net").st_ino == inode:
-                words = (folder / "cmdline").read_text().split("\0")
-                yield ("worker" if "datapath.sleeve" in words else Path(words[1]).name or "agent"), int(folder.name)
+            if os.stat(directory / "ns/net").st_ino == inode:
+                argv = (directory / "cmdline").read_text().split("\0")
+                yield ("worker" if "datapath.sleeve" in argv else Path(argv[1]).name or "agent"), int(directory.name)
         except OSError:
             # The process has exited.
             continue
@@ -82,20 +82,20 @@ def main(arguments: list[str]) -> int:
         print(f"{count} hosts: connected {connected_s(lab, count):.1f} s after the last launch", flush=True)
         time.sleep(QUIET_S)
         hosts = [host.name for host in lab.file.hosts]
-        found = {host: tuple(processes(lab, host)) for host in hosts}
-        before = {host: (sent_bytes(lab, host), [processor_ns(pid) for _, pid in found[host]]) for host in hosts}
+        daemons = {host: tuple(processes(lab, host)) for host in hosts}
+        before = {host: (sent_bytes(lab, host), [processor_ns(pid) for _, pid in daemons[host]]) for host in hosts}
         begin = time.monotonic()
         time.sleep(seconds)
         sizes, times = [], {}
         for host in hosts:
             size, used = before[host]
             sizes.append(sent_bytes(lab, host) - size)
-            for (kind, pid), ns in zip(found[host], used, strict=True):
+            for (kind, pid), ns in zip(daemons[host], used, strict=True):
                 times.setdefault(kind, []).append(processor_ns(pid) - ns)
         span_s = time.monotonic() - begin
     print(f"sent by each host: {sum(sizes) / count / span_s / 1000:.2f} kB/s")
-    for kind, each in times.items():
-        print(f"CPU usage of each {kind}: {sum(each) / count / span_s / 1e7:.3f} %")
+    for kind, samples in times.items():
+        print(f"CPU usage of each {kind}: {sum(samples) / count / span_s / 1e7:.3f} %")
     return 0
 
 

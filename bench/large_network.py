@@ -23,32 +23,32 @@ OLDER = "c0070a8d"
 """The commit of version 0.3.0, whose hosts form a full mesh."""
 
 
-def main(size: int, story: str = "") -> None:
+def main(size: int, scenario: str = "") -> None:
     """Run one variant of the benchmark."""
     # Nearly all objects live until the end, so garbage collection would waste half of the run time.
     gc.set_threshold(10_000_000)
-    older = Release(OLDER).start if story == "upgrade" else None
-    network = LargeNetwork(size, with_nats=story == "nats", older=older)
+    older = Release(OLDER).start if scenario == "upgrade" else None
+    network = LargeNetwork(size, with_nats=scenario == "nats", older=older)
 
-    def say(text: str) -> None:
+    def report(text: str) -> None:
         links, facts = network.link_counts(), network.running[0][1].store.fact_count()
         spent = f"{time.process_time():.0f} s, {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10} MB"
         print(f"{text}; {links[0]} to {links[-1]} links, {facts} facts (the simulation so far: {spent})", flush=True)
 
-    say(f"first start: converged after {network.start():.1f} s")
+    report(f"first start: converged after {network.start():.1f} s")
     network.add_containers(10)
     idle = network.measure(IDLE_S)
     messages, size_bytes = (total / size / IDLE_S for total in (sum(idle.messages.values()), idle.size))
-    say(f"idle: a host sends {messages:.2f} messages and {size_bytes:.1f} bytes a second")
-    say(f"one update: reached all hosts after {network.measure(2, writes=1).delay_ms(100):.0f} ms")
-    if story == "upgrade":
+    report(f"idle: a host sends {messages:.2f} messages and {size_bytes:.1f} bytes a second")
+    report(f"one update: reached all hosts after {network.measure(2, writes=1).delay_ms(100):.0f} ms")
+    if scenario == "upgrade":
         network.upgrade_in_turn()
-        say("upgraded: all hosts stayed reachable")
-    if not story:
-        say(f"20 % loss: updates reached all hosts after {network.lose_packets(20):.1f} s")
-        say(f"restart of all hosts: converged after {network.restart_all():.1f} s")
-        say(f"partition: converged {network.split_and_heal():.1f} s after the heal")
-        say(f"a third of the hosts fail: detected by all others after {network.lose_a_third():.1f} s")
+        report("upgraded: all hosts stayed reachable")
+    if not scenario:
+        report(f"20 % loss: updates reached all hosts after {network.lose_packets(20):.1f} s")
+        report(f"restart of all hosts: converged after {network.restart_all():.1f} s")
+        report(f"partition: converged {network.split_and_heal():.1f} s after the heal")
+        report(f"a third of the hosts fail: detected by all others after {network.lose_a_third():.1f} s")
 
 
 if __name__ == "__main__":

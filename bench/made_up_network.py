@@ -90,8 +90,8 @@ class MadeUpNetwork:
         """Add a container with an address, a DNS name and five labels to the next host."""
         number, why = self.containers, reason_of("attach")
         self.containers += 1
-        place, host = divmod(number, len(self.peers))
-        container, address = sha256(str(number).encode()).hexdigest(), _address(host, place)
+        offset, host = divmod(number, len(self.peers))
+        container, address = sha256(str(number).encode()).hexdigest(), _address(host, offset)
         mac, cidrs = f"06:{number.to_bytes(5, 'big').hex(':')}", (f"{address_text(address)}/12",)
         name, app = f"c{number}.weave.local.", number // 10
         labels = (f"app=app{app}", "env=production", f"pod-template-hash={app:010x}", f"team=t{app % 50}", "tier=web")
@@ -145,9 +145,9 @@ class Neighbour:
                 self.send(Have(tuple(store.have().items())))
             case Received(message=Need(known)):
                 for first in range(0, len(known), STREAMS_PER_MESSAGE):
-                    self.send(Deltas(tuple(store.delta_for(*one) for one in known[first:][:STREAMS_PER_MESSAGE])))
+                    self.send(Deltas(tuple(store.delta_for(*entry) for entry in known[first:][:STREAMS_PER_MESSAGE])))
 
 
-def _address(host: int, place: int) -> Address:
-    assert place < SHARE, "a host has no more addresses"
-    return Address(UNIVERSE.parts[0].lo + (host + 1) * SHARE + place)
+def _address(host: int, offset: int) -> Address:
+    assert offset < SHARE, "a host has no more addresses"
+    return Address(UNIVERSE.parts[0].lo + (host + 1) * SHARE + offset)

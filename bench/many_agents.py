@@ -27,10 +27,10 @@ CONTAINERS = 10
 """Only this many hosts get a container, which keeps the run short."""
 
 
-def run(lab: Lab, host: str, *words: str) -> str:
+def run(lab: Lab, host: str, *args: str) -> str:
     """Run a command, which must succeed, and return its standard output."""
-    done = lab.run(host, *words, timeout_s=WAIT_MAX_S)
-    assert done.returncode == 0, f"{host}: {' '.join(words)}: {done.stderr}"
+    done = lab.run(host, *args, timeout_s=WAIT_MAX_S)
+    assert done.returncode == 0, f"{host}: {' '.join(args)}: {done.stderr}"
     return done.stdout
 
 
@@ -52,17 +52,17 @@ def ping_all(lab: Lab, host: str, addresses: dict[str, str]) -> None:
 
 def print_arp_cost(lab: Lab, addresses: dict[str, str]) -> None:
     """Have one container resolve all others with ARP, and count the frames that a bystander receives."""
-    *_, bystander, asker = addresses
+    *_, bystander, client = addresses
 
     def received() -> int:
         shown = json.loads(run(lab, f"{bystander}.c", "ip", "-s", "-j", "link", "show", "ethwe"))
         return int(shown[0]["stats64"]["rx"]["packets"])
 
     # Warm up: an upgraded host has not seen the gratuitous ARPs of running containers.
-    ping_all(lab, asker, addresses)
+    ping_all(lab, client, addresses)
     time.sleep(2 * BUSY_MS / 1_000)
     before = received()
-    ping_all(lab, asker, addresses)
+    ping_all(lab, client, addresses)
     print(
         f"a container pings {len(addresses) - 1} others: one of them receives {received() - before} frames", flush=True
     )
@@ -111,7 +111,7 @@ def main(count: int, weave: str = "weave") -> None:
         print_arp_cost(lab, addresses)
         if weave != "weave":
             under_pings(
-                lab, last, first, lambda: f"{len([run(lab, one, 'weave', 'upgrade') for one in hosts])} upgraded"
+                lab, last, first, lambda: f"{len([run(lab, host, 'weave', 'upgrade') for host in hosts])} upgraded"
             )
             print_idle_cost(lab, hosts)
             print_arp_cost(lab, addresses)

@@ -103,9 +103,9 @@ class Measurement:
             for is_up in (False, True):
                 self._neighbour.send(Deltas((self._network.write(1, put(key, replace(LINK, established=is_up))),)))
                 await asyncio.sleep(QUIET_S)
-        for words in (("weave", "report"), ("weave", "status")):
-            async with self._step(" ".join(words)):
-                await self._do(*words)
+        for command in (("weave", "report"), ("weave", "status")):
+            async with self._step(" ".join(command)):
+                await self._do(*command)
         for path in ("metrics", "picture"):
             async with self._step(f"GET /{path}"):
                 await self._do("curl", "-sSf", "--noproxy", "*", f"http://127.0.0.1:6784/{path}")
@@ -145,14 +145,14 @@ class Measurement:
                 continue
         return spent
 
-    async def _do(self, *words: str) -> None:
-        done = await asyncio.to_thread(self._lab.run, "A", *words)
+    async def _do(self, *args: str) -> None:
+        done = await asyncio.to_thread(self._lab.run, "A", *args)
         assert done.returncode == 0, done.stderr
 
     async def _until_last_name_resolves(self) -> None:
-        words = ("dig", "+short", f"@{NAME_SERVER}", f"c{self._network.containers - 1}.weave.local")
+        command = ("dig", "+short", f"@{NAME_SERVER}", f"c{self._network.containers - 1}.weave.local")
         while True:
-            if (await asyncio.to_thread(self._lab.run, "A.a1", *words)).stdout.startswith("10."):
+            if (await asyncio.to_thread(self._lab.run, "A.a1", *command)).stdout.startswith("10."):
                 return
             await asyncio.sleep(1)
 
@@ -165,8 +165,8 @@ def main(arguments: list[str]) -> int:
     text = LAB.format(pid=os.getpid())
     with Lab(parse(text), text=text, say=lambda _: None) as lab:
         lab.attach("A", "a1")
-        words = (sys.executable, "-m", "bench.many_containers", "--lab", text, *arguments)
-        return subprocess.run(lab.command("B", *words), check=False).returncode
+        command = (sys.executable, "-m", "bench.many_containers", "--lab", text, *arguments)
+        return subprocess.run(lab.command("B", *command), check=False).returncode
 
 
 if __name__ == "__main__":

@@ -50,12 +50,12 @@ KNOT = """
 server:
     listen: 127.0.0.1@{port}
     udp-workers: 1
-    rundir: {folder}
+    rundir: {directory}
 database:
-    storage: {folder}
+    storage: {directory}
 template:
   - id: default
-    storage: {folder}
+    storage: {directory}
     file: "%s.zone"
 zone:
   - domain: weave.local
@@ -82,26 +82,26 @@ def main() -> int:
 
 def names_figures() -> dict[str, float]:
     """Return the query rate, the CPU time per query, the latency at half the target rate, and the memory usage."""
-    with _server() as server, tempfile.TemporaryDirectory() as folder:
+    with _server() as server, tempfile.TemporaryDirectory() as directory:
         empty_mb = resident_mb(server.pid)
-        _tell(server, tuple(_name(number, 0) for number in range(NAMES)), is_whole=True)
+        _send_names(server, tuple(_name(number, 0) for number in range(NAMES)), is_whole=True)
         _wait_for(server, f"host{NAMES - 1}.weave.local.")
         full_mb = resident_mb(server.pid)
-        file = Path(folder) / "queries"
+        file = Path(directory) / "queries"
         lines = (f"host{number * 37 % NAMES}.weave.local {kind}\n" for number in range(2_000) for kind in ("A", "AAAA"))
         file.write_text("".join(lines))
         with _changes(server):
             before = cpu_seconds(server.pid)
             output = _dnsperf(server, file)
-            count = int(_found(r"Queries completed:\s+(\d+)", output))
-            lost = float(_found(r"Queries lost:\s+(\d+)", output))
+            count = int(_extract(r"Queries completed:\s+(\d+)", output))
+            lost = float(_extract(r"Queries lost:\s+(\d+)", output))
             cpu_us = (cpu_seconds(server.pid) - before) / count * 1e6
-            rate = float(_found(r"Queries per second:\s+([\d.]+)", output))
+            rate = float(_extract(r"Queries per second:\s+([\d.]+)", output))
             load = threading.Thread(target=_dnsperf, args=(server, file, "-Q", str(RATE_TARGET // 2)))
             load.start()
             spans = sorted(_spans(server))
             load.join()
-        beside = _beside_knot(Path(folder)) if shutil.which("knotd") else {}
+        beside = _beside_knot(Path(directory)) if shutil.which("knotd") else {}
     return {
         **beside,
         "names_queries_per_s": rate,
@@ -114,24 +114,24 @@ def names_figures() -> dict[str, float]:
     }
 
 
-def _beside_knot(folder: Path) -> dict[str, float]:
+def _beside_knot(directory: Path) -> dict[str, float]:
     """Measure the query rate and CPU cost of our server and of Knot in alternating rounds, on a small static zone."""
-    file = folder / "few"
+    file = directory / "few"
     file.write_text("".join(f"host{number}.weave.local A\n" for number in range(FEW)))
     rates: dict[str, list[float]] = {"names": [], "knot": []}
     costs: dict[str, list[float]] = {"names": [], "knot": []}
-    with _server() as ours, _knot(folder) as knot:
-        _tell(ours, tuple(_name(number, 0) for number in range(FEW)), is_whole=True)
+    with _server() as ours, _knot(directory) as knot:
+        _send_names(ours, tuple(_name(number, 0) for number in range(FEW)), is_whole=True)
         _wait_for(ours, f"host{FEW - 1}.weave.local.")
         for _ in range(ROUNDS):
             for name, server in (("names", ours), ("knot", knot)):
                 before = cpu_seconds(server.pid)
                 output = _dnsperf(server, file, "-l", str(ROUND_S))
-                count = int(_found(r"Queries completed:\s+(\d+)", output))
-                rates[name].append(float(_found(r"Queries per second:\s+([\d.]+)", output)))
+                count = int(_extract(r"Queries completed:\s+(\d+)", output))
+                rates[name].append(float(_extract(r"Queries per second:\s+([\d.]+)", output)))
                 costs[name].append((cpu_seconds(server.pid) - before) / count * 1e6)
-    figures = {f"{name}_few_per_s": statistics.median(found) for name, found in rates.items()}
-    return figures | {f"{name}_few_cpu_us": statistics.median(found) for name, found in costs.items()}
+    figures = {f"{name}_few_per_s": statistics.median(samples) for name, samples in rates.items()}
+    return figures | {f"{name}_few_cpu_us": statistics.median(samples) for name, samples in costs.items()}
 
 
 def names_lines(figures: dict[str, float]) -> list[str]:
@@ -181,14 +181,14 @@ def _server() -> Iterator[Server]:
 
 
 @contextmanager
-def _knot(folder: Path) -> Iterator[Server]:
+def _knot(directory: Path) -> Iterator[Server]:
     """Run Knot with one UDP worker thread and the same names."""
     zone = ["@ SOA ns admin 1 1h 1h 1h 1", "@ NS ns", "ns A 10.0.0.1"]
     zone += [f"host{number} 1 A 10.32.{number // 250}.{number % 250 + 1}" for number in range(FEW)]
-    (folder / "weave.local.zone").write_text("\n".join(("$TTL 1", *zone, "")))
+    (directory / "weave.local.zone").write_text("\n".join(("$TTL 1", *zone, "")))
     port = _free_port()
-    config = folder / "knot.conf"
-    config.write_text(KNOT.format(port=port, folder=folder))
+    config = directory / "knot.conf"
+    config.write_text(KNOT.format(port=port, directory=directory))
     process = subprocess.Popen(("knotd", "-c", str(config)), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     ours, theirs = socket.socketpair()
     theirs.close()
@@ -210,7 +210,7 @@ def _changes(server: Server) -> Iterator[None]:
     def change() -> None:
         number = 0
         while not is_over.wait(1 / CHANGES_PER_S):
-            _tell(server, (_name(number % NAMES, number % 7 + 1),))
+            _send_names(server, (_name(number % NAMES, number % 7 + 1),))
             number += 1
 
     thread = threading.Thread(target=change)
@@ -222,9 +222,9 @@ def _changes(server: Server) -> Iterator[None]:
         thread.join()
 
 
-def _dnsperf(server: Server, file: Path, *words: str) -> str:
+def _dnsperf(server: Server, file: Path, *args: str) -> str:
     command = ("dnsperf", "-s", HOST, "-p", str(server.port), "-d", str(file), "-l", str(SECONDS), "-c", str(CLIENTS))
-    return subprocess.run((*command, *words), capture_output=True, text=True, check=True).stdout
+    return subprocess.run((*command, *args), capture_output=True, text=True, check=True).stdout
 
 
 def _spans(server: Server) -> Iterator[float]:
@@ -232,19 +232,19 @@ def _spans(server: Server) -> Iterator[float]:
 
     The per-query latencies that dnsperf reports are distorted by the time it takes to write them.
     """
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
-        asker.connect((HOST, server.port))
-        asker.settimeout(START_S)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+        client.connect((HOST, server.port))
+        client.settimeout(START_S)
         for number in range(PROBES):
             query = _query(f"host{number % NAMES}.weave.local.")
             begin = time.perf_counter()
-            asker.send(query)
-            asker.recv(4_096)
+            client.send(query)
+            client.recv(4_096)
             yield time.perf_counter() - begin
             time.sleep(SECONDS / 2 / PROBES)
 
 
-def _tell(server: Server, names: tuple[NameAnswers, ...], *, is_whole: bool = False) -> None:
+def _send_names(server: Server, names: tuple[NameAnswers, ...], *, is_whole: bool = False) -> None:
     for message in encode_effect(ServeNames(names, is_whole)):
         server.control.sendall(message)
 
@@ -258,14 +258,14 @@ def _name(number: int, change: int) -> NameAnswers:
 def _wait_for(server: Server, name: str) -> None:
     query = _query(name)
     deadline = time.monotonic() + START_S
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
-        asker.connect((HOST, server.port))
-        asker.settimeout(0.1)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+        client.connect((HOST, server.port))
+        client.settimeout(0.1)
         while True:
             assert time.monotonic() < deadline, f"{name} is not answered"
             try:
-                asker.send(query)
-                if not asker.recv(4_096)[3] & 0x0F:
+                client.send(query)
+                if not client.recv(4_096)[3] & 0x0F:
                     return
             except (TimeoutError, ConnectionRefusedError):
                 time.sleep(0.05)
@@ -275,7 +275,7 @@ def _query(name: str) -> bytes:
     return b"\0\1\1\0\0\1\0\0\0\0\0\0" + name_bytes(name) + A
 
 
-def _found(pattern: str, text: str) -> str:
+def _extract(pattern: str, text: str) -> str:
     match = re.search(pattern, text)
     assert match, text
     return match[1]

@@ -85,11 +85,11 @@ class Network:
         return tuple(dict.fromkeys(host for host, _ in self.cables))
 
 
-def sh(*words: str) -> str:
+def sh(*args: str) -> str:
     """Run a command and return its standard output. Raises: RuntimeError with its error output."""
-    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    done = subprocess.run(args, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise RuntimeError(f"{' '.join(words)}: {done.stderr.strip() or done.stdout.strip()}")
+        raise RuntimeError(f"{' '.join(args)}: {done.stderr.strip() or done.stdout.strip()}")
     return done.stdout
 
 
@@ -139,8 +139,8 @@ def _vxlan() -> Network:
     hosts = pair("v")
     for index, host in enumerate(hosts):
         sh("ip", "-n", host, "addr", "add", f"198.19.0.{index + 1}/24", "dev", "up0")
-        words = f"type vxlan id {VNI} dstport 4789 local 198.19.0.{index + 1} nolearning"
-        sh("ip", "-n", host, "link", "add", "vx0", "mtu", str(MTU), *words.split())
+        args = f"type vxlan id {VNI} dstport 4789 local 198.19.0.{index + 1} nolearning"
+        sh("ip", "-n", host, "link", "add", "vx0", "mtu", str(MTU), *args.split())
         sh("ip", "-n", host, "link", "set", "vx0", "master", "br0", "up")
     for index, host in enumerate(hosts):
         other = 1 - index
@@ -157,10 +157,8 @@ def pair(kind: str) -> tuple[str, str]:
         sh("ip", "netns", "add", host)
         sh("ip", "netns", "add", container)
         sh("ip", "-n", host, "link", "add", "br0", "mtu", str(MTU), "type", "bridge", "mcast_snooping", "0")
-        words = (
-            f"link add c0 mtu {MTU} type veth peer name eth0 mtu {MTU} address {_mac(kind, index)} netns {container}"
-        )
-        sh("ip", "-n", host, *words.split())
+        args = f"link add c0 mtu {MTU} type veth peer name eth0 mtu {MTU} address {_mac(kind, index)} netns {container}"
+        sh("ip", "-n", host, *args.split())
         sh("ip", "-n", host, "link", "set", "c0", "master", "br0", "up")
         sh("ip", "-n", host, "link", "set", "br0", "up")
         sh("ip", "-n", container, "addr", "add", f"10.99.0.{index + 1}/24", "dev", "eth0")
@@ -205,11 +203,11 @@ def _sleeve(lab: Lab, name: str) -> Network:
     word = "encrypted" if "--password" in LAUNCH[name] else "unencrypted"
     until = time.monotonic() + READY_S
     while True:
-        said = lab.run("A", "weave", "status", "connections").stdout
-        if re.search(rf"established {word} +{IN_USER_SPACE[name]} ", said):
+        status = lab.run("A", "weave", "status", "connections").stdout
+        if re.search(rf"established {word} +{IN_USER_SPACE[name]} ", status):
             break
         if time.monotonic() > until:
-            raise RuntimeError(f"no {word} {IN_USER_SPACE[name]} after {READY_S:.0f} s: {said}")
+            raise RuntimeError(f"no {word} {IN_USER_SPACE[name]} after {READY_S:.0f} s: {status}")
         time.sleep(0.2)
     workers = tuple(_worker(lab, host) for host in LABS[name])
     return replace(network, workers=workers)
@@ -229,10 +227,10 @@ def _mac(kind: str, index: int) -> str:
     return f"02:00:00:{ord(kind):02x}:00:{index + 1:02x}"
 
 
-def compile_c(name: str, folder: Path) -> Path:
+def compile_c(name: str, directory: Path) -> Path:
     """Compile one of the C measurement programs. Raises: RuntimeError if no compiler succeeds."""
     source = Path(__file__).parent / f"{name}.c"
-    program = folder / name
+    program = directory / name
     for compiler in ("cc", "gcc", "clang"):
         try:
             sh(compiler, "-O2", "-o", str(program), str(source))

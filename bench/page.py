@@ -131,16 +131,16 @@ def _server() -> Iterator[tuple[int, str]]:
         process.wait()
 
 
-async def serve(port: int, folder: Path) -> None:
-    """Serve the web UI for a synthetic network that changes every second. The history is stored in `folder`."""
+async def serve(port: int, directory: Path) -> None:
+    """Serve the web UI for a synthetic network that changes every second. The history is stored in `directory`."""
     crowd = Crowd()
     streams = tuple(_whole(crowd))
     replica = Replica(crowd.config, Recovered(Origin(crowd.config.peer, BORN), streams), random.Random(1))
     replica.apply(Started(), now())
-    history = History(folder / HISTORY_FILE, lambda: _whole(crowd), size_max=1 << 26)
+    history = History(directory / HISTORY_FILE, lambda: _whole(crowd), size_max=1 << 26)
     history.begin({}, now().wall_ms)
-    options = ("--http-addr", f"127.0.0.1:{port}", "--status-addr", "", "--data-dir", str(folder))
-    settings = parse(options, {"WEAVE_RUNTIME_DIR": str(folder)})
+    options = ("--http-addr", f"127.0.0.1:{port}", "--status-addr", "", "--data-dir", str(directory))
+    settings = parse(options, {"WEAVE_RUNTIME_DIR": str(directory)})
     settings = replace(settings, config=crowd.config)
     around = _NoKernel()
     status, kernel = StatusReader(replica, around, None, ()), KernelAccess(around, around)  # type: ignore[arg-type]  # a fake
@@ -152,7 +152,7 @@ async def serve(port: int, folder: Path) -> None:
         await asyncio.sleep(CHANGE_S)
         number += 1
         origin, _ = crowd.attach(1 + number % (PEERS - 1))
-        _hear(replica, crowd, origin, history)
+        _deliver(replica, crowd, origin, history)
 
 
 class _NoKernel:
@@ -174,7 +174,7 @@ class _NoKernel:
         return {peer: (at_ms * 10 ** (peer % 6), at_ms * 50) if peer % 3 else (0, 0) for peer in peers}
 
 
-def _hear(replica: Replica, crowd: Crowd, origin: Origin, history: History) -> None:
+def _deliver(replica: Replica, crowd: Crowd, origin: Origin, history: History) -> None:
     """Deliver a host's new facts to the replica."""
     held = replica.store.head(origin)
     delta = crowd.store.delta_for(origin, held.seq if held else 0)
@@ -191,8 +191,8 @@ def _whole(crowd: Crowd) -> list[Delta]:
 def main(arguments: list[str]) -> int:
     """Run only the server, or run the benchmark and print the results."""
     if arguments[:1] == ["serve"]:
-        with tempfile.TemporaryDirectory() as folder, contextlib.suppress(KeyboardInterrupt):
-            asyncio.run(serve(int(arguments[1]), Path(folder)))
+        with tempfile.TemporaryDirectory() as directory, contextlib.suppress(KeyboardInterrupt):
+            asyncio.run(serve(int(arguments[1]), Path(directory)))
         return 0
     print(page_line(page_figures()))
     return 0

@@ -35,7 +35,7 @@ peer "other" {{ key "{key}"; remote {other}:10000; }}
 on up "ip link set fd0 master br0 up";
 """
 NEBULA = """
-pki: {{ca: {folder}/ca.crt, cert: {folder}/{name}.crt, key: {folder}/{name}.key}}
+pki: {{ca: {directory}/ca.crt, cert: {directory}/{name}.crt, key: {directory}/{name}.key}}
 static_host_map: {{"{over}": ["{other}:4242"]}}
 lighthouse: {{am_lighthouse: false}}
 listen: {{host: {mine}, port: 4242}}
@@ -44,7 +44,7 @@ logging: {{level: error}}
 firewall: {{outbound: [{{port: any, proto: any, host: any}}], inbound: [{{port: any, proto: any, host: any}}]}}
 """
 IMAGE = "weavenet-bench/peer:1"
-PLACES = ("/run", "/var/lib", "/etc/docker")
+PRIVATE_DIRECTORIES = ("/run", "/var/lib", "/etc/docker")
 """The directories on which each Docker host mounts a private tmpfs."""
 
 Start = Callable[..., subprocess.Popen[bytes]]
@@ -54,18 +54,18 @@ Start = Callable[..., subprocess.Popen[bytes]]
 def peers() -> Iterator[tuple[Network, ...]]:
     """Create all networks whose programs are installed. `bench.networks` removes their hosts with its own."""
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
 
-        def start(host: str, *words: str, **options: object) -> subprocess.Popen[bytes]:
+        def start(host: str, *args: str, **options: object) -> subprocess.Popen[bytes]:
             """Start a program on a host. It is terminated when the block exits."""
-            log = stack.enter_context((folder / f"{host}.log").open("ab"))
-            command = ("nsenter", f"--net=/run/netns/{host}", *words)
+            log = stack.enter_context((directory / f"{host}.log").open("ab"))
+            command = ("nsenter", f"--net=/run/netns/{host}", *args)
             program = subprocess.Popen(command, stdout=log, stderr=log, **options)  # type: ignore[call-overload]
             stack.callback(program.wait, READY_S)
             stack.callback(program.terminate)
             return program  # type: ignore[no-any-return]
 
-        made = []
+        networks = []
         for needed, make in (
             (("fastd",), _fastd),
             (("nebula", "nebula-cert"), _nebula),
@@ -77,8 +77,8 @@ def peers() -> Iterator[tuple[Network, ...]]:
                 print(f"  skipping {needed[0]}: {', '.join(missing)} is not installed", flush=True)
                 continue
             print(f"  {needed[0]}: {sh(needed[0], '--version').splitlines()[0]}", flush=True)
-            made.append(make(folder, start))
-        yield tuple(made)
+            networks.append(make(directory, start))
+        yield tuple(networks)
 
 
 def underlay_hosts(kind: str) -> tuple[str, str]:
@@ -90,41 +90,41 @@ def underlay_hosts(kind: str) -> tuple[str, str]:
     return hosts
 
 
-def _fastd(folder: Path, start: Start) -> Network:
+def _fastd(directory: Path, start: Start) -> Network:
     hosts = underlay_hosts("f")
     # "Secret: …" and "Public: …"
     secrets, keys = zip(*(sh("fastd", "--generate-key").split()[1::2] for _ in hosts), strict=True)
     pids = []
     for index, host in enumerate(hosts):
         mine, other = _addresses(UNDER, index)
-        config = folder / f"fastd{index}"
+        config = directory / f"fastd{index}"
         config.write_text(FASTD.format(mtu=MTU, mine=mine, other=other, secret=secrets[index], key=keys[1 - index]))
         pids.append(start(host, "fastd", "--config", str(config)).pid)
     return wait_until_connected(replace(between("fastd", "f", hosts), workers=tuple(pids)))
 
 
-def _nebula(folder: Path, start: Start) -> Network:
+def _nebula(directory: Path, start: Start) -> Network:
     hosts = underlay_hosts("b")
-    authority = ("-ca-crt", f"{folder}/ca.crt", "-ca-key", f"{folder}/ca.key")
-    sh("nebula-cert", "ca", "-name", "bench", "-out-crt", f"{folder}/ca.crt", "-out-key", f"{folder}/ca.key")
+    authority = ("-ca-crt", f"{directory}/ca.crt", "-ca-key", f"{directory}/ca.key")
+    sh("nebula-cert", "ca", "-name", "bench", "-out-crt", f"{directory}/ca.crt", "-out-key", f"{directory}/ca.key")
     pids = []
     for index, host in enumerate(hosts):
         (mine, other), (inner, over) = _addresses(UNDER, index), _addresses(OVER, index)
-        files = ("-out-crt", f"{folder}/{host}.crt", "-out-key", f"{folder}/{host}.key")
+        files = ("-out-crt", f"{directory}/{host}.crt", "-out-key", f"{directory}/{host}.key")
         sh("nebula-cert", "sign", *authority, "-name", host, "-ip", f"{inner}/24", *files)
-        config = folder / f"nebula{index}.yml"
-        config.write_text(NEBULA.format(folder=folder, name=host, mine=mine, other=other, over=over, mtu=MTU))
+        config = directory / f"nebula{index}.yml"
+        config.write_text(NEBULA.format(directory=directory, name=host, mine=mine, other=other, over=over, mtu=MTU))
         pids.append(start(host, "nebula", "-config", str(config)).pid)
     return wait_until_connected(between_hosts("nebula", hosts, pids))
 
 
-def _wireguard(folder: Path, start: Start) -> Network:
+def _wireguard(directory: Path, start: Start) -> Network:
     hosts = underlay_hosts("w")
     # All wireguard-go devices on a machine share one socket directory, so their names must be unique.
     devices = {host: f"wg{os.getpid()}-{index}" for index, host in enumerate(hosts)}
     pids = [start(host, "wireguard-go", "--foreground", device).pid for host, device in devices.items()]
     _wait_for(lambda: all(Path(f"/run/wireguard/{name}.sock").exists() for name in devices.values()), "wireguard-go")
-    configure_wireguard(folder, devices)
+    configure_wireguard(directory, devices)
     return wait_until_connected(between_hosts("wireguard-go", hosts, pids))
 
 
@@ -143,48 +143,48 @@ def configure_wireguard(directory: Path, devices: dict[str, str]) -> None:
         sh("ip", "-n", host, "link", "set", device, "mtu", str(MTU), "up")
 
 
-def _docker(folder: Path, start: Start) -> Network:
+def _docker(directory: Path, start: Start) -> Network:
     """Create a swarm of two daemons, with an attachable overlay network and a container on each."""
     hosts = underlay_hosts("d")
     for index, host in enumerate(hosts):
-        mounts = " && ".join(f"mkdir -p {place} && mount -t tmpfs none {place}" for place in PLACES)
-        words = f"mount --make-rprivate / && {mounts} && exec dockerd -H unix://{folder}/{host}.sock"
-        start(host, "unshare", "--mount", "--uts", "sh", "-c", f"hostname host{index} && {words}")
+        mounts = " && ".join(f"mkdir -p {path} && mount -t tmpfs none {path}" for path in PRIVATE_DIRECTORIES)
+        script = f"mount --make-rprivate / && {mounts} && exec dockerd -H unix://{directory}/{host}.sock"
+        start(host, "unshare", "--mount", "--uts", "sh", "-c", f"hostname host{index} && {script}")
     for host in hosts:
-        _wait_for(lambda host=host: not _docker_on(folder, host, "version").returncode, "dockerd")
-        _said(folder, host, "import", "-", IMAGE, data=_image())
+        _wait_for(lambda host=host: not _docker_on(directory, host, "version").returncode, "dockerd")
+        _docker_output(directory, host, "import", "-", IMAGE, data=_image())
     one, other = hosts
-    _said(folder, one, "swarm", "init", "--advertise-addr", f"{UNDER}.1")
-    _said(
-        folder,
+    _docker_output(directory, one, "swarm", "init", "--advertise-addr", f"{UNDER}.1")
+    _docker_output(
+        directory,
         other,
         "swarm",
         "join",
         "--token",
-        _said(folder, one, "swarm", "join-token", "-q", "worker"),
+        _docker_output(directory, one, "swarm", "join-token", "-q", "worker"),
         f"{UNDER}.1",
     )
     option = f"com.docker.network.driver.mtu={MTU}"
-    _said(folder, one, "network", "create", "--driver", "overlay", "--attachable", "--opt", option, "bench")
+    _docker_output(directory, one, "network", "create", "--driver", "overlay", "--attachable", "--opt", option, "bench")
     run = ("run", "-d", "--rm", "--network", "bench", "--name")
     paths, address = [], ""
     for host in hosts:
-        _said(folder, host, *run, host, IMAGE, "/busybox", "sleep", "100000")
-        pid, address = _said(
-            folder, host, "inspect", "-f", "{{.State.Pid}} {{.NetworkSettings.Networks.bench.IPAddress}}", host
+        _docker_output(directory, host, *run, host, IMAGE, "/busybox", "sleep", "100000")
+        pid, address = _docker_output(
+            directory, host, "inspect", "-f", "{{.State.Pid}} {{.NetworkSettings.Networks.bench.IPAddress}}", host
         ).split()
         paths.append(f"/proc/{pid}/ns/net")
     return wait_until_connected(Network("docker overlay", *paths, address, tuple((host, "up0") for host in hosts)))
 
 
-def _docker_on(folder: Path, host: str, *words: str, data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run(("docker", "-H", f"unix://{folder}/{host}.sock", *words), input=data, capture_output=True)
+def _docker_on(directory: Path, host: str, *args: str, data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    return subprocess.run(("docker", "-H", f"unix://{directory}/{host}.sock", *args), input=data, capture_output=True)
 
 
-def _said(folder: Path, host: str, *words: str, data: bytes = b"") -> str:
-    done = _docker_on(folder, host, *words, data=data)
+def _docker_output(directory: Path, host: str, *args: str, data: bytes = b"") -> str:
+    done = _docker_on(directory, host, *args, data=data)
     if done.returncode:
-        raise RuntimeError(f"docker {' '.join(words)}: {done.stderr.decode().strip()}")
+        raise RuntimeError(f"docker {' '.join(args)}: {done.stderr.decode().strip()}")
     return done.stdout.decode().strip()
 
 

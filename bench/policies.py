@@ -81,9 +81,9 @@ def main() -> int:
     if os.geteuid():
         print("bench: network namespaces need root", file=sys.stderr)
         return 1
-    with tempfile.TemporaryDirectory() as folder:
-        compile_c("cost", Path(folder))
-        print("\n".join(policies_lines(policies_figures(Path(folder)))))
+    with tempfile.TemporaryDirectory() as directory:
+        compile_c("cost", Path(directory))
+        print("\n".join(policies_lines(policies_figures(Path(directory)))))
     return 0
 
 
@@ -91,10 +91,10 @@ def policies_figures(programs: Path) -> dict[str, float]:
     """Return the CPU cost relative to the same path without policies, by variant, path and kind of traffic."""
     ratios: dict[str, list[float]] = {}
     with _hosts() as (hosts, paths):
-        made = {name: _tables(*size) for name, size in VARIANTS.items()}
+        variants = {name: _tables(*size) for name, size in VARIANTS.items()}
         for _ in range(ROUNDS):
             plain = _costs(programs, paths)
-            for name, tables in made.items():
+            for name, tables in variants.items():
                 with _enforced(hosts, tables):
                     for figure, cost in _costs(programs, paths).items():
                         ratios.setdefault(f"policies_{name}_{figure}", []).append(cost / plain[figure])
@@ -105,12 +105,12 @@ def policies_lines(figures: dict[str, float]) -> list[str]:
     """Format the results with their targets."""
     lines = []
     for name, (policies, pods) in VARIANTS.items():
-        said = (
+        costs = (
             f"{kind} {figures[f'policies_{name}_here_{kind}']:.2f}× on one host, "
             f"{figures[f'policies_{name}_elsewhere_{kind}']:.2f}× on two"
             for kind in COUNTS
         )
-        lines.append(f"{policies} policies, {pods} pods, CPU cost per packet (target ≤ 1.10): {'; '.join(said)}")
+        lines.append(f"{policies} policies, {pods} pods, CPU cost per packet (target ≤ 1.10): {'; '.join(costs)}")
     return lines
 
 
@@ -205,9 +205,9 @@ def _hosts() -> Iterator[tuple[tuple[_Host, _Host], tuple[Network, ...]]]:
                 ContainerAddress(container, "eth0", path, f"{_address(number)}/12"),
                 ContainerLinkUp(container, "eth0", path),
             )
-        ways = (("here", 1), ("elsewhere", 2))
+        targets = (("here", 1), ("elsewhere", 2))
         source = f"/run/netns/{names[0]}"
-        networks = tuple(Network(name, source, f"/run/netns/{names[at]}", _address(at), ()) for name, at in ways)
+        networks = tuple(Network(name, source, f"/run/netns/{names[at]}", _address(at), ()) for name, at in targets)
         for network in networks:
             sh("nsenter", f"--net={source}", "ping", "-c2", "-W2", "-q", network.address)
         yield (one, other), networks

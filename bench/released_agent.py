@@ -35,15 +35,15 @@ class Release:
         """Raises: subprocess.CalledProcessError if the repository lacks the commit."""
         self._package = "released_" + re.sub(r"\W", "_", commit)
         archive = subprocess.check_output(("git", "-C", REPOSITORY, "archive", commit, "core", "crdt"))
-        with tempfile.TemporaryDirectory() as folder:
-            (package := Path(folder, self._package)).mkdir()
+        with tempfile.TemporaryDirectory() as directory:
+            (package := Path(directory, self._package)).mkdir()
             subprocess.run(("tar", "-xC", package), input=archive, check=True)
             for path in package.rglob("*.py"):
                 path.write_text(re.sub(r"(?m)^from (core|crdt)\b", rf"from {self._package}.\1", path.read_text()))
-            sys.path.insert(0, folder)
+            sys.path.insert(0, directory)
             for name in ("core.replica", "core.serialization"):
                 importlib.import_module(f"{self._package}.{name}")
-            sys.path.remove(folder)
+            sys.path.remove(directory)
         self._codec_of = self._find("core.serialization.codec_of")
         self._pool, self.pool_of_today = self._find("crdt.store.Pool")(), Pool()
 
@@ -65,8 +65,8 @@ class Release:
 
     def of_today(self, effect: Any) -> Effect:
         """Convert an effect of the release to the current type."""
-        found: Effect = codec_of(Effect).typed([type(effect).__name__, self._codec_of(type(effect)).plain(effect)])
-        return found
+        converted: Effect = codec_of(Effect).typed([type(effect).__name__, self._codec_of(type(effect)).plain(effect)])
+        return converted
 
     def _find(self, name: str) -> Any:
         module, _, attribute = name.rpartition(".")

@@ -52,13 +52,13 @@ def main() -> int:
         if shutil.which(program) is None:
             print(f"bench: {program} is missing; './setup.sh VENV test' installs it", file=sys.stderr)
             return 1
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for program in ("cost", "flood"):
-            compile_c(program, Path(folder))
-        figures = Figures(Path(folder))
+            compile_c(program, Path(directory))
+        figures = Figures(Path(directory))
         print("Networks", flush=True)
-        with networks() as (made, lab), peers() as others, kernel_encryption() as encrypted:
-            paths = (*made, *others, *encrypted)
+        with networks() as (own, lab), peers() as others, kernel_encryption() as encrypted:
+            paths = (*own, *others, *encrypted)
             for path in paths:
                 inside(path.source, "ping", "-c2", "-W2", "-q", path.address)
             measure_networks(figures, {path.name: path for path in paths})
@@ -66,7 +66,7 @@ def main() -> int:
             print("Agent", flush=True)
             agent = measure_agent(lab)
         print("Network policy", flush=True)
-        agent.update(policies_figures(Path(folder)))
+        agent.update(policies_figures(Path(directory)))
     print("CNI", flush=True)
     agent.update(cni_figures())
     print("DNS", flush=True)

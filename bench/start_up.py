@@ -35,13 +35,15 @@ name = "A"
 host = "A"
 name = "a1"
 """
-DOCKER = ', "--proxy", "--plugin", "--docker-api", "unix://{folder}/docker.sock", "-H", "unix://{folder}/proxy.sock"'
+DOCKER = (
+    ', "--proxy", "--plugin", "--docker-api", "unix://{directory}/docker.sock", "-H", "unix://{directory}/proxy.sock"'
+)
 
 
-def taken_ms(lab: Lab, *words: str) -> tuple[float, float]:
+def taken_ms(lab: Lab, *args: str) -> tuple[float, float]:
     """Run a command on the host, which must succeed. Return its elapsed time and CPU time."""
     before, begin = resource.getrusage(resource.RUSAGE_CHILDREN), time.perf_counter()
-    done = lab.run("A", *words)
+    done = lab.run("A", *args)
     took, after = time.perf_counter() - begin, resource.getrusage(resource.RUSAGE_CHILDREN)
     assert done.returncode == 0, done.stderr
     return took * 1000, (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1000
@@ -62,22 +64,22 @@ def attached_ms(lab: Lab, path: str) -> tuple[float, float]:
 
 def shown(name: str, taken: list[tuple[float, float]]) -> str:
     """Format the median elapsed time and CPU time."""
-    took, spent = (statistics.median(each) for each in zip(*taken, strict=True))
+    took, spent = (statistics.median(column) for column in zip(*taken, strict=True))
     return f"{name}: {took:.0f} ms, {spent:.0f} ms of CPU time"
 
 
 def memory_mb(pid: int) -> float:
     """Return the proportional set size of a process."""
-    found = re.search(r"^Pss:\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
-    assert found is not None, "the kernel tells it to root"
-    return int(found[1]) / 1024
+    match = re.search(r"^Pss:\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
+    assert match is not None, "only root can read the PSS"
+    return int(match[1]) / 1024
 
 
 def main(arguments: list[str]) -> int:
     """Run the benchmark and print the results."""
     rounds = int(arguments[0]) if arguments else ROUNDS
-    with tempfile.TemporaryDirectory() as folder:
-        text = LAB.format(pid=os.getpid(), more=DOCKER.format(folder=folder) if "docker" in arguments else "")
+    with tempfile.TemporaryDirectory() as directory:
+        text = LAB.format(pid=os.getpid(), more=DOCKER.format(directory=directory) if "docker" in arguments else "")
         with Lab(parse(text), text=text, say=lambda _: None) as lab:
             path = str(lab.namespace("A", "a1").path)
             print(shown("weave launch", [launched_ms(lab) for _ in range(rounds)]), flush=True)

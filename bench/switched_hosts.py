@@ -99,8 +99,8 @@ class SwitchedHosts:
         for directory in Path("/proc").glob("[0-9]*"):
             try:
                 if os.stat(directory / "ns/net").st_ino in namespaces:
-                    words = (directory / "cmdline").read_text().split("\0")
-                    daemons += [(PROGRAMS[word], int(directory.name)) for word in words if word in PROGRAMS]
+                    argv = (directory / "cmdline").read_text().split("\0")
+                    daemons += [(PROGRAMS[arg], int(directory.name)) for arg in argv if arg in PROGRAMS]
             except OSError:
                 # The process has exited meanwhile.
                 continue
@@ -125,20 +125,20 @@ class SwitchedHosts:
 
     def _start(self, host: str) -> subprocess.Popen[bytes]:
         lab, directory = self.lab, kernel.directory(self.lab.file.name, host)
-        words = lab.launch_command(host)
+        command = lab.launch_command(host)
         if self.weaver:
-            words = (
+            command = (
                 # The router assumes that PID 1 is in the host's namespace, and scans all processes for containers.
                 *("unshare", "--pid", "--fork", "--mount-proc", "--kill-child"),
                 *(self.weaver, "--name", peer_name(lab.file.name, host), "--nickname", host, "--no-fastdp"),
                 *("--docker-api=", "--host-root=/", f"--db-prefix={directory}/data/", "--ipalloc-range=10.32.0.0/12"),
                 *(f"--http-addr=127.0.0.1:{HTTP_PORT}", "--dns-listen-address=127.0.0.1:53"),
             )
-        words += ("--ipalloc-init", f"seed={peer_name(lab.file.name, 'h1')}", *([FIRST_ADDRESS] * (host != "h1")))
+        command += ("--ipalloc-init", f"seed={peer_name(lab.file.name, 'h1')}", *([FIRST_ADDRESS] * (host != "h1")))
         environment = {**lab.environment(host), "CHECKPOINT_DISABLE": "1"}
         with (directory / "launch.log").open("w") as log:
             return subprocess.Popen(
-                lab.command(host, *words),
+                lab.command(host, *command),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

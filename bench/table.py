@@ -78,11 +78,11 @@ def _rows(values: Values, beside: dict[str, str], columns: Sequence[tuple[str, s
     for name, other in beside.items():
         cells = [name]
         for _, kind in columns:
-            found, base = values[name].get(kind), values[other].get(kind)
-            if not found or not base:
+            samples, base = values[name].get(kind), values[other].get(kind)
+            if not samples or not base:
                 cells.append("")
                 continue
-            cells.append(f"{_short(statistics.median(found))} ({_ratio(found, base):.2f}×)")
+            cells.append(f"{_short(statistics.median(samples))} ({_ratio(samples, base):.2f}×)")
         rows.append(tuple(cells))
     widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
     return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]

@@ -15,7 +15,7 @@ from typing import Any
 
 import image
 
-FOLDER = image.BUILD / "docker-plugin"
+DIRECTORY = image.BUILD / "docker-plugin"
 SETTINGS = {
     "LOG_LEVEL": "minimum level of log messages: debug, info, warning, error",
     "EXTRA_ARGS": "additional `weave launch` options",
@@ -75,11 +75,11 @@ def config() -> dict[str, Any]:
 def build(configuration: dict[str, Any]) -> None:
     """Create the directory, replacing any existing one."""
     image.layers()
-    shutil.rmtree(FOLDER, ignore_errors=True)
-    tree = FOLDER / "rootfs"
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    tree = DIRECTORY / "rootfs"
     tree.mkdir(parents=True)
     image.unpack(tree)
-    (FOLDER / "config.json").write_text(json.dumps(configuration, indent=2))
+    (DIRECTORY / "config.json").write_text(json.dumps(configuration, indent=2))
 
 
 def main() -> int:
@@ -89,7 +89,7 @@ def main() -> int:
         configuration["linux"]["capabilities"].remove(FOR_5_10)
         print(f"docker-plugin: without {FOR_5_10}, which is not available here; for Linux 5.10 use 'make release'")
     build(configuration)
-    directory = FOLDER.relative_to(image.BUILD.parent)
+    directory = DIRECTORY.relative_to(image.BUILD.parent)
     print(f"docker-plugin: {directory}; install it with 'docker plugin create weavenet/net-plugin {directory}'")
     return 0
 

@@ -21,7 +21,7 @@ import image
 import rootfs
 import sbom
 
-FOLDER = image.BUILD / "release"
+DIRECTORY = image.BUILD / "release"
 FOR_THE_WHEEL = (
     "pyproject.toml",
     "README.md",
@@ -40,26 +40,26 @@ def main() -> int:
     os.umask(0o022)
     os.environ.setdefault("SOURCE_DATE_EPOCH", _time_of_source())
     version = image.project_version()
-    shutil.rmtree(FOLDER, ignore_errors=True)
-    FOLDER.mkdir(parents=True)
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    DIRECTORY.mkdir(parents=True)
     image.main()
-    shutil.copyfile(image.BUILD / f"weave-{version}.tar", FOLDER / f"weave-{version}.tar")
-    shutil.copy(image.BUILD / "weave", FOLDER)
+    shutil.copyfile(image.BUILD / f"weave-{version}.tar", DIRECTORY / f"weave-{version}.tar")
+    shutil.copy(image.BUILD / "weave", DIRECTORY)
     docker_plugin.build(docker_plugin.config())
-    rootfs.pack(docker_plugin.FOLDER, FOLDER / f"net-plugin-{version}.tar")
-    debian_package.build(FOLDER)
-    apt_repository.write_index(FOLDER)
+    rootfs.pack(docker_plugin.DIRECTORY, DIRECTORY / f"net-plugin-{version}.tar")
+    debian_package.build(DIRECTORY)
+    apt_repository.write_index(DIRECTORY)
     _make_wheel()
-    shutil.copyfile(rootfs.ROOT / "packaging/kubernetes/weavenet.yaml", FOLDER / "weavenet.yaml")
-    shutil.copy(rootfs.ROOT / "packaging/kubernetes/migrate.py", FOLDER)
+    shutil.copyfile(rootfs.ROOT / "packaging/kubernetes/weavenet.yaml", DIRECTORY / "weavenet.yaml")
+    shutil.copy(rootfs.ROOT / "packaging/kubernetes/migrate.py", DIRECTORY)
     # The image and the plugin contain all of these; the Debian package contains only the Python packages.
     debian, python = sbom.debian_packages(rootfs.debian_versions()), rootfs.python_versions()
-    (FOLDER / f"weavenet-{version}.cdx.json").write_text(sbom.document(version, platform.machine(), debian, python))
+    (DIRECTORY / f"weavenet-{version}.cdx.json").write_text(sbom.document(version, platform.machine(), debian, python))
     sums = "".join(
-        f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in sorted(FOLDER.iterdir())
+        f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in sorted(DIRECTORY.iterdir())
     )
-    (FOLDER / "SHA256SUMS").write_text(sums)
-    print(sums + SIGNING.format(FOLDER.relative_to(rootfs.ROOT)))
+    (DIRECTORY / "SHA256SUMS").write_text(sums)
+    print(sums + SIGNING.format(DIRECTORY.relative_to(rootfs.ROOT)))
     return 0
 
 
@@ -72,7 +72,7 @@ def _make_wheel() -> None:
         pip = (sys.executable, "-m", "pip", "wheel", "--quiet", "--disable-pip-version-check", "--no-deps")
         # Only these variables pin the isolated build environment: the first in old versions of pip, the second in new.
         pins = dict.fromkeys(("PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"), (rootfs.ROOT / "constraints.txt").as_uri())
-        subprocess.run((*pip, f"--wheel-dir={FOLDER}", directory), env=os.environ | pins, check=True)
+        subprocess.run((*pip, f"--wheel-dir={DIRECTORY}", directory), env=os.environ | pins, check=True)
 
 
 def _time_of_source() -> str:

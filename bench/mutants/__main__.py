@@ -51,14 +51,14 @@ def _chosen(every: tuple[Mutant, ...], names: list[str]) -> tuple[Mutant, ...]:
     """Return the named mutants, or all if no names are given. Raises: Outdated."""
     unknown = [name for name in names if all(mutant.name != name for mutant in every)]
     if unknown:
-        raise Outdated(f"no mutant is called {', '.join(unknown)}; there are: {', '.join(one.name for one in every)}")
+        raise Outdated(f"no mutant is called {', '.join(unknown)}; there are: {', '.join(item.name for item in every)}")
     return tuple(mutant for mutant in every if mutant.name in names) if names else every
 
 
 def _verdicts(chosen: tuple[Mutant, ...], jobs: int, seeds_max: int | None) -> Iterator[Verdict]:
     """Yield the verdict of each mutant, in order, as soon as it is available."""
-    with TemporaryDirectory() as folder, ThreadPoolExecutor(jobs) as pool:
-        control = Control(Path(folder))
+    with TemporaryDirectory() as directory, ThreadPoolExecutor(jobs) as pool:
+        control = Control(Path(directory))
         yield from pool.map(lambda mutant: attempt(mutant, control, seeds_max), chosen)
 
 

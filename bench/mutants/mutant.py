@@ -71,16 +71,16 @@ class Mutant:
     """Why no seed can detect it; empty if it must be detected."""
 
 
-def mutants(folder: Path = LISTS) -> tuple[Mutant, ...]:
+def mutants(directory: Path = LISTS) -> tuple[Mutant, ...]:
     """Load the mutants of all TOML files, ordered by topic. Raises: Outdated."""
-    found: dict[str, Mutant] = {}
-    for path in sorted(folder.glob("*.toml")):
+    by_name: dict[str, Mutant] = {}
+    for path in sorted(directory.glob("*.toml")):
         for entry in tomllib.loads(path.read_text("utf-8")).get("mutant", ()):
             mutant = _read(entry, path.stem)
-            if mutant.name in found:
+            if mutant.name in by_name:
                 raise Outdated(f"{path.name}: there are two mutants called {mutant.name}; rename one")
-            found[mutant.name] = mutant
-    return tuple(found.values())
+            by_name[mutant.name] = mutant
+    return tuple(by_name.values())
 
 
 def changed(mutant: Mutant, root: Path = ROOT) -> Iterator[tuple[str, str]]:
@@ -98,13 +98,13 @@ def changed(mutant: Mutant, root: Path = ROOT) -> Iterator[tuple[str, str]]:
     yield from texts.items()
 
 
-def plant(mutant: Mutant | None, folder: Path, root: Path = ROOT) -> None:
+def plant(mutant: Mutant | None, directory: Path, root: Path = ROOT) -> None:
     """Copy the code at `root` to a directory, and apply the mutant if one is given. Raises: Outdated."""
     texts = [] if mutant is None else list(changed(mutant, root))
     for package in PACKAGES:
-        shutil.copytree(root / package, folder / package, ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(root / package, directory / package, ignore=shutil.ignore_patterns("__pycache__"))
     for path, text in texts:
-        (folder / path).write_text(text, "utf-8")
+        (directory / path).write_text(text, "utf-8")
 
 
 def _read(entry: dict[str, Any], topic: str) -> Mutant:

@@ -55,23 +55,23 @@ class Verdict:
 class Control:
     """The unmutated code. A seed that also fails here is no evidence that a mutant was detected."""
 
-    def __init__(self, folder: Path) -> None:
-        """Copy the code to `folder`, so that the working tree can be edited during the run."""
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        """Copy the code to `directory`, so that the working tree can be edited during the run."""
+        self.directory = directory
         self.found: dict[tuple[str, int], tuple[str, float]] = {}
         self._lock = Lock()
-        plant(None, folder)
+        plant(None, directory)
 
     def check(self, profile: str, seed: int) -> tuple[str, float]:
         """Run a seed on the unmutated code, and return its violation and the CPU seconds used. Results are cached."""
         with self._lock:
             if (profile, seed) in self.found:
                 return self.found[profile, seed][0], 0.0
-        outcome = _run(self.folder, profile, seed, seed + 1)
-        found = outcome["violation"], outcome["cpu_s"]
+        outcome = _run(self.directory, profile, seed, seed + 1)
+        result = outcome["violation"], outcome["cpu_s"]
         with self._lock:
-            self.found[profile, seed] = found
-        return found
+            self.found[profile, seed] = result
+        return result
 
 
 def attempt(mutant: Mutant, control: Control, seeds_max: int | None = None) -> Verdict:
@@ -82,11 +82,11 @@ def attempt(mutant: Mutant, control: Control, seeds_max: int | None = None) -> V
     last = mutant.seeds if seeds_max is None else seeds_max
     first, cpu_s = 0, 0.0
     with TemporaryDirectory() as name:
-        folder = Path(name)
-        plant(mutant, folder, control.folder)
+        directory = Path(name)
+        plant(mutant, directory, control.directory)
         while first < last:
             try:
-                outcome = _run(folder, mutant.profile, first, last)
+                outcome = _run(directory, mutant.profile, first, last)
             except Broken as error:
                 raise Broken(f"mutant {mutant.name}: {error}") from None
             cpu_s += outcome["cpu_s"]
@@ -100,11 +100,11 @@ def attempt(mutant: Mutant, control: Control, seeds_max: int | None = None) -> V
     return Verdict(mutant, -1, "", last, cpu_s)
 
 
-def _run(folder: Path, profile: str, first: int, last: int) -> dict[str, Any]:
+def _run(directory: Path, profile: str, first: int, last: int) -> dict[str, Any]:
     """Run seeds in a subprocess, and return its result. Any: JSON."""
     command = [sys.executable, "-P", str(WORKER), profile, str(first), str(last)]
-    environment = {**os.environ, "PYTHONPATH": str(folder), "PYTHONDONTWRITEBYTECODE": "1"}
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+    environment = {**os.environ, "PYTHONPATH": str(directory), "PYTHONDONTWRITEBYTECODE": "1"}
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
     if done.returncode:
         raise Broken(f"ended with status {done.returncode}:\n{done.stderr[-STDERR_SHOWN:]}")
     outcome: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])

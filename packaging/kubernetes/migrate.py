@@ -155,7 +155,7 @@ def begin() -> Json:
     if old["spec"]["selector"] != {"matchLabels": {"name": NAME}} or router.get("envFrom") or router.get("args"):
         raise Failure("Weave Net's DaemonSet must select name=weave-net, and be configured by 'env' alone")
     env = {variable["name"]: variable for variable in router.get("env", ())}
-    has_npc = any("npc" in one["name"] for one in containers) and env.get("EXPECT_NPC", {}).get("value") != "0"
+    has_npc = any("npc" in item["name"] for item in containers) and env.get("EXPECT_NPC", {}).get("value") != "0"
     if not has_npc and kubectl("get", "networkpolicies", "--all-namespaces", "-o", "name"):
         raise Failure(
             "Weave Net does not enforce this cluster's network policies, but weavenet would; delete them first"
@@ -182,8 +182,8 @@ def install(data: dict[str, str], manifest: str) -> None:
     """Move Weave Net's pods to a DaemonSet of another name, and apply the manifest. Its agents wait for their turn."""
     print("Installing weavenet beside Weave Net", flush=True)
     objects, original = read_manifest(manifest), json.loads(data["daemonset"])
-    ours = next((one for one in objects if one["kind"] == "DaemonSet" and one["metadata"]["name"] == NAME), None)
-    if ours is None or not any(one["name"] == "WEAVE_MIGRATION" for one in container_of(ours).get("env", ())):
+    ours = next((obj for obj in objects if obj["kind"] == "DaemonSet" and obj["metadata"]["name"] == NAME), None)
+    if ours is None or not any(var["name"] == "WEAVE_MIGRATION" for var in container_of(ours).get("env", ())):
         raise Failure(f"{manifest} is not the manifest of weavenet 0.7.0 or later")
     unchanged = as_list(objects)
     carry_over(container_of(ours), json.loads(data["variables"]))
@@ -209,8 +209,8 @@ def read_manifest(path: str) -> list[Json]:
 
 def carry_over(container: Json, variables: list[Json]) -> None:
     """Give weavenet's container the settings of Weave Net, including those that were left at their defaults."""
-    replaced = {"IPALLOC_RANGE", "WEAVE_PASSWORD", "WEAVE_OLD_PASSWORD", *(one["name"] for one in variables)}
-    container["env"] = [*(one for one in container["env"] if one["name"] not in replaced), *variables]
+    replaced = {"IPALLOC_RANGE", "WEAVE_PASSWORD", "WEAVE_OLD_PASSWORD", *(var["name"] for var in variables)}
+    container["env"] = [*(var for var in container["env"] if var["name"] not in replaced), *variables]
 
 
 def rename_daemon_set(before: str, after: str, daemon_set: Json) -> None:
@@ -267,7 +267,7 @@ def gateway(data: dict[str, str], peers: list[str]) -> Json:
     options = [f"--name={name}", "--nickname=weavenet-gateway", "--port=6793", "--conn-limit=0", "--no-fastdp"]
     options += ["--no-dns", "--docker-api=", "--http-addr=/gateway/api.sock", "--db-prefix=/weavedb/gateway"]
     options += [f"--ipalloc-range={data['range']}", "--ipalloc-init=observer"]
-    password = [one for one in router.get("env", ()) if one["name"] == "WEAVE_PASSWORD"]
+    password = [var for var in router.get("env", ()) if var["name"] == "WEAVE_PASSWORD"]
     container = {
         "name": "gateway",
         "image": router["image"],
@@ -306,7 +306,9 @@ def move_node(name: str, timeout_s: float) -> None:
         print(f"{name}: nothing to migrate")
         return
     if phase_of(known[name]) == PENDING:
-        if not any(one["type"] == "Ready" and one["status"] == "True" for one in known[name]["status"]["conditions"]):
+        if not any(
+            cond["type"] == "Ready" and cond["status"] == "True" for cond in known[name]["status"]["conditions"]
+        ):
             raise Failure(f"{name} is not ready, and remains on Weave Net")
         ensure_gateway(name, known)
         change = {"labels": {PHASE: REQUESTED}, "annotations": {ERROR: None}}
@@ -347,9 +349,9 @@ def ensure_gateway(name: str, known: dict[str, Json]) -> None:
 # The API server.
 
 
-def kubectl(*words: str, text: str = "") -> str:
+def kubectl(*args: str, text: str = "") -> str:
     """Run kubectl, and return its output."""
-    command = ("kubectl", f"--namespace={NAMESPACE}", *words)
+    command = ("kubectl", f"--namespace={NAMESPACE}", *args)
     try:
         result = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
     except OSError as error:
@@ -394,7 +396,7 @@ def error_of(node: Json) -> str:
 def address_of(node: Json) -> str:
     """Return the IPv4 address at which Weave Net dials a node; empty if it has none."""
     addresses = {
-        one["type"]: one["address"] for one in node["status"].get("addresses", ()) if ":" not in one["address"]
+        entry["type"]: entry["address"] for entry in node["status"].get("addresses", ()) if ":" not in entry["address"]
     }
     return str(addresses.get("InternalIP") or addresses.get("ExternalIP") or "")
 
@@ -402,7 +404,7 @@ def address_of(node: Json) -> str:
 def container_of(daemon_set: Json) -> Json:
     """Return the container of the router or the agent."""
     containers = daemon_set["spec"]["template"]["spec"]["containers"]
-    return next((one for one in containers if one["name"] == "weave"), containers[0])
+    return next((item for item in containers if item["name"] == "weave"), containers[0])
 
 
 def is_weave_net(daemon_set: Json) -> bool:
