@@ -12,7 +12,7 @@ from datapath.bpf import elf, policy_maps, programs, syscall, tc_filters
 from datapath.devices import interfaces
 
 
-def opened() -> int:
+def open_fd() -> int:
     return os.open(os.devnull, os.O_RDONLY)
 
 
@@ -29,19 +29,19 @@ def refuse(*_: object) -> int:
 
 
 def test_no_file_descriptor_leaks_when_a_map_cannot_be_created(monkeypatch: pytest.MonkeyPatch) -> None:
-    left = {"self": opened(), "hops": opened(), "of another release": opened()}
-    monkeypatch.setattr(tc_filters, "attached_maps", lambda _: dict(left))
+    inherited = {"self": open_fd(), "hops": open_fd(), "of another release": open_fd()}
+    monkeypatch.setattr(tc_filters, "attached_maps", lambda _: dict(inherited))
     monkeypatch.setattr(syscall, "raise_memory_limit", lambda: None)
     monkeypatch.setattr(syscall, "map_shape", lambda _: (0, 0, 0, 0))
     monkeypatch.setattr(syscall, "map_create", refuse)
     assert elf.read().maps
     with pytest.raises(OSError, match="no memory"):
         programs.Programs(1)
-    assert [name for name, fd in left.items() if is_open(fd)] == []
+    assert [name for name, fd in inherited.items() if is_open(fd)] == []
 
 
 def test_no_file_descriptor_leaks_when_attached_maps_cannot_be_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    first, program = opened(), opened()
+    first, program = open_fd(), open_fd()
     monkeypatch.setattr(tc_filters, "attached", lambda *_: tc_filters.Filter("vxlan_in", 1))
     monkeypatch.setattr(syscall, "prog_by_id", lambda _: program)
     monkeypatch.setattr(syscall, "prog_info", lambda _: (b"", (1, 2)))
@@ -63,11 +63,11 @@ def test_search_for_policy_maps_skips_containers_without_programs(monkeypatch: p
 def test_policy_maps_are_taken_from_containers_if_the_overlay_port_has_no_programs(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    left = {"doors": opened()}
+    inherited = {"doors": open_fd()}
     monkeypatch.setattr(tc_filters, "attached_maps", lambda _: {})
-    monkeypatch.setattr(programs, "_maps_of_containers", lambda names: left if "doors" in names else {})
+    monkeypatch.setattr(programs, "_maps_of_containers", lambda names: inherited if "doors" in names else {})
     monkeypatch.setattr(syscall, "raise_memory_limit", lambda: None)
     monkeypatch.setattr(syscall, "map_create", refuse)
     with pytest.raises(OSError, match="no memory"):
         programs.Programs(1)
-    assert not is_open(left["doors"])
+    assert not is_open(inherited["doors"])

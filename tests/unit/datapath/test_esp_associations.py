@@ -14,7 +14,7 @@ SESSION, PORT = "0123456789abcdef", 6784
 INBOUND = EspAssociation("2001:db8::9", True, 0x1234, PORT, SESSION, 0, from_dialler=True)
 
 
-class Kernel:
+class FakeXfrm:
     """A fake XFRM database that stores security associations."""
 
     def __init__(self) -> None:
@@ -27,15 +27,15 @@ class Kernel:
         return tuple(self.added)
 
 
-@pytest.mark.parametrize(("known", "served"), [("2001:db8::1", "2001:db8::1"), ("", "2001:db8::2")])
+@pytest.mark.parametrize(("known", "expected"), [("2001:db8::1", "2001:db8::1"), ("", "2001:db8::2")])
 def test_inbound_sa_uses_the_local_address_known_to_the_neighbour_or_the_route_source(
-    monkeypatch: pytest.MonkeyPatch, known: str, served: str
+    monkeypatch: pytest.MonkeyPatch, known: str, expected: str
 ) -> None:
     monkeypatch.setattr(interfaces, "route_to", lambda _: (1, "2001:db8::2"))
-    kernel = Kernel()
+    kernel = FakeXfrm()
     monkeypatch.setattr(xfrm, "add_association", kernel.add_association)
     monkeypatch.setattr(xfrm, "associations", kernel.associations)
     esp = Esp(PORT, lambda _: bytes(32), lambda _: known)
     esp.ensure_association(INBOUND)
-    assert [state.destination for state in kernel.added] == [served]
-    assert list(esp.observe_associations()) == [INBOUND], "it is not taken for lost"
+    assert [state.destination for state in kernel.added] == [expected]
+    assert list(esp.observe_associations()) == [INBOUND], "the association is not reported as missing"

@@ -14,7 +14,7 @@ from datapath.driver import KernelDriver, Operations
 from datapath.kernel_errors import HINT, HINTS, TRANSIENT
 
 BRIDGE = Bridge("weave", "02:00:00:00:00:01", 1376)
-STRANGE: tuple[Exception, ...] = (
+NON_OS_ERRORS: tuple[Exception, ...] = (
     RuntimeError("can't start new thread"),
     subprocess.TimeoutExpired("nft", 1),
     UnicodeDecodeError("utf-8", b"\xff", 0, 1, "invalid start byte"),
@@ -24,7 +24,7 @@ STRANGE: tuple[Exception, ...] = (
 )
 
 
-class Broken(KernelDriver):
+class FailingDriver(KernelDriver):
     """A driver in which every operation fails with an error."""
 
     def __init__(self, error: Exception) -> None:
@@ -37,7 +37,7 @@ class Broken(KernelDriver):
 
 
 def result_of(error: Exception, item: KernelObject = BRIDGE, verb: Verb = Verb.CREATE) -> OpResult:
-    return Broken(error).execute(Op(verb, item))
+    return FailingDriver(error).execute(Op(verb, item))
 
 
 @pytest.mark.parametrize("verb", Verb)
@@ -53,7 +53,7 @@ def test_every_errno_becomes_a_retry_or_a_refusal_of_that_operation(number: int,
     assert "said" in result.why
 
 
-@pytest.mark.parametrize("error", STRANGE, ids=lambda error: type(error).__name__)
+@pytest.mark.parametrize("error", NON_OS_ERRORS, ids=lambda error: type(error).__name__)
 def test_parse_timeout_and_thread_errors_fail_only_that_operation(error: Exception) -> None:
     result = result_of(error)
     assert isinstance(result, RetryLater | Refused)
@@ -67,8 +67,8 @@ def test_programming_errors_propagate_out_of_the_driver(error: Exception) -> Non
 
 
 def test_enoent_means_that_the_container_has_exited_only_for_container_objects() -> None:
-    pair = ContainerVeth("c1", "ethwe", "vethwepl0000001", "/no/such/netns", "02:00:00:00:02:01", 1376)
-    result = result_of(FileNotFoundError(errno.ENOENT, "no such file"), pair)
+    veth = ContainerVeth("c1", "ethwe", "vethwepl0000001", "/no/such/netns", "02:00:00:00:02:01", 1376)
+    result = result_of(FileNotFoundError(errno.ENOENT, "no such file"), veth)
     assert isinstance(result, Refused)
     assert result.is_over
     result = result_of(FileNotFoundError(errno.ENOENT, "no such file"))

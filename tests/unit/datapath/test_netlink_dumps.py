@@ -20,13 +20,13 @@ class ChangingKernel:
     """A fake kernel that returns a different dump for each request, and flags all but the last as interrupted."""
 
     def __init__(self, *lists: tuple[bytes, ...], is_consistent_at_last: bool = True) -> None:
-        self.asked = 0
+        self.requests = 0
         self._lists = lists
         self._is_consistent_at_last = is_consistent_at_last
 
     def answers(self, family: int, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, int, bytes]]:
-        number = min(self.asked, len(self._lists) - 1)
-        self.asked += 1
+        number = min(self.requests, len(self._lists) - 1)
+        self.requests += 1
         is_consistent = self._is_consistent_at_last and number == len(self._lists) - 1
         for item in self._lists[number]:
             yield RTM_NEWLINK, 0, item
@@ -43,16 +43,16 @@ def test_interrupted_dump_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"),), (link(1, "lo"), link(7, "late")))
     monkeypatch.setattr(client, "_answers", kernel.answers)
     assert [item.name for item in interfaces.interfaces()] == ["lo", "late"]
-    assert kernel.asked == 2
+    assert kernel.requests == 2
 
 
 def test_dump_that_is_always_interrupted_returns_the_union_of_all_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"), link(2, "missed later")), (link(1, "lo"),), is_consistent_at_last=False)
     monkeypatch.setattr(client, "_answers", kernel.answers)
-    found = client.dump(socket.NETLINK_ROUTE, RTM_GETLINK, b"")
-    assert kernel.asked == DUMPS_MAX, "it ends"
-    assert not found.is_consistent
-    kernel.asked = 0
+    result = client.dump(socket.NETLINK_ROUTE, RTM_GETLINK, b"")
+    assert kernel.requests == DUMPS_MAX, "retries are bounded"
+    assert not result.is_consistent
+    kernel.requests = 0
     monkeypatch.setattr(interfaces, "is_there", lambda index: True)
     assert [item.name for item in interfaces.interfaces()] == ["lo", "missed later"]
 
@@ -83,8 +83,8 @@ def test_error_includes_the_extended_ack_message_of_the_kernel(kind: int, repeat
 
 
 def test_loopback_interface_is_found_in_the_real_kernel() -> None:
-    found = interfaces.find("lo")
-    assert found is not None
-    assert found in interfaces.interfaces()
-    assert interfaces.find_by_index(found.index) == found
+    loopback = interfaces.find("lo")
+    assert loopback is not None
+    assert loopback in interfaces.interfaces()
+    assert interfaces.find_by_index(loopback.index) == loopback
     assert interfaces.find("no-such-device") is None

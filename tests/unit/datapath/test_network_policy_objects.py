@@ -26,9 +26,9 @@ def test_routing_rule_is_removed_with_an_egress_table_that_was_never_used(monkey
     monkeypatch.setattr(egress_policy, "ensure", lambda *_: rules.append("rule"))
     monkeypatch.setattr(egress_policy, "remove", lambda: True)
     monkeypatch.setattr(egress_policy, "remove_routing_rule", rules.clear)
-    gate = EgressFirewall((), (), ())
+    firewall = EgressFirewall((), (), ())
     maps: Any = Maps()  # a fake
-    network_policy.ensure(gate, "weave", maps)
+    network_policy.ensure(firewall, "weave", maps)
     assert rules
-    assert network_policy.remove(gate, maps)
+    assert network_policy.remove(firewall, maps)
     assert not rules

@@ -10,7 +10,7 @@ import pytest
 from datapath.bpf import syscall
 
 
-class Interrupted:
+class InterruptedBpf:
     """A fake bpf(2) whose first calls are interrupted by a signal."""
 
     def __init__(self, times: int) -> None:
@@ -25,13 +25,13 @@ class Interrupted:
 
 
 def test_program_load_is_retried_when_a_signal_interrupts_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    kernel = Interrupted(syscall.LOADS_MAX - 1)
+    kernel = InterruptedBpf(syscall.LOADS_MAX - 1)
     monkeypatch.setattr(syscall, "call", kernel)
     assert syscall.prog_load(bytes(8), "trial") == 7
 
 
 def test_program_load_gives_up_after_the_retry_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    kernel = Interrupted(1_000)
+    kernel = InterruptedBpf(1_000)
     monkeypatch.setattr(syscall, "call", kernel)
     with pytest.raises(BlockingIOError):
         syscall.prog_load(bytes(8), "trial")

@@ -30,9 +30,9 @@ def test_ipv4_address_is_its_own_id_and_needs_no_map_entry(kernel: dict[int, dic
 
 def test_restarted_agent_recovers_ipv6_address_ids_from_the_maps(kernel: dict[int, dict[bytes, bytes]]) -> None:
     number = UnderlayAddresses(MAPS, ()).number("2001:db8::1")
-    later = UnderlayAddresses(MAPS, kernel[ADDRESSES].items())
-    assert later.text(number) == "2001:db8::1"
-    assert later.number("2001:db8::1") == number
+    restarted = UnderlayAddresses(MAPS, kernel[ADDRESSES].items())
+    assert restarted.text(number) == "2001:db8::1"
+    assert restarted.number("2001:db8::1") == number
     assert kernel[NUMBERS] == {socket.inet_pton(socket.AF_INET6, "2001:db8::1"): number.to_bytes(4, "little")}
 
 
@@ -52,5 +52,5 @@ def test_addresses_with_colliding_hashes_get_different_ids(
     monkeypatch.setattr(underlay_addresses, "HASH_MASK", 3)
     addresses = UnderlayAddresses(MAPS, ())
     numbers = [addresses.number(f"2001:db8::{index}") for index in range(3)]
-    assert sorted(numbers) == [0xE0000001, 0xE0000002, 0xE0000003], "224.0.0.0 stands for no address"
+    assert sorted(numbers) == [0xE0000001, 0xE0000002, 0xE0000003], "224.0.0.0 itself is never assigned"
     assert [addresses.text(number) for number in numbers] == [f"2001:db8::{index}" for index in range(3)]

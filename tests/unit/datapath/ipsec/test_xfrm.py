@@ -14,20 +14,20 @@ from datapath.ipsec import xfrm
 from datapath.ipsec.xfrm import IN, OUT, FilterPolicy, Policy, SecurityAssociation, Selector
 from datapath.netlink import client
 
-pytestmark = pytest.mark.skipif(sys.byteorder != "little", reason="the bytes are those of a little-endian machine")
+pytestmark = pytest.mark.skipif(sys.byteorder != "little", reason="the expected bytes are little-endian")
 NEIGHBOUR = bytes([10, 1, 2, 3]) + bytes(12)
-NOBODY = bytes(16)
+ANY_ADDRESS = bytes(16)
 LIFETIME = b"\xff" * 32 + bytes(32)
-TO_US = NOBODY + NEIGHBOUR + bytes.fromhex("1a80ffff 00000000 0200 00 20 11 000000 00000000 00000000")
+INBOUND_SELECTOR = ANY_ADDRESS + NEIGHBOUR + bytes.fromhex("1a80ffff 00000000 0200 00 20 11 000000 00000000 00000000")
 """Selector: destination, source, ports with masks, AF_INET, prefix lengths, UDP, device, user."""
-TO_THEM = NEIGHBOUR + NOBODY + bytes.fromhex("1a80ffff 00000000 0200 20 00 11 000000 00000000 00000000")
+OUTBOUND_SELECTOR = NEIGHBOUR + ANY_ADDRESS + bytes.fromhex("1a80ffff 00000000 0200 20 00 11 000000 00000000 00000000")
 INBOUND = SecurityAssociation(Selector("10.1.2.3", None, 6784), "10.1.2.3", "10.9.9.9", 0x12345678, 0x77651A80)
 KEY = bytes(range(36))
 
 
 def test_security_association_is_encoded_in_the_kernel_layout() -> None:
     body = xfrm.encode_association(INBOUND, KEY)
-    info = TO_US
+    info = INBOUND_SELECTOR
     info += bytes([10, 9, 9, 9]) + bytes(12) + bytes.fromhex("12345678 32 000000")
     info += NEIGHBOUR + LIFETIME + bytes(32) + bytes(12)
     # Sequence number, reqid, AF_INET, transport mode, no legacy replay window, ESN.
@@ -46,35 +46,35 @@ def test_security_association_id_consists_of_destination_and_spi() -> None:
 @pytest.mark.parametrize(
     ("policy", "selector", "direction"),
     [
-        (Policy(Selector("10.1.2.3", None, 6784), IN, 0x77651A80), TO_US, "00"),
-        (Policy(Selector(None, "10.1.2.3", 6784), OUT, 0x77651A80, 0x1001), TO_THEM, "01"),
+        (Policy(Selector("10.1.2.3", None, 6784), IN, 0x77651A80), INBOUND_SELECTOR, "00"),
+        (Policy(Selector(None, "10.1.2.3", 6784), OUT, 0x77651A80, 0x1001), OUTBOUND_SELECTOR, "01"),
     ],
 )
 def test_policy_is_encoded_with_an_esp_template(policy: Policy, selector: bytes, direction: str) -> None:
     body = xfrm.encode_policy(policy)
     # Priority, index, direction, allow, flags, share.
     info = selector + LIFETIME + bytes(32) + bytes.fromhex(f"00000000 00000000 {direction} 00 00 00 00000000")
-    template = NOBODY + policy.spi.to_bytes(4, "big") + bytes.fromhex("32 000000 0200 0000") + NOBODY
+    template = ANY_ADDRESS + policy.spi.to_bytes(4, "big") + bytes.fromhex("32 000000 0200 0000") + ANY_ADDRESS
     template += bytes.fromhex("801a6577 00 00 00 00") + b"\xff" * 12
     assert body == info + struct.pack("<HH", 68, 5) + template
     assert xfrm.encode_policy_id(policy) == selector + bytes.fromhex(f"00000000 {direction} 000000")
 
 
 def test_filter_policy_has_no_esp_template_and_round_trips() -> None:
-    closed = FilterPolicy(Selector(None, None, 6784), IN, 0x7765_0002, is_open=False, family=socket.AF_INET6)
-    selector = NOBODY + NOBODY + bytes.fromhex("1a80ffff 00000000 0a00 00 00 11 000000 00000000 00000000")
+    blocking = FilterPolicy(Selector(None, None, 6784), IN, 0x7765_0002, is_open=False, family=socket.AF_INET6)
+    selector = ANY_ADDRESS + ANY_ADDRESS + bytes.fromhex("1a80ffff 00000000 0a00 00 00 11 000000 00000000 00000000")
     # Priority, index, direction, block, flags, share.
-    assert xfrm.encode_filter_policy(closed) == selector + LIFETIME + bytes(32) + bytes.fromhex(
+    assert xfrm.encode_filter_policy(blocking) == selector + LIFETIME + bytes(32) + bytes.fromhex(
         "02006577 00000000 00010000 00000000"
     )
     marked = FilterPolicy(Selector(None, "10.1.2.3", 6784), OUT, 0x7765_0001, is_open=True, mark=1 << 28)
     assert xfrm.encode_filter_policy(marked).endswith(
         bytes.fromhex("01006577 00000000 01000000 00000000 0c001500 00000010 00000010")
     )
-    assert xfrm.encode_filter_policy_id(marked) == TO_THEM + bytes.fromhex(
+    assert xfrm.encode_filter_policy_id(marked) == OUTBOUND_SELECTOR + bytes.fromhex(
         "00000000 01000000 0c001500 00000010 00000010"
     )
-    for policy in (closed, marked):
+    for policy in (blocking, marked):
         assert xfrm.decode_filter_policy(xfrm.encode_filter_policy(policy)) == policy
         assert xfrm.decode_policy(xfrm.encode_filter_policy(policy)) is None
     assert xfrm.decode_filter_policy(xfrm.encode_policy(Policy(INBOUND.selector, IN, 7))) is None
@@ -84,19 +84,21 @@ def test_ipv6_security_association_uses_af_inet6_in_selector_and_addresses() -> 
     neighbour = socket.inet_pton(socket.AF_INET6, "2001:db8::3")
     state = SecurityAssociation(Selector("2001:db8::3", None, 6784), "2001:db8::3", "2001:db8::9", 0x12345678, 7)
     body = xfrm.encode_association(state, KEY)
-    assert body[:56] == NOBODY + neighbour + bytes.fromhex("1a80ffff 00000000 0a00 00 80 11 000000 00000000 00000000")
+    assert body[:56] == ANY_ADDRESS + neighbour + bytes.fromhex(
+        "1a80ffff 00000000 0a00 00 80 11 000000 00000000 00000000"
+    )
     assert body[212:214] == bytes.fromhex("0a00")
     assert xfrm.encode_association_id(state)[20:22] == bytes.fromhex("0a00")
 
 
-@pytest.mark.parametrize(("far", "near"), [("10.1.2.3", "10.9.9.9"), ("2001:db8::3", "2001:db8::9")])
-def test_security_associations_and_policies_round_trip(far: str, near: str) -> None:
+@pytest.mark.parametrize(("remote", "local"), [("10.1.2.3", "10.9.9.9"), ("2001:db8::3", "2001:db8::9")])
+def test_security_associations_and_policies_round_trip(remote: str, local: str) -> None:
     for state in (
-        SecurityAssociation(Selector(far, None, 6784), far, near, 0x12345678, 0x77651A80),
-        SecurityAssociation(Selector(None, far, 6784), None, far, 0x12345678, 0x77651A80),
+        SecurityAssociation(Selector(remote, None, 6784), remote, local, 0x12345678, 0x77651A80),
+        SecurityAssociation(Selector(None, remote, 6784), None, remote, 0x12345678, 0x77651A80),
     ):
         assert xfrm.decode_association(xfrm.encode_association(state, KEY)) == state
-    policy = Policy(Selector(None, far, 6784), OUT, 7, 0x1001)
+    policy = Policy(Selector(None, remote, 6784), OUT, 7, 0x1001)
     assert xfrm.decode_policy(xfrm.encode_policy(policy)) == policy
 
 
@@ -121,32 +123,32 @@ def test_security_associations_with_unexpected_properties_are_ignored(at: int, v
 
 
 def test_decoding_corrupted_or_truncated_messages_never_raises() -> None:
-    dice = random.Random(4)
+    rng = random.Random(4)
     policy = FilterPolicy(INBOUND.selector, IN, 7, is_open=True, mark=1 << 28)
-    good = [
+    valid = [
         xfrm.encode_association(INBOUND, KEY),
         xfrm.encode_policy(Policy(INBOUND.selector, IN, 7)),
         xfrm.encode_filter_policy(policy),
     ]
     for _ in range(3000):
-        data = bytearray(dice.choice(good))
-        for _ in range(dice.randrange(4)):
-            data[dice.randrange(len(data))] = dice.randrange(256)
-        cut = bytes(data[: dice.randrange(len(data) + 1)])
-        xfrm.decode_association(cut)
-        xfrm.decode_policy(cut)
-        xfrm.decode_filter_policy(cut)
-        assert len(list(client.messages(cut))) <= len(cut) // 16
-        assert len(client.attributes(cut)) <= len(cut) // 4
+        data = bytearray(rng.choice(valid))
+        for _ in range(rng.randrange(4)):
+            data[rng.randrange(len(data))] = rng.randrange(256)
+        truncated = bytes(data[: rng.randrange(len(data) + 1)])
+        xfrm.decode_association(truncated)
+        xfrm.decode_policy(truncated)
+        xfrm.decode_filter_policy(truncated)
+        assert len(list(client.messages(truncated))) <= len(truncated) // 16
+        assert len(client.attributes(truncated)) <= len(truncated) // 4
 
 
 def test_derived_keys_differ_by_purpose_direction_and_epoch() -> None:
     secret = bytes(32)
-    made = [
+    keys = [
         key_derivation.derive(secret, label, direction, epoch)
         for label in (key_derivation.ESP, key_derivation.SLEEVE)
         for direction in (key_derivation.FROM_DIALLER, key_derivation.FROM_ACCEPTOR)
         for epoch in (0, 1)
     ]
-    assert len(set(made)) == len(made) == 8
+    assert len(set(keys)) == len(keys) == 8
     assert len(key_derivation.derive(secret, key_derivation.ESP, key_derivation.FROM_DIALLER, 0, 36)) == 36

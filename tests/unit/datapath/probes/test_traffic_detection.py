@@ -36,10 +36,10 @@ class World:
         self.neighbours = {number: self.neighbour(number) for number in (1, 2)}
 
     def neighbour(self, number: int) -> Neighbour:
-        told = SetTunnel(
+        config = SetTunnel(
             f"p{number}", f"{number:016x}", True, number, "198.18.0.1", 6783, False, True, 1376, 1, 0, 0, 0
         )
-        return Neighbour(told, SECRET, "127.0.0.1", 6783, self.now_ms)
+        return Neighbour(config, SECRET, "127.0.0.1", 6783, self.now_ms)
 
     def run(self, duration_ms: int) -> list[int]:
         """Advance the clock, and return the neighbours that count as in use."""
@@ -51,9 +51,9 @@ class World:
 
 @pytest.fixture
 def world() -> World:
-    made = World()
-    assert made.run(2 * LOOK_MS) == []
-    return made
+    world = World()
+    assert world.run(2 * LOOK_MS) == []
+    return world
 
 
 @pytest.mark.parametrize("neighbour", [1, 2])

@@ -22,13 +22,15 @@ class Pair:
 
     def __init__(self, cipher: int, capacity: int = 1472) -> None:
         is_sealed = cipher != aead.PLAIN
-        way = keys.direction_of(outbound=True)
-        receiver = int.from_bytes(keys.tag(SESSION, way)[:4], "little")
+        direction = keys.direction_of(outbound=True)
+        receiver = int.from_bytes(keys.tag(SESSION, direction)[:4], "little")
         accepted = (aead.AEGIS, aead.CHACHA) if is_sealed else (aead.PLAIN,)
-        self.sending = SendState(keys.SendKeys(keys.Chain(SECRET, way, 0, is_sealed=is_sealed), cipher, 0), receiver, 1)
+        self.sending = SendState(
+            keys.SendKeys(keys.Chain(SECRET, direction, 0, is_sealed=is_sealed), cipher, 0), receiver, 1
+        )
         self.sending.capacity = capacity
         self.receiving = ReceiveState(
-            keys.ReceiveKeys(keys.Chain(SECRET, way, 0, is_sealed=is_sealed), accepted), receiver, NUMBER
+            keys.ReceiveKeys(keys.Chain(SECRET, direction, 0, is_sealed=is_sealed), accepted), receiver, NUMBER
         )
         self.encoder = Encoder()
         self.frames: list[bytes] = []
@@ -41,45 +43,45 @@ class Pair:
         )
         self.decoder.tunnels[receiver] = self.receiving
 
-    def cut(self, total: int, spacing: int) -> list[bytes]:
+    def split_output(self, total: int, spacing: int) -> list[bytes]:
         """Split the encoder's output into datagrams, as UDP GSO does."""
-        found = []
+        datagrams = []
         for start, stop in calls(total, spacing):
-            train = b"".join(self.encoder.parts(start, stop))
-            found += [train[at : at + spacing] for at in range(0, len(train), spacing)]
-        return found
+            batch = b"".join(self.encoder.parts(start, stop))
+            datagrams += [batch[at : at + spacing] for at in range(0, len(batch), spacing)]
+        return datagrams
 
     def seal(self, data: bytes) -> list[bytes]:
         """Return the datagrams of one frame."""
         self.encoder.frame.view[: len(data)] = data
         if frame.gso(memoryview(data)):
-            cut = self.encoder.seal_super_frame(self.sending, len(data))
-            return self.cut(*(cut or self.encoder.seal_fragments(self.sending, len(data))))
+            layout = self.encoder.seal_super_frame(self.sending, len(data))
+            return self.split_output(*(layout or self.encoder.seal_fragments(self.sending, len(data))))
         if not self.encoder.fits(self.sending, len(data)):
-            return self.cut(*self.encoder.seal_fragments(self.sending, len(data)))
+            return self.split_output(*self.encoder.seal_fragments(self.sending, len(data)))
         assert self.encoder.bundle(self.sending, len(data))
         closed = self.encoder.close()
         assert closed is not None
-        return self.cut(*closed[1:])
+        return self.split_output(*closed[1:])
 
-    def hear(self, datagrams: list[bytes]) -> None:
+    def receive(self, datagrams: list[bytes]) -> None:
         """Decode datagrams, in batches of equal size."""
-        for train in trains(datagrams):
-            data = b"".join(train)
+        for batch in gro_batches(datagrams):
+            data = b"".join(batch)
             self.decoder.inbox.view[: len(data)] = data
-            self.decoder.open(0, len(data), len(train[0]))
+            self.decoder.open(0, len(data), len(batch[0]))
 
 
-def trains(datagrams: list[bytes]) -> Iterator[list[bytes]]:
+def gro_batches(datagrams: list[bytes]) -> Iterator[list[bytes]]:
     """Batch consecutive datagrams as UDP GRO does: all have the same size, except that the last may be shorter."""
-    train: list[bytes] = []
-    for one in datagrams:
-        if train and (len(train[-1]) != len(train[0]) or len(one) > len(train[0]) or len(train) == 64):
-            yield train
-            train = []
-        train.append(one)
-    if train:
-        yield train
+    batch: list[bytes] = []
+    for datagram in datagrams:
+        if batch and (len(batch[-1]) != len(batch[0]) or len(datagram) > len(batch[0]) or len(batch) == 64):
+            yield batch
+            batch = []
+        batch.append(datagram)
+    if batch:
+        yield batch
 
 
 def ip_header(version: int, payload: int, protocol: int) -> bytes:
@@ -90,7 +92,7 @@ def ip_header(version: int, payload: int, protocol: int) -> bytes:
     return struct.pack("!IHBB", 6 << 28, payload, protocol, 64) + bytes(range(16)) + bytes(range(32, 48))
 
 
-def pseudo(version: int, header: bytes, protocol: int, size: int) -> int:
+def pseudo_header_sum(version: int, header: bytes, protocol: int, size: int) -> int:
     addresses = header[12:20] if version == 4 else header[8:40]
     return frame.fold(frame.sum_words(addresses) + protocol + size)
 
@@ -105,7 +107,7 @@ def super_frame(payload: bytes, segment: int, version: int = 4, protocol: int = 
         l4 = struct.pack("!HHHH", 5001, 5002, 8 + len(payload), 0)
         kind, offset = frame.GSO_UDP, 6
     ip = ip_header(version, len(l4) + len(payload), protocol)
-    check = pseudo(version, ip, protocol, len(l4) + len(payload))
+    check = pseudo_header_sum(version, ip, protocol, len(l4) + len(payload))
     l4 = l4[:offset] + struct.pack("!H", check) + l4[offset + 2 :]
     ethernet = ethernet_header(frame.IPV4 if version == 4 else frame.IPV6)
     start = len(ethernet) + len(ip)
@@ -145,7 +147,7 @@ def payloads(data: bytes) -> tuple[int, bytes, int]:
     template = l4_at + (8 if is_udp else (data[l4_at + 12] >> 4) * 4)
     assert hdr_len == template - 10
     check = struct.unpack_from("!H", data, l4_at + csum_offset)[0]
-    assert check == pseudo(version, data[frame.L3_AT : l4_at], 17 if is_udp else 6, len(data) - l4_at)
+    assert check == pseudo_header_sum(version, data[frame.L3_AT : l4_at], 17 if is_udp else 6, len(data) - l4_at)
     assert (kind == 0) == (segment == 0)
     if is_udp:
         assert struct.unpack_from("!H", data, l4_at + 4)[0] == len(data) - l4_at

@@ -6,7 +6,7 @@ import struct
 from dataclasses import dataclass
 
 from datapath.sleeve import frame
-from tests.unit.datapath.sleeve.sleeve_pair import ethernet_header, ip_header, pseudo
+from tests.unit.datapath.sleeve.sleeve_pair import ethernet_header, ip_header, pseudo_header_sum
 
 FIN, PSH, ACK, ECE, CWR = 0x01, 0x08, 0x10, 0x40, 0x80
 
@@ -28,7 +28,7 @@ class Packet:
         head = (self.port, 5002, self.sequence, 7, 8 << 4, self.flags, self.window, 0, 0)
         tcp = struct.pack("!HHIIBBHHH", *head) + options + self.payload
         ip = ip_header(self.version, len(tcp), frame.TCP)
-        check = pseudo(self.version, ip, frame.TCP, len(tcp))
+        check = pseudo_header_sum(self.version, ip, frame.TCP, len(tcp))
         start = 26 + len(ip)
         vnet = struct.pack("<BBHHHH", frame.NEEDS_CSUM, 0, 0, 0, start, 16)
         if has_checksum:
@@ -49,7 +49,7 @@ def packets(data: bytes) -> list[Packet]:
     assert version == 6 or frame.checksum(ip) == 0
     port, _, sequence, _, offset, flags, window, check, _ = struct.unpack_from("!HHIIBBHHH", tcp)
     payload = tcp[(offset >> 4) * 4 :]
-    expected = pseudo(version, ip, frame.TCP, len(tcp))
+    expected = pseudo_header_sum(version, ip, frame.TCP, len(tcp))
     if needs_checksum:
         assert (check, l4) == (expected, l4_at - 10)
     else:
@@ -57,10 +57,10 @@ def packets(data: bytes) -> list[Packet]:
     if kind:
         assert head_size == len(data) - len(payload) - 10
         assert segment < len(payload)
-    made, step = [], segment or len(payload) or 1
+    segments, step = [], segment or len(payload) or 1
     for at in range(0, len(payload) or 1, step):
-        left = flags & ~(0 if at + step >= len(payload) else FIN | PSH) & ~(CWR if at else 0)
-        made.append(
-            Packet(port, sequence + at & 0xFFFF_FFFF, payload[at : at + step], left, window, version),
+        segment_flags = flags & ~(0 if at + step >= len(payload) else FIN | PSH) & ~(CWR if at else 0)
+        segments.append(
+            Packet(port, sequence + at & 0xFFFF_FFFF, payload[at : at + step], segment_flags, window, version),
         )
-    return made
+    return segments

@@ -28,7 +28,7 @@ def test_super_frame_round_trips_in_datagrams_that_fit_the_path_mtu(
         data = super_frame(rng.randbytes(size), 300, version, protocol)
         datagrams = pair.seal(data)
         assert max(map(len, datagrams)) <= capacity
-        pair.hear(datagrams)
+        pair.receive(datagrams)
         assert pair.frames == [as_received(data)]
         pair.frames.clear()
     assert sum(pair.decoder.drops.values()) == 0
@@ -40,9 +40,9 @@ def test_super_frame_that_needs_several_send_calls_loses_no_payload(cipher: int)
     payload = random.Random(6).randbytes(40_000)
     datagrams = pair.seal(super_frame(payload, 300))
     assert len(datagrams) > SEGMENTS_MAX
-    assert {len(one) for one in datagrams[:-1]} == {544}
-    pair.hear(datagrams)
-    assert b"".join(payloads(one)[1] for one in pair.frames) == payload
+    assert {len(data) for data in datagrams[:-1]} == {544}
+    pair.receive(datagrams)
+    assert b"".join(payloads(data)[1] for data in pair.frames) == payload
     assert sum(pair.decoder.drops.values()) == 0
 
 
@@ -55,27 +55,27 @@ def test_lost_or_corrupted_datagrams_lose_only_their_own_payload(cipher: int, ve
         payload = rng.randbytes(rng.randint(2_000, 60_000))
         segment = 1_100 if protocol == frame.UDP else 1_324
         datagrams = pair.seal(super_frame(payload, segment, version, protocol))
-        kept = [one for one in datagrams if rng.random() > 0.1]
-        bad = 0
+        delivered = [data for data in datagrams if rng.random() > 0.1]
+        forged_count = 0
         if trial % 3 == 1:
-            rng.shuffle(kept)
+            rng.shuffle(delivered)
         if trial % 3 == 2:
-            kept += rng.sample(kept, len(kept) // 2)
+            delivered += rng.sample(delivered, len(delivered) // 2)
         if trial % 3 != 2:
-            index = rng.randrange(len(kept))
-            bad = 1
-            broken = bytearray(kept[index])
-            broken[-1] ^= 4
-            kept[index] = bytes(broken)
-        pair.hear(kept)
+            index = rng.randrange(len(delivered))
+            forged_count = 1
+            corrupted = bytearray(delivered[index])
+            corrupted[-1] ^= 4
+            delivered[index] = bytes(corrupted)
+        pair.receive(delivered)
         slice_size = len(datagrams[0]) - 16 - pair.sending.keys.aead.tag_size - frame_head(version, protocol)
-        got = sum(len(payloads(one)[1]) for one in pair.frames)
-        good = {one for one in kept if one in datagrams}
+        received_size = sum(len(payloads(data)[1]) for data in pair.frames)
+        intact = {data for data in delivered if data in datagrams}
         last = len(payload) - (len(datagrams) - 1) * slice_size
-        assert got == len(good) * slice_size - (datagrams[-1] in good) * (slice_size - last)
-        assert pair.decoder.drops[Drop.FORGED] == bad
-        for one in pair.frames:
-            offset, part, flags = payloads(one)
+        assert received_size == len(intact) * slice_size - (datagrams[-1] in intact) * (slice_size - last)
+        assert pair.decoder.drops[Drop.FORGED] == forged_count
+        for data in pair.frames:
+            offset, part, flags = payloads(data)
             if protocol == frame.TCP:
                 assert payload[offset : offset + len(part)] == part
                 assert bool(flags & 1) == (offset + len(part) == len(payload))
@@ -99,14 +99,14 @@ def test_small_frames_share_datagrams_and_keep_their_order(cipher: int) -> None:
         while not pair.encoder.bundle(pair.sending, len(data)):
             closed = pair.encoder.close()
             assert closed is not None
-            datagrams += pair.cut(*closed[1:])
+            datagrams += pair.split_output(*closed[1:])
         sent.append(as_received(data))
     closed = pair.encoder.close()
     assert closed is not None
-    datagrams += pair.cut(*closed[1:])
+    datagrams += pair.split_output(*closed[1:])
     assert pair.encoder.close() is None
     assert len(datagrams) < 200
-    pair.hear(datagrams)
+    pair.receive(datagrams)
     assert pair.frames == sent
 
 
@@ -121,7 +121,7 @@ def test_padding_does_not_leak_data_from_earlier_frames() -> None:
         assert pair.encoder.bundle(pair.sending, len(fill))
     closed = pair.encoder.close()
     assert closed is not None
-    assert b"secret" not in b"".join(pair.cut(*closed[1:]))
+    assert b"secret" not in b"".join(pair.split_output(*closed[1:]))
 
 
 @pytest.mark.parametrize("cipher", CIPHERS)
@@ -131,7 +131,7 @@ def test_fragmented_frame_is_reassembled_despite_reordering_and_duplicates(ciphe
     data = small_frame(rng, 10_028)
     datagrams = pair.seal(data)
     rng.shuffle(datagrams)
-    pair.hear(datagrams + datagrams)
+    pair.receive(datagrams + datagrams)
     assert pair.frames == [as_received(data)]
     assert pair.decoder.pieces.held == 0
     assert pair.decoder.drops[Drop.REPLAYED] == len(datagrams)
@@ -141,7 +141,7 @@ def test_incomplete_frames_use_bounded_memory_and_expire() -> None:
     pair = Pair(aead.AEGIS, 544)
     rng = random.Random(6)
     for _ in range(700):
-        pair.hear(pair.seal(small_frame(rng, 9_000))[:-1])
+        pair.receive(pair.seal(small_frame(rng, 9_000))[:-1])
     assert pair.decoder.pieces.held <= 4 << 20
     pair.now_ms = 10_000
     pair.decoder.pieces.expire(pair.now_ms)
@@ -155,14 +155,14 @@ def test_control_message_is_padded_to_the_requested_size_and_delivered(cipher: i
     pair = Pair(cipher)
     size = pair.encoder.seal_control(pair.sending, b"hello", 1000)
     assert size == 1000
-    pair.hear(pair.cut(size, size))
+    pair.receive(pair.split_output(size, size))
     assert pair.messages[0].rstrip(b"\0") == b"hello"
 
 
 def test_receiver_rewrites_only_the_via_tag() -> None:
     pair = Pair(aead.AEGIS)
     data = small_frame(random.Random(7), 64)
-    pair.hear(pair.seal(data))
+    pair.receive(pair.seal(data))
     assert frame.tags(memoryview(pair.frames[0])) == (0x5000 | NUMBER, 0x2456, 0x0789)
 
 
@@ -172,7 +172,7 @@ def test_malformed_bundles_are_dropped_and_counted() -> None:
         pair.encoder.frame.view[: len(body)] = body
         pair.encoder._body.view[: len(body)] = body
         size = pair.encoder._seal_one(pair.sending, 2, 0, len(body))
-        pair.hear(pair.cut(size, size))
+        pair.receive(pair.split_output(size, size))
     assert pair.frames == []
     assert pair.decoder.drops[Drop.MALFORMED] == 3
 

@@ -8,28 +8,28 @@ from datapath.probes import packet_format
 from datapath.probes.packet_format import FastProbe
 
 KEY = bytes(range(32))
-ONE = FastProbe(packet_format.HEARS | packet_format.IS_FULL, b"12345678", 1 << 50, 1376)
+PROBE = FastProbe(packet_format.HEARS | packet_format.IS_FULL, b"12345678", 1 << 50, 1376)
 
 
 def test_probe_round_trips_through_encoding_and_decoding() -> None:
-    data = packet_format.frame_to(bytes((10, 1, 2, 3)), packet_format.encode(ONE, KEY))
+    data = packet_format.frame_to(bytes((10, 1, 2, 3)), packet_format.encode(PROBE, KEY))
     assert len(data) == 10 + 14 + 1376
     assert data[10:24] == bytes.fromhex("02000a010203 020100000000 88b5")
-    found = packet_format.parse_frame(memoryview(data))
-    assert found is not None
-    assert found[0] == bytes(4)
-    assert packet_format.tag_of(found[1]) == ONE.tag
-    assert packet_format.decode(found[1], KEY) == ONE
+    parsed = packet_format.parse_frame(memoryview(data))
+    assert parsed is not None
+    assert parsed[0] == bytes(4)
+    assert packet_format.tag_of(parsed[1]) == PROBE.tag
+    assert packet_format.decode(parsed[1], KEY) == PROBE
 
 
 def test_ipv6_probe_frame_carries_the_underlay_address() -> None:
     address = bytes(range(16))
-    data = packet_format.frame_to(address, packet_format.encode(ONE, KEY))
+    data = packet_format.frame_to(address, packet_format.encode(PROBE, KEY))
     assert data[10:40] == bytes.fromhex("020000000000 020100000000 88b6") + address
-    found = packet_format.parse_frame(memoryview(data))
-    assert found is not None
-    assert found[0] == address
-    assert packet_format.decode(found[1], KEY) == ONE
+    parsed = packet_format.parse_frame(memoryview(data))
+    assert parsed is not None
+    assert parsed[0] == address
+    assert packet_format.decode(parsed[1], KEY) == PROBE
 
 
 def test_a_probe_with_any_changed_bit_is_rejected() -> None:
@@ -48,7 +48,7 @@ def test_random_bytes_are_never_accepted_as_a_probe() -> None:
     rng = random.Random(1)
     for _ in range(5_000):
         view = memoryview(bytearray(b"\1" + rng.randbytes(rng.randint(0, 100))))
-        found = packet_format.parse_frame(view)
-        assert found is None
+        parsed = packet_format.parse_frame(view)
+        assert parsed is None
         if packet_format.tag_of(view) is not None:
             assert packet_format.decode(view, KEY) is None

@@ -13,7 +13,7 @@ from datapath.sleeve import handover
 from datapath.sleeve.control import Place, SetTunnel, Succeed, Way, encode
 from datapath.sleeve.handover import TunnelState, WorkerState
 
-PLACE = Place("weave-sleeve", "", 6783)
+PLACEMENT = Place("weave-sleeve", "", 6783)
 COUNT = 40
 BUFFERS = b"r" * 70_000, b"q" * 200_000
 
@@ -53,7 +53,7 @@ def state(listener: socket.socket) -> WorkerState:
         for number in range(1, COUNT)
     ]
     last = TunnelState(wanted(COUNT), bytearray(b"z" * 32), way(has_stream=True), udp(), ends[0], BUFFERS)
-    return WorkerState(PLACE, os.open("/dev/null", os.O_RDWR), listener, (udp(), udp()), (*tunnels, last))
+    return WorkerState(PLACEMENT, os.open("/dev/null", os.O_RDWR), listener, (udp(), udp()), (*tunnels, last))
 
 
 def serve(listener: socket.socket, act: Callable[[], None]) -> threading.Thread:
@@ -63,36 +63,36 @@ def serve(listener: socket.socket, act: Callable[[], None]) -> threading.Thread:
         assert select.select([listener], [], [], 10)[0]
         act()
 
-    made = threading.Thread(target=run)
-    made.start()
-    return made
+    thread = threading.Thread(target=run)
+    thread.start()
+    return thread
 
 
 def test_handover_transfers_all_tunnel_state_and_increments_incarnations(tmp_path: Path) -> None:
     listener = handover.open_listener(str(tmp_path))
-    left = state(listener)
+    old_state = state(listener)
 
-    def give() -> None:
+    def hand_over_state() -> None:
         connection = handover.accept_successor(listener)
         assert connection is not None
         with connection:
-            handover.hand_over(connection, left)
+            handover.hand_over(connection, old_state)
 
-    giver = serve(listener, give)
-    found = handover.take_over(str(tmp_path))
-    giver.join()
-    assert found is not None
-    assert found.place == PLACE
-    assert len(found.unconnected) == 2
-    assert [each.secret for each in found.tunnels] == [each.secret for each in left.tunnels]
-    assert [each.wanted.incarnation for each in found.tunnels] == [number + 1 for number in range(1, COUNT + 1)]
-    assert [each.way for each in found.tunnels] == [each.way for each in left.tunnels]
-    assert found.tunnels[-1].stream_buffers == BUFFERS
-    assert found.tunnels[-1].stream is not None
+    thread = serve(listener, hand_over_state)
+    new_state = handover.take_over(str(tmp_path))
+    thread.join()
+    assert new_state is not None
+    assert new_state.place == PLACEMENT
+    assert len(new_state.unconnected) == 2
+    assert [tunnel.secret for tunnel in new_state.tunnels] == [tunnel.secret for tunnel in old_state.tunnels]
+    assert [tunnel.wanted.incarnation for tunnel in new_state.tunnels] == [number + 1 for number in range(1, COUNT + 1)]
+    assert [tunnel.way for tunnel in new_state.tunnels] == [tunnel.way for tunnel in old_state.tunnels]
+    assert new_state.tunnels[-1].stream_buffers == BUFFERS
+    assert new_state.tunnels[-1].stream is not None
     # Python would make a duplicate of a blocking socket blocking too, and all duplicates share that flag.
-    assert not any(each.datagrams.getblocking() for each in found.tunnels if each.datagrams is not None)
-    left.close()
-    found.close()
+    assert not any(tunnel.datagrams.getblocking() for tunnel in new_state.tunnels if tunnel.datagrams is not None)
+    old_state.close()
+    new_state.close()
 
 
 def test_invalid_or_missing_handover_request_is_rejected(tmp_path: Path) -> None:
@@ -111,6 +111,6 @@ def test_handover_finds_nothing_without_a_running_worker_and_its_socket_is_priva
     assert handover.take_over(str(tmp_path)) is None
     handover.open_listener(str(tmp_path)).close()
     assert handover.take_over(str(tmp_path)) is None
-    again = handover.open_listener(str(tmp_path))
+    listener = handover.open_listener(str(tmp_path))
     assert (tmp_path / handover.NAME).stat().st_mode & 0o777 == 0o600
-    again.close()
+    listener.close()

@@ -19,7 +19,7 @@ def key_of(chain: keys.Chain) -> bytes:
 
 
 def test_each_direction_and_epoch_has_a_distinct_key() -> None:
-    chains = [keys.Chain(SECRET, way, epoch, is_sealed=True) for way in (b"o", b"i") for epoch in range(5)]
+    chains = [keys.Chain(SECRET, direction, epoch, is_sealed=True) for direction in (b"o", b"i") for epoch in range(5)]
     assert len({key_of(chain) for chain in chains}) == 10
     chain = keys.Chain(SECRET, b"o", 0, is_sealed=True)
     for _ in range(3):
@@ -33,10 +33,10 @@ def test_receiver_follows_ten_key_rotations_without_losing_datagrams_in_flight()
     late: list[bytes] = []
     for epoch in range(10):
         assert pair.sending.keys.epoch == pair.receiving.keys.epoch == epoch
-        pair.hear(pair.seal(small_frame(rng, 50)) + late)
+        pair.receive(pair.seal(small_frame(rng, 50)) + late)
         late = pair.seal(small_frame(rng, 50))
         pair.sending.keys.rotate(0, 0)
-        pair.hear(pair.seal(small_frame(rng, 50)))
+        pair.receive(pair.seal(small_frame(rng, 50)))
     assert len(pair.frames) == 29
     assert sum(pair.decoder.drops.values()) == 0
 
@@ -46,8 +46,8 @@ def test_datagrams_that_are_two_epochs_old_are_rejected() -> None:
     old = pair.seal(small_frame(rng, 50))
     for _ in range(2):
         pair.sending.keys.rotate(0, 0)
-        pair.hear(pair.seal(small_frame(rng, 50)))
-    pair.hear(old)
+        pair.receive(pair.seal(small_frame(rng, 50)))
+    pair.receive(old)
     assert len(pair.frames) == 2
     assert pair.decoder.drops[Drop.KEY] == 1
 
@@ -67,7 +67,7 @@ def test_key_rotation_is_due_after_a_time_or_datagram_limit(age_ms: int, count: 
 
 def test_receiver_accepts_a_cipher_change_within_an_epoch() -> None:
     pair, rng = Pair(aead.CHACHA), random.Random(1)
-    pair.hear(pair.seal(small_frame(rng, 50)))
+    pair.receive(pair.seal(small_frame(rng, 50)))
     pair.sending.keys.use(aead.AEGIS)
-    pair.hear(pair.seal(small_frame(rng, 50)))
+    pair.receive(pair.seal(small_frame(rng, 50)))
     assert len(pair.frames) == 2

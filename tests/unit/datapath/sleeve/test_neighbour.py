@@ -36,7 +36,7 @@ class End:
     """One end of a tunnel. It stands in for the worker."""
 
     def __init__(self, number: int, *, is_sealed: bool = True, incarnation: int = 1, now_ms: int = 0) -> None:
-        told = SetTunnel(
+        config = SetTunnel(
             f"p{number}",
             SESSION,
             number == 0,
@@ -53,19 +53,19 @@ class End:
             PORTS[1] if number == 0 else 0,
         )
         self.address = ADDRESSES[number]
-        self.me = Neighbour(told, SECRET, "127.0.0.1", PORTS[number], now_ms)
-        self.said: list[Message] = []
+        self.me = Neighbour(config, SECRET, "127.0.0.1", PORTS[number], now_ms)
+        self.reports: list[Message] = []
         self.out: list[tuple[str, bytes]] = []
-        self.listens = True
-        self.room = 1472
+        self.accepts_reports = True
+        self.datagram_size_max = 1472
         """The size in bytes of the largest datagram that the path delivers."""
-        self.asks: list[int] = []
+        self.stream_requests: list[int] = []
 
     def send_by_stream(self, neighbour: Neighbour, body: bytes) -> None:
         self.out.append((STREAM, body))
 
     def request_stream(self, neighbour: Neighbour, now_ms: int) -> None:
-        self.asks.append(now_ms)
+        self.stream_requests.append(now_ms)
 
     def close_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
         stream = neighbour.stream
@@ -74,20 +74,20 @@ class End:
         neighbour.on_stream_end(stream, why, now_ms)
 
     def send_control(self, neighbour: Neighbour, body: bytes, size: int) -> None:
-        if size <= self.room:
+        if size <= self.datagram_size_max:
             self.out.append((SLEEVE, body))
 
     def write_frame(self, data: bytes) -> None:
         self.out.append((FASTDP, data))
 
     def report(self, message: Message) -> bool:
-        if self.listens:
-            self.said.append(message)
-        return self.listens
+        if self.accepts_reports:
+            self.reports.append(message)
+        return self.accepts_reports
 
     def path(self, transport: str) -> Path | None:
-        found = [one for one in self.said if isinstance(one, Path) and one.transport == transport]
-        return found[-1] if found else None
+        paths = [message for message in self.reports if isinstance(message, Path) and message.transport == transport]
+        return paths[-1] if paths else None
 
 
 Passes = Callable[[int, str, int], bool]
@@ -101,7 +101,7 @@ class World:
         self.sent = [0, 0]
         """The number of bytes that each end has sent."""
 
-    def rest(self, passes: Passes = lambda *_: True) -> None:
+    def go_idle(self, passes: Passes = lambda *_: True) -> None:
         """Stop using the tunnel, so that the probe rate drops."""
         for end in self.ends:
             end.me.note_usage(self.now_ms, is_used=False)
@@ -127,11 +127,11 @@ class World:
                     if transport != FASTDP:
                         other.me.handle_message(data, self.now_ms, other, by_stream=transport == STREAM)
                         continue
-                    found = packet_format.parse_frame(memoryview(data))
-                    assert found is not None
-                    assert other.me.take_fast_probe(ip_address(self.sources[number]).packed, found[1], self.now_ms)
+                    parsed = packet_format.parse_frame(memoryview(data))
+                    assert parsed is not None
+                    assert other.me.take_fast_probe(ip_address(self.sources[number]).packed, parsed[1], self.now_ms)
 
-    def join(self) -> None:
+    def connect_stream(self) -> None:
         """Connect the TCP stream that the first end has requested."""
         for end, connection in zip(self.ends, socket.socketpair(), strict=True):
             end.me.use_stream(Stream(connection, b"", self.now_ms), self.now_ms)
@@ -180,13 +180,13 @@ def test_fastdp_down_reason_distinguishes_blocked_one_way_and_mtu_failures(was_u
 
 
 @pytest.mark.parametrize(
-    ("is_sealed", "what"), [(True, "ESP, IP protocol 50, blocked?"), (False, "UDP port 7784 blocked?")]
+    ("is_sealed", "hint"), [(True, "ESP, IP protocol 50, blocked?"), (False, "UDP port 7784 blocked?")]
 )
-def test_fastdp_down_reason_names_esp_or_the_vxlan_port(is_sealed: bool, what: str) -> None:
+def test_fastdp_down_reason_names_esp_or_the_vxlan_port(is_sealed: bool, hint: str) -> None:
     world = World(is_sealed=is_sealed)
     world.run(20_000, lambda number, by, _: by == SLEEVE or number == 0)
-    assert world.why(0) == f"no VXLAN arrives from 198.18.0.2 ({what})"
-    assert world.why(1).endswith(f"198.18.0.1 does not receive ours ({what.replace('7784', '6784')})")
+    assert world.why(0) == f"no VXLAN arrives from 198.18.0.2 ({hint})"
+    assert world.why(1).endswith(f"198.18.0.1 does not receive ours ({hint.replace('7784', '6784')})")
 
 
 def test_sleeve_down_reason_names_the_destination_udp_port() -> None:
@@ -202,7 +202,7 @@ def test_fastdp_failure_is_reported_within_three_seconds_and_the_sleeve_stays_up
     world = World()
     world.run(10_000)
     for end in world.ends:
-        end.said.clear()
+        end.reports.clear()
     world.run(3_000, lambda _, by, __: by == SLEEVE)
     for end in world.ends:
         path = end.path(FASTDP)
@@ -225,18 +225,18 @@ def test_a_replayed_probe_is_ignored() -> None:
     end, source = world.ends[0], ip_address(ADDRESSES[0]).packed
     end.out.clear()
     end.me._probe_fast(world.now_ms, end)
-    found = packet_format.parse_frame(memoryview(end.out[0][1]))
-    assert found is not None
-    assert world.ends[1].me.take_fast_probe(source, found[1], world.now_ms)
-    assert not world.ends[1].me.take_fast_probe(source, found[1], world.now_ms)
+    parsed = packet_format.parse_frame(memoryview(end.out[0][1]))
+    assert parsed is not None
+    assert world.ends[1].me.take_fast_probe(source, parsed[1], world.now_ms)
+    assert not world.ends[1].me.take_fast_probe(source, parsed[1], world.now_ms)
 
 
 def test_a_report_that_the_agent_does_not_accept_is_repeated() -> None:
     world = World()
-    world.ends[0].listens = False
+    world.ends[0].accepts_reports = False
     world.run(5_000)
-    assert world.ends[0].said == []
-    world.ends[0].listens = True
+    assert world.ends[0].reports == []
+    world.ends[0].accepts_reports = True
     world.run(100)
     assert world.why(0) == ""
 
@@ -258,20 +258,20 @@ def test_path_mtu_recovers_soon_after_a_one_way_or_two_way_outage(silent: tuple[
 def test_keys_rotate_by_age_or_volume_only_while_the_tunnel_is_up(age_ms: int, count: int) -> None:
     world = World()
     world.run(1_000)
-    one = world.ends[0]
+    end = world.ends[0]
 
-    def wear() -> None:
-        one.me.sending.keys._since_ms -= age_ms
-        one.me.sending.keys._since_count -= count
+    def age_keys() -> None:
+        end.me.sending.keys._since_ms -= age_ms
+        end.me.sending.keys._since_count -= count
 
-    wear()
+    age_keys()
     world.run(1_000)
-    assert one.me.sending.keys.epoch == 1
-    assert [said for said in one.said if isinstance(said, Epochs)] == [Epochs(SESSION, 1, 0, 0)]
+    assert end.me.sending.keys.epoch == 1
+    assert [message for message in end.reports if isinstance(message, Epochs)] == [Epochs(SESSION, 1, 0, 0)]
     world.run(20_000, lambda *_: False)
-    wear()
+    age_keys()
     world.run(20_000, lambda *_: False)
-    assert one.me.sending.keys.epoch == 1
+    assert end.me.sending.keys.epoch == 1
 
 
 def test_aegis_is_negotiated_only_if_both_ends_have_aes_support() -> None:
@@ -295,26 +295,28 @@ def test_only_the_dialler_opens_a_tcp_stream_and_only_if_udp_is_blocked() -> Non
     world.run(60_000, lambda _, by, __: by == SLEEVE)
     world.run(60_000, lambda _, by, __: by == FASTDP)
     world.run(1_000)
-    assert [end.asks for end in world.ends] == [[], []]
+    assert [end.stream_requests for end in world.ends] == [[], []]
     since_ms = world.now_ms
     world.run(20_000, only_tcp)
-    asks, others = (end.asks for end in world.ends)
-    assert SILENT_MS + STREAM_AFTER_MS - 500 <= asks[0] - since_ms <= 2 * SILENT_MS + STREAM_AFTER_MS + 500
-    assert [later - sooner for sooner, later in itertools.pairwise(asks)] == [STREAM_AGAIN_MS] * (len(asks) - 1)
-    assert others == [], "who was dialled could perhaps not call"
+    dialler_requests, acceptor_requests = (end.stream_requests for end in world.ends)
+    assert SILENT_MS + STREAM_AFTER_MS - 500 <= dialler_requests[0] - since_ms <= 2 * SILENT_MS + STREAM_AFTER_MS + 500
+    assert [later - sooner for sooner, later in itertools.pairwise(dialler_requests)] == [STREAM_AGAIN_MS] * (
+        len(dialler_requests) - 1
+    )
+    assert acceptor_requests == [], "the acceptor may be unable to dial the other end"
 
 
 def test_frames_use_the_tcp_stream_only_while_udp_is_blocked() -> None:
     world = World()
     world.run(4_000, only_tcp)
-    world.join()
+    world.connect_stream()
     world.run(1_000, only_tcp)
     for end in world.ends:
         path = end.path(STREAM)
         assert path is not None
         assert (path.is_up, path.mtu, path.why) == (True, 1376, "")
         assert end.me.by_stream
-        assert end.me.sending.capacity == CAPACITY_MAX, "TCP cuts as it likes"
+        assert end.me.sending.capacity == CAPACITY_MAX, "TCP does its own segmentation"
     world.run(2_000, lambda _, by, __: by != FASTDP)
     for end in world.ends:
         assert not end.me.by_stream
@@ -323,18 +325,18 @@ def test_frames_use_the_tcp_stream_only_while_udp_is_blocked() -> None:
     world.run(STREAM_LINGER_MS)
     assert world.ends[0].me.stream is None
     assert world.why(0, STREAM) == "not needed any more (TCP port 7783 of 198.18.0.2)"
-    assert len(world.ends[0].asks) == 1
+    assert len(world.ends[0].stream_requests) == 1
 
 
 def test_tcp_stream_stays_open_while_udp_is_intermittent() -> None:
     world = World()
     world.run(4_000, only_tcp)
-    world.join()
+    world.connect_stream()
     for _ in range(10):
         world.run(5_000, only_tcp)
         world.run(5_000)
-    assert len(world.ends[0].asks) == 1
-    paths = [one for one in world.ends[0].said if isinstance(one, Path) and one.transport == STREAM]
+    assert len(world.ends[0].stream_requests) == 1
+    paths = [message for message in world.ends[0].reports if isinstance(message, Path) and message.transport == STREAM]
     assert [path.is_up for path in paths] == [True]
 
 
@@ -342,24 +344,24 @@ def test_unresponsive_tcp_stream_is_closed_and_requested_again() -> None:
     for was_up in (False, True):
         world = World()
         world.run(4_000, only_tcp)
-        world.join()
+        world.connect_stream()
         world.run(2_000 * was_up, only_tcp)
         assert world.ends[0].me.by_stream == was_up
         world.run(20_000, lambda *_: False)
         assert world.ends[0].me.stream is None
         assert not world.ends[0].me.by_stream
         assert world.why(0, STREAM).startswith("silent")
-        assert len(world.ends[0].asks) >= 2
+        assert len(world.ends[0].stream_requests) >= 2
 
 
 def test_closing_an_unused_tcp_stream_does_not_change_the_path_state() -> None:
     world = World()
     world.run(4_000, only_tcp)
-    world.join()
+    world.connect_stream()
     world.run(1_000, only_tcp)
     for end in world.ends:
-        one, other = socket.socketpair()
-        end.me.on_stream_end(Stream(one, b"", world.now_ms), "a stranger", world.now_ms)
+        sock, other = socket.socketpair()
+        end.me.on_stream_end(Stream(sock, b"", world.now_ms), "a stranger", world.now_ms)
         other.close()
         assert end.me.by_stream
     world.run(1_000, only_tcp)
@@ -376,52 +378,52 @@ def no_vxlan(_: int, by: str, __: int) -> bool:
 def test_probe_traffic_to_an_idle_neighbour_stays_within_its_budget() -> None:
     """Each of twenty hosts may send 10 kB/s. The limits here exclude about 60 bytes of headers per packet."""
     cases: list[tuple[Passes, int]] = [(lambda *_: True, 350), (no_vxlan, 500), (lambda _, by, __: by == FASTDP, 400)]
-    for passes, most in cases:
+    for passes, bytes_per_s_max in cases:
         world = World()
         for end in world.ends:
             end.me._pmtu.limit(1472, 0)
         world.run(40_000, passes)
-        world.rest(passes)
+        world.go_idle(passes)
         for end in world.ends:
-            end.said.clear()
+            end.reports.clear()
         world.run(60_000, passes)
-        assert max(world.sent) / 60 <= most
-        assert [one for end in world.ends for one in end.said if isinstance(one, Path)] == []
+        assert max(world.sent) / 60 <= bytes_per_s_max
+        assert [message for end in world.ends for message in end.reports if isinstance(message, Path)] == []
 
 
 def test_ticking_only_when_due_detects_a_failure_with_few_wakeups() -> None:
     """Calling `tick` earlier makes no difference."""
     world = World()
     world.run(10_000)
-    world.rest()
+    world.go_idle()
     for end in world.ends:
-        end.said.clear()
-    turns = 0
+        end.reports.clear()
+    wakeups = 0
     for _ in range(60_000 // 25):
         due = [end.me.due_ms for end in world.ends]
         if min(due) <= world.now_ms + 25:
-            turns += 1
+            wakeups += 1
             world.run(25, no_vxlan)
         else:
             world.now_ms += 25
     paths = [end.path(FASTDP) for end in world.ends]
     assert all(path is not None and not path.is_up for path in paths)
-    assert turns < 600
+    assert wakeups < 600
 
 
 def test_one_frame_on_an_idle_path_triggers_failure_detection_within_three_seconds() -> None:
     for passes in (lambda *_: True, no_vxlan, lambda number, by, _: by == SLEEVE or number == 1):
         world = World()
         world.run(10_000)
-        world.rest()
+        world.go_idle()
         world.run(1_000, passes)
         before = world.sent[0]
-        one = world.ends[0]
-        one.me.note_usage(world.now_ms, is_used=True)
+        end = world.ends[0]
+        end.me.note_usage(world.now_ms, is_used=True)
         for _ in range(12):
             world.run(250, passes)
-            one.me.note_usage(world.now_ms, is_used=False)
-        path = one.path(FASTDP)
+            end.me.note_usage(world.now_ms, is_used=False)
+        path = end.path(FASTDP)
         assert path is not None
         assert path.is_up == (passes(0, FASTDP, 1400) and passes(1, FASTDP, 1400))
         if path.is_up:
@@ -430,22 +432,22 @@ def test_one_frame_on_an_idle_path_triggers_failure_detection_within_three_secon
 
 @pytest.mark.parametrize("dead_ms", [10_000, 120_000])
 def test_unblocked_path_comes_up_within_five_seconds_whether_idle_or_in_use(dead_ms: int) -> None:
-    for is_resting in (False, True):
+    for is_idle in (False, True):
         world = World()
         world.run(10_000)
-        if is_resting:
-            world.rest()
+        if is_idle:
+            world.go_idle()
         world.run(dead_ms, no_vxlan)
         world.run(5_000)
         assert all(end.path(FASTDP).is_up for end in world.ends)  # type: ignore[union-attr]
 
 
-@pytest.mark.parametrize("is_resting", [False, True])
-def test_restarted_worker_brings_up_both_transports_within_a_second(is_resting: bool) -> None:
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_restarted_worker_brings_up_both_transports_within_a_second(is_idle: bool) -> None:
     world = World()
     world.run(10_000)
-    if is_resting:
-        world.rest()
+    if is_idle:
+        world.go_idle()
     world.ends = (End(0, incarnation=2, now_ms=world.now_ms), world.ends[1])
     world.run(1_000)
     for end in world.ends:
@@ -458,48 +460,50 @@ def test_path_mtu_is_probed_again_once_traffic_uses_the_sleeve() -> None:
     for end in world.ends:
         end.me._pmtu.limit(1472, 0)
     world.run(20_000)
-    world.rest()
+    world.go_idle()
     for end in world.ends:
-        end.room = 1300
+        end.datagram_size_max = 1300
     world.run(20_000)
-    assert [end.me.sending.capacity for end in world.ends] == [1472, 1472], "nothing is sent that would tell"
+    assert [end.me.sending.capacity for end in world.ends] == [1472, 1472], (
+        "an idle path sends nothing that reveals the lower MTU"
+    )
     for end in world.ends:
         end.me.note_usage(world.now_ms, is_used=True)
     world.run(15_000, no_vxlan)
     assert all(1200 < end.me.sending.capacity <= 1300 for end in world.ends)
 
 
-@pytest.mark.parametrize("is_resting", [False, True])
-def test_the_sleeve_of_a_silent_neighbour_is_reported_down_before_fastdp(is_resting: bool) -> None:
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_the_sleeve_of_a_silent_neighbour_is_reported_down_before_fastdp(is_idle: bool) -> None:
     world = World()
     world.run(10_000)
-    if is_resting:
-        world.rest()
+    if is_idle:
+        world.go_idle()
     end = world.ends[0]
-    end.said.clear()
+    end.reports.clear()
     world.run(8_000, lambda *_: False)
-    reports = [(path.transport, path.is_up) for path in end.said if isinstance(path, Path)]
-    assert reports == [(SLEEVE, False), (FASTDP, False)]
+    changes = [(path.transport, path.is_up) for path in end.reports if isinstance(path, Path)]
+    assert changes == [(SLEEVE, False), (FASTDP, False)]
 
 
-@pytest.mark.parametrize("is_resting", [False, True])
-def test_stall_of_both_ends_causes_no_path_state_change(is_resting: bool) -> None:
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_stall_of_both_ends_causes_no_path_state_change(is_idle: bool) -> None:
     world = World()
     world.run(10_000)
-    if is_resting:
-        world.rest()
+    if is_idle:
+        world.go_idle()
     world.now_ms += 45_000
     for end in world.ends:
-        end.said.clear()
+        end.reports.clear()
         end.me.excuse(45_000, world.now_ms)
     world.run(15_000)
-    assert [path for end in world.ends for path in end.said if isinstance(path, Path)] == []
+    assert [path for end in world.ends for path in end.reports if isinstance(path, Path)] == []
 
 
 def test_an_idle_path_gets_mostly_small_probes_and_still_fails_if_large_ones_are_lost() -> None:
     world = World()
     world.run(10_000)
-    world.rest()
+    world.go_idle()
     world.run(60_000)
     assert max(world.sent) / 60 < 100
     world.run(23_000, lambda _number, _transport, size: size < 1_000)

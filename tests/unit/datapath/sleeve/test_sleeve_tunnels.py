@@ -36,31 +36,31 @@ def neighbour(session: str, number: int = NUMBER) -> Neighbour:
 
 
 def add(tunnels: Tunnels, session: str, number: int = NUMBER) -> tuple[Neighbour, tuple[Neighbour, ...]]:
-    made = neighbour(session, number)
-    gone = tunnels.add(made, bytearray(b"x" * 32), NOW_MS)
-    for one in gone:
-        tunnels.remove(one)
-    return made, gone
+    tunnel = neighbour(session, number)
+    removed = tunnels.add(tunnel, bytearray(b"x" * 32), NOW_MS)
+    for replaced in removed:
+        tunnels.remove(replaced)
+    return tunnel, removed
 
 
-def goes(tunnels: Tunnels, session: str, *, is_up: bool = True) -> None:
+def report_path(tunnels: Tunnels, session: str, *, is_up: bool = True) -> None:
     tunnels.note_path(Path(session, SLEEVE, is_up, 1376 * is_up, "", ""))
 
 
 def test_new_tunnel_takes_over_once_confirmed_and_the_old_one_lingers() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
-    goes(tunnels, OLD)
-    new, gone = add(tunnels, NEW)
-    assert gone == ()
+    report_path(tunnels, OLD)
+    new, removed = add(tunnels, NEW)
+    assert removed == ()
     assert tunnels.by_number[NUMBER] is tunnels.previous_in_use(NEW) is old
     assert tunnels.settle(NOW_MS) == ()
     assert tunnels.by_number[NUMBER] is old
-    goes(tunnels, NEW)
+    report_path(tunnels, NEW)
     assert tunnels.settle(NOW_MS) == ()
     assert tunnels.by_number[NUMBER] is new
     assert tunnels.previous_in_use(NEW) is None
-    assert set(tunnels) == {old, new}, "both receive"
+    assert set(tunnels) == {old, new}, "both tunnels still receive"
     assert tunnels.settle(NOW_MS + LINGER_MS - 1) == ()
     assert tunnels.settle(NOW_MS + LINGER_MS) == (old,)
 
@@ -68,13 +68,13 @@ def test_new_tunnel_takes_over_once_confirmed_and_the_old_one_lingers() -> None:
 def test_tunnel_that_is_down_is_replaced_immediately() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
-    new, gone = add(tunnels, NEW)
-    assert gone == (old,)
+    new, removed = add(tunnels, NEW)
+    assert removed == (old,)
     assert tunnels.by_number[NUMBER] is new
-    goes(tunnels, NEW)
-    newest, gone = add(tunnels, NEWEST)
-    assert gone == ()
-    goes(tunnels, NEW, is_up=False)
+    report_path(tunnels, NEW)
+    newest, removed = add(tunnels, NEWEST)
+    assert removed == ()
+    report_path(tunnels, NEW, is_up=False)
     tunnels.settle(NOW_MS)
     assert tunnels.by_number[NUMBER] is newest
 
@@ -84,13 +84,13 @@ def test_a_third_session_does_not_remove_the_tunnel_that_the_neighbour_may_be_us
     """The two ends do not switch to the second tunnel at the same moment."""
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
-    goes(tunnels, OLD)
+    report_path(tunnels, OLD)
     new, _ = add(tunnels, NEW)
-    goes(tunnels, NEW, is_up=has_switched)
+    report_path(tunnels, NEW, is_up=has_switched)
     tunnels.settle(NOW_MS)
     used, unused = (new, old) if has_switched else (old, new)
-    newest, gone = add(tunnels, NEWEST)
-    assert gone == ()
+    newest, removed = add(tunnels, NEWEST)
+    assert removed == ()
     assert set(tunnels.by_receiver.values()) == {old, new, newest}
     assert tunnels.settle(NOW_MS + LINGER_MS - 1) == ()
     assert tunnels.settle(NOW_MS + LINGER_MS) == (unused,)
@@ -100,9 +100,9 @@ def test_a_third_session_does_not_remove_the_tunnel_that_the_neighbour_may_be_us
 def test_a_neighbour_that_keeps_reconnecting_has_a_limited_number_of_tunnels() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
-    goes(tunnels, OLD)
-    made = [add(tunnels, f"session {number}")[0] for number in range(20)]
-    assert set(tunnels) == {old, *made[-1 - LINGERING_MAX :]}
+    report_path(tunnels, OLD)
+    added = [add(tunnels, f"session {number}")[0] for number in range(20)]
+    assert set(tunnels) == {old, *added[-1 - LINGERING_MAX :]}
     assert tunnels.by_number == {NUMBER: old}
 
 
@@ -110,9 +110,9 @@ def test_switch_to_a_new_tunnel_waits_for_its_path_mtu_discovery() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
     old.sending.capacity = 1472
-    goes(tunnels, OLD)
+    report_path(tunnels, OLD)
     new, _ = add(tunnels, NEW)
-    goes(tunnels, NEW)
+    report_path(tunnels, NEW)
     tunnels.settle(NOW_MS)
     assert tunnels.by_number[NUMBER] is old
     tunnels.settle(NOW_MS + GROW_MS)
@@ -123,7 +123,7 @@ def test_inherited_tunnel_expires_after_the_hold_time_and_its_secret_is_wiped() 
     tunnels, secret = Tunnels(), bytearray(b"x" * 32)
     old = neighbour(OLD)
     tunnels.add_inherited(old, secret, NOW_MS)
-    assert tunnels.newest(PEER) is None, "the agent does not know it"
+    assert tunnels.newest(PEER) is None, "the agent has not configured this tunnel"
     assert tunnels.by_number[NUMBER] is old
     assert tunnels.settle(NOW_MS + HOLD_MS - 1) == ()
     assert tunnels.settle(NOW_MS + HOLD_MS) == (old,)
@@ -136,8 +136,8 @@ def test_inherited_tunnel_expires_after_the_hold_time_and_its_secret_is_wiped() 
 def test_last_of_two_inherited_tunnels_carries_frames_and_both_expire() -> None:
     tunnels = Tunnels()
     spare, used = neighbour(NEW), neighbour(OLD)
-    for each in (spare, used):
-        tunnels.add_inherited(each, bytearray(32), NOW_MS)
+    for tunnel in (spare, used):
+        tunnels.add_inherited(tunnel, bytearray(32), NOW_MS)
     assert tunnels.by_number == {NUMBER: used}
     assert set(tunnels.of(PEER)) == {spare, used}
     assert tunnels.settle(NOW_MS + HOLD_MS) == (spare, used)
@@ -146,10 +146,10 @@ def test_last_of_two_inherited_tunnels_carries_frames_and_both_expire() -> None:
 def test_the_tunnel_in_use_is_handed_over_last() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
-    goes(tunnels, OLD)
+    report_path(tunnels, OLD)
     new, _ = add(tunnels, NEW)
     assert tunnels.in_order_of_use() == (new, old)
-    goes(tunnels, NEW)
+    report_path(tunnels, NEW)
     tunnels.settle(NOW_MS)
     assert tunnels.in_order_of_use() == (old, new)
 
@@ -157,9 +157,9 @@ def test_the_tunnel_in_use_is_handed_over_last() -> None:
 def test_short_id_change_does_not_reactivate_the_previous_tunnel() -> None:
     tunnels = Tunnels()
     add(tunnels, OLD)
-    goes(tunnels, OLD)
+    report_path(tunnels, OLD)
     new, _ = add(tunnels, NEW)
-    goes(tunnels, NEW)
+    report_path(tunnels, NEW)
     tunnels.settle(NOW_MS)
     tunnels.renumber(new, NUMBER + 1)
     assert tunnels.by_number == {NUMBER + 1: new}
@@ -168,7 +168,7 @@ def test_short_id_change_does_not_reactivate_the_previous_tunnel() -> None:
 def test_tunnel_in_use_is_found_by_the_new_short_id_of_its_neighbour() -> None:
     tunnels = Tunnels()
     old, _ = add(tunnels, OLD)
-    goes(tunnels, OLD)
+    report_path(tunnels, OLD)
     new, _ = add(tunnels, NEW, NUMBER + 1)
     assert tunnels.by_number == {NUMBER + 1: old}
     new.wanted = replace(new.wanted, number=NUMBER + 2)
@@ -183,12 +183,12 @@ def test_all_inherited_tunnels_expire_soon_after_a_new_one_takes_over() -> None:
     """One of them may predate the password, and every further handover would restart its hold time."""
     tunnels = Tunnels()
     spare, used = neighbour(OLD), neighbour(NEW)
-    for each in (spare, used):
-        tunnels.add_inherited(each, bytearray(32), NOW_MS)
-    goes(tunnels, NEW)
+    for tunnel in (spare, used):
+        tunnels.add_inherited(tunnel, bytearray(32), NOW_MS)
+    report_path(tunnels, NEW)
     add(tunnels, NEWEST)
     assert tunnels.settle(NOW_MS) == ()
-    goes(tunnels, NEWEST)
+    report_path(tunnels, NEWEST)
     assert tunnels.settle(NOW_MS + 1_000) == ()
     assert set(tunnels.settle(NOW_MS + 1_000 + LINGER_MS)) == {spare, used}
 
@@ -196,12 +196,12 @@ def test_all_inherited_tunnels_expire_soon_after_a_new_one_takes_over() -> None:
 def test_dead_tunnel_gets_no_new_socket_while_another_one_to_that_peer_is_up() -> None:
     tunnels = Tunnels()
     spare, used = neighbour(OLD), neighbour(NEW)
-    for each in (spare, used):
-        tunnels.add_inherited(each, bytearray(32), NOW_MS)
-    goes(tunnels, NEW)
+    for tunnel in (spare, used):
+        tunnels.add_inherited(tunnel, bytearray(32), NOW_MS)
+    report_path(tunnels, NEW)
     assert tunnels.may_reconnect(spare), "it has no socket yet"
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         spare.endpoint.inherit(sock, ("127.0.0.1", 6783))
         assert not tunnels.may_reconnect(spare)
-        goes(tunnels, NEW, is_up=False)
+        report_path(tunnels, NEW, is_up=False)
         assert tunnels.may_reconnect(spare)

@@ -17,7 +17,7 @@ from adapters.agent.children import handover as children
 from datapath.sleeve import handover, process, stall_detection
 
 BEAT = "import os; from datapath.sleeve.control import Beat, encode; os.write(0, encode(Beat()))"
-HELD_UP = "os.posix_spawn('/bin/true', ['true'], {{}}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, '{}', 0, 0)])"
+BLOCK_IN_KERNEL = "os.posix_spawn('/bin/true', ['true'], {{}}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, '{}', 0, 0)])"
 """Code that blocks in state D, as if on a kernel lock, until another process opens a named pipe."""
 
 
@@ -33,7 +33,7 @@ def release(pipe: Path) -> None:
     os.close(os.open(pipe, os.O_RDWR))
 
 
-@pytest.mark.parametrize(("code", "deaths"), [(HELD_UP, 0), ("while True: pass", 1), ("os.read(0, 1)", 1)])
+@pytest.mark.parametrize(("code", "deaths"), [(BLOCK_IN_KERNEL, 0), ("while True: pass", 1), ("os.read(0, 1)", 1)])
 def test_hung_worker_is_killed_but_one_in_uninterruptible_sleep_is_not(
     code: str, deaths: int, pipe: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -67,7 +67,7 @@ def test_new_agent_waits_for_a_helper_process_in_uninterruptible_sleep(
     monkeypatch.setattr(handover, "ANSWER_S", 0.05)
     monkeypatch.setattr(children, "GREETING_S", 0.05)
     listen = f"import socket; s = socket.socket(socket.AF_UNIX, {kind:d}); s.bind('{pipe.parent / name}'); s.listen()"
-    child = children.ChildProcess((sys.executable, "-c", f"{listen}\n{BEAT}\n{HELD_UP.format(pipe)}"))
+    child = children.ChildProcess((sys.executable, "-c", f"{listen}\n{BEAT}\n{BLOCK_IN_KERNEL.format(pipe)}"))
     with child.spawn() as connection, ThreadPoolExecutor(1) as pool:
         assert connection.recv(100)
         taking_over = pool.submit(take_over, pipe.parent)
