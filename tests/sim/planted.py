@@ -14,10 +14,10 @@ def publish_before_durable() -> Iterator[None]:
     """Inside the `with` block, send each fact to the neighbours when it is written, before it is on disk."""
     persist = PendingWrites._persist
 
-    def hasty(self: PendingWrites, commit: Commit) -> None:
+    def persist_and_publish(self: PendingWrites, commit: Commit) -> None:
         persist(self, commit)
         if commit.own is not None:
             self._context.store.join(commit.own)
 
-    with patch.object(PendingWrites, "_persist", hasty):
+    with patch.object(PendingWrites, "_persist", persist_and_publish):
         yield

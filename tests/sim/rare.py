@@ -67,7 +67,7 @@ def hosts(count: int, absent: tuple[HostIndex, ...] = ()) -> tuple[HostSpec, ...
     )
 
 
-def story(
+def build_scenario(
     count: int,
     until_s: int,
     *steps: tuple[int, Action],
@@ -88,7 +88,7 @@ def story(
     )
 
 
-FORGETFUL_PROPOSER = story(
+FORGETFUL_PROPOSER = build_scenario(
     4,
     120,
     # C gets one promise, which is not a quorum, and then loses its journal.
@@ -103,7 +103,7 @@ FORGETFUL_PROPOSER = story(
     allow=("amnesia",),
 )
 
-MOVED = story(
+MOVED = build_scenario(
     # A container's host is partitioned, and its address is assigned elsewhere before the partition is detected.
     3,
     60,
@@ -116,7 +116,7 @@ MOVED = story(
 RARE: dict[str, Scenario] = {
     "contests.lost": MOVED,
     "contests.silent-holder": MOVED,
-    "attachments.settled-within": story(
+    "attachments.settled-within": build_scenario(
         # The kernel rejects several attachments at once, so rolling back one settles the next.
         2,
         60,
@@ -124,7 +124,7 @@ RARE: dict[str, Scenario] = {
         *((6_000, Attach(B, f"c{number}")) for number in range(6)),
         (20_000, KernelTrouble(B, 0, "refused")),
     ),
-    "attachments.waited-for-turn": story(
+    "attachments.waited-for-turn": build_scenario(
         # A host is exposed while it is allocating an address for its first service.
         2,
         60,
@@ -132,13 +132,13 @@ RARE: dict[str, Scenario] = {
         (10_000, Export(A, 1)),
         (10_000, Expose(A)),
     ),
-    "commits.retry-too-early": story(
+    "commits.retry-too-early": build_scenario(
         2, 60, (5_000, SlowDisk(A, 10_000)), (5_000, FillDisk(A)), (5_010, Take(A, ("c1",))), (6_000, Take(A, ("c2",)))
     ),
-    "fences.split": story(
+    "fences.split": build_scenario(
         4, 120, (5_000, CutPower(C)), (50_000, RemovePeers(A, (C,), False)), (50_000, RemovePeers(B, (C,), False))
     ),
-    "fences.switched": story(
+    "fences.switched": build_scenario(
         4,
         150,
         (5_000, CutPower(D)),
@@ -150,8 +150,8 @@ RARE: dict[str, Scenario] = {
         (55_000, Heal()),
         (95_000, RemovePeers(B, (A, D), False)),
     ),
-    "ipam.asked-twice": story(2, 60, (5_000, Cut(A, B)), (5_010, ClaimAddress(B, "c1", "10.32.0.20"))),
-    "ipam.joined-notes": story(
+    "ipam.asked-twice": build_scenario(2, 60, (5_000, Cut(A, B)), (5_010, ClaimAddress(B, "c1", "10.32.0.20"))),
+    "ipam.joined-notes": build_scenario(
         # Two hosts claim alternating addresses in a third host's block, until it has too many notes.
         3,
         240,
@@ -161,7 +161,7 @@ RARE: dict[str, Scenario] = {
         ),
         universe="10.32.0.0/23",
     ),
-    "ipam.left-behind": story(
+    "ipam.left-behind": build_scenario(
         # The agent is killed after a container exits, but before the container's address is released.
         2,
         60,
@@ -170,22 +170,24 @@ RARE: dict[str, Scenario] = {
         (9_000, Kill(B)),
         (10_000, Start(B)),
     ),
-    "leaving.heir-silent": story(2, 60, (10_000, Kill(A)), (11_000, ResetHost(B))),
-    "leaving.no-heir": story(2, 120, (5_000, CutPower(B)), (60_000, ResetHost(A))),
-    "mesh.neighbour-slow-to-tell": story(2, 60, (10_000, BlackHole(A, B, 200)), (10_000, Start(B)), absent=(B,)),
-    "paths.stream": story(
+    "leaving.heir-silent": build_scenario(2, 60, (10_000, Kill(A)), (11_000, ResetHost(B))),
+    "leaving.no-heir": build_scenario(2, 120, (5_000, CutPower(B)), (60_000, ResetHost(A))),
+    "mesh.neighbour-slow-to-tell": build_scenario(
+        2, 60, (10_000, BlackHole(A, B, 200)), (10_000, Start(B)), absent=(B,)
+    ),
+    "paths.stream": build_scenario(
         # Only TCP passes between two of the three hosts; later, UDP recovers.
         3,
         60,
         (3_000, Attach(A, "c1")),
         (3_000, Attach(B, "c2")),
-        *((5_000, Block(one, other, by)) for one, other in ((A, B), (B, A)) for by in (FASTDP, SLEEVE)),
-        *((40_000, Unblock(one, other, by)) for one, other in ((A, B), (B, A)) for by in (FASTDP, SLEEVE)),
+        *((5_000, Block(source, target, by)) for source, target in ((A, B), (B, A)) for by in (FASTDP, SLEEVE)),
+        *((40_000, Unblock(source, target, by)) for source, target in ((A, B), (B, A)) for by in (FASTDP, SLEEVE)),
     ),
-    "probes.claim-refused": story(
+    "probes.claim-refused": build_scenario(
         2, 60, (5_000, Intrude(A, "10.32.0.9")), (11_000, ClaimAddress(A, "c1", "10.32.0.9")), (30_000, Expel(A))
     ),
-    "seed.adopted-vote": story(
+    "seed.adopted-vote": build_scenario(
         # C persists its value, but another host starts a higher ballot before anyone learns of that value.
         3,
         60,
@@ -199,9 +201,9 @@ RARE: dict[str, Scenario] = {
     ),
     "seed.no-vote-after-amnesia": FORGETFUL_PROPOSER,
     "seed.old-ballot-refused": FORGETFUL_PROPOSER,
-    "sessions.namesake-refused": replace(story(3, 60, (5_000, Clone(C, A)), absent=(C,)), core=(A, B)),
-    "sessions.no-hello": story(2, 60, (0, BlackHole(A, B, 10))),
-    "strays.found": story(
+    "sessions.namesake-refused": replace(build_scenario(3, 60, (5_000, Clone(C, A)), absent=(C,)), core=(A, B)),
+    "sessions.no-hello": build_scenario(2, 60, (0, BlackHole(A, B, 10))),
+    "strays.found": build_scenario(
         2,
         60,
         (5_000, Attach(A, "c1")),
@@ -210,8 +212,10 @@ RARE: dict[str, Scenario] = {
         (21_000, Start(A)),
         allow=("amnesia",),
     ),
-    "takeover.forced": story(3, 700, (5_000, CutPower(B)), (5_000, CutPower(C)), (60_000, RemovePeers(A, (B,), True))),
-    "takeover.voters-changed": story(
+    "takeover.forced": build_scenario(
+        3, 700, (5_000, CutPower(B)), (5_000, CutPower(C)), (60_000, RemovePeers(A, (B,), True))
+    ),
+    "takeover.voters-changed": build_scenario(
         # A is waiting for D's vote when B, after ten minutes, forcibly removes D.
         4,
         720,

@@ -19,7 +19,7 @@ from sim.explore import dask_cluster
 from sim.explore.dask_cluster import Cluster, run_shard
 from sim.explore.local_workers import EngineError
 from sim.explore.results import Finding, Lost, find
-from tests.sim.shards_for_tests import DEADLY, deadly
+from tests.sim.shards_for_tests import FATAL_SEED, run_shard_or_die
 
 ROOT = Path(__file__).parents[2]
 PROFILE = "agreement"
@@ -30,13 +30,13 @@ needs_dask = pytest.mark.skipif(
 )
 
 
-class Machines:
+class DaskProcesses:
     """The scheduler and worker processes of a Dask cluster."""
 
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
-        words = ("--host", "127.0.0.1", "--port", "0", "--no-dashboard")
-        self.scheduler = self.start("dask_scheduler", *words, stderr=subprocess.PIPE)
+        args = ("--host", "127.0.0.1", "--port", "0", "--no-dashboard")
+        self.scheduler = self.start("dask_scheduler", *args, stderr=subprocess.PIPE)
         self.address = ""
         # The scheduler logs its address once it accepts connections.
         assert self.scheduler.stderr is not None
@@ -45,8 +45,8 @@ class Machines:
                 self.address = "tcp://" + line.split("tcp://")[1].strip()
                 break
 
-    def start(self, program: str, *words: str, stderr: int = subprocess.DEVNULL) -> subprocess.Popen[str]:
-        command = [sys.executable, "-m", f"distributed.cli.{program}", *words]
+    def start(self, program: str, *args: str, stderr: int = subprocess.DEVNULL) -> subprocess.Popen[str]:
+        command = [sys.executable, "-m", f"distributed.cli.{program}", *args]
         environment = {
             **os.environ,
             "PYTHONPATH": str(ROOT),
@@ -68,18 +68,18 @@ def small_shards(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def machines() -> Iterator[Machines]:
+def processes() -> Iterator[DaskProcesses]:
     with ExitStack() as stack:
-        yield Machines(stack)
+        yield DaskProcesses(stack)
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[str]:
     with ExitStack() as stack:
-        machines = Machines(stack)
-        machines.add_worker()
-        machines.add_worker()
-        yield machines.address
+        processes = DaskProcesses(stack)
+        processes.add_worker()
+        processes.add_worker()
+        yield processes.address
 
 
 @needs_dask
@@ -87,24 +87,24 @@ def test_dask_campaign_resumes_and_yields_the_same_trace_hashes_as_local_runs(
     cluster: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     out = tmp_path / "c.jsonl"
-    words = ["explore", "--engine", "dask", "--scheduler", cluster, "--profile", PROFILE, "--out", str(out)]
-    assert cli.main([*words, "--seeds", "0:5"]) == 0
-    assert cli.main([*words, "--seeds", "0:12", "--resume"]) == 0
+    args = ["explore", "--engine", "dask", "--scheduler", cluster, "--profile", PROFILE, "--out", str(out)]
+    assert cli.main([*args, "--seeds", "0:5"]) == 0
+    assert cli.main([*args, "--seeds", "0:12", "--resume"]) == 0
     assert "12 of 12 seeds run, 0 failed, 0 lost" in capsys.readouterr().out
-    proofs = {line["seed"]: line["proof"] for line in map(json.loads, out.read_text().splitlines())}
-    assert sorted(proofs) == list(range(12))
+    trace_hashes = {line["seed"]: line["proof"] for line in map(json.loads, out.read_text().splitlines())}
+    assert sorted(trace_hashes) == list(range(12))
     for seed in (1, 4, 11):
-        assert proofs[seed] == find(seed, PROFILE).result.proof
+        assert trace_hashes[seed] == find(seed, PROFILE).result.proof
 
 
 @needs_dask
 def test_seed_that_kills_its_worker_is_reported_lost_and_other_seeds_complete(cluster: str) -> None:
-    found = list(Cluster(cluster, PROFILE, deadly).run(range(8)))
-    assert sorted(one.result.seed for one in found if isinstance(one, Finding)) == [
-        seed for seed in range(8) if seed != DEADLY
+    outcomes = list(Cluster(cluster, PROFILE, run_shard_or_die).run(range(8)))
+    assert sorted(outcome.result.seed for outcome in outcomes if isinstance(outcome, Finding)) == [
+        seed for seed in range(8) if seed != FATAL_SEED
     ]
-    lost = [one for one in found if isinstance(one, Lost)]
-    assert [one.seed for one in lost] == [DEADLY]
+    lost = [outcome for outcome in outcomes if isinstance(outcome, Lost)]
+    assert [outcome.seed for outcome in lost] == [FATAL_SEED]
     assert lost[0].why.startswith("workers of the cluster: ")
 
 
@@ -116,27 +116,27 @@ def test_workers_with_a_different_code_version_are_rejected(cluster: str, monkey
 
 
 @needs_dask
-def test_losing_the_scheduler_aborts_the_campaign_and_suggests_resume(machines: Machines) -> None:
-    machines.add_worker()
-    running = Cluster(machines.address, PROFILE).run(range(1_000_000))
+def test_losing_the_scheduler_aborts_the_campaign_and_suggests_resume(processes: DaskProcesses) -> None:
+    processes.add_worker()
+    running = Cluster(processes.address, PROFILE).run(range(1_000_000))
     next(running)
-    machines.scheduler.kill()
+    processes.scheduler.kill()
     with pytest.raises(EngineError, match=r"lost the connection to the scheduler at .*; .* --resume"):
         list(running)
 
 
 @needs_dask
 def test_unreachable_scheduler_or_one_without_workers_is_reported(
-    machines: Machines, monkeypatch: pytest.MonkeyPatch
+    processes: DaskProcesses, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dask_cluster, "WORKERS_S", 1)
     monkeypatch.setattr(dask_cluster, "CONNECT_S", 1)
     with pytest.raises(EngineError, match=r"the scheduler at tcp://.* has no workers: start some with 'dask worker"):
-        list(Cluster(machines.address, PROFILE).run(range(2)))
-    machines.scheduler.kill()
-    machines.scheduler.wait()
+        list(Cluster(processes.address, PROFILE).run(range(2)))
+    processes.scheduler.kill()
+    processes.scheduler.wait()
     with pytest.raises(EngineError, match=r"cannot reach a scheduler at tcp://127.0.0.1:\d+: start one"):
-        list(Cluster(machines.address, PROFILE).run(range(2)))
+        list(Cluster(processes.address, PROFILE).run(range(2)))
 
 
 def test_missing_dask_package_is_reported_with_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:

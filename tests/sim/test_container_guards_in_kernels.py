@@ -28,7 +28,7 @@ def test_anti_spoofing_tables_converge_after_a_partition_and_a_restart() -> None
     macs = {plug.mac for host in machines for plug in host.kernel.tables().plugs.values()}
     assert len(macs) == 2
     for host in machines:
-        held = host.kernel.observe()
-        taken = {mac for item in held if isinstance(item, ReservedMacs) for mac in item.macs}
-        assert taken == macs | {other.config.peer for other in machines}
-        assert AgentPortFirewall(6783, tuple(map(address_of, range(3)))) in held
+        objects = host.kernel.observe()
+        reserved = {mac for item in objects if isinstance(item, ReservedMacs) for mac in item.macs}
+        assert reserved == macs | {other.config.peer for other in machines}
+        assert AgentPortFirewall(6783, tuple(map(address_of, range(3)))) in objects

@@ -15,7 +15,7 @@ from sim.run import Report, play
 from sim.scenario import HostSpec, Scenario, Step
 
 A, B = HostIndex(0), HostIndex(1)
-STORY = Scenario(
+SCENARIO = Scenario(
     seed="5",
     hosts=(HostSpec("a"), HostSpec("b", (A,))),
     # Each host gets four addresses, so one of them has to request more from the other.
@@ -38,36 +38,36 @@ WORKERS = os.cpu_count() or 1
 
 @pytest.mark.parametrize("host", [A, B])
 def test_no_crash_between_two_effects_violates_an_invariant(host: HostIndex) -> None:
-    cases = list(crash_points(STORY, host))
+    cases = list(crash_points(SCENARIO, host))
     assert len(cases) > 200
     del cases[host::2]  # Only half of the cases run for each host; the other host covers the other half.
     with multiprocessing.get_context("spawn").Pool(WORKERS) as pool:
         reports: list[Report] = pool.map(play, cases, chunksize=10)
-    broken = [f"{report.scenario.title}: {report.violation}" for report in reports if report.violation]
-    assert not broken, "\n".join(broken)
+    violations = [f"{report.scenario.title}: {report.violation}" for report in reports if report.violation]
+    assert not violations, "\n".join(violations)
     assert all(report.actions["doom"] == 1 for report in reports)
     crashes = [report.actions.get("start", 0) - 1 for report in reports]
-    assert sum(crashes) > 0.8 * len(cases), "what crashes near the end of faults is started by its end"
+    assert sum(crashes) > 0.8 * len(cases), "an agent that crashes late is restarted only when the fault phase ends"
 
 
 def test_every_crash_point_yields_two_distinct_scenarios() -> None:
-    counts = effect_counts(STORY, A)
-    assert counts[0] > 3, "an agent that starts has much to do"
-    cases = list(crash_points(STORY, A))
+    counts = effect_counts(SCENARIO, A)
+    assert counts[0] > 3, "agent startup produces several effects"
+    cases = list(crash_points(SCENARIO, A))
     assert len(cases) == 2 * sum(count + 1 for count in counts)
     assert len({case.title for case in cases}) == len(cases)
 
 
 def test_crash_point_scenario_replays_with_the_same_trace_hash() -> None:
-    case = list(crash_points(STORY, B))[40]
+    case = list(crash_points(SCENARIO, B))[40]
     report = play(case)
     assert play(report.scenario).proof == report.proof
 
 
 def test_crash_points_detect_a_response_sent_before_its_write_is_durable() -> None:
-    def hasty(self: PendingWrites) -> None:
+    def release_early(self: PendingWrites) -> None:
         while self._waiting:
             self._context.emit(self._waiting.popleft()[1])
 
-    with patch.object(PendingWrites, "_release", hasty):
-        assert any(play(case).violation for case in crash_points(STORY, B))
+    with patch.object(PendingWrites, "_release", release_early):
+        assert any(play(case).violation for case in crash_points(SCENARIO, B))

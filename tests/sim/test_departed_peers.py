@@ -11,30 +11,30 @@ from core.views.problem_list import list_problems
 from core.views.status import Status
 from sim.actions import Attach, CutPower, Kill, ResetHost, Start
 from sim.world.names import address_of
-from tests.unit.sim.watched import TWO, A, B, Watched
+from tests.unit.sim.watched import TWO, A, B, SimulatedNetwork
 
 
-def status_of_b(network: Watched) -> Status:
+def status_of_b(network: SimulatedNetwork) -> Status:
     replica = network.world.hosts[B].replica
     assert isinstance(replica, Replica)
     return replica.describe(Instant(replica._context.at.mono_ms, 0))
 
 
-def problem_of_b(network: Watched) -> ReportedProblem:
-    (problem,) = (one for one in list_problems(status_of_b(network)) if one.what == "peers")
+def problem_of_b(network: SimulatedNetwork) -> ReportedProblem:
+    (problem,) = (entry for entry in list_problems(status_of_b(network)) if entry.what == "peers")
     return problem
 
 
-def connected() -> Watched:
+def connected() -> SimulatedNetwork:
     """Return two connected hosts; b was launched with the address of a."""
-    network = Watched(TWO, allow=("amnesia",))
+    network = SimulatedNetwork(TWO, allow=("amnesia",))
     network.world.later(network.world.hosts[A], 1, UnderlayChanged((f"{address_of(A)}/24",), 0))
     network.perform(Attach(A, "one"), Attach(B, "two"))
     network.wait(20_000)
     return network
 
 
-def after_reset() -> Watched:
+def after_reset() -> SimulatedNetwork:
     network = connected()
     assert network.perform(ResetHost(A)) == [True]
     network.wait(60_000)

@@ -30,13 +30,13 @@ PROGRAM = """if True:
 @pytest.fixture(scope="module")
 def outputs() -> tuple[list[str], list[str]]:
     """Run two processes concurrently, with different hash seeds, and return the lines that each one prints."""
-    running = [started(hash_seed) for hash_seed in ("1", "4242")]
-    first, second = (process.communicate()[0].splitlines() for process in running)
-    assert [process.returncode for process in running] == [0, 0]
+    processes = [start_process(hash_seed) for hash_seed in ("1", "4242")]
+    first, second = (process.communicate()[0].splitlines() for process in processes)
+    assert [process.returncode for process in processes] == [0, 0]
     return first, second
 
 
-def started(hash_seed: str) -> subprocess.Popen[str]:
+def start_process(hash_seed: str) -> subprocess.Popen[str]:
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
     command = [sys.executable, "-c", PROGRAM, str(GOLDEN), *map(str, SEEDS)]
     return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True)
@@ -50,5 +50,5 @@ def test_trace_hashes_are_identical_across_processes(outputs: tuple[list[str], l
 
 def test_text_html_and_svg_timelines_are_identical_across_processes(outputs: tuple[list[str], list[str]]) -> None:
     first, second = (lines[:-1] for lines in outputs)
-    assert [int(line.split()[0]) > 0 for line in first] == [True] * 3, "text, page and drawing"
+    assert [int(line.split()[0]) > 0 for line in first] == [True] * 3, "the text, HTML and SVG are not empty"
     assert first == second

@@ -176,7 +176,7 @@ def test_without_permanent_hosts_only_the_majority_continues_and_new_hosts_do_no
 
 def test_majority_that_cannot_be_proven_suspends_allocation_until_rmpeer() -> None:
     """Of the three remaining hosts, only h2 was connected to the two that vanish."""
-    walls = tuple((one, other) for one in range(5) for other in range(5) if abs(one - other) > 1)
+    walls = tuple((source, target) for source in range(5) for target in range(5) if abs(source - target) > 1)
     network = Network("eeeee", walls=walls)
     network.do(*(Take(host, (f"c{host}",)) for host in (H0, H3, H4)), then_s=30)
     network.do(CutPower(H3), CutPower(H4), then_s=TIMEOUT_S + 2 * NOTICE_S)
@@ -189,15 +189,15 @@ def test_majority_that_cannot_be_proven_suspends_allocation_until_rmpeer() -> No
 
 def test_addresses_in_use_on_a_removed_host_are_reallocated_last() -> None:
     network = with_containers("peP", "10.32.0.0/28")
-    doubtful = network.address(H1, "c1")
+    old_address = network.address(H1, "c1")
     network.do(CutPower(H1), then_s=TIMEOUT_S + NOTICE_S)
     network.do(Start(H2), Take(H2, ("first",)))
     names = [f"web{number}" for number in range(12)]
     for name in names:
         network.do(Take(H0, (name,)))
-    given = [network.address(H0, name) for name in names]
-    assert given[-1] == doubtful
-    assert all(given)
+    allocated = [network.address(H0, name) for name in names]
+    assert allocated[-1] == old_address
+    assert all(allocated)
 
 
 def test_relaunch_without_the_ephemeral_option_makes_a_host_permanent() -> None:

@@ -26,7 +26,7 @@ def test_a_change_costs_one_payload_and_a_few_announcements_per_host(network: La
     assert metrics.missing == 0
     assert metrics.copies == WRITES * (SIZE - 1), "every host gets it once"
     assert metrics.delay_ms(99) <= 1_000
-    assert metrics.size / WRITES / SIZE <= 320, "bytes, payload and rest together"
+    assert metrics.size / WRITES / SIZE <= 320, "bytes per write and host, including overhead"
 
 
 def test_burst_of_changes_reaches_each_host_exactly_once_within_a_second(network: LargeNetwork) -> None:
@@ -52,7 +52,7 @@ def test_partitioned_halves_converge_within_two_seconds_of_healing(network: Larg
     network.split()
     network.write(metrics, WRITES, seconds=5)
     network.wait(cut_s - 5)
-    assert metrics.missing > 0, "what one half says, the other does not hear"
+    assert metrics.missing > 0, "writes do not cross the partition"
     network.world.network.heal()
     assert network.converge(10) <= 2
     assert metrics.missing == 0

@@ -7,7 +7,7 @@ import json
 from sim import actions
 from sim.run import Run, play
 from sim.scenario_file import load
-from tests.sim.rare import A, C, story
+from tests.sim.rare import A, C, build_scenario
 
 LABELS = ".".join(["n" * 60] * 3)
 COMMANDS = 900
@@ -42,7 +42,7 @@ def test_exceeding_the_fact_stream_limit_on_a_full_disk_does_not_crash_the_agent
 def test_broadcasts_pass_between_a_joining_host_and_a_host_with_a_full_disk() -> None:
     """The link between them cannot be published, so both must use the route through the third host."""
     run = Run(
-        story(
+        build_scenario(
             3,
             80,
             (10_000, actions.Attach(A, "old")),

@@ -25,11 +25,11 @@ from sim.actions import (
 from sim.run import Run, play
 from sim.scenario import Scenario
 from sim.world.names import peer_name
-from tests.sim.rare import A, B, C, D, story
+from tests.sim.rare import A, B, C, D, build_scenario
 
 
 def cluster(count: int, until_s: int, *steps: tuple[int, Action]) -> Scenario:
-    return replace(story(count, until_s, *steps, ring="consensus"), cluster=True)
+    return replace(build_scenario(count, until_s, *steps, ring="consensus"), cluster=True)
 
 
 def removed(run: Run, host: int) -> list[str]:
@@ -45,7 +45,7 @@ def test_deleted_node_is_taken_over_after_a_grace_period() -> None:
         )
     )
     run.until(90_000)
-    assert removed(run, B) == [], "its machine may live for a while"
+    assert removed(run, B) == [], "the node's machine may still be running"
     run.until(150_000)
     assert removed(run, B) == [peer_name(D)]
 
@@ -83,16 +83,16 @@ def test_pods_are_attached_while_the_api_server_is_down() -> None:
         )
     )
     assert not report.violation
-    assert len(report.scenario.steps) == 6, "all of it takes place"
+    assert len(report.scenario.steps) == 6, "no step was skipped"
     assert report.outcomes["attach"] == 2
 
 
-@pytest.mark.parametrize("away", [A, B, C], ids=["A", "B", "C"])
-def test_pods_get_addresses_while_any_one_node_is_down(away: HostIndex) -> None:
-    asking = next(host for host in (A, B, C) if host != away)
-    run = Run(cluster(3, 120, (6_000, CutPower(away)), (10_000, Take(asking, ("c1",)))))
+@pytest.mark.parametrize("down", [A, B, C], ids=["A", "B", "C"])
+def test_pods_get_addresses_while_any_one_node_is_down(down: HostIndex) -> None:
+    requester = next(host for host in (A, B, C) if host != down)
+    run = Run(cluster(3, 120, (6_000, CutPower(down)), (10_000, Take(requester, ("c1",)))))
     run.until(90_000)
-    assert run.simulation.expected.users[asking]["c1"].addresses
+    assert run.simulation.expected.users[requester]["c1"].addresses
 
 
 def test_policies_of_two_clusters_and_a_standalone_host_do_not_interfere() -> None:

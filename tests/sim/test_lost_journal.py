@@ -19,7 +19,7 @@ CASES: dict[str, tuple[Action, ...]] = {
 }
 
 
-def number_of(run: Run, host: int) -> ShortId | None:
+def short_id_seen_by(run: Run, host: int) -> ShortId | None:
     """Return the short ID of the host that loses its journal, as seen by `host`."""
     replica = run.world.hosts[host].replica
     assert replica is not None
@@ -49,13 +49,13 @@ def run_with(case: str, seed: int) -> Run:
 def test_host_keeps_its_short_id_after_its_journal_is_lost_or_rolled_back(case: str, seed: int) -> None:
     run = run_with(case, seed)
     run.until(LOST_MS - 1)
-    before = number_of(run, 0)
+    before = short_id_seen_by(run, 0)
     assert before is not None
     seen: dict[ShortId | None, None] = {}
     for at_ms in range(LOST_MS + 600, LOST_MS + 20_000, 100):
         run.until(at_ms)
-        seen |= {number_of(run, host): None for host in range(3)}
-    assert [number for number in seen if number is not None] == [before]
+        seen |= {short_id_seen_by(run, host): None for host in range(3)}
+    assert [short_id for short_id in seen if short_id is not None] == [before]
 
 
 @pytest.mark.parametrize("case", ["lost", "an old copy"])
@@ -63,11 +63,11 @@ def test_host_keeps_its_short_id_after_its_journal_is_lost_or_rolled_back(case: 
 def test_next_hops_stay_installed_while_a_host_restarts_without_its_journal(case: str, seed: int) -> None:
     run = run_with(case, seed)
     run.until(LOST_MS - 1)
-    reached = [destinations(run, host) for host in range(3)]
-    assert [len(each) for each in reached] == [2, 2, 2]
+    before_loss = [destinations(run, host) for host in range(3)]
+    assert [len(ids) for ids in before_loss] == [2, 2, 2]
     for at_ms in range(LOST_MS, LOST_MS + 20_000, 10):
         run.until(at_ms)
-        assert [destinations(run, host) for host in range(3)] == reached, f"after {at_ms - LOST_MS} ms"
+        assert [destinations(run, host) for host in range(3)] == before_loss, f"after {at_ms - LOST_MS} ms"
 
 
 def destinations(run: Run, host: int) -> tuple[ShortId, ...]:

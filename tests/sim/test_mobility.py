@@ -17,29 +17,29 @@ from sim.run import Run, play
 from sim.scenario import HostSpec, Scenario, Step
 from sim.scenario_file import load
 from sim.world.names import peer_name
-from tests.sim.rare import A, B, story
+from tests.sim.rare import A, B, build_scenario
 
 HOSTS = 4
 ADDRESSES = ("10.2.1.7/24", "10.2.1.8/24")
-CALM_MS, TROUBLE_MS = 15_000, 150_000
+FAULTS_START_MS, FAULTS_END_MS = 15_000, 150_000
 STEP_MS = (50, 6_000)
 MOVES = "weave-t300-address-moves-between-running-containers"
-UNHEARD = "weave-t300-address-moves-while-frames-get-lost"
+MOVES_WITH_LOSS = "weave-t300-address-moves-while-frames-get-lost"
 
 
-def troubles(entropy: random.Random) -> Iterator[Step]:
+def random_steps(entropy: random.Random) -> Iterator[Step]:
     """Yield random container starts and exits, partitions and crashes."""
-    at_ms, serial = CALM_MS, 0
-    living: list[tuple[HostIndex, str]] = []
-    while at_ms < TROUBLE_MS:
+    at_ms, serial = FAULTS_START_MS, 0
+    running: list[tuple[HostIndex, str]] = []
+    while at_ms < FAULTS_END_MS:
         host = HostIndex(entropy.randrange(HOSTS))
         draw = entropy.random()
         if draw < 0.45:
             serial += 1
-            living.append((host, f"c{serial}"))
+            running.append((host, f"c{serial}"))
             yield Step(at_ms, actions.Attach(host, f"c{serial}", entropy.choice(ADDRESSES)))
-        elif draw < 0.65 and living:
-            yield Step(at_ms, actions.EndContainer(*living.pop(entropy.randrange(len(living)))))
+        elif draw < 0.65 and running:
+            yield Step(at_ms, actions.EndContainer(*running.pop(entropy.randrange(len(running)))))
         elif draw < 0.8:
             yield Step(at_ms, actions.Split((host,)))
         elif draw < 0.9:
@@ -53,27 +53,27 @@ def troubles(entropy: random.Random) -> Iterator[Step]:
 
 @pytest.mark.parametrize("seed", range(12))
 def test_address_assigned_on_several_hosts_ends_up_on_one_despite_faults(seed: int) -> None:
-    everybody = range(HOSTS)
-    hosts = tuple(HostSpec(f"h{index}", tuple(HostIndex(o) for o in everybody if o != index)) for index in everybody)
-    steps = tuple(troubles(random.Random(seed)))
-    report = play(Scenario(f"mobility/{seed}", hosts, "10.32.0.0/24", "seed", TROUBLE_MS + 1000, steps))
+    indexes = range(HOSTS)
+    hosts = tuple(HostSpec(f"h{index}", tuple(HostIndex(o) for o in indexes if o != index)) for index in indexes)
+    steps = tuple(random_steps(random.Random(seed)))
+    report = play(Scenario(f"mobility/{seed}", hosts, "10.32.0.0/24", "seed", FAULTS_END_MS + 1000, steps))
     assert not report.violation
     assert sum(isinstance(step.action, actions.Attach) for step in report.scenario.steps) > 3
 
 
-@pytest.mark.parametrize(("name", "silenced"), [(MOVES, "ops_done"), (UNHEARD, "_plan_round")])
+@pytest.mark.parametrize(("name", "disabled_method"), [(MOVES, "ops_done"), (MOVES_WITH_LOSS, "_plan_round")])
 def test_moved_address_without_gratuitous_arp_violates_i14(
-    name: str, silenced: str, monkeypatch: pytest.MonkeyPatch
+    name: str, disabled_method: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scenario = load((Path(__file__).parent / "scenarios" / f"{name}.json").read_text("utf-8"))
     assert not play(scenario).violation
-    monkeypatch.setattr(GratuitousArp, silenced, lambda *_: None)
+    monkeypatch.setattr(GratuitousArp, disabled_method, lambda *_: None)
     assert play(scenario).violation.startswith("I14: ")
 
 
 @pytest.mark.parametrize("new_host", [A, B])
 def test_policies_follow_a_moved_address_to_its_new_container(new_host: HostIndex) -> None:
-    scenario = story(
+    scenario = build_scenario(
         2,
         100,
         (4_000, actions.ApplyPolicy(A, 1, 1)),
@@ -89,7 +89,7 @@ def test_policies_follow_a_moved_address_to_its_new_container(new_host: HostInde
 
 
 def test_an_address_that_moved_during_a_partition_is_announced_after_a_restart() -> None:
-    scenario = story(
+    scenario = build_scenario(
         2,
         70,
         (15_000, actions.Attach(A, "client")),
@@ -106,7 +106,7 @@ def test_an_address_that_moved_during_a_partition_is_announced_after_a_restart()
 
 
 def test_neighbour_cache_is_corrected_after_an_undetected_path_failure() -> None:
-    scenario = story(
+    scenario = build_scenario(
         2,
         70,
         (15_000, actions.Attach(A, "client")),

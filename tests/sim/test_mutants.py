@@ -42,6 +42,6 @@ def test_seed_that_also_fails_without_the_mutant_does_not_count_as_catching_it(c
 
 
 def test_mutant_that_fails_to_start_is_reported_by_name(control: Control) -> None:
-    nonsense = Edit("core/types.py", "from __future__ import annotations", "import nothing")
+    bad_import = Edit("core/types.py", "from __future__ import annotations", "import nothing")
     with pytest.raises(Broken, match=r"mutant nonsense: ended with status 1:(?s:.*)No module named 'nothing'"):
-        attempt(Mutant("nonsense", "No such module.", (nonsense,), "none"), control, 1)
+        attempt(Mutant("nonsense", "No such module.", (bad_import,), "none"), control, 1)

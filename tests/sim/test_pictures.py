@@ -16,19 +16,19 @@ from tests.sim import planted
 
 def first_failure() -> RunLog:
     """Return the first run that sends a fact before it is on disk. `test_mutants` shows that such a run exists."""
-    stories = (tell(draw(seed), profile="all") for seed in count())
-    return next(story for story in stories if story.report.violation.startswith("I1: "))
+    logs = (tell(draw(seed), profile="all") for seed in count())
+    return next(log for log in logs if log.report.violation.startswith("I1: "))
 
 
 def test_timeline_shows_the_invariant_that_an_injected_bug_violates() -> None:
     with planted.publish_before_durable():
-        story = first_failure()
-    sentence = story.report.violation.removeprefix("I1: ")
-    page = html_page(story)
+        log = first_failure()
+    sentence = log.report.violation.removeprefix("I1: ")
+    page = html_page(log)
     assert escape(sentence) in page
     assert "No fact is sent before it is on disk" in page
     tree = ElementTree.fromstring(page.removeprefix("<!DOCTYPE html>"))
-    drawn = [element.get("class", "") for element in tree.iter() if element.get("class")]
-    assert "unsaved" in drawn, "the write that was not on disk yet"
-    assert "rule broken" in drawn
-    assert "I1 violated" in transcript(story)
+    css_classes = [element.get("class", "") for element in tree.iter() if element.get("class")]
+    assert "unsaved" in css_classes, "the write that was not on disk yet"
+    assert "rule broken" in css_classes
+    assert "I1 violated" in transcript(log)

@@ -19,10 +19,10 @@ def test_scenario_reaches_its_coverage_mark_without_a_violation(mark: str) -> No
     for seed in SEEDS:
         report = play(replace(RARE[mark], seed=seed))
         assert not report.violation
-        assert len(report.scenario.steps) == len(RARE[mark].steps), "all of it takes place"
+        assert len(report.scenario.steps) == len(RARE[mark].steps), "no step was skipped"
         if report.marks.get(mark):
             return
-    pytest.fail(f"none of the seeds {', '.join(SEEDS)} passes {mark}: is it still where the story leads?")
+    pytest.fail(f"none of the seeds {', '.join(SEEDS)} reaches {mark}: does the scenario still trigger it?")
 
 
 @pytest.mark.parametrize(("mark", "path"), UNIT.items())

@@ -16,20 +16,20 @@ from core.types import Instant
 from sim.explore.campaign import run_seed
 from sim.recording import Replay
 
-ASKED_EVERY = 7
+QUERY_INTERVAL = 7
 """The number of replayed steps between status queries. The recorded replica did not receive these queries."""
 
 
-class Recorded(Replica):
+class RecordingReplica(Replica):
     """A replica that records its events and effects."""
 
-    lives: list[Recorded]
+    instances: list[RecordingReplica]
 
     def __init__(self, config: Config, recovered: Recovered, entropy: random.Random) -> None:
         seed = entropy.getrandbits(128)
         begun = Begun(config, recovered.origin, len(recovered.streams), seed, platform.python_version())
         self.recording = [MAGIC, encode(begun), *(encode(Found(stream)) for stream in recovered.streams)]
-        self.lives.append(self)
+        self.instances.append(self)
         super().__init__(config, recovered, random.Random(seed))
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
@@ -43,13 +43,13 @@ class Recorded(Replica):
 def test_every_agent_recording_from_a_run_with_faults_replays_identically(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Recorded, "lives", [], raising=False)
-    assert not run_seed(seed, Recorded).violation
-    assert len(Recorded.lives) > 1
-    for life in Recorded.lives:
-        replay = Replay(b"".join(life.recording))
+    monkeypatch.setattr(RecordingReplica, "instances", [], raising=False)
+    assert not run_seed(seed, RecordingReplica).violation
+    assert len(RecordingReplica.instances) > 1
+    for instance in RecordingReplica.instances:
+        replay = Replay(b"".join(instance.recording))
         for count, step in enumerate(replay.steps()):
             assert not step.difference, step
-            if count % ASKED_EVERY == 0:
+            if count % QUERY_INTERVAL == 0:
                 replay.replica.describe(step.at)
-        assert replay.replica.store.digest.root == life.store.digest.root
+        assert replay.replica.store.digest.root == instance.store.digest.root

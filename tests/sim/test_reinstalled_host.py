@@ -45,11 +45,11 @@ def reinstalled(*, renamed: bool = True, seed: SeedMode | None = None) -> Networ
     return network
 
 
-def meet(network: Network) -> None:
+def reconnect(network: Network) -> None:
     network.do(Heal(), ConnectTo(H0, H1), then_s=90)
 
 
-def assert_given_way(network: Network) -> None:
+def assert_joined_older_ring(network: Network) -> None:
     new = network.address(H0, "yields")
     assert new != "10.32.0.2"
     assert network.shows(H0, "interfaces") == ("keeps 10.32.0.1/12 up", f"yields {new}/12 up")
@@ -62,15 +62,15 @@ def assert_given_way(network: Network) -> None:
 @BOTH_NAMES
 def test_reinstalled_host_joins_the_older_ring_and_renumbers_only_conflicts(renamed: bool) -> None:
     network = reinstalled(renamed=renamed)
-    meet(network)
-    assert_given_way(network)
+    reconnect(network)
+    assert_joined_older_ring(network)
 
 
 def test_reinstalled_host_joins_the_older_ring_even_after_an_agent_restart() -> None:
     network = reinstalled()
     network.do(Kill(H0), Start(H0))
-    meet(network)
-    assert_given_way(network)
+    reconnect(network)
+    assert_joined_older_ring(network)
 
 
 @pytest.mark.parametrize("spared", range(3, 30, 6))
@@ -78,7 +78,7 @@ def test_reinstalled_host_finishes_joining_the_older_ring_after_a_crash(spared: 
     network = reinstalled()
     network.do(Heal(), Doom(H0, gap=1, power=False, spared=spared), ConnectTo(H0, H1), then_s=10)
     network.do(Start(H0), ConnectTo(H0, H1), then_s=90)
-    assert_given_way(network)
+    assert_joined_older_ring(network)
 
 
 def test_conflicting_exposed_address_of_a_reinstalled_host_is_renumbered() -> None:
@@ -86,7 +86,7 @@ def test_conflicting_exposed_address_of_a_reinstalled_host_is_renumbered() -> No
     network.do(EndContainer(H0, "yields"), then_s=40)
     network.do(Expose(H0))
     assert network.address(H0, "weave:expose") == "10.32.0.2"
-    meet(network)
+    reconnect(network)
     (item,) = network.run.world.hosts[H0].kernel.exposed()
     assert item.cidr == f"{network.address(H0, 'weave:expose')}/12" != "10.32.0.2/12"
 
@@ -98,13 +98,13 @@ def test_renumbering_waits_until_the_other_holder_of_the_address_is_back() -> No
     assert network.shows(H0, "interfaces") == ("keeps 10.32.0.1/12 up", "yields 10.32.0.2/12 up")
     assert network.shows(H0, "alarms") == ()
     network.do(Start(H1), then_s=90)
-    assert_given_way(network)
+    assert_joined_older_ring(network)
 
 
 def test_ring_older_than_the_window_is_kept_and_the_alarm_names_the_likely_cause() -> None:
     network = reinstalled()
     network.wait(WINDOW_MS / 1000)
-    meet(network)
+    reconnect(network)
     assert network.address(H0, "yields") == "10.32.0.2"
     for host in (H0, H1):
         alarm = network.shows(host, "alarms")[0]
@@ -114,7 +114,7 @@ def test_ring_older_than_the_window_is_kept_and_the_alarm_names_the_likely_cause
 
 def test_ring_configured_with_ipalloc_init_is_kept_and_raises_an_alarm() -> None:
     network = reinstalled(seed=SeedMode("consensus", count=1))
-    meet(network)
+    reconnect(network)
     assert "launched with different --ipalloc-init" in network.shows(H1, "alarms")[0]
 
 
@@ -125,12 +125,12 @@ def test_ring_that_another_host_has_joined_is_kept_and_raises_an_alarm() -> None
     newcomer.config = replace(newcomer.config, peer="02:00:00:00:90:00")  # type: ignore[arg-type]
     newcomer.disk = type(newcomer.disk)(newcomer.config.peer)
     network.do(Heal(), Split((H1,)), Start(H2), then_s=10)
-    meet(network)
+    reconnect(network)
     assert "IP allocation is split" in network.shows(H0, "alarms")[0]
 
 
 def test_two_hosts_launched_without_peers_raise_an_alarm_when_they_connect() -> None:
     network = Network("p", allow=("two-rings",), hosts=tuple(HostSpec(name) for name in ("h0", "h1")))
     network.do(Take(H0, ("a",)), Take(H1, ("b",)))
-    meet(network)
+    reconnect(network)
     assert "was launched without peers" in network.shows(H0, "alarms")[0]

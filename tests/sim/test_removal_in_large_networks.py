@@ -24,13 +24,13 @@ from sim.actions import Action, CutPower, DeleteNode, Heal, HostIndex, RemovePee
 from sim.run import Run, play, run_seed
 from sim.scenario import Scenario
 from sim.world.names import peer_name
-from tests.sim.rare import A, B, C, D, story
+from tests.sim.rare import A, B, C, D, build_scenario
 
 E, F = HostIndex(4), HostIndex(5)
 SEEDS = range(*map(int, os.environ.get("SEEDS", "0:1").split(":")))
 
 
-class Older(Replica):
+class OldReplica(Replica):
     """Votes like version 0.4.0, which has no notion of attempts and rewrites its fences for each ballot."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
@@ -38,19 +38,21 @@ class Older(Replica):
             return super().apply(event, at)
 
 
-def large(config: Config, recovered: Recovered, entropy: random.Random) -> Replica:
+def large_network_replica(config: Config, recovered: Recovered, entropy: random.Random) -> Replica:
     return Replica(replace(config, full_mesh_max=2), recovered, entropy)
 
 
-def mixed(config: Config, recovered: Recovered, entropy: random.Random) -> Replica:
-    return (Older if config.peer in (peer_name(B), peer_name(E)) else large)(config, recovered, entropy)
+def mixed_version_replica(config: Config, recovered: Recovered, entropy: random.Random) -> Replica:
+    return (OldReplica if config.peer in (peer_name(B), peer_name(E)) else large_network_replica)(
+        config, recovered, entropy
+    )
 
 
-def six(until_s: int, *steps: tuple[int, Action]) -> Scenario:
-    return replace(story(6, until_s, *steps), kernels=False)
+def six_hosts(until_s: int, *steps: tuple[int, Action]) -> Scenario:
+    return replace(build_scenario(6, until_s, *steps), kernels=False)
 
 
-def at_a(run: Run) -> Replica:
+def replica_of_a(run: Run) -> Replica:
     replica = run.world.hosts[A].replica
     assert isinstance(replica, Replica)
     return replica
@@ -58,10 +60,10 @@ def at_a(run: Run) -> Replica:
 
 def removed(run: Run, at_ms: int) -> list[str]:
     run.until(at_ms)
-    return sorted(read_retired_key(key) for _, key, _ in at_a(run).facts.all(RetiredRecord))
+    return sorted(read_retired_key(key) for _, key, _ in replica_of_a(run).facts.all(RetiredRecord))
 
 
-LATE_HEAL = six(
+LATE_HEAL = six_hosts(
     900,
     # E runs out of addresses and gets a grant from F, which no other host learns of.
     (5_000, Split((E, F))),
@@ -76,11 +78,11 @@ LATE_HEAL = six(
 
 @pytest.mark.parametrize("is_mixed", [False, True])
 def test_takeover_waits_for_a_partitioned_host_that_has_a_grant_from_the_dead_host(*, is_mixed: bool) -> None:
-    run = Run(LATE_HEAL, mixed if is_mixed else large)
+    run = Run(LATE_HEAL, mixed_version_replica if is_mixed else large_network_replica)
     assert removed(run, 800_000) == []
-    assert removed(run, 900_000) == [peer_name(F)], "B is away, but has answered"
+    assert removed(run, 900_000) == [peer_name(F)], "B is down, but has already voted"
     assert not run.play().violation
-    assert not at_a(run).facts.has(FenceRecord)
+    assert not replica_of_a(run).facts.has(FenceRecord)
 
 
 def test_takeover_by_simple_majority_would_reassign_addresses_in_use() -> None:
@@ -88,41 +90,43 @@ def test_takeover_by_simple_majority_would_reassign_addresses_in_use() -> None:
         return takeover_votes.removable(context, record, voters[:3], held)
 
     with patch.object(takeover, "removable", by_majority):
-        assert play(LATE_HEAL, large).violation.startswith(("I2: ", "I3: "))
+        assert play(LATE_HEAL, large_network_replica).violation.startswith(("I2: ", "I3: "))
 
 
-def nodes(*steps: tuple[int, Action]) -> Run:
+def cluster_with_deleted_node(*steps: tuple[int, Action]) -> Run:
     """Return a cluster in which the node of F is deleted while E is down."""
     first = (5_000, Take(F, ("c1",))), (20_000, CutPower(F)), (20_000, CutPower(E)), (25_000, DeleteNode(F))
-    return Run(replace(six(600, *first, *steps), ring="consensus", cluster=True), large)
+    return Run(replace(six_hosts(600, *first, *steps), ring="consensus", cluster=True), large_network_replica)
 
 
 def test_a_deleted_node_is_removed_although_some_node_is_always_down() -> None:
-    run = nodes((200_000, CutPower(D)), (300_000, Start(E)))
+    run = cluster_with_deleted_node((200_000, CutPower(D)), (300_000, Start(E)))
     assert removed(run, 299_000) == []
-    alarms = at_a(run).describe(run.world.hosts[A].clock.at(run.world.now_us)).alarms
-    assert any("until h4 responds" in alarm for alarm in alarms), "h3 has answered"
+    alarms = replica_of_a(run).describe(run.world.hosts[A].clock.at(run.world.now_us)).alarms
+    assert any("until h4 responds" in alarm for alarm in alarms), "h3 has already voted"
     assert removed(run, 400_000) == [peer_name(F)], "although E held its old link to F for a minute"
     assert not run.play().violation
 
 
 def test_deleting_a_node_that_blocks_a_takeover_removes_both_nodes() -> None:
-    run = nodes((200_000, DeleteNode(E)))
+    run = cluster_with_deleted_node((200_000, DeleteNode(E)))
     assert removed(run, 300_000) == [peer_name(E), peer_name(F)]
 
 
 def test_node_restarts_its_pending_takeover_after_a_reboot() -> None:
-    run = nodes((200_000, CutPower(A)), (205_000, Start(A)), (400_000, CutPower(C)), (450_000, Start(E)))
+    run = cluster_with_deleted_node(
+        (200_000, CutPower(A)), (205_000, Start(A)), (400_000, CutPower(C)), (450_000, Start(E))
+    )
     assert removed(run, 550_000) == [peer_name(F)]
 
 
 def test_node_that_registers_again_behind_a_partition_is_not_removed() -> None:
-    run = nodes((200_000, Split((F,))), (201_000, Start(F)), (300_000, Start(E)))
+    run = cluster_with_deleted_node((200_000, Split((F,))), (201_000, Start(F)), (300_000, Start(E)))
     assert removed(run, 400_000) == []
-    assert not at_a(run).facts.has(TakeoverRecord)
+    assert not replica_of_a(run).facts.has(TakeoverRecord)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("profile", ["takeover", "cluster"])
 def test_random_faults_during_takeovers_violate_no_invariant(profile: str, seed: int) -> None:
-    assert not run_seed(seed, mixed if seed % 2 else large, profile=profile).violation
+    assert not run_seed(seed, mixed_version_replica if seed % 2 else large_network_replica, profile=profile).violation

@@ -13,7 +13,7 @@ from core.events import DialFailed
 from core.kernel.objects import EspAssociation, Tunnel
 from sim.actions import HostIndex, Kill, Start, StepClock
 from sim.scenario import HostSpec
-from tests.unit.sim.lossless import Lossless
+from tests.unit.sim.lossless import LosslessNetwork
 from tests.unit.sim.watched import THREE, TWO, A, B, C
 
 HOUR_MS = 3_600_000
@@ -21,19 +21,19 @@ MIXED = tuple(replace(host, esp=host.nickname != "c") for host in THREE)
 """a and b use ESP with each other, and the sleeve with c."""
 
 
-def secrets(network: Lossless, host: int) -> set[str]:
+def secrets(network: LosslessNetwork, host: int) -> set[str]:
     """Return the sessions from which the keys in a host's kernel and sleeve are derived."""
-    held = network.world.hosts[host].kernel.observe()
-    return {item.session for item in held if isinstance(item, EspAssociation | Tunnel)}
+    objects = network.world.hosts[host].kernel.observe()
+    return {item.session for item in objects if isinstance(item, EspAssociation | Tunnel)}
 
 
 def test_session_keys_are_replaced_within_five_hours_throughout_a_day() -> None:
-    network = Lossless(MIXED, password=True)
+    network = LosslessNetwork(MIXED, password=True)
     by_hour = []
     for _ in range(24):
         by_hour.append(secrets(network, A) | secrets(network, B))
         network.world.run(network.world.now_us + HOUR_MS * 1000)
-        network.forget()
+        network.clear_history()
     assert not any(earlier & later for earlier, later in zip(by_hour, by_hour[5:], strict=False))
     assert len(set().union(*by_hour)) <= 3 * 8
     assert network.connections() == {"established encrypted fastdp", "established encrypted sleeve"}
@@ -41,7 +41,7 @@ def test_session_keys_are_replaced_within_five_hours_throughout_a_day() -> None:
 
 @pytest.mark.parametrize(("host", "by_ms"), [(A, 5_000), (B, -HOUR_MS), (C, HOUR_MS)])
 def test_clock_jump_replaces_all_session_keys_of_that_host(host: HostIndex, by_ms: int) -> None:
-    network = Lossless(MIXED, password=True)
+    network = LosslessNetwork(MIXED, password=True)
     before = secrets(network, host)
     network.perform(StepClock(host, by_ms))
     network.wait(20_000)
@@ -50,7 +50,7 @@ def test_clock_jump_replaces_all_session_keys_of_that_host(host: HostIndex, by_m
 
 
 def test_hosts_at_their_connection_limit_can_still_rekey() -> None:
-    network = Lossless(TWO, password=True)
+    network = LosslessNetwork(TWO, password=True)
     for index in (A, B):
         host = network.world.hosts[index]
         host.config = replace(host.config, connection_limit=1)
@@ -63,7 +63,7 @@ def test_hosts_at_their_connection_limit_can_still_rekey() -> None:
 
 
 def test_old_session_is_kept_while_the_connection_for_rekeying_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    network = Lossless(TWO, password=True)
+    network = LosslessNetwork(TWO, password=True)
     before, world = secrets(network, A), network.world
     monkeypatch.setattr(world._dials, "dial", lambda host, target: world.later(host, 1, DialFailed(target, "refused")))
     network.perform(StepClock(A, HOUR_MS))
@@ -80,7 +80,7 @@ def test_clock_jump_also_rekeys_sessions_with_an_older_version(
 ) -> None:
     monkeypatch.setattr("core.mesh.sessions.addresses_of", lambda _: "")
     monkeypatch.delattr("core.mesh.reauthentication.Renew")
-    network = Lossless(TWO, password=True)
+    network = LosslessNetwork(TWO, password=True)
     before = secrets(network, host)
     network.perform(StepClock(host, HOUR_MS))
     network.wait(20_000)
@@ -97,4 +97,4 @@ def test_trusted_subnet_does_not_disable_encryption_through_a_nat_except_with_ol
     if is_older:
         monkeypatch.setattr("core.mesh.sessions.addresses_of", lambda _: "")
     hosts = (HostSpec("a", trusts=True), HostSpec("b", (A,), trusts=True, behind_nat=behind_nat))
-    assert Lossless(hosts, password=True).connections() == {f"established {shown}"}
+    assert LosslessNetwork(hosts, password=True).connections() == {f"established {shown}"}

@@ -13,6 +13,6 @@ from sim.scenario_file import dump, load
 def test_run_saved_as_a_scenario_file_replays_with_the_same_trace_hash(seed: int) -> None:
     report = run_seed(seed)
     assert report.scenario.steps
-    again = play(load(dump(report.scenario)))
-    assert again.proof == report.proof
-    assert again.scenario == report.scenario
+    replayed = play(load(dump(report.scenario)))
+    assert replayed.proof == report.proof
+    assert replayed.scenario == report.scenario

@@ -48,7 +48,7 @@ WORD = re.compile(r"(?<![\w:.-])[a-z]{2,}(?![\w:.-])")
 
 def reworded(text: str) -> str:
     """Replace each word with another of the same length. Hostnames, addresses and already replaced words are kept."""
-    return WORD.sub(lambda found: found[0].upper()[::-1], text)
+    return WORD.sub(lambda match: match[0].upper()[::-1], text)
 
 
 @pytest.fixture
@@ -62,18 +62,20 @@ def clean_cache() -> Iterator[None]:
 def reword_all(patch: pytest.MonkeyPatch) -> None:
     _parse_again.cache_clear()
     for kind, names in MESSAGES.items():
-        made = kind.__init__
+        original_init = kind.__init__
 
-        def make(self: Any, *args: Any, _made: Any = made, _names: tuple[str, ...] = names, **named: Any) -> None:
-            _made(self, *args, **named)
+        def reworded_init(
+            self: Any, *args: Any, _init: Any = original_init, _names: tuple[str, ...] = names, **kwargs: Any
+        ) -> None:
+            _init(self, *args, **kwargs)
             for name in _names:
                 object.__setattr__(self, name, reworded(getattr(self, name)))
 
-        patch.setattr(kind, "__init__", make)
+        patch.setattr(kind, "__init__", reworded_init)
     patch.setattr(Reason, "__str__", lambda self: reworded(self.stored))
 
 
-def deeds(report: Report) -> tuple[object, ...]:
+def outcome_of(report: Report) -> tuple[object, ...]:
     """Return the outcome of a run, without the text of its messages."""
     return (
         report.scenario,
@@ -90,10 +92,10 @@ def deeds(report: Report) -> tuple[object, ...]:
 @pytest.mark.usefixtures("clean_cache")
 @pytest.mark.parametrize(("profile", "seed"), [("all", 3), ("takeover", 2), ("rings", 1)])
 def test_rewording_all_messages_does_not_change_the_outcome_of_a_run(profile: str, seed: int) -> None:
-    before = deeds(run_seed(seed, profile=profile))
+    before = outcome_of(run_seed(seed, profile=profile))
     with pytest.MonkeyPatch.context() as patch:
         reword_all(patch)
         assert reworded("no free address in 10.32.0.0/12") == "ON EERF SSERDDA NI 10.32.0.0/12"
         assert Refusal("it is full").why == "TI SI LLUF"
-        after = deeds(run_seed(seed, profile=profile))
+        after = outcome_of(run_seed(seed, profile=profile))
     assert after == before

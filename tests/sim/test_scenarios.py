@@ -14,30 +14,30 @@ import pytest
 from sim.run import play
 from sim.scenario_file import load
 
-HERE = Path(__file__).parent / "scenarios"
-STORIES = {path.stem: load(path.read_text("utf-8")) for path in sorted(HERE.glob("*.json"))}
+DIRECTORY = Path(__file__).parent / "scenarios"
+SCENARIOS = {path.stem: load(path.read_text("utf-8")) for path in sorted(DIRECTORY.glob("*.json"))}
 NUMBER = re.compile(r"weave-(t?\d+)-")
 
 
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_known_weave_net_failure_violates_no_invariant_and_is_reported(name: str) -> None:
-    story = STORIES[name]
-    report = play(story)
+    scenario = SCENARIOS[name]
+    report = play(scenario)
     assert not report.violation, f"see: python -m sim timeline tests/sim/scenarios/{name}.json"
-    assert report.scenario.steps == story.steps, "everything took place"
+    assert report.scenario.steps == scenario.steps, "no step was skipped"
 
 
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_scenario_has_its_issue_number_in_the_title_and_has_expectations(name: str) -> None:
-    story = STORIES[name]
+    scenario = SCENARIOS[name]
     number = NUMBER.match(name)
     assert number is not None
-    assert re.search(rf"(^|[ #(]){number[1]}\b", story.title), "its number is in the title"
-    assert story.expect
+    assert re.search(rf"(^|[ #(]){number[1]}\b", scenario.title), "its number is in the title"
+    assert scenario.expect
 
 
 @pytest.mark.parametrize(
-    ("trouble", "numbers"),
+    ("problem", "numbers"),
     [
         ("the ring contradicts itself", "1962 3632 3310 3693 3165 3392"),
         ("all ranges belong to the dead", "3600 2797 3384 3602"),
@@ -46,6 +46,8 @@ def test_scenario_has_its_issue_number_in_the_title_and_has_expectations(name: s
         ("addresses are given twice", "1949 3003 3793"),
     ],
 )
-def test_every_listed_weave_net_issue_has_a_scenario(trouble: str, numbers: str) -> None:
+def test_every_listed_weave_net_issue_has_a_scenario(problem: str, numbers: str) -> None:
     for number in numbers.split():
-        assert any(re.search(rf"#{number}\b", story.title) for story in STORIES.values()), f"{trouble}: #{number}"
+        assert any(re.search(rf"#{number}\b", scenario.title) for scenario in SCENARIOS.values()), (
+            f"{problem}: #{number}"
+        )

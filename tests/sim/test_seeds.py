@@ -18,7 +18,7 @@ CLUSTER_SEEDS = range(6)
 POLICY_SEEDS = range(8)
 EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
-ANSWERS_LEAST = 100
+RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
 
 
@@ -87,8 +87,8 @@ def test_kubernetes_cluster_profile_violates_no_invariant(clusters: Campaign) ->
 
 
 def test_ephemeral_and_reinstall_profiles_violate_no_invariant(turnover: tuple[Campaign, Campaign]) -> None:
-    for one in turnover:
-        assert one.is_clean, str(one)
+    for result in turnover:
+        assert result.is_clean, str(result)
 
 
 def test_every_kind_of_action_is_applied_by_some_seed(
@@ -107,10 +107,10 @@ def test_every_coverage_mark_is_reached_by_a_seed_or_has_a_dedicated_test(
     tally: Tally, takeovers: Campaign, clusters: Campaign
 ) -> None:
     missed = [mark for mark in tally.unmarked if mark in takeovers.tally.unmarked and mark in clusters.tally.unmarked]
-    assert sorted(MARKS & {*RARE, *UNIT}) == sorted({*RARE, *UNIT}), "stories lead to marks that there are"
-    assert [mark for mark in missed if mark not in RARE and mark not in UNIT] == [], "give it a story in rare.py"
+    assert sorted(MARKS & {*RARE, *UNIT}) == sorted({*RARE, *UNIT}), "every targeted mark exists"
+    assert [mark for mark in missed if mark not in RARE and mark not in UNIT] == [], "add a scenario to rare.py"
 
 
 def test_workload_completes_enough_requests_per_seed(tally: Tally) -> None:
-    answers = sum(count for name, count in tally.outcomes.items() if not name.startswith("no "))
-    assert answers > ANSWERS_LEAST * len(SEEDS)
+    responses = sum(count for name, count in tally.outcomes.items() if not name.startswith("no "))
+    assert responses > RESPONSES_MIN * len(SEEDS)

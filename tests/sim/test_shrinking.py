@@ -18,10 +18,10 @@ def violation(scenario: Scenario) -> str:
 
 def test_scenario_that_exposes_an_injected_bug_shrinks_to_a_few_steps() -> None:
     with planted.publish_before_durable():
-        found = next(report for seed in range(SEEDS_MAX) if (report := run_seed(seed)).violation)
-        scenario = found.scenario
-        small = shrink(scenario, violation, runs_max=1_000).scenario
-        assert len(small.steps) <= STEPS_MAX
-        assert len(small.hosts) <= len(scenario.hosts)
-        assert kind_of(violation(load(dump(small)))) == kind_of(found.violation), "also when read from its file"
-    assert not violation(small), "the planted bug did it"
+        failure = next(report for seed in range(SEEDS_MAX) if (report := run_seed(seed)).violation)
+        scenario = failure.scenario
+        shrunk = shrink(scenario, violation, runs_max=1_000).scenario
+        assert len(shrunk.steps) <= STEPS_MAX
+        assert len(shrunk.hosts) <= len(scenario.hosts)
+        assert kind_of(violation(load(dump(shrunk)))) == kind_of(failure.violation), "also when read from its file"
+    assert not violation(shrunk), "the injected bug caused the violation"

@@ -26,9 +26,9 @@ from tests.sim.rare import hosts
 COUNT = 7
 
 
-def settled(**more) -> Run:
+def settled(**options) -> Run:
     steps = tuple(Step(5_000, Attach(index, "c")) for index in range(COUNT))
-    run = Run(Scenario("sparse", hosts(COUNT), "10.32.0.0/24", "seed", 6_000, steps, sparse=True, **more))
+    run = Run(Scenario("sparse", hosts(COUNT), "10.32.0.0/24", "seed", 6_000, steps, sparse=True, **options))
     run.until(6_000)
     run.world.run(100_000_000)
     return run
@@ -38,72 +38,72 @@ def links(run: Run) -> set[tuple[str, str]]:
     return {(peer, key) for peer, key, _ in run.world.hosts[0].replica.facts.all(LinkRecord)}
 
 
-class Talk:
+class Flow:
     """Two containers whose hosts are not neighbours."""
 
     def __init__(self, run: Run) -> None:
         self.world = run.world
-        self.one = self.world.hosts[0]
-        self.other = next(host for host in self.world.hosts[1:] if host.config.peer not in self.neighbours())
-        for host in (self.one, self.other):
+        self.local = self.world.hosts[0]
+        self.remote = next(host for host in self.world.hosts[1:] if host.config.peer not in self.neighbours())
+        for host in (self.local, self.remote):
             self.world.traffic.broadcast(host, self.world.traffic.plugs(host)[0])
 
     def neighbours(self) -> list[str]:
-        return list(self.one.replica.mesh.sessions.links)
+        return list(self.local.replica.mesh.sessions.links)
 
     def hops(self, seconds: float, *, is_noticed: bool = True, step_us: int = 50_000) -> list[int]:
         """Send frames in both directions and return the hop count of each, or 0 if it was lost."""
-        found, traffic = [], self.world.traffic
+        hop_counts, traffic = [], self.world.traffic
         for _ in range(int(seconds * 1_000_000 / step_us)):
-            for source, target in permutations((self.one, self.other)):
-                journey = traffic.send(source, traffic.plugs(source)[0], traffic.plugs(target)[0].mac)
-                found.append(len(journey.hops) if journey.copies else 0)
+            for source, target in permutations((self.local, self.remote)):
+                trace = traffic.send(source, traffic.plugs(source)[0], traffic.plugs(target)[0].mac)
+                hop_counts.append(len(trace.hops) if trace.copies else 0)
             if not is_noticed:
                 traffic.talked.clear()
             self.world.run(self.world.now_us + step_us)
-        return found
+        return hop_counts
 
 
 @pytest.mark.parametrize("password", [False, True])
 def test_direct_path_opens_survives_a_restart_and_closes_without_frame_loss_or_link_facts(password: bool) -> None:
     run = settled(password=password)
-    talk, before = Talk(run), links(run)
+    flow, before = Flow(run), links(run)
     assert len(before) == 2 * COUNT
-    opening = talk.hops(10)
+    opening = flow.hops(10)
     assert (opening[0] > 1, opening[-2:]) == (True, [1, 1])
-    run.world.crash(talk.other, power=False)
-    away = talk.hops(3)
-    run.world.start(talk.other)
-    back = talk.hops(20)
-    assert back[-2:] == [1, 1]
+    run.world.crash(flow.remote, power=False)
+    while_down = flow.hops(3)
+    run.world.start(flow.remote)
+    after_restart = flow.hops(20)
+    assert after_restart[-2:] == [1, 1]
     assert links(run) == before
-    closing = talk.hops(IDLE_MS / 1_000 + 80, is_noticed=False)
+    closing = flow.hops(IDLE_MS / 1_000 + 80, is_noticed=False)
     assert min(closing[-2:]) > 1
-    assert talk.other.config.peer not in talk.neighbours()
-    assert [part.count(0) for part in (opening, away, back, closing)] == [0] * 4
+    assert flow.remote.config.peer not in flow.neighbours()
+    assert [part.count(0) for part in (opening, while_down, after_restart, closing)] == [0] * 4
 
 
 def test_setting_a_password_on_both_ends_of_a_direct_path_loses_no_frame() -> None:
     run = settled()
-    talk = Talk(run)
-    hops = talk.hops(10)
-    for host in (talk.one, talk.other):
+    flow = Flow(run)
+    hops = flow.hops(10)
+    for host in (flow.local, flow.remote):
         run.world.crash(host, power=False)
-        hops += talk.hops(0.5)
+        hops += flow.hops(0.5)
         run.world.start(host)
         assert run.simulation.apply(SetPassword(host.index, "new", "none"))
-        hops += talk.hops(2, step_us=500) + talk.hops(20)
+        hops += flow.hops(2, step_us=500) + flow.hops(20)
     assert (hops.count(0), hops[-1]) == (0, 1)
 
 
 def test_frames_fall_back_to_relays_when_their_direct_path_fails() -> None:
-    talk = Talk(settled())
-    assert talk.hops(10)[-1] == 1
-    for source, target in permutations((talk.one.index, talk.other.index)):
-        talk.world.network.cut(source, target)
-    talk.world.tunnels.look()
-    talk.hops(5)
-    assert min(talk.hops(90)) > 1
+    flow = Flow(settled())
+    assert flow.hops(10)[-1] == 1
+    for source, target in permutations((flow.local.index, flow.remote.index)):
+        flow.world.network.cut(source, target)
+    flow.world.tunnels.look()
+    flow.hops(5)
+    assert min(flow.hops(90)) > 1
 
 
 @pytest.mark.parametrize("gateway", range(3, COUNT))
@@ -119,13 +119,13 @@ def test_only_link_between_two_sites_is_kept_and_does_not_flap(gateway: int) -> 
 
 def test_directed_arp_goes_to_one_host_and_recovers_from_a_stale_location() -> None:
     world = settled().world
-    traffic, (asker, holder, other) = world.traffic, world.hosts[:3]
-    own, wanted = (host.kernel.addresses_of(("c", "ethwe"))[0].partition("/")[0] for host in (asker, holder))
-    plug, mac = traffic.plugs(asker)[0], traffic.plugs(holder)[0].mac
-    assert traffic.neighbours.ask(asker, plug, wanted) == mac
-    assert list(traffic.send(asker, plug, EVERYBODY, Arp(own, wanted)).arrivals) == [holder.index]
-    asker.kernel.holders[wanted] = other.kernel.tables().number
-    assert traffic.neighbours.ask(asker, plug, wanted) == mac
+    traffic, (requester, holder, remote) = world.traffic, world.hosts[:3]
+    own, wanted = (host.kernel.addresses_of(("c", "ethwe"))[0].partition("/")[0] for host in (requester, holder))
+    plug, mac = traffic.plugs(requester)[0], traffic.plugs(holder)[0].mac
+    assert traffic.neighbours.ask(requester, plug, wanted) == mac
+    assert list(traffic.send(requester, plug, EVERYBODY, Arp(own, wanted)).arrivals) == [holder.index]
+    requester.kernel.holders[wanted] = remote.kernel.tables().number
+    assert traffic.neighbours.ask(requester, plug, wanted) == mac
 
 
 def test_never_withdrawing_unneeded_links_violates_an_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -164,7 +164,7 @@ def test_hosts_that_request_addresses_concurrently_each_get_a_full_block(owners:
     assert (len(shares), min(shares.values())) == (24, 256), "each has a whole first block"
     # The shares of the first division are multiples of an eighth.
     donors = [peer for peer in seed.names if shares[peer] % (2**20 // 8)]
-    assert len(donors) > owners // 2, "they did not all ask the same one"
+    assert len(donors) > owners // 2, "requests are spread over the owners"
 
 
 def test_hosts_that_all_target_each_other_keep_few_connections_and_show_no_failures() -> None:

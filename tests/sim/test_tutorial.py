@@ -45,8 +45,8 @@ def test_tutorial_timeline_shows_the_violation_that_its_scenario_produces() -> N
     scenario = load((TUTORIAL / "nobody-is-asked.json").read_text("utf-8"))
     assert len(scenario.steps) <= 6
     assert not play(scenario).violation
-    asked = ("core.ipam.takeover.required_voters", "core.ipam.takeover_votes.required_voters")
-    with patch(asked[0], lambda context, _: (context.me,)), patch(asked[1], lambda context, _: (context.me,)):
+    targets = ("core.ipam.takeover.required_voters", "core.ipam.takeover_votes.required_voters")
+    with patch(targets[0], lambda context, _: (context.me,)), patch(targets[1], lambda context, _: (context.me,)):
         violation = play(scenario).violation
     assert violation.startswith("I3: ")
     assert "Invariant I3 was violated" in (TUTORIAL / "nobody-is-asked.svg").read_text("utf-8")

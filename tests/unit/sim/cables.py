@@ -13,15 +13,15 @@ from sim.world.tcp_connections import Connection, End, Network
 LATENCY_US = 1_000
 
 
-class Cables:
+class NetworkHarness:
     """Records what each host receives, and when."""
 
     def __init__(self, path: Path | None = None) -> None:
         self.now_us = 0
-        self.dark: dict[int, None] = {}
-        self.deaf: dict[int, None] = {}
+        self.powered_off: dict[int, None] = {}
+        self.rejecting: dict[int, None] = {}
         """The hosts that reject inbound connections."""
-        self.heard: list[tuple[int, int, object]] = []
+        self.events: list[tuple[int, int, object]] = []
         """The time, the host, and the event: a message, `open`, `garbage`, or the reason why a connection closed."""
         self.network = Network("1", schedule=self.schedule, clock=lambda: self.now_us, machines=self)
         self.network.draw_path = lambda _: path or Path(LATENCY_US, 0)
@@ -44,35 +44,35 @@ class Cables:
         near, far = End(source, LinkId(self._links - 1)), End(target, LinkId(self._links))
         connection = self.network.connect(near, far)
         self.run(self.now_us + LATENCY_US)
-        self.heard.clear()
+        self.events.clear()
         return connection, near, far
 
-    def say(self, connection: Connection, sender: End, *numbers: int) -> None:
+    def send_digests(self, connection: Connection, sender: End, *numbers: int) -> None:
         for number in numbers:
             self.network.send(connection, sender, Digest(number))
 
     def numbers(self, host: int) -> list[int]:
         """Return the numbers that a host has received."""
-        return [what.root for _, index, what in self.heard if index == host and isinstance(what, Digest)]
+        return [event.root for _, index, event in self.events if index == host and isinstance(event, Digest)]
 
-    def ends(self, host: int) -> list[str]:
+    def close_reasons(self, host: int) -> list[str]:
         """Return the reasons why a host's connections closed."""
-        return [what for _, index, what in self.heard if index == host and isinstance(what, str)]
+        return [event for _, index, event in self.events if index == host and isinstance(event, str)]
 
     # Callbacks from the network.
 
     def opened(self, connection: Connection, end: End) -> bool:
-        self.heard.append((self.now_us, end.host, "open"))
-        return end.host not in self.deaf
+        self.events.append((self.now_us, end.host, "open"))
+        return end.host not in self.rejecting
 
     def received(self, end: End, message: Message) -> None:
-        self.heard.append((self.now_us, end.host, message))
+        self.events.append((self.now_us, end.host, message))
 
     def garbled(self, end: End) -> None:
-        self.heard.append((self.now_us, end.host, "garbage"))
+        self.events.append((self.now_us, end.host, "garbage"))
 
     def went_down(self, end: End, reason: str) -> None:
-        self.heard.append((self.now_us, end.host, reason))
+        self.events.append((self.now_us, end.host, reason))
 
     def is_powered_off(self, host: int) -> bool:
-        return host in self.dark
+        return host in self.powered_off

@@ -7,10 +7,10 @@ from core.replica import Replica
 from sim.actions import Attach, HostIndex
 from sim.scenario import HostSpec
 from sim.world.host import Host
-from tests.unit.sim.watched import Watched
+from tests.unit.sim.watched import SimulatedNetwork
 
 
-class Lossless(Watched):
+class LosslessNetwork(SimulatedNetwork):
     """A simulated network that fails the test as soon as a frame would be lost."""
 
     def __init__(self, hosts: tuple[HostSpec, ...], **fields: object) -> None:

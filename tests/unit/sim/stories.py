@@ -28,7 +28,7 @@ from sim.scenario import HostSpec, Scenario, Step
 
 A, B, C = HostIndex(0), HostIndex(1), HostIndex(2)
 HOSTS = (HostSpec("ash"), HostSpec("birch", (A,)), HostSpec("cedar", (A, B)))
-PARTED = Scenario(
+PARTITIONED = Scenario(
     seed="3",
     hosts=HOSTS,
     universe="10.32.0.0/24",
@@ -48,28 +48,28 @@ PARTED = Scenario(
 )
 
 
-def _stormy() -> Iterator[Step]:
+def _mixed_fault_steps() -> Iterator[Step]:
     """Yield partitions, crashes between effects, power failures, full disks and bursts of allocations."""
     for number in range(2):
         at_ms = 1_000 + 2_500 * number
-        one, other, third = (HostIndex((number + more) % 5) for more in (0, 1, 3))
+        first, second, third = (HostIndex((number + offset) % 5) for offset in (0, 1, 3))
         names = tuple(f"n{number}-{count}" for count in range(40))
-        yield Step(at_ms, Take(one, names))
-        yield Step(at_ms + 300, Split((one, other)))
+        yield Step(at_ms, Take(first, names))
+        yield Step(at_ms + 300, Split((first, second)))
         yield Step(at_ms + 320, Attach(third, f"c{number}"))
-        yield Step(at_ms + 400, GiveBack(one, names))
-        yield Step(at_ms + 800, FillDisk(other))
-        yield Step(at_ms + 820, Take(other, (f"refused{number}",)))
+        yield Step(at_ms + 400, GiveBack(first, names))
+        yield Step(at_ms + 800, FillDisk(second))
+        yield Step(at_ms + 820, Take(second, (f"refused{number}",)))
         yield Step(at_ms + 1_000, Doom(third, 1, number % 2 == 0))
         yield Step(at_ms + 1_010, Take(third, (f"lost{number}",)))
-        yield Step(at_ms + 1_400, EmptyDisk(other))
-        yield Step(at_ms + 1_600, CutPower(other))
+        yield Step(at_ms + 1_400, EmptyDisk(second))
+        yield Step(at_ms + 1_600, CutPower(second))
         yield Step(at_ms + 1_700, Start(third))
-        yield Step(at_ms + 2_000, Start(other))
+        yield Step(at_ms + 2_000, Start(second))
         yield Step(at_ms + 2_300, Heal())
 
 
-def _long() -> Iterator[Step]:
+def _long_steps() -> Iterator[Step]:
     """Yield more steps than a timeline can show."""
     for number in range(72):
         at_ms, host = 500 + 350 * number, HostIndex(number % 3)
@@ -78,29 +78,29 @@ def _long() -> Iterator[Step]:
         yield Step(at_ms + 260, Start(host))
 
 
-STORMY = replace(
-    PARTED,
+MIXED_FAULTS = replace(
+    PARTITIONED,
     hosts=tuple(HostSpec(f"h{index}", tuple(map(HostIndex, range(index)))) for index in range(5)),
     until_ms=6_000,
-    steps=tuple(_stormy()),
+    steps=tuple(_mixed_fault_steps()),
     title="",
 )
-LONG = replace(PARTED, until_ms=26_000, steps=tuple(_long()), title="")
+LONG = replace(PARTITIONED, until_ms=26_000, steps=tuple(_long_steps()), title="")
 
 
 @cache
-def parted() -> RunLog:
+def partition_log() -> RunLog:
     """Return the log of a run with three hosts, a partition, a power failure and a burst of allocations."""
-    return tell(PARTED)
+    return tell(PARTITIONED)
 
 
 @cache
-def stormy() -> RunLog:
+def mixed_faults_log() -> RunLog:
     """Return the log of a run with five hosts and many kinds of faults."""
-    return tell(STORMY)
+    return tell(MIXED_FAULTS)
 
 
 @cache
-def long() -> RunLog:
+def long_log() -> RunLog:
     """Return the log of a long run with hundreds of steps."""
     return tell(LONG)

@@ -12,7 +12,7 @@ from sim.action import Action, ActionCategory, field_types
 from sim.actions import ACTIONS, Cut, Heal, HostIndex, Kill, Relaunch, RemovePeers, Split, StepClock, Take
 from sim.report.result_text import summary
 from sim.scenario import HostSpec, Scenario, Step
-from tests.unit.sim.stories import PARTED, A, B, C
+from tests.unit.sim.stories import PARTITIONED, A, B, C
 
 NAMES = ("ash", "birch", "cedar")
 
@@ -34,13 +34,13 @@ class Novelty(Action):
 
 def any_of(kind: type[Any]) -> Any:
     """Return an action of the given type, with placeholder values."""
-    made: dict[str, Any] = {}
+    values: dict[str, Any] = {}
     for name, hint in field_types(kind).items():
         plain = getattr(hint, "__supertype__", hint)
-        made[name] = {int: 1, bool: True, str: "word"}.get(plain)
-        if made[name] is None:
-            made[name] = ("word",) if str in hint.__args__ else (A,)
-    return kind(**made)
+        values[name] = {int: 1, bool: True, str: "word"}.get(plain)
+        if values[name] is None:
+            values[name] = ("word",) if str in hint.__args__ else (A,)
+    return kind(**values)
 
 
 @pytest.mark.parametrize("kind", ACTIONS.values())
@@ -79,7 +79,7 @@ def test_default_caption_lists_the_fields_of_the_action() -> None:
 
 
 def test_scenario_is_summarised_in_one_sentence() -> None:
-    assert summary(PARTED, 6_100) == (
+    assert summary(PARTITIONED, 6_100) == (
         "Three hosts; within 4.3 s two containers are attached, 40 addresses are allocated, the network is "
         "partitioned, a container is detached, a machine loses power, an agent starts and one other action follows."
     )
@@ -88,8 +88,8 @@ def test_scenario_is_summarised_in_one_sentence() -> None:
 def test_summary_covers_scenarios_with_no_steps_or_a_partial_mesh() -> None:
     quiet = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "consensus", 0)
     assert summary(quiet, 2_500) == "One host; no actions for 2.5 s."
-    walled = replace(quiet, hosts=quiet.hosts * 2, walls=((A, B),), steps=(Step(7, Kill(A)),))
-    assert summary(walled, 9) == "Two hosts, not fully connected; an agent is killed."
+    partial_mesh = replace(quiet, hosts=quiet.hosts * 2, walls=((A, B),), steps=(Step(7, Kill(A)),))
+    assert summary(partial_mesh, 9) == "Two hosts, not fully connected; an agent is killed."
 
 
 def test_no_action_caption_starts_with_a_raw_host_field() -> None:

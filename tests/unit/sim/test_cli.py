@@ -28,12 +28,12 @@ QUIET = Scenario("1", (HostSpec("a"), HostSpec("b", (HostIndex(0),))), "10.32.0.
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
 
-def planted(monkeypatch: pytest.MonkeyPatch) -> None:
+def inject_bug(monkeypatch: pytest.MonkeyPatch) -> None:
     """Inject a bug that crashes the second host's agent on any allocation request."""
     apply = Replica.apply
 
@@ -54,38 +54,44 @@ def failing() -> Scenario:
     return replace(QUIET, steps=steps)
 
 
-def test_explore_runs_the_seeds_and_writes_their_results(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_explore_runs_the_seeds_and_writes_their_results(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["explore", "--seeds", "0:2", "--jobs", "1", "--out", "c.jsonl"]) == 0
-    told = capsys.readouterr()
-    assert told.out.startswith("2 of 2 seeds run, 0 failed, 0 lost; ")
-    assert "2/2 seeds, 0 failed" in told.err
-    lines = [json.loads(line) for line in (folder / "c.jsonl").read_text().splitlines()]
+    captured = capsys.readouterr()
+    assert captured.out.startswith("2 of 2 seeds run, 0 failed, 0 lost; ")
+    assert "2/2 seeds, 0 failed" in captured.err
+    lines = [json.loads(line) for line in (directory / "c.jsonl").read_text().splitlines()]
     assert [line["seed"] for line in lines] == [0, 1]
     assert lines[1]["proof"] == run_seed(1).proof
 
 
 def test_explore_continues_an_existing_results_file_only_with_resume(
-    folder: Path, capsys: pytest.CaptureFixture[str]
+    directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert cli.main(["explore", "--seeds", "0:1", "--jobs", "1", "--out", "c.jsonl"]) == 0
-    before = (folder / "c.jsonl").read_bytes()
-    (folder / "c.jsonl").write_bytes(before + b'{"seed":1')
+    before = (directory / "c.jsonl").read_bytes()
+    (directory / "c.jsonl").write_bytes(before + b'{"seed":1')
     assert cli.main(["explore", "--seeds", "0:1", "--jobs", "1", "--out", "c.jsonl"]) == 1
     assert "c.jsonl already exists" in capsys.readouterr().err
     assert cli.main(["explore", "--seeds", "0:2", "--jobs", "1", "--out", "c.jsonl", "--resume"]) == 0
     assert capsys.readouterr().out.startswith("2 of 2 seeds run")
-    after = (folder / "c.jsonl").read_bytes()
+    after = (directory / "c.jsonl").read_bytes()
     assert after.startswith(before)
     assert after.count(b"\n") == 2
 
 
-def test_sigint_stops_explore_with_a_summary_and_resumable_results(folder: Path) -> None:
-    words = ["-m", "sim", "explore", "--seeds", "0:100000", "--jobs", "1", "--out", "c.jsonl"]
+def test_sigint_stops_explore_with_a_summary_and_resumable_results(directory: Path) -> None:
+    args = ["-m", "sim", "explore", "--seeds", "0:100000", "--jobs", "1", "--out", "c.jsonl"]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     # A shell that runs these tests in the background may have set SIGINT to be ignored, which children inherit.
-    heed = functools.partial(signal.signal, signal.SIGINT, signal.SIG_DFL)
+    restore_sigint = functools.partial(signal.signal, signal.SIGINT, signal.SIG_DFL)
     with subprocess.Popen(
-        [sys.executable, *words], cwd=folder, env=environment, stdout=-1, stderr=-1, text=True, preexec_fn=heed
+        [sys.executable, *args],
+        cwd=directory,
+        env=environment,
+        stdout=-1,
+        stderr=-1,
+        text=True,
+        preexec_fn=restore_sigint,
     ) as process:
         assert process.stderr is not None
         assert process.stderr.readline().startswith("0/100,000 seeds")
@@ -95,34 +101,36 @@ def test_sigint_stops_explore_with_a_summary_and_resumable_results(folder: Path)
     assert " of 100,000 seeds run" in out
     assert "add --resume to the same command" in err
     assert "Traceback" not in err
-    done = len((folder / "c.jsonl").read_text().splitlines())
+    done = len((directory / "c.jsonl").read_text().splitlines())
     assert cli.main(["explore", "--seeds", f"0:{done + 1}", "--jobs", "1", "--out", "c.jsonl", "--resume"]) == 0
 
 
-def test_a_seed_is_recorded_and_replayed(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_seed_is_recorded_and_replayed(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["record", "seven.json", "7"]) == 0
-    assert load((folder / "seven.json").read_text()).title == "Seed 7: all invariants hold"
+    assert load((directory / "seven.json").read_text()).title == "Seed 7: all invariants hold"
     capsys.readouterr()
     assert cli.main(["replay", "seven.json"]) == 0
-    told = capsys.readouterr().out
-    assert f"proof {run_seed(7).proof}\n" in told
-    assert "all invariants hold; " in told
+    stdout = capsys.readouterr().out
+    assert f"proof {run_seed(7).proof}\n" in stdout
+    assert "all invariants hold; " in stdout
     assert cli.main(["record", "seven.json", "8"]) == 1
     assert "seven.json already exists: remove it, or choose another name" in capsys.readouterr().err
 
 
-def test_replay_until_stops_early_and_prints_the_host_states(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (folder / "q.json").write_text(dump(QUIET))
+def test_replay_until_stops_early_and_prints_the_host_states(
+    directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (directory / "q.json").write_text(dump(QUIET))
     assert cli.main(["replay", "q.json", "--until", "2.5"]) == 0
-    told = capsys.readouterr().out
-    assert told.startswith("at 2.5 s, proof so far ")
-    assert "b  02:00:00:00:00:02  up, process 1" in told
+    stdout = capsys.readouterr().out
+    assert stdout.startswith("at 2.5 s, proof so far ")
+    assert "b  02:00:00:00:00:02  up, process 1" in stdout
     assert cli.main(["replay", "q.json", "--until", "3.5"]) == 1
     assert "q.json: faults end at 3.0 s; omit --until" in capsys.readouterr().err
 
 
-def test_replay_with_trace_prints_one_line_per_event(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (folder / "q.json").write_text(dump(QUIET))
+def test_replay_with_trace_prints_one_line_per_event(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (directory / "q.json").write_text(dump(QUIET))
     assert cli.main(["replay", "q.json"]) == 0
     events = capsys.readouterr().out.split(" events")[0].split()[-1]
     assert cli.main(["replay", "q.json", "--trace"]) == 0
@@ -131,43 +139,43 @@ def test_replay_with_trace_prints_one_line_per_event(folder: Path, capsys: pytes
 
 
 def test_failing_scenario_is_reported_by_replay_and_reduced_by_shrink(
-    folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    directory: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    planted(monkeypatch)
-    (folder / "f.json").write_text(dump(failing()))
+    inject_bug(monkeypatch)
+    (directory / "f.json").write_text(dump(failing()))
     assert cli.main(["replay", "f.json"]) == 1
-    told = capsys.readouterr().out
-    assert "VIOLATED: crash: Traceback" in told
-    assert "Kill(host=0" in told, "the end of the trace"
+    stdout = capsys.readouterr().out
+    assert "VIOLATED: crash: Traceback" in stdout
+    assert "Kill(host=0" in stdout, "the end of the trace"
     assert cli.main(["shrink", "f.json"]) == 0
-    told = capsys.readouterr().out
-    assert "reduced 3 steps on 2 hosts to 1 on 2" in told
-    assert "\ncrash: RuntimeError: planted\n" in told
-    small = load((folder / "f-small.json").read_text())
-    assert small.steps == (Step(0, Take(HostIndex(1), ("c1",))),)
-    assert small.title == "crash: RuntimeError: planted (seed 1)"
+    stdout = capsys.readouterr().out
+    assert "reduced 3 steps on 2 hosts to 1 on 2" in stdout
+    assert "\ncrash: RuntimeError: planted\n" in stdout
+    shrunk = load((directory / "f-small.json").read_text())
+    assert shrunk.steps == (Step(0, Take(HostIndex(1), ("c1",))),)
+    assert shrunk.title == "crash: RuntimeError: planted (seed 1)"
     assert cli.main(["shrink", "f.json", "-o", "g.json", "--max-runs", "2"]) == 0
-    told = capsys.readouterr().out
-    assert "the result may not be minimal" in told
-    assert (folder / "g.json").exists()
+    stdout = capsys.readouterr().out
+    assert "the result may not be minimal" in stdout
+    assert (directory / "g.json").exists()
 
 
 def test_shrink_with_mark_finds_a_minimal_scenario_that_reaches_it(
-    folder: Path, capsys: pytest.CaptureFixture[str]
+    directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     steps = (Step(100, Take(HostIndex(1), ("c1",))), Step(2_000, Kill(HostIndex(0))), Step(2_500, Start(HostIndex(0))))
-    (folder / "s.json").write_text(dump(replace(QUIET, steps=steps)))
+    (directory / "s.json").write_text(dump(replace(QUIET, steps=steps)))
     assert cli.main(["shrink", "s.json", "--mark", "sessions.held-link-resumed"]) == 0
     assert "mark: sessions.held-link-resumed was reached" in capsys.readouterr().out
-    small = load((folder / "s-small.json").read_text())
-    assert [type(step.action) for step in small.steps] == [Kill]
-    assert play(small).marks["sessions.held-link-resumed"]
+    shrunk = load((directory / "s-small.json").read_text())
+    assert [type(step.action) for step in shrunk.steps] == [Kill]
+    assert play(shrunk).marks["sessions.held-link-resumed"]
     assert cli.main(["shrink", "s.json", "--mark", "gossip.equivocation"]) == 1
     assert "s.json: the run does not reach the coverage mark gossip.equivocation" in capsys.readouterr().err
 
 
-def test_shrink_rejects_a_scenario_without_a_violation(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (folder / "q.json").write_text(dump(QUIET))
+def test_shrink_rejects_a_scenario_without_a_violation(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (directory / "q.json").write_text(dump(QUIET))
     assert cli.main(["shrink", "q.json"]) == 1
     assert "weave sim: q.json: no invariant is violated; nothing to shrink" in capsys.readouterr().err
     assert cli.main(["shrink", "0"]) == 1
@@ -188,21 +196,21 @@ def test_shrink_rejects_a_scenario_without_a_violation(folder: Path, capsys: pyt
     ],
 )
 def test_unreadable_or_invalid_input_file_is_reported_with_the_reason(
-    folder: Path, capsys: pytest.CaptureFixture[str], content: bytes | None, message: str
+    directory: Path, capsys: pytest.CaptureFixture[str], content: bytes | None, message: str
 ) -> None:
     if content is not None:
-        (folder / "x.json").write_bytes(content)
+        (directory / "x.json").write_bytes(content)
     assert cli.main(["replay", "x.json"]) == 1
     assert message in capsys.readouterr().err
 
 
-def test_scenario_file_in_utf16_with_crlf_is_replayed(folder: Path) -> None:
-    (folder / "x.json").write_bytes(dump(QUIET).replace("\n", "\r\n").encode("utf-16"))
+def test_scenario_file_in_utf16_with_crlf_is_replayed(directory: Path) -> None:
+    (directory / "x.json").write_bytes(dump(QUIET).replace("\n", "\r\n").encode("utf-16"))
     assert cli.main(["replay", "x.json"]) == 0
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("args", "message"),
     [
         ([], "required: VERB"),
         (["fly"], "invalid choice: 'fly'"),
@@ -231,28 +239,28 @@ def test_scenario_file_in_utf16_with_crlf_is_replayed(folder: Path) -> None:
         (["record", "no/where", "1"], "cannot write no/where: No such file or directory"),
     ],
 )
-def test_usage_errors_are_explained(capsys: pytest.CaptureFixture[str], words: list[str], message: str) -> None:
-    assert cli.main(words) == 1
+def test_usage_errors_are_explained(capsys: pytest.CaptureFixture[str], args: list[str], message: str) -> None:
+    assert cli.main(args) == 1
     assert message in capsys.readouterr().err
 
 
-def test_timeline_and_shrink_reject_an_agent_recording(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (folder / "r").write_bytes(b"weave recording 1\n")
+def test_timeline_and_shrink_reject_an_agent_recording(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (directory / "r").write_bytes(b"weave recording 1\n")
     for verb in ("timeline", "shrink"):
         assert cli.main([verb, "r"]) == 1
         assert "r is a recording of one agent, not a scenario: use 'weave sim replay'" in capsys.readouterr().err
 
 
 def test_title_with_a_lone_surrogate_is_printed_safely_and_survives_shrinking(
-    folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    directory: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    planted(monkeypatch)
+    inject_bug(monkeypatch)
     odd = replace(failing(), title="half \ud800 a character")
-    (folder / "f.json").write_text(dump(odd), "utf-8", "backslashreplace")
+    (directory / "f.json").write_text(dump(odd), "utf-8", "backslashreplace")
     assert cli.main(["replay", "f.json"]) == 1
     assert "half ? a character" in capsys.readouterr().out
     assert cli.main(["shrink", "f.json"]) == 0
-    assert load((folder / "f-small.json").read_text()).title == odd.title
+    assert load((directory / "f-small.json").read_text()).title == odd.title
 
 
 def test_help_prints_the_usage_and_exits_with_status_zero(capsys: pytest.CaptureFixture[str]) -> None:

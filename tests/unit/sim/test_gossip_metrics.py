@@ -36,20 +36,20 @@ def test_messages_and_their_bytes_are_counted() -> None:
 def test_write_is_tracked_until_each_host_stores_it_and_every_copy_is_counted() -> None:
     network = LargeNetwork(3, static_links=3)
     network.start_in_turn()
-    one, two, _ = network.world.hosts
+    writer, receiver, _ = network.world.hosts
     metrics = GossipMetrics(network.world, counts_bytes=False)
-    metrics.begin_write("w0", one)
+    metrics.begin_write("w0", writer)
     assert metrics.missing == 2
     delta = written("w0")
     message = Deltas((delta, written("somebody else")))
     for _ in range(2):
-        metrics.sent(one, message)
-        metrics.applied(two, Received(LinkId(1), message), ())
-    assert metrics.missing == 2, "it was told, but it does not hold it"
-    assert two.replica is not None
-    two.replica.store.join(delta)
+        metrics.sent(writer, message)
+        metrics.applied(receiver, Received(LinkId(1), message), ())
+    assert metrics.missing == 2, "the host has received the write, but has not stored it"
+    assert receiver.replica is not None
+    receiver.replica.store.join(delta)
     network.world.run(network.world.now_us + 30_000)
     for _ in range(2):
-        metrics.applied(two, Received(LinkId(1), message), ())
+        metrics.applied(receiver, Received(LinkId(1), message), ())
     assert (metrics.missing, metrics.copies, list(metrics.delays_us)) == (1, 2, [30_000])
     assert metrics.delay_ms(50) == metrics.delay_ms(100) == 30

@@ -28,7 +28,7 @@ def test_each_half_of_the_static_mesh_is_connected_on_its_own(size: int) -> None
 
 def test_convergence_requires_all_hosts_running_reachable_and_in_sync() -> None:
     network = LargeNetwork(4, static_links=3)
-    assert not network.is_converged(), "nobody runs"
+    assert not network.is_converged(), "no host is running"
     network.start_in_turn()
     assert network.is_converged()
     assert len(network.running) == 4

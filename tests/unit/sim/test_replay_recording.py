@@ -49,7 +49,7 @@ EVENTS: tuple[Event, ...] = (
 )
 
 
-class Buggy(Replica):
+class CrashingReplica(Replica):
     """A replica that crashes on any command."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
@@ -58,14 +58,14 @@ class Buggy(Replica):
         return super().apply(event, at)
 
 
-class Talkative(Replica):
+class ExtraLogReplica(Replica):
     """A replica that makes the same decisions, but logs an additional message."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         return [Note(LogLevel.INFO, "something new"), *super().apply(event, at)]
 
 
-class Hasty(Replica):
+class EarlyTimerReplica(Replica):
     """A replica that sets its timers one millisecond earlier when a link comes up."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
@@ -75,7 +75,7 @@ class Hasty(Replica):
         return [SetTimer(e.name, e.due_ms - 1) if isinstance(e, SetTimer) and e.due_ms else e for e in effects]
 
 
-class Eager(Replica):
+class ExtraEffectReplica(Replica):
     """A replica that emits an additional effect when a link comes up."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
@@ -96,7 +96,7 @@ ATTACHED: tuple[Event, ...] = (
 """The events that attach one container. In early recordings, a timer started the reconciler for it."""
 
 
-def lived(make: type[Replica] = Replica, events: tuple[Event, ...] = EVENTS, **changes: object) -> bytes:
+def recording_of(make: type[Replica] = Replica, events: tuple[Event, ...] = EVENTS, **changes: object) -> bytes:
     """Return the recording of an agent that receives one event every 100 ms."""
     recovered = Recovered(Origin(ME, 1), (STREAM,))
     begun = Begun(config(**changes), recovered.origin, 1, 12345, "3.0")
@@ -113,7 +113,7 @@ def lived(make: type[Replica] = Replica, events: tuple[Event, ...] = EVENTS, **c
 
 
 def test_recording_replays_with_the_same_events_and_effects() -> None:
-    replay = Replay(lived())
+    replay = Replay(recording_of())
     steps = list(replay.steps())
     assert [step.event for step in steps] == list(EVENTS)
     assert [step.at_ms for step in steps] == [100 * number for number in range(len(EVENTS))]
@@ -122,12 +122,12 @@ def test_recording_replays_with_the_same_events_and_effects() -> None:
     assert any(step.effects for step in steps)
     assert (replay.outcome.events, replay.outcome.length_ms, replay.outcome.difference) == (7, 600, "")
     assert replay.outcome.ended.startswith("the agent was killed, or is still running")
-    assert replay.replica.store.head(STREAM.origin) == STREAM.head, "what the journal held is there"
+    assert replay.replica.store.head(STREAM.origin) == STREAM.head, "the journal's contents were restored"
 
 
 @pytest.mark.parametrize("make", [Replica, TimedReplica])
 def test_recording_replays_whether_a_timer_or_the_end_of_apply_started_the_reconciler(make: type[Replica]) -> None:
-    replay = Replay(lived(make, ATTACHED, datapath=True))
+    replay = Replay(recording_of(make, ATTACHED, datapath=True))
     steps = list(replay.steps())
     assert [step.event for step in steps] == list(ATTACHED)
     assert replay.outcome.difference == ""
@@ -136,7 +136,7 @@ def test_recording_replays_whether_a_timer_or_the_end_of_apply_started_the_recon
 
 
 def test_querying_the_replica_during_a_replay_causes_no_divergence() -> None:
-    replay = Replay(lived())
+    replay = Replay(recording_of())
     for step in replay.steps():
         replay.replica.describe(step.at)
         replay.replica.desired()
@@ -144,15 +144,15 @@ def test_querying_the_replica_during_a_replay_causes_no_divergence() -> None:
 
 
 def test_replay_can_stop_at_a_given_time() -> None:
-    replay = Replay(lived())
+    replay = Replay(recording_of())
     assert [step.event for step in replay.steps(200)] == list(EVENTS[:3])
     assert replay.outcome.ended == "more follows after 0.200 s"
-    replay = Replay(lived())
+    replay = Replay(recording_of())
     assert len(list(replay.steps(199))) == 2
 
 
 def test_effect_with_different_values_is_a_divergence_and_stops_the_replay() -> None:
-    replay = Replay(lived(), Hasty)
+    replay = Replay(recording_of(), EarlyTimerReplica)
     steps = list(replay.steps())
     assert [step.event for step in steps] == list(EVENTS[:5])
     assert [bool(step.difference) for step in steps] == [False] * 4 + [True]
@@ -164,19 +164,19 @@ def test_effect_with_different_values_is_a_divergence_and_stops_the_replay() -> 
     assert replay.outcome.difference == steps[-1].difference
 
 
-@pytest.mark.parametrize(("then", "now"), [(Replica, Eager), (Eager, Replica)])
+@pytest.mark.parametrize(("then", "now"), [(Replica, ExtraEffectReplica), (ExtraEffectReplica, Replica)])
 def test_additional_or_missing_effect_is_a_divergence(then: type[Replica], now: type[Replica]) -> None:
-    last = list(Replay(lived(then), now).steps())[-1]
+    last = list(Replay(recording_of(then), now).steps())[-1]
     assert isinstance(last.event, LinkUp)
     more = "the recording has no further effect; the replay has DumpKernel()"
     less = "the recording has DumpKernel; the replay has no further effect"
-    assert last.difference.endswith(more if now is Eager else less)
+    assert last.difference.endswith(more if now is ExtraEffectReplica else less)
 
 
 @pytest.mark.parametrize("unknown", [None, b"LinkUp", b"nickname"])
 def test_diverging_recording_of_another_version_is_printed_to_its_end(tmp_path: Path, unknown: bytes | None) -> None:
     data, out = MAGIC, io.StringIO()
-    for _, body in _bodies(lived(Eager, version="0.3.0")):
+    for _, body in _bodies(recording_of(ExtraEffectReplica, version="0.3.0")):
         new = body.replace(unknown, unknown.upper()) if unknown else body
         data += len(new).to_bytes(4, "big") + zlib.crc32(new).to_bytes(4, "big") + new
     assert replay_recording(file_of(tmp_path, data), None, out) == 1
@@ -187,12 +187,12 @@ def test_diverging_recording_of_another_version_is_printed_to_its_end(tmp_path: 
 
 
 def test_different_log_messages_are_not_a_divergence() -> None:
-    replay = Replay(lived(), Talkative)
+    replay = Replay(recording_of(), ExtraLogReplica)
     assert len(list(replay.steps())) == len(EVENTS)
     assert replay.outcome.difference == ""
 
 
-class Reworded(Replica):
+class RewordedReplica(Replica):
     """Rejects the same requests with another message."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
@@ -203,13 +203,13 @@ class Reworded(Replica):
 @pytest.mark.parametrize(("version", "differs"), [("0.6.0", False), (VERSION, True)])
 def test_reworded_refusal_is_a_divergence_only_within_one_version(version: str, differs: bool) -> None:
     events = (Started(), Persisted(Ticket(1)), CommandReceived(RequestId(1), Lookup("c", "not a subnet")))
-    replay = Replay(lived(Reworded, events, version=version))
+    replay = Replay(recording_of(RewordedReplica, events, version=version))
     assert len(list(replay.steps())) == len(events)
     assert bool(replay.outcome.difference) == differs
 
 
 def test_recorded_crash_is_reproduced_by_the_replay() -> None:
-    replay = Replay(lived(Buggy), Buggy)
+    replay = Replay(recording_of(CrashingReplica), CrashingReplica)
     last = list(replay.steps())[-1]
     assert last.event == EVENTS[2]
     assert "a planted bug" in last.failure
@@ -218,13 +218,13 @@ def test_recorded_crash_is_reproduced_by_the_replay() -> None:
 
 
 def test_crash_that_was_not_recorded_is_a_divergence() -> None:
-    last = list(Replay(lived(), Buggy).steps())[-1]
+    last = list(Replay(recording_of(), CrashingReplica).steps())[-1]
     assert last.event == EVENTS[2]
     assert last.difference.endswith("now the replica fails: RuntimeError('a planted bug')")
 
 
 def test_recorded_crash_that_does_not_recur_is_a_divergence() -> None:
-    last = list(Replay(lived(Buggy)).steps())[-1]
+    last = list(Replay(recording_of(CrashingReplica)).steps())[-1]
     assert last.failure == ""
     assert last.difference.startswith("recorded: the replica failed: RuntimeError('a planted bug')\nnow: ")
 
@@ -237,7 +237,7 @@ def file_of(directory: Path, data: bytes) -> Path:
 
 def test_replay_prints_a_header_each_event_and_a_summary(tmp_path: Path) -> None:
     out = io.StringIO()
-    assert replay_recording(file_of(tmp_path, lived() + encode(Ended("the agent was stopped"))), None, out) == 0
+    assert replay_recording(file_of(tmp_path, recording_of() + encode(Ended("the agent was stopped"))), None, out) == 0
     first, second, third, *lines = out.getvalue().splitlines()
     assert first == f"{ME}(me), incarnation 1, 1 streams in the journal; weave {VERSION} on Python 3.0"
     assert second == "times are relative to 2023/11/14 22:13:20.123000 UTC"
@@ -250,7 +250,7 @@ def test_replay_prints_a_header_each_event_and_a_summary(tmp_path: Path) -> None
 
 def test_truncated_last_record_is_reported_without_failing_the_replay(tmp_path: Path) -> None:
     out = io.StringIO()
-    assert replay_recording(file_of(tmp_path, lived()[:-1]), None, out) == 0
+    assert replay_recording(file_of(tmp_path, recording_of()[:-1]), None, out) == 0
     last = out.getvalue().splitlines()[-1]
     assert last.startswith("identical: 7 events in 0.600 s; the end: the agent was killed, or is still running; ")
     assert last.endswith(" bytes of an incomplete record")
@@ -258,17 +258,17 @@ def test_truncated_last_record_is_reported_without_failing_the_replay(tmp_path: 
 
 def test_divergence_is_reported_with_exit_status_one(tmp_path: Path) -> None:
     out = io.StringIO()
-    assert replay_recording(file_of(tmp_path, lived(Eager)), None, out) == 1
-    story = out.getvalue()
-    assert "DIFFERENT: 5 events in 0.400 s, then, at record 11, LinkUp(" in story
-    assert "the recording has DumpKernel; the replay has no further effect" in story
-    assert f"recorded by weave {VERSION} on Python 3.0; replayed by weave " in story.splitlines()[-1]
+    assert replay_recording(file_of(tmp_path, recording_of(ExtraEffectReplica)), None, out) == 1
+    output = out.getvalue()
+    assert "DIFFERENT: 5 events in 0.400 s, then, at record 11, LinkUp(" in output
+    assert "the recording has DumpKernel; the replay has no further effect" in output
+    assert f"recorded by weave {VERSION} on Python 3.0; replayed by weave " in output.splitlines()[-1]
 
 
 def test_missing_or_corrupt_recording_is_reported_with_the_reason(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    broken = bytearray(lived())
+    broken = bytearray(recording_of())
     broken[-1] ^= 1
     foreign = encode(Begun(config(), Origin(ME, 1), 2, 1, "3")) + 2 * encode(Found(STREAM))
     for data, message in (
@@ -283,5 +283,5 @@ def test_missing_or_corrupt_recording_is_reported_with_the_reason(
 
 
 def test_until_option_stops_the_replay_at_the_given_time(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main([str(file_of(tmp_path, lived())), "--until", "0.25"]) == 0
+    assert main([str(file_of(tmp_path, recording_of())), "--until", "0.25"]) == 0
     assert capsys.readouterr().out.endswith("identical: 3 events in 0.200 s; the end: more follows after 0.250 s\n")

@@ -46,18 +46,18 @@ def test_scenario_without_steps_round_trips() -> None:
 TWO: list[dict[str, Any]] = [{"nickname": "a"}, {"nickname": "b"}]
 
 
-def spoil(**changes: Any) -> str:
+def file_with(**changes: Any) -> str:
     return json.dumps({**json.loads(dump(SCENARIO)), **changes})
 
 
 def first_step(**changes: Any) -> str:
     step = {"at_ms": 5, "do": "cut", "source": 0, "target": 1, **changes}
-    return spoil(steps=[{name: value for name, value in step.items() if value is not None}])
+    return file_with(steps=[{name: value for name, value in step.items() if value is not None}])
 
 
 def expecting(*more: dict[str, Any], **changes: Any) -> str:
     first = {"at_ms": 10, "part": "state", "hosts": [0], "shows": "", **changes}
-    return spoil(expect=[first, *more])
+    return file_with(expect=[first, *more])
 
 
 @pytest.mark.parametrize(
@@ -65,28 +65,28 @@ def expecting(*more: dict[str, Any], **changes: Any) -> str:
     [
         ("{", "not JSON"),
         ("[]", "expected an object"),
-        (spoil(format=0), "field 'format': this version reads format 1, found 0"),
-        (spoil(hosts=[]), "field 'hosts'"),
-        (spoil(hosts=3), "field 'hosts': expected a list, found 3"),
-        (spoil(hosts=[{"nickname": 5}]), r"field 'hosts\[0\].nickname': expected a string, found 5"),
-        (spoil(hosts=[{"targets": []}]), r"field 'hosts\[0\].nickname': missing"),
-        (spoil(colour="red"), "field 'colour': unknown"),
-        (spoil(universe="10.32.0.1/24"), "field 'universe': invalid subnet"),
-        (spoil(ring="votes"), "field 'ring': expected one of consensus, seed, observer, found 'votes'"),
-        (spoil(ring=""), "field 'ring': expected one of consensus"),
-        (spoil(until_ms=True), "field 'until_ms': expected an integer, found true"),
+        (file_with(format=0), "field 'format': this version reads format 1, found 0"),
+        (file_with(hosts=[]), "field 'hosts'"),
+        (file_with(hosts=3), "field 'hosts': expected a list, found 3"),
+        (file_with(hosts=[{"nickname": 5}]), r"field 'hosts\[0\].nickname': expected a string, found 5"),
+        (file_with(hosts=[{"targets": []}]), r"field 'hosts\[0\].nickname': missing"),
+        (file_with(colour="red"), "field 'colour': unknown"),
+        (file_with(universe="10.32.0.1/24"), "field 'universe': invalid subnet"),
+        (file_with(ring="votes"), "field 'ring': expected one of consensus, seed, observer, found 'votes'"),
+        (file_with(ring=""), "field 'ring': expected one of consensus"),
+        (file_with(until_ms=True), "field 'until_ms': expected an integer, found true"),
         (
-            spoil(hosts=[{"nickname": "a", "release": "old"}] * 2),
+            file_with(hosts=[{"nickname": "a", "release": "old"}] * 2),
             r"field 'hosts\[0\].release': expected 'next' or ''",
         ),
         (first_step(do="upgrade", source=None, target=None, host=0, release="x"), r"field 'steps\[0\].release'"),
-        (spoil(walls=[[0]]), r"field 'walls\[0\]': expected 2 items, found 1"),
-        (spoil(walls=[[0, 9]]), r"field 'walls\[0\]': expected a host from 0 to 1, found 9"),
-        (spoil(core=[2]), r"field 'core\[0\]': expected a host from 0 to 1, found 2"),
-        (spoil(allow=["magic"]), "field 'allow': expected some of"),
-        (spoil(hosts=[{"nickname": "a", "ring": "votes"}]), r"field 'hosts\[0\].ring': expected one of consensus"),
+        (file_with(walls=[[0]]), r"field 'walls\[0\]': expected 2 items, found 1"),
+        (file_with(walls=[[0, 9]]), r"field 'walls\[0\]': expected a host from 0 to 1, found 9"),
+        (file_with(core=[2]), r"field 'core\[0\]': expected a host from 0 to 1, found 2"),
+        (file_with(allow=["magic"]), "field 'allow': expected some of"),
+        (file_with(hosts=[{"nickname": "a", "ring": "votes"}]), r"field 'hosts\[0\].ring': expected one of consensus"),
         (
-            spoil(hosts=[{"nickname": "a"}, {"nickname": "b", "among": [7]}]),
+            file_with(hosts=[{"nickname": "a"}, {"nickname": "b", "among": [7]}]),
             r"field 'hosts\[1\].among\[0\]': expected a host from 0 to 1",
         ),
         (first_step(do="relaunch", host=0, universe="10.9.0.1/24", source=None, target=None), r"steps\[0\].universe'"),
@@ -102,7 +102,7 @@ def expecting(*more: dict[str, Any], **changes: Any) -> str:
         (first_step(target=2), r"field 'steps\[0\].target': expected a host from 0 to 1, found 2"),
         (first_step(target="b"), r"field 'steps\[0\].target': expected an integer, found \"b\""),
         (
-            spoil(steps=[{"at_ms": 9, "do": "heal"}, {"at_ms": 8, "do": "heal"}]),
+            file_with(steps=[{"at_ms": 9, "do": "heal"}, {"at_ms": 8, "do": "heal"}]),
             r"steps\[1\].at_ms': 8 is earlier than the previous time, 9",
         ),
     ],

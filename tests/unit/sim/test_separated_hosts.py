@@ -6,34 +6,34 @@ import pytest
 
 from sim.actions import ForgetTarget, HostIndex, Kill, Start
 from sim.scenario import HostSpec
-from tests.unit.sim.watched import THREE, TWO, A, B, C, Watched
+from tests.unit.sim.watched import THREE, TWO, A, B, C, SimulatedNetwork
 
 
-def reached(watched: Watched, host: int) -> int:
-    return len(watched.world.hosts[host].replica.mesh.next_hops)
+def next_hop_count(network: SimulatedNetwork, host: int) -> int:
+    return len(network.world.hosts[host].replica.mesh.next_hops)
 
 
 @pytest.mark.parametrize(
-    ("hosts", "forgets", "stops", "left"),
+    ("hosts", "forgets", "stops", "remaining"),
     [(TWO, B, A, 0), (TWO, B, B, 0), ((*TWO, HostSpec("c", (A,))), C, C, 1), (THREE, C, C, 2), (THREE, C, A, 2)],
 )
 def test_link_is_held_only_while_connection_targets_still_join_its_ends(
-    hosts: tuple[HostSpec, ...], forgets: HostIndex, stops: HostIndex, left: int
+    hosts: tuple[HostSpec, ...], forgets: HostIndex, stops: HostIndex, remaining: int
 ) -> None:
-    watched = Watched(hosts)
+    network = SimulatedNetwork(hosts)
     others = [host for host in range(len(hosts)) if host != stops]
     for action in (ForgetTarget(forgets, A), Kill(stops)):
-        watched.wait(10_000)
-        assert reached(watched, stops) == len(others)
-        assert watched.perform(action) == [True]
-    watched.wait(2_000)
-    assert [reached(watched, host) for host in others] == [left] * len(others)
+        network.wait(10_000)
+        assert next_hop_count(network, stops) == len(others)
+        assert network.perform(action) == [True]
+    network.wait(2_000)
+    assert [next_hop_count(network, host) for host in others] == [remaining] * len(others)
 
 
 def test_forgotten_host_holds_no_link_after_it_restarts() -> None:
-    watched = Watched()
+    network = SimulatedNetwork()
     for action in (ForgetTarget(B, A), Kill(A), Start(A)):
-        watched.wait(40_000)
-        assert watched.perform(action) == [True]
-    watched.wait(3_000)
-    assert reached(watched, A) == 0
+        network.wait(40_000)
+        assert network.perform(action) == [True]
+    network.wait(3_000)
+    assert next_hop_count(network, A) == 0

@@ -18,7 +18,7 @@ NOISE = [
     for at_ms in range(37, 9_000, 37)
     for action in (Attach(HostIndex(at_ms % 5), f"c{at_ms}"), Split((HostIndex(0), HostIndex(3))), Heal())
 ]
-CULPRITS = (
+ESSENTIAL_STEPS = (
     Step(1_003, Kill(HostIndex(3))),
     Step(4_111, Take(HostIndex(3), tuple(f"c{index}" for index in range(900, 940)))),
     Step(7_777, StepClock(HostIndex(1), -3_599_999)),
@@ -29,7 +29,7 @@ SCENARIO = Scenario(
     universe="10.32.0.0/24",
     ring="consensus",
     until_ms=60_000,
-    steps=tuple(sorted((*NOISE, *CULPRITS), key=lambda step: step.at_ms)),
+    steps=tuple(sorted((*NOISE, *ESSENTIAL_STEPS), key=lambda step: step.at_ms)),
     walls=((HostIndex(0), HostIndex(4)),),
     core=(HostIndex(0), HostIndex(1), HostIndex(2)),
 )
@@ -39,11 +39,11 @@ class Oracle:
     """Reports I2 if a host is killed and later allocates an address, and then any clock is set back."""
 
     def __init__(self) -> None:
-        self.asked: list[Scenario] = []
+        self.candidates: list[Scenario] = []
 
     def __call__(self, scenario: Scenario) -> str:
         check(scenario)
-        self.asked.append(scenario)
+        self.candidates.append(scenario)
         killed: dict[int, None] = {}
         has_taken = False
         for step in scenario.steps:
@@ -58,13 +58,13 @@ class Oracle:
 
 def test_shrinking_leaves_only_the_essential_hosts_and_steps() -> None:
     oracle = Oracle()
-    small = shrink(SCENARIO, oracle)
-    assert small.is_smallest
-    assert small.violation == "I2: twice"
-    assert small.runs == len(oracle.asked) < 1_000
-    assert len(set(oracle.asked)) == len(oracle.asked), "no candidate is played twice"
+    shrunk = shrink(SCENARIO, oracle)
+    assert shrunk.is_smallest
+    assert shrunk.violation == "I2: twice"
+    assert shrunk.runs == len(oracle.candidates) < 1_000
+    assert len(set(oracle.candidates)) == len(oracle.candidates), "no candidate is run twice"
     index = HostIndex(0)
-    assert small.scenario == Scenario(
+    assert shrunk.scenario == Scenario(
         seed="1",
         hosts=(HostSpec("h0"),),
         universe="10.32.0.0/24",
@@ -75,16 +75,16 @@ def test_shrinking_leaves_only_the_essential_hosts_and_steps() -> None:
 
 
 def test_expectations_are_removed_before_anything_else() -> None:
-    seen = (Expectation(1, (HostIndex(0),), "state", "ready"),)
-    asked: list[Scenario] = []
+    expectations = (Expectation(1, (HostIndex(0),), "state", "ready"),)
+    candidates: list[Scenario] = []
 
     def fails(scenario: Scenario) -> str:
-        asked.append(scenario)
-        return "I2: twice" if not scenario.expect or scenario == asked[0] else "story: hides it"
+        candidates.append(scenario)
+        return "I2: twice" if not scenario.expect or scenario == candidates[0] else "story: hides it"
 
-    small = shrink(replace(SCENARIO, expect=seen), fails).scenario
-    assert asked[1] == SCENARIO
-    assert small.steps == ()
+    shrunk = shrink(replace(SCENARIO, expect=expectations), fails).scenario
+    assert candidates[1] == SCENARIO
+    assert shrunk.steps == ()
 
 
 def test_scenario_that_fails_only_an_expectation_is_not_shrunk() -> None:
@@ -93,8 +93,8 @@ def test_scenario_that_fails_only_an_expectation_is_not_shrunk() -> None:
 
 
 def test_shrinking_a_minimal_scenario_changes_nothing() -> None:
-    small = shrink(SCENARIO, Oracle()).scenario
-    assert shrink(small, Oracle()).scenario == small
+    shrunk = shrink(SCENARIO, Oracle()).scenario
+    assert shrink(shrunk, Oracle()).scenario == shrunk
 
 
 def test_shrinking_preserves_step_order_and_required_delays() -> None:
@@ -103,15 +103,15 @@ def test_shrinking_preserves_step_order_and_required_delays() -> None:
         return "I1: slow" if len(times_ms) == 2 and times_ms[1] - times_ms[0] >= 1_500 else ""
 
     steps = (Step(3_333, Kill(HostIndex(0))), Step(8_888, Heal()), Step(9_999, Kill(HostIndex(1))))
-    small = shrink(replace(SCENARIO, steps=steps), is_slow).scenario
-    assert [type(step.action) for step in small.steps] == [Kill, Kill]
-    assert small.steps[0].at_ms == 0
-    assert 1_500 <= small.steps[1].at_ms <= 1_600, "near enough"
+    shrunk = shrink(replace(SCENARIO, steps=steps), is_slow).scenario
+    assert [type(step.action) for step in shrunk.steps] == [Kill, Kill]
+    assert shrunk.steps[0].at_ms == 0
+    assert 1_500 <= shrunk.steps[1].at_ms <= 1_600, "the delay is close to the minimum"
 
 
 def test_candidate_that_violates_a_different_invariant_is_rejected() -> None:
-    small = shrink(SCENARIO, Oracle())
-    assert kind_of(small.violation) == "I2", "though I8 would be smaller"
+    shrunk = shrink(SCENARIO, Oracle())
+    assert kind_of(shrunk.violation) == "I2", "though I8 would be smaller"
 
 
 def test_shrinking_a_passing_scenario_raises_an_error() -> None:
@@ -122,29 +122,29 @@ def test_shrinking_a_passing_scenario_raises_an_error() -> None:
 @pytest.mark.parametrize("runs_max", [1, 2, 20])
 def test_shrinking_stops_at_the_run_limit(runs_max: int) -> None:
     oracle = Oracle()
-    small = shrink(SCENARIO, oracle, runs_max=runs_max)
-    assert small.runs == len(oracle.asked) == runs_max
-    assert not small.is_smallest
-    assert oracle(small.scenario) == "I2: twice"
+    shrunk = shrink(SCENARIO, oracle, runs_max=runs_max)
+    assert shrunk.runs == len(oracle.candidates) == runs_max
+    assert not shrunk.is_smallest
+    assert oracle(shrunk.scenario) == "I2: twice"
 
 
 def test_interrupted_shrinking_returns_the_best_scenario_so_far() -> None:
     seen: list[Shrunk] = []
 
-    def enough(small: Shrunk) -> None:
-        seen.append(small)
+    def interrupt_at_third(shrunk: Shrunk) -> None:
+        seen.append(shrunk)
         if len(seen) == 3:
             raise KeyboardInterrupt
 
-    small = shrink(SCENARIO, Oracle(), watch=enough)
-    assert small.scenario == seen[-1].scenario
-    assert not small.is_smallest
-    assert Oracle()(small.scenario)
+    shrunk = shrink(SCENARIO, Oracle(), watch=interrupt_at_third)
+    assert shrunk.scenario == seen[-1].scenario
+    assert not shrunk.is_smallest
+    assert Oracle()(shrunk.scenario)
 
 
 def test_progress_callback_sees_the_step_count_decrease() -> None:
     counts: list[int] = []
-    shrink(SCENARIO, Oracle(), watch=lambda small: counts.append(len(small.scenario.steps)))
+    shrink(SCENARIO, Oracle(), watch=lambda shrunk: counts.append(len(shrunk.scenario.steps)))
     assert counts == sorted(counts, reverse=True)
     assert counts[-1] == 3
 
@@ -154,13 +154,15 @@ def test_shrinking_never_disconnects_hosts_that_must_converge() -> None:
         """Also fails for scenarios in which the hosts cannot possibly connect."""
         return "" if is_consistent(scenario) and len(scenario.hosts) < 3 else "I8: they do not meet"
 
-    small = shrink(replace(SCENARIO, walls=(), core=()), is_split).scenario
-    assert len(small.hosts) == 3
-    assert is_consistent(small)
+    shrunk = shrink(replace(SCENARIO, walls=(), core=()), is_split).scenario
+    assert len(shrunk.hosts) == 3
+    assert is_consistent(shrunk)
 
 
-def crash(place: str, error: str) -> str:
-    return f'crash: Traceback:\n  File "sim/run.py", line 1, in play\n  File "core/x.py", line 9, in {place}\n{error}\n'
+def crash(function: str, error: str) -> str:
+    return (
+        f'crash: Traceback:\n  File "sim/run.py", line 1, in play\n  File "core/x.py", line 9, in {function}\n{error}\n'
+    )
 
 
 @pytest.mark.parametrize(
@@ -184,5 +186,5 @@ def test_power_failure_steps_are_shrunk_like_other_steps() -> None:
         return "I1: dark" if any(isinstance(step.action, CutPower) for step in scenario.steps) else ""
 
     steps = (*SCENARIO.steps, Step(9_500, CutPower(HostIndex(4))))
-    small = shrink(replace(SCENARIO, steps=steps), is_powered_off).scenario
-    assert small.steps == (Step(0, CutPower(HostIndex(0))),)
+    shrunk = shrink(replace(SCENARIO, steps=steps), is_powered_off).scenario
+    assert shrunk.steps == (Step(0, CutPower(HostIndex(0))),)

@@ -54,9 +54,9 @@ SCENARIO = Scenario(
 
 
 def test_removing_a_host_drops_its_references_and_renumbers_the_others() -> None:
-    found = without_host(SCENARIO, B)
-    check(found)
-    assert found == replace(
+    candidate = without_host(SCENARIO, B)
+    check(candidate)
+    assert candidate == replace(
         SCENARIO,
         hosts=(HostSpec("a"), HostSpec("c", (A,))),
         steps=(
@@ -72,14 +72,14 @@ def test_removing_a_host_drops_its_references_and_renumbers_the_others() -> None
 
 @pytest.mark.parametrize("index", range(3))
 def test_scenario_with_a_host_removed_round_trips(index: int) -> None:
-    found = without_host(SCENARIO, index)
-    assert load(dump(found)) == found
+    candidate = without_host(SCENARIO, index)
+    assert load(dump(candidate)) == candidate
 
 
 def test_merging_two_hosts_redirects_all_references_to_the_remaining_one() -> None:
-    found = with_one_host_for_two(SCENARIO, C, A)
-    check(found)
-    assert found == replace(
+    candidate = with_one_host_for_two(SCENARIO, C, A)
+    check(candidate)
+    assert candidate == replace(
         SCENARIO,
         hosts=(HostSpec("a"), HostSpec("b", (A,))),
         steps=(

@@ -22,19 +22,19 @@ FOREVER_MS = 3_600_000
 E = TypeVar("E")
 
 
-class Watched:
+class SimulatedNetwork:
     """A simulated network, by default of two connected hosts, in which only the test performs actions."""
 
     def __init__(self, hosts: tuple[HostSpec, ...] = TWO, **fields: object) -> None:
         settings = {"seed": "1", "universe": "10.32.0.0/24", "ring": "seed", "until_ms": FOREVER_MS, **fields}
         self.run = Run(Scenario(hosts=hosts, **settings))  # type: ignore[arg-type]  # tests may set any field
         self.world, self.simulation = self.run.world, self.run.simulation
-        self.told: list[tuple[int, int, Event, tuple[Effect, ...]]] = []
+        self.history: list[tuple[int, int, Event, tuple[Effect, ...]]] = []
         """The virtual time in milliseconds, the host, the event, and the resulting effects."""
         checks_applied = self.run.checks.applied
 
         def applied(host: Host, event: Event, effects: Sequence[Effect]) -> None:
-            self.told.append((self.now_ms, host.index, event, tuple(effects)))
+            self.history.append((self.now_ms, host.index, event, tuple(effects)))
             checks_applied(host, event, effects)
 
         self.run.checks.applied = applied  # type: ignore[method-assign]
@@ -52,10 +52,10 @@ class Watched:
 
     def events(self, host: int, kind: type[E]) -> list[E]:
         """Return the events of the given type that a host has received."""
-        return [event for _, index, event, _ in self.told if index == host and isinstance(event, kind)]
+        return [event for _, index, event, _ in self.history if index == host and isinstance(event, kind)]
 
-    def forget(self) -> None:
-        self.told.clear()
+    def clear_history(self) -> None:
+        self.history.clear()
 
     def links(self, host: int) -> int:
         """Return how many neighbours a host has a session with."""
@@ -72,14 +72,14 @@ class Watched:
         self.run._settle()
 
 
-def chosen(kind: Generator, hosts: tuple[HostSpec, ...] = THREE, **fields: object) -> list[Action]:
+def generated_actions(generator: Generator, hosts: tuple[HostSpec, ...] = THREE, **fields: object) -> list[Action]:
     """Run a fault generator repeatedly, with the follow-up actions that it schedules, and return those applied."""
-    watched = Watched(hosts, **fields)
+    network = SimulatedNetwork(hosts, **fields)
     schedule, entropy = Schedule(), random.Random(5)
-    context = GeneratorContext(watched.simulation, schedule, entropy)
-    schedule.every(watched.now_ms, (500, 2_000), entropy, lambda: kind(context))
-    done: list[Action] = []
-    while watched.now_ms < 60_000:
-        watched.wait((schedule.next_ms() or 0) - watched.now_ms)
-        done += [action for action in schedule.take() if watched.simulation.apply(action)]
-    return done
+    context = GeneratorContext(network.simulation, schedule, entropy)
+    schedule.every(network.now_ms, (500, 2_000), entropy, lambda: generator(context))
+    applied_actions: list[Action] = []
+    while network.now_ms < 60_000:
+        network.wait((schedule.next_ms() or 0) - network.now_ms)
+        applied_actions += [action for action in schedule.take() if network.simulation.apply(action)]
+    return applied_actions

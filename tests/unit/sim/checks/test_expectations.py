@@ -9,9 +9,9 @@ from sim.checks.expectations import check_expectation, lines_of
 from sim.expected.state import Violation
 from sim.run import play
 from sim.scenario import PARTS, Expectation, HostSpec, Scenario, Step
-from tests.unit.sim.watched import A, B, Watched
+from tests.unit.sim.watched import A, B, SimulatedNetwork
 
-STORY = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 9_000, (Step(2_000, Take(A, ("web",))),))
+SCENARIO = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 9_000, (Step(2_000, Take(A, ("web",))),))
 
 
 @pytest.mark.parametrize(
@@ -35,29 +35,29 @@ def test_expectation_matches_whole_lines_with_ellipsis_as_a_wildcard(
 
 
 def test_every_status_section_can_be_read_by_an_expectation() -> None:
-    watched = Watched()
-    watched.perform(Take(A, ("web",)))
-    watched.wait(1_000)
-    host = watched.world.hosts[A]
-    shown = {part: lines_of(watched.simulation, host, part) for part in PARTS}
+    network = SimulatedNetwork()
+    network.perform(Take(A, ("web",)))
+    network.wait(1_000)
+    host = network.world.hosts[A]
+    shown = {part: lines_of(network.simulation, host, part) for part in PARTS}
     assert shown["answers"] == ("take web: 10.32.0.1/24",)
     assert shown["held"] == ("web 10.32.0.1/24",)
     assert shown["owners"] == ("a 128", "b 128")
     assert shown["state"] == ("ready",)
     assert shown["terminations"] == ("0",)
     assert shown["connections"][0].startswith("b established ")
-    watched.perform(Kill(A))
-    assert lines_of(watched.simulation, host, "state") == ()
-    assert lines_of(watched.simulation, host, "answers") == ("take web: 10.32.0.1/24",)
+    network.perform(Kill(A))
+    assert lines_of(network.simulation, host, "state") == ()
+    assert lines_of(network.simulation, host, "answers") == ("take web: 10.32.0.1/24",)
 
 
 def test_unmet_expectation_reports_the_expected_and_actual_output() -> None:
-    watched = Watched()
-    check_expectation(watched.simulation, Expectation(0, (A, B), "state", "ready"))
+    network = SimulatedNetwork()
+    check_expectation(network.simulation, Expectation(0, (A, B), "state", "ready"))
     with pytest.raises(Violation, match="a should show 'idle' among its state, and shows 'ready'"):
-        check_expectation(watched.simulation, Expectation(0, (A,), "state", "idle"))
+        check_expectation(network.simulation, Expectation(0, (A,), "state", "idle"))
     with pytest.raises(Violation, match="a must not show 'r…' among its state"):
-        check_expectation(watched.simulation, Expectation(0, (A,), "state", "r…", never=True))
+        check_expectation(network.simulation, Expectation(0, (A,), "state", "r…", never=True))
 
 
 @pytest.mark.parametrize(("at_ms", "shown"), [(2_000, ""), (8_000, "web …"), (9_000, "web …")])
@@ -69,5 +69,11 @@ def test_expectations_are_checked_during_a_scenario_and_at_its_end(at_ms: int, s
 
 def with_expectation(expectation: Expectation) -> Scenario:
     return Scenario(
-        STORY.seed, STORY.hosts, STORY.universe, STORY.ring, STORY.until_ms, STORY.steps, expect=(expectation,)
+        SCENARIO.seed,
+        SCENARIO.hosts,
+        SCENARIO.universe,
+        SCENARIO.ring,
+        SCENARIO.until_ms,
+        SCENARIO.steps,
+        expect=(expectation,),
     )

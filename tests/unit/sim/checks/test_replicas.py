@@ -9,18 +9,18 @@ from sim.checks.replicas import RelayedFacts
 from sim.scenario import HostSpec
 from sim.world.host import Host
 from sim.world.names import NEXT
-from tests.unit.sim.watched import A, B, Watched
+from tests.unit.sim.watched import A, B, SimulatedNetwork
 
 MIXED = (HostSpec("a", release=NEXT), HostSpec("b", (A,)))
 
 
-def replicas(watched: Watched) -> list[tuple[Host, Replica]]:
-    return [(host, host.replica) for host in watched.world.hosts if isinstance(host.replica, Replica)]
+def replicas(network: SimulatedNetwork) -> list[tuple[Host, Replica]]:
+    return [(host, host.replica) for host in network.world.hosts if isinstance(host.replica, Replica)]
 
 
-def written(watched: Watched, *changes: Change) -> Delta:
+def written(network: SimulatedNetwork, *changes: Change) -> Delta:
     """Return the delta that host a would have persisted for some changes. No host has received it."""
-    replica = watched.world.hosts[A].replica
+    replica = network.world.hosts[A].replica
     assert replica is not None
     own = replica.store.stream(replica.facts.me)
     assert isinstance(own, Stream)
@@ -28,33 +28,33 @@ def written(watched: Watched, *changes: Change) -> Delta:
 
 
 def test_facts_that_all_hosts_hold_are_not_reported_as_lost() -> None:
-    watched = Watched(MIXED)
-    replica = watched.world.hosts[A].replica
+    network = SimulatedNetwork(MIXED)
+    replica = network.world.hosts[A].replica
     assert replica is not None
     relayed = RelayedFacts()
-    relayed.observe(watched.world.hosts[A], replica.store.delta_for(replica.facts.me, 0))
-    assert relayed.loss(replicas(watched)) == ""
+    relayed.observe(network.world.hosts[A], replica.store.delta_for(replica.facts.me, 0))
+    assert relayed.loss(replicas(network)) == ""
 
 
 def test_fact_that_a_host_lacks_is_reported_as_lost() -> None:
-    watched, relayed = Watched(MIXED), RelayedFacts()
-    relayed.observe(watched.world.hosts[A], written(watched, Change("mood/99", "mood.7", b"blue")))
-    loss = relayed.loss(replicas(watched))
+    network, relayed = SimulatedNetwork(MIXED), RelayedFacts()
+    relayed.observe(network.world.hosts[A], written(network, Change("mood/99", "mood.7", b"blue")))
+    loss = relayed.loss(replicas(network))
     assert loss.startswith("a holds None instead of Fact(")
     assert "mood/99" in loss
 
 
 def test_deleted_facts_are_not_reported_as_lost() -> None:
-    watched, relayed = Watched(MIXED), RelayedFacts()
-    relayed.observe(watched.world.hosts[A], written(watched, Change("mood/99", "mood.7", b"blue")))
+    network, relayed = SimulatedNetwork(MIXED), RelayedFacts()
+    relayed.observe(network.world.hosts[A], written(network, Change("mood/99", "mood.7", b"blue")))
     relayed.observe(
-        watched.world.hosts[A],
-        written(watched, Change("x", "mood.7", None), Change("mood/99", "mood.7", None)),
+        network.world.hosts[A],
+        written(network, Change("x", "mood.7", None), Change("mood/99", "mood.7", None)),
     )
-    assert relayed.loss(replicas(watched)) == ""
+    assert relayed.loss(replicas(network)) == ""
 
 
 def test_facts_of_hosts_that_never_ran_a_newer_version_are_not_tracked() -> None:
-    watched, relayed = Watched(MIXED), RelayedFacts()
-    relayed.observe(watched.world.hosts[B], written(watched, Change("mood/99", "mood.7", b"blue")))
-    assert relayed.loss(replicas(watched)) == ""
+    network, relayed = SimulatedNetwork(MIXED), RelayedFacts()
+    relayed.observe(network.world.hosts[B], written(network, Change("mood/99", "mood.7", b"blue")))
+    assert relayed.loss(replicas(network)) == ""

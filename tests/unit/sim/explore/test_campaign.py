@@ -18,16 +18,16 @@ SCENARIO = dump(replace(run_seed(0).scenario, steps=()))
 GOOD = find(0, "all").result
 
 
-class Oracle:
+class FakeEngine:
     """A fake engine with predetermined failing and lost seeds."""
 
     def __init__(self, failing: Iterable[int] = (), lost: Iterable[int] = (), interrupted_at: int = -1) -> None:
         self._failing, self._lost, self._interrupted_at = list(failing), list(lost), interrupted_at
-        self.asked: list[int] = []
+        self.requested: list[int] = []
 
     def run(self, seeds: Iterable[int]) -> Running:
         for seed in seeds:
-            self.asked.append(seed)
+            self.requested.append(seed)
             if seed == self._interrupted_at:
                 raise KeyboardInterrupt
             if seed in self._lost:
@@ -37,7 +37,7 @@ class Oracle:
             yield Finding(replace(GOOD, seed=seed, violation=violation), SCENARIO if violation else "")
 
 
-class Log:
+class RecordingWatcher:
     """A watcher that records its callbacks."""
 
     def __init__(self) -> None:
@@ -59,8 +59,8 @@ class Log:
 
 
 def test_a_campaign_without_failures_is_clean() -> None:
-    log = Log()
-    campaign = explore(range(3), engine=Oracle(), watcher=log)
+    log = RecordingWatcher()
+    campaign = explore(range(3), engine=FakeEngine(), watcher=log)
     assert campaign.is_clean
     assert str(campaign).startswith("3 of 3 seeds run, 0 failed, 0 lost; ")
     assert campaign._repr_html_().startswith("<pre>3 of 3 seeds run")
@@ -68,8 +68,8 @@ def test_a_campaign_without_failures_is_clean() -> None:
 
 
 def test_failing_seed_is_saved_as_a_scenario_and_reported_with_commands_to_debug_it(tmp_path: Path) -> None:
-    log = Log()
-    campaign = explore(range(5), engine=Oracle(failing=[3]), folder=tmp_path, watcher=log)
+    log = RecordingWatcher()
+    campaign = explore(range(5), engine=FakeEngine(failing=[3]), folder=tmp_path, watcher=log)
     path = tmp_path / "i2-3.json"
     assert load(path.read_text()).title == "Seed 3: I2: an address was given twice"
     assert not campaign.is_clean
@@ -80,62 +80,62 @@ def test_failing_seed_is_saved_as_a_scenario_and_reported_with_commands_to_debug
 
 
 def test_number_of_saved_and_printed_failures_is_capped(tmp_path: Path) -> None:
-    log = Log()
+    log = RecordingWatcher()
     count = FAILURES_SHOWN_MAX + 5
-    campaign = explore(range(count), engine=Oracle(failing=range(count)), folder=tmp_path, watcher=log)
+    campaign = explore(range(count), engine=FakeEngine(failing=range(count)), folder=tmp_path, watcher=log)
     assert len(list(tmp_path.iterdir())) == len(log.texts) == FAILURES_SHOWN_MAX
     assert len(campaign.failures) == count
     assert "and 5 more seeds failed" in str(campaign)
 
 
 def test_seed_whose_worker_died_is_reported_as_lost_and_rerun_on_resume(tmp_path: Path) -> None:
-    log = Log()
+    log = RecordingWatcher()
     path = tmp_path / "c.jsonl"
     ledger = Ledger(path, profile="all", is_resumed=False)
-    campaign = explore(range(4), engine=Oracle(lost=[1]), ledger=ledger, watcher=log)
+    campaign = explore(range(4), engine=FakeEngine(lost=[1]), ledger=ledger, watcher=log)
     ledger.close()
     assert not campaign.is_clean
     assert log.texts == ["seed 1 has no result, because its worker died: SIGKILL"]
     assert "LOST: seed 1: its worker died: SIGKILL" in str(campaign)
-    again = Oracle()
+    engine = FakeEngine()
     ledger = Ledger(path, profile="all", is_resumed=True)
-    assert explore(range(4), engine=again, ledger=ledger).is_clean
+    assert explore(range(4), engine=engine, ledger=ledger).is_clean
     ledger.close()
-    assert again.asked == [1]
+    assert engine.requested == [1]
 
 
 def test_interrupted_campaign_resumes_with_the_remaining_seeds(tmp_path: Path) -> None:
     path = tmp_path / "c.jsonl"
     first = Ledger(path, profile="all", is_resumed=False)
-    campaign = explore(range(10), engine=Oracle(failing=[2], interrupted_at=6), ledger=first)
+    campaign = explore(range(10), engine=FakeEngine(failing=[2], interrupted_at=6), ledger=first)
     first.close()
     assert campaign.is_interrupted
     assert campaign.tally.seeds == 6
-    engine, log = Oracle(), Log()
+    engine, log = FakeEngine(), RecordingWatcher()
     second = Ledger(path, profile="all", is_resumed=True)
     campaign = explore(range(12), engine=engine, ledger=second, watcher=log)
     second.close()
-    assert engine.asked == list(range(6, 12))
+    assert engine.requested == list(range(6, 12))
     assert log.steps == list(range(6, 13))
     assert campaign.tally.seeds == 12
     assert [failure.result.seed for failure in campaign.failures] == [2]
-    assert "    weave sim record i2-2.json 2" in str(campaign), "its scenario is not at hand"
-    assert log.texts == [], "what was told once is not told again"
+    assert "    weave sim record i2-2.json 2" in str(campaign), "the scenario of a resumed failure is not available"
+    assert log.texts == [], "resumed failures are not printed again"
 
 
 def test_saved_results_outside_the_requested_seed_range_are_ignored(tmp_path: Path) -> None:
     path = tmp_path / "c.jsonl"
     ledger = Ledger(path, profile="all", is_resumed=False)
-    explore(range(10), engine=Oracle(failing=[9]), ledger=ledger)
+    explore(range(10), engine=FakeEngine(failing=[9]), ledger=ledger)
     ledger.close()
     ledger = Ledger(path, profile="all", is_resumed=True)
-    assert explore(range(5), engine=Oracle(), ledger=ledger).is_clean
+    assert explore(range(5), engine=FakeEngine(), ledger=ledger).is_clean
     ledger.close()
 
 
-def results(campaign: Campaign, found: list[Result]) -> list[Result]:
+def results(campaign: Campaign, saved: list[Result]) -> list[Result]:
     assert campaign.is_clean
-    return sorted((replace(result, cpu_ms=0) for result in found), key=lambda result: result.seed)
+    return sorted((replace(result, cpu_ms=0) for result in saved), key=lambda result: result.seed)
 
 
 @pytest.mark.parametrize("jobs", [0, 2])
@@ -143,7 +143,7 @@ def test_in_process_and_worker_runs_give_the_same_results(tmp_path: Path, jobs: 
     ledger = Ledger(tmp_path / "c.jsonl", profile="all", is_resumed=False)
     campaign = explore(range(2), jobs=jobs, ledger=ledger)
     ledger.close()
-    again = Ledger(tmp_path / "c.jsonl", profile="all", is_resumed=True)
-    again.close()
+    reloaded = Ledger(tmp_path / "c.jsonl", profile="all", is_resumed=True)
+    reloaded.close()
     expected = [replace(find(seed, "all").result, cpu_ms=0) for seed in range(2)]
-    assert results(campaign, list(again.done.values())) == expected
+    assert results(campaign, list(reloaded.done.values())) == expected

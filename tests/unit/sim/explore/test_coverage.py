@@ -13,7 +13,7 @@ def test_tally_sums_results_and_counts_marks_once_per_seed() -> None:
     for result in (good(1), good(2), bad(3)):
         tally.add(result)
     assert (tally.seeds, tally.failed, tally.virtual_ms, tally.cpu_ms) == (3, 1, 180_000, 300)
-    assert tally.marks["gossip.asked-again"] == 3, "seeds, not passes"
+    assert tally.marks["gossip.asked-again"] == 3, "a mark counts once per seed"
     assert tally.outcomes == {"take": 15, "no take": 3}
     assert tally.speed == 600.0
 

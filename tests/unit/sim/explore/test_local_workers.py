@@ -13,7 +13,7 @@ from sim.explore.local_workers import EngineError, Workers
 from sim.explore.results import Finding, Lost, Result
 
 
-def fake(body: str) -> tuple[str, ...]:
+def fake_worker(body: str) -> tuple[str, ...]:
     """Return the command of a fake worker that runs `body` for each seed, and then returns a result immediately."""
     program = """
     import json, os, signal, sys
@@ -30,17 +30,17 @@ def fake(body: str) -> tuple[str, ...]:
     return (sys.executable, "-c", dedent(program).replace("BODY", body))
 
 
-def split(found: list[Finding | Lost]) -> tuple[list[int], list[Lost]]:
+def split(outcomes: list[Finding | Lost]) -> tuple[list[int], list[Lost]]:
     """Return the seeds that have a result, sorted, and those that were lost."""
-    results = [one.result.seed for one in found if isinstance(one, Finding)]
-    return sorted(results), [one for one in found if isinstance(one, Lost)]
+    results = [outcome.result.seed for outcome in outcomes if isinstance(outcome, Finding)]
+    return sorted(results), [outcome for outcome in outcomes if isinstance(outcome, Lost)]
 
 
 @pytest.mark.parametrize("jobs", [1, 3, 50])
 def test_every_seed_is_run_once(jobs: int) -> None:
-    engine = Workers(jobs, "all", fake("pass"))
+    engine = Workers(jobs, "all", fake_worker("pass"))
     assert split(list(engine.run(range(10)))) == (list(range(10)), [])
-    assert engine.pids == (), "nobody is left"
+    assert engine.pids == (), "all workers have exited"
 
 
 def test_no_worker_is_started_for_an_empty_seed_range() -> None:
@@ -49,15 +49,15 @@ def test_no_worker_is_started_for_an_empty_seed_range() -> None:
 
 def test_killed_worker_is_reported_with_its_seed_and_other_seeds_complete() -> None:
     body = "seed in (3, 9) and os.kill(os.getpid(), signal.SIGKILL)"
-    results, lost = split(list(Workers(2, "all", fake(body)).run(range(10))))
+    results, lost = split(list(Workers(2, "all", fake_worker(body)).run(range(10))))
     assert results == [0, 1, 2, 4, 5, 6, 7, 8]
-    assert sorted(one.seed for one in lost) == [3, 9]
-    assert {one.why for one in lost} == {"SIGKILL: killed, or out of memory"}
+    assert sorted(outcome.seed for outcome in lost) == [3, 9]
+    assert {outcome.why for outcome in lost} == {"SIGKILL: killed, or out of memory"}
 
 
 def test_exit_status_and_stderr_of_a_failed_worker_are_reported() -> None:
     body = "if seed == 1: sys.exit('no more memory')"
-    results, lost = split(list(Workers(1, "all", fake(body)).run(range(3))))
+    results, lost = split(list(Workers(1, "all", fake_worker(body)).run(range(3))))
     assert results == [0, 2]
     assert lost == [Lost(1, "exit status 1: no more memory")]
 
@@ -70,7 +70,7 @@ def test_workers_that_cannot_start_abort_the_campaign() -> None:
 
 
 def test_closing_the_result_iterator_terminates_all_workers() -> None:
-    engine = Workers(2, "all", fake("pass"))
+    engine = Workers(2, "all", fake_worker("pass"))
     running = engine.run(range(1_000_000))
     next(running)
     pids = engine.pids
@@ -84,10 +84,14 @@ def test_closing_the_result_iterator_terminates_all_workers() -> None:
 def test_killing_a_real_worker_loses_only_one_seed() -> None:
     engine, seeds = Workers(2, "all"), (3, 2, 8, 10, 4)
     running = engine.run(seeds)
-    found = [next(running)]
+    outcomes = [next(running)]
     os.kill(engine.pids[0], signal.SIGKILL)
-    found.extend(running)
-    results, lost = split(found)
+    outcomes.extend(running)
+    results, lost = split(outcomes)
     assert len(lost) == 1
     assert sorted([*results, lost[0].seed]) == sorted(seeds)
-    assert all(isinstance(one.result, Result) and one.result.proof for one in found if isinstance(one, Finding))
+    assert all(
+        isinstance(outcome.result, Result) and outcome.result.proof
+        for outcome in outcomes
+        if isinstance(outcome, Finding)
+    )

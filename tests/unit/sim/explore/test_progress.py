@@ -16,7 +16,7 @@ class Terminal(StringIO):
         return True
 
 
-class Watch:
+class FakeClock:
     """A fake clock that advances only when a test sets it."""
 
     def __init__(self) -> None:
@@ -27,8 +27,8 @@ class Watch:
 
 
 @pytest.fixture
-def clock() -> Watch:
-    return Watch()
+def clock() -> FakeClock:
+    return FakeClock()
 
 
 def tally_of(count: int) -> Tally:
@@ -38,7 +38,7 @@ def tally_of(count: int) -> Tally:
     return tally
 
 
-def test_progress_without_a_terminal_is_printed_as_occasional_lines(clock: Watch) -> None:
+def test_progress_without_a_terminal_is_printed_as_occasional_lines(clock: FakeClock) -> None:
     stream, tally = StringIO(), Tally()
     progress = Progress(100, stream, clock)
     progress.begin(tally)
@@ -52,14 +52,14 @@ def test_progress_without_a_terminal_is_printed_as_occasional_lines(clock: Watch
     assert "\r" not in stream.getvalue()
 
 
-def test_progress_bar_on_a_terminal_is_redrawn_in_place(clock: Watch) -> None:
+def test_progress_bar_on_a_terminal_is_redrawn_in_place(clock: FakeClock) -> None:
     stream = Terminal()
     progress = Progress(4, stream, clock)
     progress.begin(Tally())
     clock.now_s += TERMINAL_EVERY_S
     progress.step(tally_of(2))
     progress.step(tally_of(3))
-    assert stream.getvalue().count("\r") == 2, "the third came too soon to be seen"
+    assert stream.getvalue().count("\r") == 2, "the third update is rate-limited"
     assert "[############............] 2/4 seeds" in stream.getvalue()
     assert "\n" not in stream.getvalue()
     progress.say("look")
@@ -68,7 +68,7 @@ def test_progress_bar_on_a_terminal_is_redrawn_in_place(clock: Watch) -> None:
     assert stream.getvalue().endswith("\n")
 
 
-def test_progress_line_shows_the_rate_and_the_remaining_time(clock: Watch) -> None:
+def test_progress_line_shows_the_rate_and_the_remaining_time(clock: FakeClock) -> None:
     progress = Progress(1_000, StringIO(), clock)
     tally = Tally()
     progress.begin(tally)
@@ -80,7 +80,7 @@ def test_progress_line_shows_the_rate_and_the_remaining_time(clock: Watch) -> No
     assert line == "51/1,000 seeds, 1 failed, 5.1 seeds/s, 600 virtual s per CPU s, 3 min left"
 
 
-def test_resumed_results_do_not_count_towards_the_rate(clock: Watch) -> None:
+def test_resumed_results_do_not_count_towards_the_rate(clock: FakeClock) -> None:
     progress = Progress(1_000, StringIO(), clock)
     progress.begin(tally_of(900))
     assert "seeds/s" in progress.line(tally_of(900))
@@ -90,7 +90,7 @@ def test_resumed_results_do_not_count_towards_the_rate(clock: Watch) -> None:
     assert "90 s left" in line
 
 
-def test_empty_campaign_shows_a_full_progress_bar(clock: Watch) -> None:
+def test_empty_campaign_shows_a_full_progress_bar(clock: FakeClock) -> None:
     stream = Terminal()
     progress = Progress(0, stream, clock)
     progress.begin(Tally())

@@ -20,7 +20,7 @@ def test_result_round_trips_through_a_single_json_line() -> None:
     assert "\n" not in line_of(bad(1, CRASH))
 
 
-def spoil(**changes: Any) -> str:
+def line_with(**changes: Any) -> str:
     record = {**asdict(GOOD), **changes}
     return json.dumps({name: value for name, value in record.items() if value is not None})
 
@@ -31,13 +31,13 @@ def spoil(**changes: Any) -> str:
         ("", "not JSON"),
         ('{"seed": 1', "not JSON"),
         ("[1]", "expected an object"),
-        (spoil(seed="1"), "field 'seed': expected a number"),
-        (spoil(seed=True), "field 'seed': expected a number"),
-        (spoil(proof=None), "field 'proof': missing"),
-        (spoil(violation=0), "field 'violation': expected a string"),
-        (spoil(marks=[]), "field 'marks': expected an object of numbers"),
-        (spoil(actions={"cut": "often"}), "field 'actions': expected an object of numbers"),
-        (spoil(colour="red"), "field 'colour': unknown"),
+        (line_with(seed="1"), "field 'seed': expected a number"),
+        (line_with(seed=True), "field 'seed': expected a number"),
+        (line_with(proof=None), "field 'proof': missing"),
+        (line_with(violation=0), "field 'violation': expected a string"),
+        (line_with(marks=[]), "field 'marks': expected an object of numbers"),
+        (line_with(actions={"cut": "often"}), "field 'actions': expected an object of numbers"),
+        (line_with(colour="red"), "field 'colour': unknown"),
     ],
 )
 def test_invalid_result_line_is_rejected_with_the_reason(line: str, message: str) -> None:

@@ -23,9 +23,9 @@ from sim.actions import (
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.injection import GENERATORS, INITIAL_GENERATORS
 from sim.scenario import HostSpec
-from tests.unit.sim.watched import THREE, A, B, Watched, chosen
+from tests.unit.sim.watched import THREE, A, B, SimulatedNetwork, generated_actions
 
-HIDDEN = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A, B), behind_nat=True))
+BEHIND_NAT = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A, B), behind_nat=True))
 
 
 @pytest.mark.parametrize(
@@ -41,36 +41,36 @@ HIDDEN = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A, B), behind_nat=T
     ],
 )
 def test_each_link_fault_generator_produces_only_its_own_action(kind: str, action: type[Action]) -> None:
-    done = chosen(GENERATORS[kind])
-    assert len(done) > 10
-    assert {type(item) for item in done} == {action}
+    applied = generated_actions(GENERATORS[kind])
+    assert len(applied) > 10
+    assert {type(item) for item in applied} == {action}
 
 
 def test_firewall_generator_blocks_every_transport_and_also_unblocks() -> None:
-    done = chosen(GENERATORS["firewalls"])
-    assert {type(item) for item in done} == {Block, Unblock}
-    assert {item.transport for item in done if isinstance(item, Block)} == {"fastdp", "sleeve", "stream"}
+    applied = generated_actions(GENERATORS["firewalls"])
+    assert {type(item) for item in applied} == {Block, Unblock}
+    assert {item.transport for item in applied if isinstance(item, Block)} == {"fastdp", "sleeve", "stream"}
 
 
 def test_nat_faults_are_generated_only_if_a_host_is_behind_a_nat() -> None:
-    assert chosen(GENERATORS["nat"]) == []
-    assert {type(item) for item in chosen(GENERATORS["nat"], HIDDEN)} == {ForgetIdle, RestartNat}
+    assert generated_actions(GENERATORS["nat"]) == []
+    assert {type(item) for item in generated_actions(GENERATORS["nat"], BEHIND_NAT)} == {ForgetIdle, RestartNat}
 
 
 @pytest.mark.parametrize("kind", ["noise", "slow-lines", "garbage", "black-holes"])
 def test_link_fault_generators_also_clear_their_faults(kind: str) -> None:
-    ends = {
+    clears_fault = {
         "noise": lambda item: isinstance(item, Disturb) and not item.loss_percent + item.repeat_percent,
         "slow-lines": lambda item: isinstance(item, Throttle) and not item.bytes_per_s,
         "garbage": lambda item: isinstance(item, Corrupt) and not item.percent,
         "black-holes": lambda item: isinstance(item, BlackHole) and not item.size_max,
     }
-    assert any(ends[kind](item) for item in chosen(GENERATORS[kind]))
+    assert any(clears_fault[kind](item) for item in generated_actions(GENERATORS[kind]))
 
 
 def test_each_link_direction_gets_a_different_initial_latency() -> None:
-    watched = Watched(THREE)
-    context = GeneratorContext(watched.simulation, Schedule(), random.Random(1))
-    drawn = list(INITIAL_GENERATORS["distances"](context))
-    assert len(drawn) == len({(item.source, item.target) for item in drawn if isinstance(item, Delay)}) == 6
-    assert len({item.least_us for item in drawn if isinstance(item, Delay)}) == 6
+    network = SimulatedNetwork(THREE)
+    context = GeneratorContext(network.simulation, Schedule(), random.Random(1))
+    initial = list(INITIAL_GENERATORS["distances"](context))
+    assert len(initial) == len({(item.source, item.target) for item in initial if isinstance(item, Delay)}) == 6
+    assert len({item.least_us for item in initial if isinstance(item, Delay)}) == 6

@@ -29,7 +29,7 @@ from sim.faults.disks import lying_disks
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.injection import GENERATORS, INITIAL_GENERATORS
 from sim.world.names import NEXT, TODAY
-from tests.unit.sim.watched import THREE, Watched, chosen
+from tests.unit.sim.watched import THREE, SimulatedNetwork, generated_actions
 
 
 @pytest.mark.parametrize(
@@ -51,46 +51,46 @@ from tests.unit.sim.watched import THREE, Watched, chosen
 def test_each_machine_fault_generator_produces_only_its_own_actions(
     kind: str, actions: tuple[type[Action], ...]
 ) -> None:
-    done = chosen(GENERATORS[kind])
-    assert len(done) > 10
-    assert {type(item) for item in done} <= set(actions)
-    assert actions[0] in {type(item) for item in done}
+    applied = generated_actions(GENERATORS[kind])
+    assert len(applied) > 10
+    assert {type(item) for item in applied} <= set(actions)
+    assert actions[0] in {type(item) for item in applied}
 
 
 def test_hosts_are_upgraded_and_downgraded() -> None:
-    releases = {item.release for item in chosen(GENERATORS["upgrades"]) if isinstance(item, Upgrade)}
+    releases = {item.release for item in generated_actions(GENERATORS["upgrades"]) if isinstance(item, Upgrade)}
     assert releases == {TODAY, NEXT}
 
 
 def test_slow_disk_generator_also_clears_the_fault() -> None:
-    assert any(isinstance(item, SlowDisk) and not item.by_ms for item in chosen(GENERATORS["slow-disk"]))
+    assert any(isinstance(item, SlowDisk) and not item.by_ms for item in generated_actions(GENERATORS["slow-disk"]))
 
 
 def test_generated_pauses_are_both_shorter_and_longer_than_peer_timeouts() -> None:
-    lengths = [item.for_ms for item in chosen(GENERATORS["pauses"]) if isinstance(item, Pause)]
+    lengths = [item.for_ms for item in generated_actions(GENERATORS["pauses"]) if isinstance(item, Pause)]
     assert min(lengths) < 5_000
     assert max(lengths) > 30_000
 
 
 def test_generated_clock_steps_exceed_an_hour_in_both_directions() -> None:
-    steps = [item.by_ms for item in chosen(GENERATORS["clocks"]) if isinstance(item, StepClock)]
+    steps = [item.by_ms for item in generated_actions(GENERATORS["clocks"]) if isinstance(item, StepClock)]
     assert min(steps) < -3_600_000
     assert max(steps) > 3_600_000
 
 
 def test_each_host_gets_a_different_initial_clock_drift() -> None:
-    watched = Watched(THREE)
-    drawn = list(INITIAL_GENERATORS["drift"](GeneratorContext(watched.simulation, Schedule(), random.Random(1))))
-    assert len({item.ppm for item in drawn if isinstance(item, DriftClock)}) == len(THREE)
+    network = SimulatedNetwork(THREE)
+    initial = list(INITIAL_GENERATORS["drift"](GeneratorContext(network.simulation, Schedule(), random.Random(1))))
+    assert len({item.ppm for item in initial if isinstance(item, DriftClock)}) == len(THREE)
 
 
 def test_rollback_generator_schedules_backups() -> None:
-    watched, schedule = Watched(THREE), Schedule()
-    assert list(INITIAL_GENERATORS["rollbacks"](GeneratorContext(watched.simulation, schedule, random.Random(1)))) == []
+    network, schedule = SimulatedNetwork(THREE), Schedule()
+    assert list(INITIAL_GENERATORS["rollbacks"](GeneratorContext(network.simulation, schedule, random.Random(1)))) == []
     assert any(isinstance(action, BackUp) for action in schedule.take())
 
 
 def test_lying_disk_generator_toggles_fake_fsync_and_cuts_the_power() -> None:
-    done = chosen(lying_disks, allow=("lying-fsync",))
-    assert {type(item) for item in done} >= {LieAboutSync, CutPower}
-    assert {item.is_lying for item in done if isinstance(item, LieAboutSync)} == {True, False}
+    applied = generated_actions(lying_disks, allow=("lying-fsync",))
+    assert {type(item) for item in applied} >= {LieAboutSync, CutPower}
+    assert {item.is_lying for item in applied if isinstance(item, LieAboutSync)} == {True, False}

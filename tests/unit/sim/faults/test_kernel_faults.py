@@ -23,7 +23,7 @@ from sim.actions import (
     Unplug,
 )
 from sim.world.netlink import FAULTS
-from tests.unit.sim.watched import TWO, A, B, Watched
+from tests.unit.sim.watched import TWO, A, B, SimulatedNetwork
 
 SOON_MS = 1_000
 SWEEP_MS = 62_000
@@ -31,108 +31,108 @@ ADDRESS = "address web ethwe 10.32.0.1/24"
 
 
 @pytest.fixture
-def watched() -> Watched:
+def network() -> SimulatedNetwork:
     """Return two hosts with a container each."""
-    made = Watched(TWO)
-    made.perform(Attach(A, "web"), Attach(B, "db"))
-    made.wait(3_000)
-    assert has(made, A, ADDRESS)
-    return made
+    network = SimulatedNetwork(TWO)
+    network.perform(Attach(A, "web"), Attach(B, "db"))
+    network.wait(3_000)
+    assert has(network, A, ADDRESS)
+    return network
 
 
-def has(watched: Watched, host: HostIndex, key: str) -> bool:
-    return key in [" ".join(item.key) for item in watched.world.hosts[host].kernel.observe()]
+def has(network: SimulatedNetwork, host: HostIndex, key: str) -> bool:
+    return key in [" ".join(item.key) for item in network.world.hosts[host].kernel.observe()]
 
 
-def is_well(watched: Watched, host: HostIndex) -> bool:
+def is_in_desired_state(network: SimulatedNetwork, host: HostIndex) -> bool:
     """Return whether a host's kernel is in the desired state."""
-    replica = watched.world.hosts[host].replica
-    return set(watched.world.hosts[host].kernel.observe()) == set(replica.desired())  # type: ignore[union-attr]
+    replica = network.world.hosts[host].replica
+    return set(network.world.hosts[host].kernel.observe()) == set(replica.desired())  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize("key", ["bridge weave", "vxlan vxlan-6784", "endpoint web ethwe", "up web ethwe"])
-def test_lost_link_triggers_a_notification_and_is_repaired_within_a_second(watched: Watched, key: str) -> None:
-    assert watched.perform(LoseObject(A, key)) == [True]
-    assert not is_well(watched, A)
-    watched.wait(SOON_MS)
-    assert is_well(watched, A)
+def test_lost_link_triggers_a_notification_and_is_repaired_within_a_second(network: SimulatedNetwork, key: str) -> None:
+    assert network.perform(LoseObject(A, key)) == [True]
+    assert not is_in_desired_state(network, A)
+    network.wait(SOON_MS)
+    assert is_in_desired_state(network, A)
 
 
-def test_lost_address_without_a_notification_is_repaired_by_the_periodic_sweep(watched: Watched) -> None:
-    watched.perform(LoseObject(A, ADDRESS))
-    watched.wait(SOON_MS)
-    assert not has(watched, A, ADDRESS)
-    watched.wait(SWEEP_MS)
-    assert is_well(watched, A)
+def test_lost_address_without_a_notification_is_repaired_by_the_periodic_sweep(network: SimulatedNetwork) -> None:
+    network.perform(LoseObject(A, ADDRESS))
+    network.wait(SOON_MS)
+    assert not has(network, A, ADDRESS)
+    network.wait(SWEEP_MS)
+    assert is_in_desired_state(network, A)
 
 
-def test_suppressed_netlink_notifications_delay_the_repair_until_the_sweep(watched: Watched) -> None:
-    watched.perform(MuteKernel(A), LoseObject(A, "up web ethwe"), UnmuteKernel(A))
-    watched.wait(SOON_MS)
-    assert not is_well(watched, A)
-    watched.wait(SWEEP_MS)
-    assert is_well(watched, A)
+def test_suppressed_netlink_notifications_delay_the_repair_until_the_sweep(network: SimulatedNetwork) -> None:
+    network.perform(MuteKernel(A), LoseObject(A, "up web ethwe"), UnmuteKernel(A))
+    network.wait(SOON_MS)
+    assert not is_in_desired_state(network, A)
+    network.wait(SWEEP_MS)
+    assert is_in_desired_state(network, A)
 
 
-def test_interface_removed_from_the_bridge_is_reattached_and_not_recreated(watched: Watched) -> None:
-    kernel = watched.world.hosts[A].kernel
+def test_interface_removed_from_the_bridge_is_reattached_and_not_recreated(network: SimulatedNetwork) -> None:
+    kernel = network.world.hosts[A].kernel
     (before,) = kernel.tables().plugs
-    assert watched.perform(Unplug(A, "endpoint web ethwe"), Unplug(A, ADDRESS)) == [True, False]
-    watched.wait(SOON_MS)
-    assert is_well(watched, A)
+    assert network.perform(Unplug(A, "endpoint web ethwe"), Unplug(A, ADDRESS)) == [True, False]
+    network.wait(SOON_MS)
+    assert is_in_desired_state(network, A)
     assert list(kernel.tables().plugs) == [before], "the same interface"
 
 
-def test_foreign_device_with_our_name_is_reported_and_left_alone_until_removed(watched: Watched) -> None:
-    host = watched.world.hosts[A]
-    assert watched.perform(Squat(A, "bridge weave"), Squat(A, "vxlan vxlan-6784")) == [True, False]
-    watched.wait(SOON_MS)
+def test_foreign_device_with_our_name_is_reported_and_left_alone_until_removed(network: SimulatedNetwork) -> None:
+    host = network.world.hosts[A]
+    assert network.perform(Squat(A, "bridge weave"), Squat(A, "vxlan vxlan-6784")) == [True, False]
+    network.wait(SOON_MS)
     assert [item.key for item in host.kernel.foreign] == [("bridge", "weave")]
     assert not any(isinstance(item, Bridge) for item in host.kernel.observe())
-    status = host.replica.describe(host.clock.at(watched.world.now_us))  # type: ignore[union-attr]
-    assert [trouble.what for trouble in status.kernel if "not ours" in trouble.why] == ["create bridge weave"]
-    assert watched.perform(ClearAway(A), ClearAway(A)) == [True, False]
-    watched.wait(12_000)
-    assert is_well(watched, A)
+    status = host.replica.describe(host.clock.at(network.world.now_us))  # type: ignore[union-attr]
+    assert [failure.what for failure in status.kernel if "not ours" in failure.why] == ["create bridge weave"]
+    assert network.perform(ClearAway(A), ClearAway(A)) == [True, False]
+    network.wait(12_000)
+    assert is_in_desired_state(network, A)
 
 
-def test_orphan_is_kept_during_a_partition_and_removed_after_it_heals(watched: Watched) -> None:
-    number = watched.world.hosts[A].kernel.tables().number
-    assert watched.perform(LeaveBehind(B, "old", number, False)) == [False], "the agent is there"
-    watched.perform(Kill(B), Split((B,)))
-    assert watched.perform(LeaveBehind(B, "old", number, True), LeaveBehind(B, "old", 1, True)) == [True, False]
-    watched.perform(Start(B))
-    watched.wait(SOON_MS)
-    assert has(watched, B, "endpoint old ethwe"), "A might know more of us than we do"
-    watched.perform(Heal())
-    watched.wait(20_000)
-    assert is_well(watched, B)
-    assert has(watched, B, "endpoint db ethwe")
+def test_orphan_is_kept_during_a_partition_and_removed_after_it_heals(network: SimulatedNetwork) -> None:
+    number = network.world.hosts[A].kernel.tables().number
+    assert network.perform(LeaveBehind(B, "old", number, False)) == [False], "the agent is running"
+    network.perform(Kill(B), Split((B,)))
+    assert network.perform(LeaveBehind(B, "old", number, True), LeaveBehind(B, "old", 1, True)) == [True, False]
+    network.perform(Start(B))
+    network.wait(SOON_MS)
+    assert has(network, B, "endpoint old ethwe"), "A might hold records that B has lost"
+    network.perform(Heal())
+    network.wait(20_000)
+    assert is_in_desired_state(network, B)
+    assert has(network, B, "endpoint db ethwe")
 
 
 @pytest.mark.parametrize("kind", FAULTS)
-def test_containers_are_attached_despite_transient_kernel_faults(watched: Watched, kind: str) -> None:
-    watched.perform(KernelTrouble(A, 40, kind))
+def test_containers_are_attached_despite_transient_kernel_faults(network: SimulatedNetwork, kind: str) -> None:
+    network.perform(KernelTrouble(A, 40, kind))
     for index in range(5):
-        watched.perform(Attach(A, f"c{index}"))
-    watched.settle()
-    pairs = [item for item in watched.world.hosts[A].kernel.observe() if isinstance(item, ContainerVeth)]
-    assert len(pairs) == 6 or kind == "refused"
+        network.perform(Attach(A, f"c{index}"))
+    network.settle()
+    veths = [item for item in network.world.hosts[A].kernel.observe() if isinstance(item, ContainerVeth)]
+    assert len(veths) == 6 or kind == "refused"
 
 
-def test_unknown_kind_of_kernel_fault_is_skipped(watched: Watched) -> None:
-    assert watched.perform(KernelTrouble(A, 40, "bad luck")) == [False]
+def test_unknown_kind_of_kernel_fault_is_skipped(network: SimulatedNetwork) -> None:
+    assert network.perform(KernelTrouble(A, 40, "bad luck")) == [False]
 
 
 def test_all_kernel_faults_are_cleared_when_the_fault_phase_ends() -> None:
-    watched = Watched(TWO)
-    trouble: list[Action] = [KernelTrouble(A, 95, kind) for kind in FAULTS]
-    watched.perform(*trouble, MuteKernel(A), Squat(B, "bridge weave"), Attach(A, "web"))
-    watched.settle()
-    assert watched.world.hosts[B].kernel.foreign == ()
-    assert not watched.world.hosts[A].netlink.is_mute
+    network = SimulatedNetwork(TWO)
+    faults: list[Action] = [KernelTrouble(A, 95, kind) for kind in FAULTS]
+    network.perform(*faults, MuteKernel(A), Squat(B, "bridge weave"), Attach(A, "web"))
+    network.settle()
+    assert network.world.hosts[B].kernel.foreign == ()
+    assert not network.world.hosts[A].netlink.is_mute
 
 
 def test_orphan_fault_is_skipped_without_simulated_kernels() -> None:
-    watched = Watched(kernels=False)
-    assert watched.perform(Kill(B), LeaveBehind(B, "old", 7, False)) == [True, False]
+    network = SimulatedNetwork(kernels=False)
+    assert network.perform(Kill(B), LeaveBehind(B, "old", 7, False)) == [True, False]

@@ -31,21 +31,21 @@ from crdt.fact import Change, Delta, Fact, Origin, StreamHead
 from sim.report.describe import Describer
 from sim.report.run_log import Asked, Sent, Wrote
 from sim.world.names import peer_name
-from tests.unit.sim.stories import PARTED, parted, stormy
+from tests.unit.sim.stories import PARTITIONED, mixed_faults_log, partition_log
 
-DESCRIBER = Describer(PARTED)
+DESCRIBER = Describer(PARTITIONED)
 ASH, BIRCH, CEDAR = (peer_name(index) for index in range(3))
 ME = Origin(ASH, 1)
 LO, HI = address_of("10.32.0.64"), address_of("10.32.0.128")
 PEER_NAME = re.compile("02:00:00:00")
 
 
-def said(change: Change) -> str:
+def description_of(change: Change) -> str:
     return DESCRIBER.fact(ME, Fact(7, change.key, change.kind, change.body))
 
 
 @pytest.mark.parametrize(
-    ("change", "words"),
+    ("change", "expected"),
     [
         (types.put("peer/self", types.PeerRecord("ash", "0.1.0", 6783, 0)), "ash runs version 0.1.0"),
         (
@@ -126,8 +126,8 @@ def said(change: Change) -> str:
         (Change(f"new/{BIRCH}", "new.9", b"\xc0"), "ash writes new/birch (new.9, which this version cannot read)"),
     ],
 )
-def test_facts_are_described_in_readable_sentences(change: Change, words: str) -> None:
-    assert said(change) == words
+def test_facts_are_described_in_readable_sentences(change: Change, expected: str) -> None:
+    assert description_of(change) == expected
 
 
 def body_of(kind: type[Any]) -> Any:
@@ -138,8 +138,8 @@ def body_of(kind: type[Any]) -> Any:
 
 @pytest.mark.parametrize("kind", types.KINDS.values())
 def test_description_of_every_fact_type_starts_with_its_host(kind: type[Any]) -> None:
-    assert said(types.put("some/key/else", body_of(kind))).startswith("ash ")
-    assert said(types.gone("some/key/else", kind)) == "ash deletes some/key/else"
+    assert description_of(types.put("some/key/else", body_of(kind))).startswith("ash ")
+    assert description_of(types.gone("some/key/else", kind)) == "ash deletes some/key/else"
 
 
 def test_messages_are_described_by_the_facts_or_requests_that_they_carry() -> None:
@@ -154,7 +154,7 @@ def test_messages_are_described_by_the_facts_or_requests_that_they_carry() -> No
 
 
 @pytest.mark.parametrize(
-    ("command", "words"),
+    ("command", "expected"),
     [
         (Allocate("web", ""), "allocate an address for web"),
         (Claim("web", "10.32.0.1/24"), "web claims 10.32.0.1/24"),
@@ -166,19 +166,19 @@ def test_messages_are_described_by_the_facts_or_requests_that_they_carry() -> No
         (Prime(), "prime"),
     ],
 )
-def test_commands_are_described_in_terms_of_the_cli(command: Any, words: str) -> None:
-    assert DESCRIBER.question(CommandReceived(RequestId(1), command)) == words
+def test_commands_are_described_in_terms_of_the_cli(command: Any, expected: str) -> None:
+    assert DESCRIBER.question(CommandReceived(RequestId(1), command)) == expected
 
 
 def test_response_is_described_with_its_request_and_outcome() -> None:
-    question = AttachRequested(RequestId(1), "web", "ethwe", "/n", (), True)
-    for reply, words in (
+    request = AttachRequested(RequestId(1), "web", "ethwe", "/n", (), True)
+    for reply, expected in (
         (Ok("10.32.0.1/24"), "attach web: 10.32.0.1/24"),
         (Ok(""), "attach web: done"),
         (Refusal(f"{BIRCH} has it"), "attach web: refused, birch has it"),
         (None, "attach web: no response"),
     ):
-        assert DESCRIBER.answer(Asked(0, 0, question, 1, reply)) == words
+        assert DESCRIBER.answer(Asked(0, 0, request, 1, reply)) == expected
 
 
 def test_kernel_operation_is_described_by_verb_key_and_error() -> None:
@@ -190,9 +190,9 @@ def test_kernel_operation_is_described_by_verb_key_and_error() -> None:
 
 
 def test_descriptions_of_a_whole_run_contain_no_raw_peer_names() -> None:
-    for story in (parted(), stormy()):
-        words = Describer(story.report.scenario)
-        texts = [words.fact(item.origin, fact) for item in story.all(Wrote) for fact in item.facts]
-        texts += [fact for item in story.all(Sent) for fact in words.facts_of(item.message)]
+    for log in (partition_log(), mixed_faults_log()):
+        describer = Describer(log.report.scenario)
+        texts = [describer.fact(item.origin, fact) for item in log.all(Wrote) for fact in item.facts]
+        texts += [fact for item in log.all(Sent) for fact in describer.facts_of(item.message)]
         assert texts
         assert not [text for text in texts if PEER_NAME.search(text)]

@@ -9,16 +9,16 @@ from core.protocol.messages import Deltas, Have, Message
 from crdt.fact import Delta, Fact, Origin, StreamHead
 from sim.report.grouping import BATCH_US, BURST_US, FEW, WAITING_US, MessageGroup, batches, flights, has_news
 from sim.report.run_log import DeliveryStatus, Operated, Sent
-from tests.unit.sim.stories import parted
+from tests.unit.sim.stories import partition_log
 
-NEWS = Deltas((Delta(Origin("a", 1), 0, StreamHead(1, 0, 0), (Fact(1, "k", "id.1", None),)),))
-CHATTER = Have(())
+NEW_FACTS = Deltas((Delta(Origin("a", 1), 0, StreamHead(1, 0, 0), (Fact(1, "k", "id.1", None),)),))
+ROUTINE = Have(())
 MS = 1_000
 
 
 def sent(
     at_us: int,
-    message: Message = NEWS,
+    message: Message = NEW_FACTS,
     *,
     fate: DeliveryStatus = DeliveryStatus.ARRIVED,
     cut: bool = False,
@@ -27,8 +27,8 @@ def sent(
     return Sent(at_us, 0, target, message, at_us + MS, fate, cut)
 
 
-def sizes(found: list[MessageGroup]) -> list[int]:
-    return [len(flight.messages) for flight in found]
+def sizes(groups: list[MessageGroup]) -> list[int]:
+    return [len(flight.messages) for flight in groups]
 
 
 def test_few_messages_are_shown_individually_and_a_burst_as_one_group() -> None:
@@ -48,13 +48,13 @@ def test_only_messages_with_the_same_path_and_outcome_are_grouped(other: dict[st
 
 
 def test_routine_messages_are_omitted_unless_blocked_in_flight_or_requested() -> None:
-    assert not has_news(CHATTER)
+    assert not has_news(ROUTINE)
     assert not has_news(Deltas((Delta(Origin("a", 1), 0, StreamHead(0, 0, 0), ()),)))
-    assert flights([sent(0, CHATTER), sent(MS, CHATTER, fate=DeliveryStatus.LOST)]) == []
-    assert sizes(flights([sent(0, CHATTER, cut=True)])) == [1]
-    assert sizes(flights([sent(0, CHATTER)], chatter=True)) == [1]
-    last = Sent(5, 0, 1, CHATTER, 5, DeliveryStatus.UNDER_WAY, False)
-    assert sizes(flights([last])) == [1], "what was said in the last moment may be what went wrong"
+    assert flights([sent(0, ROUTINE), sent(MS, ROUTINE, fate=DeliveryStatus.LOST)]) == []
+    assert sizes(flights([sent(0, ROUTINE, cut=True)])) == [1]
+    assert sizes(flights([sent(0, ROUTINE)], chatter=True)) == [1]
+    last = Sent(5, 0, 1, ROUTINE, 5, DeliveryStatus.UNDER_WAY, False)
+    assert sizes(flights([last])) == [1], "a message in flight at the end may explain the failure"
 
 
 def test_messages_held_by_a_link_failure_are_grouped_over_a_longer_window() -> None:
@@ -64,11 +64,11 @@ def test_messages_held_by_a_link_failure_are_grouped_over_a_longer_window() -> N
 
 
 def test_message_groups_are_ordered_and_include_every_message_with_new_facts() -> None:
-    story = parted()
-    found = flights(story.all(Sent))
-    assert [flight.first.at_us for flight in found] == sorted(flight.first.at_us for flight in found)
-    shown = [item for flight in found for item in flight.messages]
-    assert [item for item in story.all(Sent) if has_news(item.message) and item not in shown] == []
+    log = partition_log()
+    groups = flights(log.all(Sent))
+    assert [flight.first.at_us for flight in groups] == sorted(flight.first.at_us for flight in groups)
+    shown = [item for flight in groups for item in flight.messages]
+    assert [item for item in log.all(Sent) if has_news(item.message) and item not in shown] == []
 
 
 def operated(at_us: int, host: int = 0, verb: Verb = Verb.CREATE, result: OpResult | None = None) -> Operated:
@@ -76,8 +76,8 @@ def operated(at_us: int, host: int = 0, verb: Verb = Verb.CREATE, result: OpResu
 
 
 def test_kernel_operations_are_batched_by_host_and_time() -> None:
-    found = batches([operated(0), operated(1, 1), operated(BATCH_US), operated(2 * BATCH_US + 1)])
-    assert [(batch.host, batch.begin_us, batch.end_us) for batch in found] == [
+    groups = batches([operated(0), operated(1, 1), operated(BATCH_US), operated(2 * BATCH_US + 1)])
+    assert [(batch.host, batch.begin_us, batch.end_us) for batch in groups] == [
         (0, 0, BATCH_US),
         (1, 1, 1),
         (0, 2 * BATCH_US + 1, 2 * BATCH_US + 1),

@@ -7,11 +7,11 @@ from dataclasses import replace
 from sim.report.result_text import SENTENCE_SIZE_MAX, invariant_description, result_text_of
 from sim.report.run_log import RunLog
 from sim.world.names import peer_name
-from tests.unit.sim.stories import parted
+from tests.unit.sim.stories import partition_log
 
 
 def ended(violation: str) -> RunLog:
-    return replace(parted(), report=replace(parted().report, violation=violation), end_us=4_511_000)
+    return replace(partition_log(), report=replace(partition_log().report, violation=violation), end_us=4_511_000)
 
 
 def test_violation_is_reported_with_its_invariant_time_and_description() -> None:
@@ -42,7 +42,7 @@ def test_long_violation_text_is_truncated_and_unknown_text_is_kept() -> None:
 
 
 def test_passing_run_reports_its_convergence_time() -> None:
-    verdict = result_text_of(parted())
+    verdict = result_text_of(partition_log())
     assert verdict.is_kept
-    assert verdict.headline == f"All invariants hold; converged in {parted().report.converged_ms / 1000:.1f} s"
+    assert verdict.headline == f"All invariants hold; converged in {partition_log().report.converged_ms / 1000:.1f} s"
     assert verdict.sentence == ""

@@ -18,17 +18,19 @@ from pathlib import Path
 from sim.report.recorder import tell
 from sim.report.transcript import TIME_WIDTH, heading, time_text, transcript
 from sim.scenario_file import load
-from tests.unit.sim.stories import parted, stormy
+from tests.unit.sim.stories import mixed_faults_log, partition_log
 
 GOLDEN = Path(__file__).parent / "golden"
-REWRITE = "python -m sim timeline tests/unit/sim/report/golden/split.json > tests/unit/sim/report/golden/split.txt"
+REGENERATE_COMMAND = (
+    "python -m sim timeline tests/unit/sim/report/golden/split.json > tests/unit/sim/report/golden/split.txt"
+)
 VARYING = re.compile("proof [0-9a-f]+|runs version [0-9.]+")
 
 
 def test_transcript_of_a_small_scenario_matches_the_golden_file() -> None:
     text = transcript(tell(load((GOLDEN / "split.json").read_text("utf-8"))))
     golden = (GOLDEN / "split.txt").read_text("utf-8")
-    assert VARYING.sub("", text) == VARYING.sub("", golden), f"if the change is meant: {REWRITE}"
+    assert VARYING.sub("", text) == VARYING.sub("", golden), f"if the change is intended, run: {REGENERATE_COMMAND}"
 
 
 def rows(text: str) -> list[str]:
@@ -40,27 +42,27 @@ def seconds(row: str) -> float:
 
 
 def test_lines_are_in_time_order_and_a_time_range_selects_a_subset() -> None:
-    story = parted()
-    times = [seconds(row) for row in rows(transcript(story))]
+    log = partition_log()
+    times = [seconds(row) for row in rows(transcript(log))]
     assert times == sorted(times)
-    part = rows(transcript(story, from_us=2_000_000, until_us=3_000_000))
-    assert part == [row for row in rows(transcript(story)) if 2 <= seconds(row) <= 3]
+    part = rows(transcript(log, from_us=2_000_000, until_us=3_000_000))
+    assert part == [row for row in rows(transcript(log)) if 2 <= seconds(row) <= 3]
     assert 0 < len(part) < len(times)
 
 
 def test_a_burst_between_two_hosts_is_one_line() -> None:
-    assert " messages, " in transcript(stormy())
+    assert " messages, " in transcript(mixed_faults_log())
 
 
 def test_line_limit_keeps_the_newest_lines_and_counts_the_omitted_ones() -> None:
-    story = parted()
-    whole, part = rows(transcript(story)), rows(transcript(story, lines_max=10))
+    log = partition_log()
+    whole, part = rows(transcript(log)), rows(transcript(log, lines_max=10))
     assert part[0].strip() == f"({len(whole) - 10} earlier lines are omitted)"
     assert part[1:] == whole[-10:]
 
 
 def test_events_are_aligned_with_the_column_of_their_host() -> None:
-    text = transcript(parted())
+    text = transcript(partition_log())
     [head] = [line for line in text.splitlines() if line.endswith("  event")]
     [attach] = [line for line in text.splitlines() if line.endswith("attach cache")]
     assert attach.index("attach") == head.index("cedar")
@@ -69,12 +71,12 @@ def test_events_are_aligned_with_the_column_of_their_host() -> None:
 
 
 def test_heading_reports_convergence_or_the_violated_invariant() -> None:
-    story = parted()
-    assert heading(story)[-1] == f"All invariants hold; converged in {story.report.converged_ms / 1000:.1f} s."
-    broken = replace(story, report=replace(story.report, violation="I2: 10.32.0.1 is on two interfaces"))
-    told = heading(broken)
-    assert any(line.endswith("s: 10.32.0.1 is on two interfaces") for line in told)
-    assert told[-1].startswith("Invariant: No address is allocated to two containers")
+    log = partition_log()
+    assert heading(log)[-1] == f"All invariants hold; converged in {log.report.converged_ms / 1000:.1f} s."
+    broken = replace(log, report=replace(log.report, violation="I2: 10.32.0.1 is on two interfaces"))
+    lines = heading(broken)
+    assert any(line.endswith("s: 10.32.0.1 is on two interfaces") for line in lines)
+    assert lines[-1].startswith("Invariant: No address is allocated to two containers")
     assert "I2 violated" in transcript(broken)
 
 

@@ -24,14 +24,14 @@ from sim.world.kernel import FakeKernel
 from sim.world.netlink import SLOW_US, Netlink, triggers_notification
 
 BRIDGE = Bridge("weave", "02:00:00:00:00:01", 1376)
-PAIR = ContainerVeth("c", "ethwe", "vethwepl0000001", "/run/netns/c", "02:00:00:00:01:01", 1376)
+VETH = ContainerVeth("c", "ethwe", "vethwepl0000001", "/run/netns/c", "02:00:00:00:01:01", 1376)
 
 
 def netlink(kind: str) -> Netlink:
     """Return a netlink channel on which every operation has the given fault."""
-    made = Netlink(random.Random(1))
-    made.set_fault(kind, 100)
-    return made
+    channel = Netlink(random.Random(1))
+    channel.set_fault(kind, 100)
+    return channel
 
 
 def create(kind: str, kernel: FakeKernel, item: Bridge | ContainerVeth) -> object:
@@ -54,13 +54,13 @@ def test_lost_response_applies_the_operation_and_a_retry_reports_unchanged() -> 
 def test_partially_created_veth_pair_is_down_until_a_retry_completes_it() -> None:
     kernel = FakeKernel()
     kernel.execute(Op(Verb.CREATE, BRIDGE))
-    assert isinstance(create("half", kernel, PAIR), RetryLater)
-    (found,) = (item for item in kernel.observe() if isinstance(item, ContainerVeth))
-    assert not found.is_whole
+    assert isinstance(create("half", kernel, VETH), RetryLater)
+    (veth,) = (item for item in kernel.observe() if isinstance(item, ContainerVeth))
+    assert not veth.is_whole
     (plug,) = kernel.tables().plugs.values()
     assert (plug.is_up, plug.is_plugged, plug.has_program) == (False, False, False)
-    assert kernel.execute(Op(Verb.CREATE, PAIR)) == Done()
-    assert PAIR in kernel.observe()
+    assert kernel.execute(Op(Verb.CREATE, VETH)) == Done()
+    assert VETH in kernel.observe()
 
 
 def test_partial_creation_fault_does_not_affect_a_bridge() -> None:
@@ -81,23 +81,23 @@ def test_slow_fault_increases_the_netlink_latency() -> None:
 
 
 def test_operations_succeed_again_after_faults_are_cleared() -> None:
-    way = netlink("busy")
-    way.set_fault("busy", 0)
-    assert way.execute(FakeKernel(), Op(Verb.CREATE, BRIDGE)) == Done()
-    way.set_fault("refused", 100)
-    way.end_faults()
-    assert way.execute(FakeKernel(), Op(Verb.CREATE, BRIDGE)) == Done()
+    channel = netlink("busy")
+    channel.set_fault("busy", 0)
+    assert channel.execute(FakeKernel(), Op(Verb.CREATE, BRIDGE)) == Done()
+    channel.set_fault("refused", 100)
+    channel.end_faults()
+    assert channel.execute(FakeKernel(), Op(Verb.CREATE, BRIDGE)) == Done()
 
 
 @pytest.mark.parametrize(
-    ("item", "is_told"),
+    ("item", "is_notified"),
     [
         (BRIDGE, True),
-        (PAIR, True),
+        (VETH, True),
         (ContainerLinkUp("c", "ethwe", "/run/netns/c"), True),
         (ContainerAddress("c", "ethwe", "/run/netns/c", "10.32.0.1/12"), False),
         (NextHop(ShortId(1), ShortId(1), "10.0.0.1", 6784), False),
     ],
 )
-def test_only_link_changes_trigger_netlink_notifications(item: Bridge, is_told: bool) -> None:
-    assert triggers_notification(item) is is_told
+def test_only_link_changes_trigger_netlink_notifications(item: Bridge, is_notified: bool) -> None:
+    assert triggers_notification(item) is is_notified

@@ -31,7 +31,7 @@ def address(host: int) -> str:
     return f"10.0.0.{host + 1}"
 
 
-def wires(source: int, target: str) -> tuple[int, str] | None:
+def underlay(source: int, target: str) -> tuple[int, str] | None:
     return int(target.rpartition(".")[2]) - 1, address(source)
 
 
@@ -62,38 +62,38 @@ def line() -> list[Tables]:
     ]
 
 
-def knowing(tables: list[Tables], host: int, **places: Place) -> list[Tables]:
-    known = {mac("ABC".index(name)): place for name, place in places.items()}
+def with_learned_macs(tables: list[Tables], host: int, **locations: Place) -> list[Tables]:
+    known = {mac("ABC".index(name)): location for name, location in locations.items()}
     return [replace(item, macs=known) if index == host else item for index, item in enumerate(tables)]
 
 
-def received(journey: PacketTrace) -> dict[int, int]:
-    return {host: count for (host, _), count in journey.copies.items()}
+def received(trace: PacketTrace) -> dict[int, int]:
+    return {host: count for (host, _), count in trace.copies.items()}
 
 
-def whys(journey: PacketTrace) -> list[tuple[int, str]]:
-    return [(drop.host, drop.why) for drop in journey.drops]
+def drop_reasons(trace: PacketTrace) -> list[tuple[int, str]]:
+    return [(drop.host, drop.why) for drop in trace.drops]
 
 
 def test_broadcast_follows_the_tree_and_every_host_learns_the_source_mac() -> None:
-    journey = send(line(), A, 7, Frame(mac(A), EVERYBODY), wires)
-    assert received(journey) == {B: 1, C: 1}
-    assert journey.arrivals == {B: 1, C: 1}
-    assert journey.hops == ((A, B), (B, C))
-    assert journey.learnt == ((A, mac(A), Place(0, 7)), (B, mac(A), Place(1, 0)), (C, mac(A), Place(1, 0)))
+    trace = send(line(), A, 7, Frame(mac(A), EVERYBODY), underlay)
+    assert received(trace) == {B: 1, C: 1}
+    assert trace.arrivals == {B: 1, C: 1}
+    assert trace.hops == ((A, B), (B, C))
+    assert trace.learnt == ((A, mac(A), Place(0, 7)), (B, mac(A), Place(1, 0)), (C, mac(A), Place(1, 0)))
 
 
 def test_known_unicast_is_relayed_without_delivery_or_learning_on_the_relay() -> None:
-    journey = send(knowing(line(), A, C=Place(3, 0)), A, 7, Frame(mac(A), mac(C)), wires)
-    assert received(journey) == {C: 1}
-    assert journey.hops == ((A, B), (B, C))
-    assert {host for host, _, _ in journey.learnt} == {A, C}
+    trace = send(with_learned_macs(line(), A, C=Place(3, 0)), A, 7, Frame(mac(A), mac(C)), underlay)
+    assert received(trace) == {C: 1}
+    assert trace.hops == ((A, B), (B, C))
+    assert {host for host, _, _ in trace.learnt} == {A, C}
 
 
 def test_unknown_unicast_is_flooded_and_delivered_only_to_its_destination() -> None:
-    journey = send(line(), A, 7, Frame(mac(A), mac(C)), wires)
-    assert received(journey) == {C: 1}
-    assert journey.arrivals == {B: 1, C: 1}
+    trace = send(line(), A, 7, Frame(mac(A), mac(C)), underlay)
+    assert received(trace) == {C: 1}
+    assert trace.arrivals == {B: 1, C: 1}
 
 
 def test_reverse_path_check_prevents_duplicates_with_inconsistent_trees() -> None:
@@ -103,84 +103,92 @@ def test_reverse_path_check_prevents_duplicates_with_inconsistent_trees() -> Non
         table(B, {}, {A: (A, (C,))}),
         table(C, {}, {A: (B, (B,))}),
     ]
-    journey = send(tables, A, 7, Frame(mac(A), EVERYBODY), wires)
-    assert received(journey) == {B: 1, C: 1}
-    assert whys(journey) == [(C, "parent"), (B, "parent")]
-    assert "10.0.0.1 is not our parent 10.0.0.2" in journey.drops[0].about
+    trace = send(tables, A, 7, Frame(mac(A), EVERYBODY), underlay)
+    assert received(trace) == {B: 1, C: 1}
+    assert drop_reasons(trace) == [(C, "parent"), (B, "parent")]
+    assert "10.0.0.1 is not our parent 10.0.0.2" in trace.drops[0].about
 
 
-def circle_towards(nowhere: int) -> list[Tables]:
-    """Return three hosts with a routing loop for `nowhere`. Each also has its predecessor and host 3 as neighbours."""
+def routing_loop(destination: int) -> list[Tables]:
+    """Return three hosts with a routing loop for `destination`. Their predecessors and host 3 are neighbours too."""
     return [
         replace(
             table(host, {}, {}),
-            hops={nowhere: Exit(address((host + 1) % 3)), 7: Exit(address((host + 2) % 3)), 8: Exit(address(3))},
+            hops={destination: Exit(address((host + 1) % 3)), 7: Exit(address((host + 2) % 3)), 8: Exit(address(3))},
         )
         for host in (A, B, C)
     ]
 
 
 def test_frame_from_a_non_neighbour_is_dropped() -> None:
-    tables = knowing(line(), A, C=Place(3, 0))
+    tables = with_learned_macs(line(), A, C=Place(3, 0))
     tables[B] = replace(tables[B], hops={3: tables[B].hops[3]})
-    assert whys(send(tables, A, 7, Frame(mac(A), mac(C)), wires)) == [(B, "stranger")]
+    assert drop_reasons(send(tables, A, 7, Frame(mac(A), mac(C)), underlay)) == [(B, "stranger")]
     tables[B] = replace(tables[B], hops={3: tables[B].hops[3], 9: Exit(address(A))})
-    assert received(send(tables, A, 7, Frame(mac(A), mac(C)), wires)) == {C: 1}, "neighbours may send for anybody"
+    assert received(send(tables, A, 7, Frame(mac(A), mac(C)), underlay)) == {C: 1}, (
+        "a neighbour may relay frames from any source"
+    )
 
 
 def test_routing_loop_ends_when_the_ttl_expires() -> None:
-    nowhere = 9
-    circle = circle_towards(nowhere)
-    outside = replace(table(3, {}, {}), hops={nowhere: Exit(address(A))}, macs={mac(9): Place(nowhere, 0)})
-    journey = send([*circle, outside], 3, 7, Frame(mac(3), mac(9)), wires)
-    assert [why for _, why in whys(journey)] == ["ttl"]
-    assert len(journey.hops) == TTL
+    destination = 9
+    loop = routing_loop(destination)
+    outside = replace(table(3, {}, {}), hops={destination: Exit(address(A))}, macs={mac(9): Place(destination, 0)})
+    trace = send([*loop, outside], 3, 7, Frame(mac(3), mac(9)), underlay)
+    assert [why for _, why in drop_reasons(trace)] == ["ttl"]
+    assert len(trace.hops) == TTL
 
 
 def test_frame_that_returns_to_its_source_is_dropped() -> None:
-    nowhere = 9
-    circle = circle_towards(nowhere)
-    circle[A] = replace(circle[A], macs={mac(9): Place(nowhere, 0)})
-    assert whys(send(circle, A, 7, Frame(mac(A), mac(9)), wires)) == [(A, "loop")]
+    destination = 9
+    loop = routing_loop(destination)
+    loop[A] = replace(loop[A], macs={mac(9): Place(destination, 0)})
+    assert drop_reasons(send(loop, A, 7, Frame(mac(A), mac(9)), underlay)) == [(A, "loop")]
 
 
 def test_frame_is_not_forwarded_back_to_the_previous_hop() -> None:
-    tables = knowing(line(), A, C=Place(3, 0))
+    tables = with_learned_macs(line(), A, C=Place(3, 0))
     tables[B] = replace(tables[B], hops={3: Exit(address(A))})
-    assert whys(send(tables, A, 7, Frame(mac(A), mac(C)), wires)) == [(B, "loop")]
+    assert drop_reasons(send(tables, A, 7, Frame(mac(A), mac(C)), underlay)) == [(B, "loop")]
 
 
 def test_each_missing_table_entry_or_device_has_its_drop_reason() -> None:
     tables, frame = line(), Frame(mac(A), EVERYBODY)
 
-    def whys_with(host: int, **changes: object) -> list[tuple[int, str]]:
+    def drop_reasons_with(host: int, **changes: object) -> list[tuple[int, str]]:
         changed = [replace(item, **changes) if index == host else item for index, item in enumerate(tables)]  # type: ignore[arg-type]  # any field
-        return whys(send(changed, A, 7, frame, wires))
+        return drop_reasons(send(changed, A, 7, frame, underlay))
 
     plug = tables[A].plugs[7]
-    assert whys_with(A, number=0) == [(A, "no_id")]
-    assert whys_with(A, trees={}) == [(A, "no_tree")]
-    assert whys_with(A, plugs={}) == [(A, "gone")]
-    assert whys_with(A, plugs={7: replace(plug, is_up=False)}) == [(A, "down")]
-    assert whys_with(A, plugs={7: replace(plug, is_plugged=False)}) == [(A, "unplugged")]
-    assert whys_with(B, has_port=False) == [(B, "no_port")]
-    assert whys_with(B, is_joined=False) == [(B, "unplugged")]
-    assert whys(send(tables, A, 7, frame, lambda source, target: None)) == [(A, "cut")]
-    known = knowing(line(), A, B=Place(2, 0))
-    assert whys(send([replace(known[A], hops={}), *known[1:]], A, 7, Frame(mac(A), mac(B)), wires)) == [(A, "no_hop")]
-    assert whys(send(knowing(line(), A, C=Place(0, 8)), A, 7, Frame(mac(A), mac(C)), wires)) == [(A, "gone")]
-    assert whys(send(knowing(line(), A, C=Place(0, 8)), A, 0, Frame(mac(A), mac(C)), wires)) == [(A, "local")]
+    assert drop_reasons_with(A, number=0) == [(A, "no_id")]
+    assert drop_reasons_with(A, trees={}) == [(A, "no_tree")]
+    assert drop_reasons_with(A, plugs={}) == [(A, "gone")]
+    assert drop_reasons_with(A, plugs={7: replace(plug, is_up=False)}) == [(A, "down")]
+    assert drop_reasons_with(A, plugs={7: replace(plug, is_plugged=False)}) == [(A, "unplugged")]
+    assert drop_reasons_with(B, has_port=False) == [(B, "no_port")]
+    assert drop_reasons_with(B, is_joined=False) == [(B, "unplugged")]
+    assert drop_reasons(send(tables, A, 7, frame, lambda source, target: None)) == [(A, "cut")]
+    known = with_learned_macs(line(), A, B=Place(2, 0))
+    assert drop_reasons(send([replace(known[A], hops={}), *known[1:]], A, 7, Frame(mac(A), mac(B)), underlay)) == [
+        (A, "no_hop")
+    ]
+    assert drop_reasons(send(with_learned_macs(line(), A, C=Place(0, 8)), A, 7, Frame(mac(A), mac(C)), underlay)) == [
+        (A, "gone")
+    ]
+    assert drop_reasons(send(with_learned_macs(line(), A, C=Place(0, 8)), A, 0, Frame(mac(A), mac(C)), underlay)) == [
+        (A, "local")
+    ]
 
 
 def test_local_frames_use_the_bridge_until_the_mac_is_learned_and_then_bypass_it() -> None:
     tables = line()
     other = Plug(("d", "ethwe"), mac(9), 8, True, True, True)
     tables[A] = replace(tables[A], plugs={**tables[A].plugs, 8: other})
-    assert received(send(tables, A, 7, Frame(mac(A), mac(9)), wires)) == {A: 1}
+    assert received(send(tables, A, 7, Frame(mac(A), mac(9)), underlay)) == {A: 1}
     tables[A] = replace(
         tables[A], macs={mac(9): Place(0, 8)}, plugs={7: tables[A].plugs[7], 8: replace(other, is_plugged=False)}
     )
-    assert received(send(tables, A, 7, Frame(mac(A), mac(9)), wires)) == {A: 1}
+    assert received(send(tables, A, 7, Frame(mac(A), mac(9)), underlay)) == {A: 1}
 
 
 def test_broadcast_storm_without_the_reverse_path_check_is_detected_and_bounded(
@@ -195,10 +203,10 @@ def test_broadcast_storm_without_the_reverse_path_check_is_detected_and_bounded(
     tables[A] = replace(tables[A], number=number)
     tables.append(replace(tables[B], number=4, trees={number: branch(None, (A, B, C))}))
     tables[B] = replace(tables[B], trees={number: branch(None, (B, C, 3))})
-    journey = send(tables, A, 7, Frame(mac(A), EVERYBODY), wires)
-    assert any(count > 1 for count in journey.copies.values())
-    assert len(journey.hops) == TRACE_HOPS_MAX
-    assert "storm" in [why for _, why in whys(journey)]
+    trace = send(tables, A, 7, Frame(mac(A), EVERYBODY), underlay)
+    assert any(count > 1 for count in trace.copies.values())
+    assert len(trace.hops) == TRACE_HOPS_MAX
+    assert "storm" in [why for _, why in drop_reasons(trace)]
 
 
 def sleeves(source: int, number: int) -> tuple[int, int] | None:
@@ -214,43 +222,43 @@ def sleeved(tables: list[Tables], *links: tuple[int, int]) -> list[Tables]:
 
     return [
         replace(
-            here,
+            host_tables,
             has_tap=True,
-            hops={number: exit_of(host, to) for number, to in here.hops.items()},
+            hops={number: exit_of(host, to) for number, to in host_tables.hops.items()},
             trees={
                 number: replace(tree, children=tuple(exit_of(host, child) for child in tree.children))
-                for number, tree in here.trees.items()
+                for number, tree in host_tables.trees.items()
             },
         )
-        for host, here in enumerate(tables)
+        for host, host_tables in enumerate(tables)
     ]
 
 
 @pytest.mark.parametrize("links", [((A, B),), ((B, C),), ((A, B), (B, C))])
 def test_frames_are_forwarded_over_any_mix_of_sleeve_and_vxlan_hops(links: tuple[tuple[int, int], ...]) -> None:
     tables = sleeved(line(), *links)
-    journey = send(tables, A, 7, Frame(mac(A), EVERYBODY), wires, sleeves)
-    assert (received(journey), journey.drops) == ({B: 1, C: 1}, ())
-    known = knowing(tables, A, C=Place(3, 0))
-    assert received(send(known, A, 7, Frame(mac(A), mac(C)), wires, sleeves)) == {C: 1}
+    trace = send(tables, A, 7, Frame(mac(A), EVERYBODY), underlay, sleeves)
+    assert (received(trace), trace.drops) == ({B: 1, C: 1}, ())
+    known = with_learned_macs(tables, A, C=Place(3, 0))
+    assert received(send(known, A, 7, Frame(mac(A), mac(C)), underlay, sleeves)) == {C: 1}
 
 
 def test_sleeve_applies_the_reverse_path_and_loop_checks_by_short_id() -> None:
     tables, frame = sleeved(line(), (A, B)), Frame(mac(A), EVERYBODY)
     tables[B] = replace(tables[B], trees={1: replace(tables[B].trees[1], parent_number=3)})
-    assert whys(send(tables, A, 7, frame, wires, sleeves)) == [(B, "parent")]
-    tables = knowing(sleeved(line(), (A, B)), A, C=Place(3, 0))
+    assert drop_reasons(send(tables, A, 7, frame, underlay, sleeves)) == [(B, "parent")]
+    tables = with_learned_macs(sleeved(line(), (A, B)), A, C=Place(3, 0))
     tables[B] = replace(tables[B], hops={3: Exit(address(A), 1)})
-    assert whys(send(tables, A, 7, Frame(mac(A), mac(C)), wires, sleeves)) == [(B, "loop")]
+    assert drop_reasons(send(tables, A, 7, Frame(mac(A), mac(C)), underlay, sleeves)) == [(B, "loop")]
 
 
 def test_missing_tunnel_tap_or_port_has_its_drop_reason_on_the_sleeve() -> None:
     frame = Frame(mac(A), EVERYBODY)
     tables = sleeved(line(), (A, B))
-    assert whys(send(tables, A, 7, frame, wires)) == [(A, "cut")]
+    assert drop_reasons(send(tables, A, 7, frame, underlay)) == [(A, "cut")]
     without = [replace(tables[A], has_tap=False), *tables[1:]]
-    assert whys(send(without, A, 7, frame, wires, sleeves)) == [(A, "no_tap")]
+    assert drop_reasons(send(without, A, 7, frame, underlay, sleeves)) == [(A, "no_tap")]
     without = [tables[A], replace(tables[B], has_tap=False), tables[C]]
-    assert whys(send(without, A, 7, frame, wires, sleeves)) == [(B, "no_tap")]
+    assert drop_reasons(send(without, A, 7, frame, underlay, sleeves)) == [(B, "no_tap")]
     without = [tables[A], replace(tables[B], has_port=False), tables[C]]
-    assert whys(send(without, A, 7, frame, wires, sleeves)) == [(B, "no_port"), (B, "no_port")]
+    assert drop_reasons(send(without, A, 7, frame, underlay, sleeves)) == [(B, "no_port"), (B, "no_port")]

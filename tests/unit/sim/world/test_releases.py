@@ -14,16 +14,16 @@ from sim.actions import Attach, Detach, Kill, Split, Start, Take, Upgrade
 from sim.scenario import HostSpec
 from sim.world.names import NEXT, TODAY
 from sim.world.releases import FIELD, MOOD_KIND, MOODS, RELEASES, VERSION, is_ahead
-from tests.unit.sim.watched import A, B, C, Watched
+from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
 MIXED = (HostSpec("a", release=NEXT), HostSpec("b", (A,)), HostSpec("c", (B,), release=NEXT))
 LINE = ((A, C), (C, A))
 """All traffic between the two hosts of the newer version passes through the host of the current version."""
 
 
-def facts(watched: Watched, holder: int, writer: int) -> list[Fact]:
+def facts(network: SimulatedNetwork, holder: int, writer: int) -> list[Fact]:
     """Return the facts that `holder` has from the current incarnation of `writer`."""
-    replica, author = watched.world.hosts[holder].replica, watched.world.hosts[writer].replica
+    replica, author = network.world.hosts[holder].replica, network.world.hosts[writer].replica
     assert isinstance(replica, Replica)
     assert isinstance(author, Replica)
     stream = replica.store.stream(author.facts.me)
@@ -32,36 +32,36 @@ def facts(watched: Watched, holder: int, writer: int) -> list[Fact]:
 
 
 def test_newer_version_publishes_unknown_fact_types_and_fields() -> None:
-    watched = Watched(MIXED, walls=LINE)
-    watched.perform(*(Take(A, (f"c{number}",)) for number in range(40)))
-    watched.wait(5_000)
-    said = facts(watched, A, A)
-    assert any(fact.kind == MOOD_KIND for fact in said)
-    assert len([fact for fact in said if fact.kind == MOOD_KIND]) < MOODS, "some of it has been taken back"
-    assert all(is_ahead(fact) for fact in said)
-    [record] = [fact for fact in said if fact.key == peer_key()]
+    network = SimulatedNetwork(MIXED, walls=LINE)
+    network.perform(*(Take(A, (f"c{number}",)) for number in range(40)))
+    network.wait(5_000)
+    published = facts(network, A, A)
+    assert any(fact.kind == MOOD_KIND for fact in published)
+    assert len([fact for fact in published if fact.kind == MOOD_KIND]) < MOODS, "some of these facts have been deleted"
+    assert all(is_ahead(fact) for fact in published)
+    [record] = [fact for fact in published if fact.key == peer_key()]
     assert record.body is not None
     known = parse(record.kind, record.body)
     assert isinstance(known, PeerRecord)
     assert known.version == VERSION
-    assert not any(is_ahead(fact) for fact in facts(watched, B, B))
+    assert not any(is_ahead(fact) for fact in facts(network, B, B))
 
 
 def test_facts_of_a_newer_version_are_replicated_byte_for_byte() -> None:
-    watched = Watched(MIXED, walls=LINE)
-    watched.perform(Take(A, tuple(f"c{number}" for number in range(40))))
-    watched.wait(5_000)
-    assert facts(watched, A, A) == facts(watched, B, A) == facts(watched, C, A)
-    watched.settle()
+    network = SimulatedNetwork(MIXED, walls=LINE)
+    network.perform(Take(A, tuple(f"c{number}" for number in range(40))))
+    network.wait(5_000)
+    assert facts(network, A, A) == facts(network, B, A) == facts(network, C, A)
+    network.settle()
 
 
 def test_both_versions_exchange_hellos_and_stay_connected() -> None:
-    watched = Watched(MIXED, walls=LINE)
-    hellos = {event.message.protocol_max for event in watched.events(B, Received) if isinstance(event.message, Hello)}
+    network = SimulatedNetwork(MIXED, walls=LINE)
+    hellos = {event.message.protocol_max for event in network.events(B, Received) if isinstance(event.message, Hello)}
     assert hellos == {PROTOCOL_MAX + 1}
-    watched.wait(120_000)
-    assert not any(watched.events(host, LinkDown) for host in (A, B, C))
-    assert watched.links(B) == 2
+    network.wait(120_000)
+    assert not any(network.events(host, LinkDown) for host in (A, B, C))
+    assert network.links(B) == 2
 
 
 def test_hello_survives_the_codecs_of_both_versions_unchanged() -> None:
@@ -71,42 +71,42 @@ def test_hello_survives_the_codecs_of_both_versions_unchanged() -> None:
 
 @pytest.mark.parametrize("writes_meanwhile", [True, False])
 def test_upgrade_and_downgrade_keep_the_journal_and_unknown_facts(writes_meanwhile: bool) -> None:
-    watched = Watched()
-    watched.perform(Attach(B, "web"))
-    watched.wait(2_000)
-    assert watched.perform(Upgrade(B, NEXT), Start(B)) == [True, True]
-    watched.wait(10_000)
+    network = SimulatedNetwork()
+    network.perform(Attach(B, "web"))
+    network.wait(2_000)
+    assert network.perform(Upgrade(B, NEXT), Start(B)) == [True, True]
+    network.wait(10_000)
     if writes_meanwhile:
-        watched.perform(Take(B, tuple(f"c{number}" for number in range(20))))
-        watched.wait(5_000)
-    assert any(is_ahead(fact) for fact in facts(watched, B, B))
-    assert watched.perform(Upgrade(B, TODAY), Start(B)) == [True, True]
-    watched.wait(10_000)
-    ahead = [fact for fact in facts(watched, B, B) if is_ahead(fact)]
+        network.perform(Take(B, tuple(f"c{number}" for number in range(20))))
+        network.wait(5_000)
+    assert any(is_ahead(fact) for fact in facts(network, B, B))
+    assert network.perform(Upgrade(B, TODAY), Start(B)) == [True, True]
+    network.wait(10_000)
+    ahead = [fact for fact in facts(network, B, B) if is_ahead(fact)]
     assert ahead or not writes_meanwhile
-    assert ahead == [fact for fact in facts(watched, A, B) if is_ahead(fact)]
-    watched.perform(Detach(B, "web"), Kill(A), Start(A))
-    watched.settle()
+    assert ahead == [fact for fact in facts(network, A, B) if is_ahead(fact)]
+    network.perform(Detach(B, "web"), Kill(A), Start(A))
+    network.settle()
 
 
 def test_unknown_facts_survive_a_partition_and_a_restart_of_the_relay() -> None:
-    watched = Watched(MIXED, walls=LINE)
-    watched.perform(Split((C,)), Take(A, tuple(f"c{number}" for number in range(30))))
-    watched.wait(60_000)
-    watched.perform(Kill(B), Start(B))
-    watched.settle()
-    assert facts(watched, A, A) == facts(watched, C, A)
+    network = SimulatedNetwork(MIXED, walls=LINE)
+    network.perform(Split((C,)), Take(A, tuple(f"c{number}" for number in range(30))))
+    network.wait(60_000)
+    network.perform(Kill(B), Start(B))
+    network.settle()
+    assert facts(network, A, A) == facts(network, C, A)
 
 
 def test_upgrade_to_the_same_or_an_unknown_release_is_skipped() -> None:
-    watched = Watched()
-    assert watched.perform(Upgrade(B, TODAY), Upgrade(B, "never"), Upgrade(B, NEXT), Upgrade(B, NEXT)) == [
+    network = SimulatedNetwork()
+    assert network.perform(Upgrade(B, TODAY), Upgrade(B, "never"), Upgrade(B, NEXT), Upgrade(B, NEXT)) == [
         False,
         False,
         True,
         False,
     ]
-    assert watched.world.hosts[B].replica is None
+    assert network.world.hosts[B].replica is None
 
 
 def test_is_ahead_detects_only_unknown_fact_types_and_fields() -> None:

@@ -21,17 +21,17 @@ from sim.world.world import World
 S = 1_000_000
 
 
-class Listener:
+class FakeReplica:
     """A fake replica that dials its configured targets and records its events."""
 
     def __init__(self, config: Config, recovered: Recovered, entropy: random.Random) -> None:
         self.store, self.facts, self.marks = Store(), FactIndex(Origin("", 0)), dict[str, int]()
-        self.heard: list[Event] = []
+        self.events: list[Event] = []
         self._targets = config.targets
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         if not isinstance(event, DnsServerStarted):
-            self.heard.append(event)
+            self.events.append(event)
         return [Dial(target) for target in self._targets] if isinstance(event, Started) else []
 
 
@@ -39,12 +39,12 @@ class Listener:
 class Pair:
     world: World
 
-    def heard(self, index: int) -> list[Event]:
+    def events(self, index: int) -> list[Event]:
         replica = self.world.hosts[index].replica
-        assert isinstance(replica, Listener)
-        return replica.heard[1:]
+        assert isinstance(replica, FakeReplica)
+        return replica.events[1:]
 
-    def call(self) -> None:
+    def dial(self) -> None:
         """Start host 0, which dials host 1."""
         self.world.start(self.world.hosts[0])
 
@@ -55,21 +55,21 @@ def pair() -> Pair:
         Config(peer=peer_name(0), nickname="a", targets=(address_of(1),)),
         Config(peer=peer_name(1), nickname="b"),
     )
-    world = World("1", configs, Listener)
+    world = World("1", configs, FakeReplica)
     world.start(world.hosts[1])
     return Pair(world)
 
 
 def reason(pair: Pair) -> str:
-    [event] = pair.heard(0)
+    [event] = pair.events(0)
     assert isinstance(event, DialFailed)
     return event.reason
 
 
 def test_successful_dial_reports_link_up_with_addresses_at_both_ends(pair: Pair) -> None:
-    pair.call()
+    pair.dial()
     pair.world.run(S)
-    [near], [far] = pair.heard(0), pair.heard(1)
+    [near], [far] = pair.events(0), pair.events(1)
     assert isinstance(near, LinkUp)
     assert (near.outbound, near.remote, near.target) == (True, HostPort(address_of(1), 6783), address_of(1))
     assert isinstance(far, LinkUp)
@@ -79,16 +79,16 @@ def test_successful_dial_reports_link_up_with_addresses_at_both_ends(pair: Pair)
 
 def test_dial_is_refused_immediately_if_no_agent_is_listening(pair: Pair) -> None:
     pair.world.crash(pair.world.hosts[1], power=False)
-    pair.call()
+    pair.dial()
     pair.world.run(S)
     assert reason(pair) == "connection refused"
 
 
 def test_dial_to_a_powered_off_host_times_out(pair: Pair) -> None:
     pair.world.crash(pair.world.hosts[1], power=True)
-    pair.call()
+    pair.dial()
     pair.world.run(DIAL_TIMEOUT_US - 1)
-    assert pair.heard(0) == []
+    assert pair.events(0) == []
     pair.world.run(DIAL_TIMEOUT_US)
     assert reason(pair) == "connection timed out"
 
@@ -96,61 +96,61 @@ def test_dial_to_a_powered_off_host_times_out(pair: Pair) -> None:
 @pytest.mark.parametrize(("source", "target"), [(0, 1), (1, 0)])
 def test_dial_times_out_if_either_direction_is_down(pair: Pair, source: int, target: int) -> None:
     pair.world.network.cut(source, target)
-    pair.call()
+    pair.dial()
     pair.world.run(DIAL_TIMEOUT_US)
     assert reason(pair) == "connection timed out"
-    assert pair.heard(1) == []
+    assert pair.events(1) == []
 
 
 def test_syn_retransmission_survives_a_short_link_failure(pair: Pair) -> None:
     pair.world.network.cut(0, 1)
-    pair.call()
+    pair.dial()
     pair.world.run(S // 2)
     pair.world.network.heal()
     pair.world.run(2 * S)
-    assert [type(event) for event in pair.heard(0)] == [LinkUp]
+    assert [type(event) for event in pair.events(0)] == [LinkUp]
 
 
 def test_duplicated_handshake_packets_create_only_one_connection(pair: Pair) -> None:
     pair.world.network.change(0, 1, repeat_percent=100)
     pair.world.network.change(1, 0, repeat_percent=100)
-    pair.call()
+    pair.dial()
     pair.world.run(10 * S)
-    assert [type(event) for event in pair.heard(0)] == [LinkUp]
-    assert [type(event) for event in pair.heard(1)] == [LinkUp]
+    assert [type(event) for event in pair.events(0)] == [LinkUp]
+    assert [type(event) for event in pair.events(1)] == [LinkUp]
 
 
 def test_dial_to_a_host_behind_a_nat_times_out(pair: Pair) -> None:
     pair.world.network.put_behind_nat(1)
-    pair.call()
+    pair.dial()
     pair.world.run(10 * S)
     assert reason(pair) == "connection timed out"
 
 
 def test_connection_from_behind_a_nat_has_the_nat_source_address(pair: Pair) -> None:
     pair.world.network.put_behind_nat(0)
-    pair.call()
+    pair.dial()
     pair.world.run(10 * S)
-    [far] = pair.heard(1)
+    [far] = pair.events(1)
     assert isinstance(far, LinkUp)
     assert far.remote.host == nat_address_of(0)
 
 
 def test_listener_restart_during_the_handshake_resets_the_connection(pair: Pair) -> None:
     pair.world.network.change(0, 1, latency_us=400_000, jitter_us=0)
-    pair.call()
+    pair.dial()
     pair.world.run(500_000)
-    [event] = pair.heard(0)
-    assert isinstance(event, LinkUp), "the machine has answered"
+    [event] = pair.events(0)
+    assert isinstance(event, LinkUp), "the listener's kernel has sent the SYN-ACK"
     pair.world.crash(pair.world.hosts[1], power=False)
     pair.world.start(pair.world.hosts[1])
     pair.world.run(10 * S)
-    assert pair.heard(0)[1:] == [LinkDown(event.link, "connection reset by peer")]
-    assert pair.heard(1) == []
+    assert pair.events(0)[1:] == [LinkDown(event.link, "connection reset by peer")]
+    assert pair.events(1) == []
 
 
 def test_dial_to_an_unknown_address_or_port_fails_with_no_route_to_host(pair: Pair) -> None:
     pair.world.hosts[0].config = Config(peer=peer_name(0), nickname="a", targets=("10.9.9.9", f"{address_of(1)}:99"))
-    pair.call()
+    pair.dial()
     pair.world.run(S)
-    assert [event.reason for event in pair.heard(0) if isinstance(event, DialFailed)] == ["no route to host"] * 2
+    assert [event.reason for event in pair.events(0) if isinstance(event, DialFailed)] == ["no route to host"] * 2

@@ -41,11 +41,11 @@ def strips(page: ElementTree.Element) -> list[ElementTree.Element]:
     return [svg for svg in page.iter(f"{SVG}svg") if svg.find(f".//{SVG}text[@class='name']") is not None]
 
 
-def having(element: ElementTree.Element, name: str, style: str) -> Iterator[ElementTree.Element]:
+def with_class(element: ElementTree.Element, name: str, style: str) -> Iterator[ElementTree.Element]:
     """Yield the elements that have the given tag name and CSS class."""
-    for found in element.iter(f"{SVG}{name}"):
-        if style in found.get("class", "").split():
-            yield found
+    for child in element.iter(f"{SVG}{name}"):
+        if style in child.get("class", "").split():
+            yield child
 
 
 def area(rect: ElementTree.Element) -> Area:
@@ -54,18 +54,18 @@ def area(rect: ElementTree.Element) -> Area:
     return Area(x, y, x + width, y + height)
 
 
-def flags(element: ElementTree.Element) -> list[Area]:
+def captions(element: ElementTree.Element) -> list[Area]:
     """Return the bounds of all captions."""
-    return [area(rect) for rect in having(element, "rect", "flag")]
+    return [area(rect) for rect in with_class(element, "rect", "flag")]
 
 
-def poles(element: ElementTree.Element) -> list[Area]:
+def leader_lines(element: ElementTree.Element) -> list[Area]:
     """Return the bounds of the captions' leader lines."""
-    found = []
-    for path in having(element, "path", "pole"):
+    bounds = []
+    for path in with_class(element, "path", "pole"):
         x1, y1, x2, y2 = map(float, PATH_NUMBER.findall(path.get("d", "")))
-        found.append(Area(min(x1, x2), min(y1, y2), max(x1, x2), max(y1, y2)))
-    return found
+        bounds.append(Area(min(x1, x2), min(y1, y2), max(x1, x2), max(y1, y2)))
+    return bounds
 
 
 def titles(element: ElementTree.Element) -> list[str]:

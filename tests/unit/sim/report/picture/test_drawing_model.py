@@ -12,30 +12,30 @@ from sim.report.picture.drawing_model import NETWORK, DrawingModel, LaneInterval
 from sim.report.recorder import tell
 from sim.report.run_log import Performed, Sent
 from sim.scenario import Scenario, Step
-from tests.unit.sim.stories import HOSTS, PARTED, A, B, C, parted, stormy
+from tests.unit.sim.stories import HOSTS, PARTITIONED, A, B, C, mixed_faults_log, partition_log
 
 
-def of(*steps: Step, hosts: int = 3) -> DrawingModel:
-    return drawing_model_of(tell(replace(PARTED, hosts=HOSTS[:hosts], steps=steps)))
+def model_of(*steps: Step, hosts: int = 3) -> DrawingModel:
+    return drawing_model_of(tell(replace(PARTITIONED, hosts=HOSTS[:hosts], steps=steps)))
 
 
-def cuts_of(found: DrawingModel) -> dict[int, list[str]]:
+def cuts_of(drawing: DrawingModel) -> dict[int, list[str]]:
     lanes: dict[int, list[str]] = {}
-    for cut in found.cuts:
+    for cut in drawing.cuts:
         lanes.setdefault(cut.lane, []).append(cut.text)
     return lanes
 
 
 def test_smaller_side_of_a_partition_is_drawn_as_isolated() -> None:
-    found = of(Step(1_000, Split((A, B))), Step(2_000, Heal()))
-    assert found.cuts == (
+    drawing = model_of(Step(1_000, Split((A, B))), Step(2_000, Heal()))
+    assert drawing.cuts == (
         LaneInterval(1_000_000, 2_000_000, NETWORK, "some paths are down"),
         LaneInterval(1_000_000, 2_000_000, C, "partitioned from ash, birch"),
     )
 
 
 def test_partition_of_two_hosts_draws_both_as_isolated() -> None:
-    assert cuts_of(of(Step(1_000, Split((A,))), hosts=2)) == {
+    assert cuts_of(model_of(Step(1_000, Split((A,))), hosts=2)) == {
         NETWORK: ["some paths are down"],
         A: ["partitioned from birch"],
         B: ["partitioned from ash"],
@@ -43,7 +43,7 @@ def test_partition_of_two_hosts_draws_both_as_isolated() -> None:
 
 
 def test_one_way_link_failure_is_labelled_with_its_direction() -> None:
-    assert cuts_of(of(Step(1_000, Cut(A, B)))) == {
+    assert cuts_of(model_of(Step(1_000, Cut(A, B)))) == {
         NETWORK: ["some paths are down"],
         A: ["cannot send to birch"],
         B: ["cannot receive from ash"],
@@ -51,14 +51,14 @@ def test_one_way_link_failure_is_labelled_with_its_direction() -> None:
 
 
 def test_growing_link_failure_starts_a_new_labelled_interval() -> None:
-    found = of(Step(1_000, Cut(A, C)), Step(1_500, Cut(B, C)), Step(2_000, Heal()))
-    assert cuts_of(found)[C] == ["cannot receive from ash", "cannot receive from ash, birch"]
-    assert [(cut.begin_us, cut.end_us) for cut in found.cuts if cut.lane == NETWORK] == [(1_000_000, 2_000_000)]
+    drawing = model_of(Step(1_000, Cut(A, C)), Step(1_500, Cut(B, C)), Step(2_000, Heal()))
+    assert cuts_of(drawing)[C] == ["cannot receive from ash", "cannot receive from ash, birch"]
+    assert [(cut.begin_us, cut.end_us) for cut in drawing.cuts if cut.lane == NETWORK] == [(1_000_000, 2_000_000)]
 
 
 def test_downtime_lasts_from_a_crash_to_the_next_start() -> None:
-    found = of(Step(1_000, Kill(B)), Step(1_500, CutPower(B)), Step(2_000, Start(B)), Step(3_000, CutPower(C)))
-    assert found.downs == (
+    drawing = model_of(Step(1_000, Kill(B)), Step(1_500, CutPower(B)), Step(2_000, Start(B)), Step(3_000, CutPower(C)))
+    assert drawing.downs == (
         LaneInterval(1_000_000, 1_500_000, B, "down", Outage.KILLED),
         LaneInterval(1_500_000, 2_000_000, B, "powered off", Outage.DARK),
         LaneInterval(3_000_000, 6_000_000, C, "powered off", Outage.DARK),
@@ -67,45 +67,45 @@ def test_downtime_lasts_from_a_crash_to_the_next_start() -> None:
 
 def test_host_that_starts_late_is_shown_as_not_started_until_then() -> None:
     hosts = (HOSTS[0], replace(HOSTS[1], starts=False))
-    story = tell(Scenario("1", hosts, "10.32.0.0/24", "seed", 2_000, (Step(700, Start(B)),)))
-    assert drawing_model_of(story).downs == (LaneInterval(0, 700_000, B, "not started", Outage.ABSENT),)
+    log = tell(Scenario("1", hosts, "10.32.0.0/24", "seed", 2_000, (Step(700, Start(B)),)))
+    assert drawing_model_of(log).downs == (LaneInterval(0, 700_000, B, "not started", Outage.ABSENT),)
 
 
-def captions(found: DrawingModel, lane: int) -> list[tuple[int, str, str]]:
-    return [(flag.at_us // 1_000, flag.text, flag.style) for flag in found.flags if flag.lane == lane]
+def captions(drawing: DrawingModel, lane: int) -> list[tuple[int, str, str]]:
+    return [(flag.at_us // 1_000, flag.text, flag.style) for flag in drawing.flags if flag.lane == lane]
 
 
 def test_scheduled_crash_gets_a_caption_when_it_occurs() -> None:
-    found = of(Step(1_000, Kill(C)), Step(1_495, Doom(B, 0, True)), Step(1_500, Take(B, ("x",))))
-    assert captions(found, B)[:3] == [
+    drawing = model_of(Step(1_000, Kill(C)), Step(1_495, Doom(B, 0, True)), Step(1_500, Take(B, ("x",))))
+    assert captions(drawing, B)[:3] == [
         (1_495, "power failure after 0 effects", "fault"),
         (1_500, "allocate x", "use"),
         (1_500, "loses power", "fault"),
     ]
-    assert captions(found, C) == [(1_000, "kill", "fault")]
+    assert captions(drawing, C) == [(1_000, "kill", "fault")]
 
 
 def test_end_of_the_fault_phase_and_the_verdict_have_captions() -> None:
-    assert [flag.text for flag in drawing_model_of(parted()).flags][-2:] == ["faults end", "passed"]
-    broken = replace(parted(), report=replace(parted().report, violation="I2: x"))
+    assert [flag.text for flag in drawing_model_of(partition_log()).flags][-2:] == ["faults end", "passed"]
+    broken = replace(partition_log(), report=replace(partition_log().report, violation="I2: x"))
     assert [(flag.text, flag.style) for flag in drawing_model_of(broken).flags][-1] == ("I2 violated", "broken")
 
 
 def test_event_times_are_sorted_unique_and_include_all_actions() -> None:
-    found = drawing_model_of(parted())
-    moments = found.moments()
+    drawing = drawing_model_of(partition_log())
+    moments = drawing.moments()
     assert moments == sorted(dict.fromkeys(moments))
-    assert {0, parted().faults_end_us, parted().end_us} <= set(moments)
-    assert {item.at_us for item in parted().all(Performed)} <= set(moments)
+    assert {0, partition_log().faults_end_us, partition_log().end_us} <= set(moments)
+    assert {item.at_us for item in partition_log().all(Performed)} <= set(moments)
 
 
 def test_arrows_beyond_the_limit_are_merged_without_dropping_messages(monkeypatch: pytest.MonkeyPatch) -> None:
-    story = stormy()
-    whole = drawing_model_of(story)
-    most = len(whole.flights) * 2 // 3
-    monkeypatch.setattr(model, "FLIGHTS_MAX", most)
-    part = whole.between(0, story.end_us)
-    assert 0 < len(part.flights) <= most
-    told = sum(len(flight.messages) for flight in part.flights)
-    assert told == sum(len(flight.messages) for flight in whole.flights), "folded, not forgotten"
-    assert len(story.all(Sent)) > told
+    log = mixed_faults_log()
+    whole = drawing_model_of(log)
+    limit = len(whole.flights) * 2 // 3
+    monkeypatch.setattr(model, "FLIGHTS_MAX", limit)
+    part = whole.between(0, log.end_us)
+    assert 0 < len(part.flights) <= limit
+    message_count = sum(len(flight.messages) for flight in part.flights)
+    assert message_count == sum(len(flight.messages) for flight in whole.flights), "messages are merged, not dropped"
+    assert len(log.all(Sent)) > message_count

@@ -21,8 +21,8 @@ from sim.report.picture.page import SIZE_MAX_BYTES, html_page
 from sim.report.recorder import tell
 from sim.report.run_log import Performed, RunLog
 from sim.scenario_file import dump
-from tests.unit.sim.report.picture.drawings import SVG, area, flags, having, poles, root, strips, titles
-from tests.unit.sim.stories import HOSTS, PARTED, long, parted, stormy
+from tests.unit.sim.report.picture.drawings import SVG, area, captions, leader_lines, root, strips, titles, with_class
+from tests.unit.sim.stories import HOSTS, PARTITIONED, long_log, mixed_faults_log, partition_log
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "split.json"
 VIOLATION = "I2: 10.32.0.1 was given to <c2> on host 0; c1 on host 1 has it"
@@ -32,165 +32,166 @@ SEEDS = (8, 26, LONG)
 """Partitions of five hosts; partitions combined with mid-event crashes and power failures; and a long run."""
 
 
-Tell = Callable[[], RunLog]
-TELLERS = pytest.mark.parametrize("teller", [parted, stormy, long])
+LogFactory = Callable[[], RunLog]
+ALL_LOGS = pytest.mark.parametrize("make_log", [partition_log, mixed_faults_log, long_log])
 
 
 @cache
-def page_of(teller: Tell) -> str:
-    return html_page(teller())
+def page_of(make_log: LogFactory) -> str:
+    return html_page(make_log())
 
 
-def broken(story: RunLog) -> RunLog:
-    return replace(story, report=replace(story.report, violation=VIOLATION))
+def with_violation(log: RunLog) -> RunLog:
+    return replace(log, report=replace(log.report, violation=VIOLATION))
 
 
-@TELLERS
-def test_html_timeline_is_well_formed_bounded_and_self_contained(teller: Tell) -> None:
-    text = page_of(teller)
+@ALL_LOGS
+def test_html_timeline_is_well_formed_bounded_and_self_contained(make_log: LogFactory) -> None:
+    text = page_of(make_log)
     assert root(text).find(".//main") is not None
     assert len(text.encode()) < 2_000_000
     assert not re.search(r"<script|<link|<img|@import|url\(|src=|href=", text)
     assert 1 <= len(strips(root(text))) <= STRIPS_MAX
 
 
-@TELLERS
-def test_every_css_class_and_variable_in_the_svg_is_defined(teller: Tell) -> None:
-    text = svg_file(teller())
+@ALL_LOGS
+def test_every_css_class_and_variable_in_the_svg_is_defined(make_log: LogFactory) -> None:
+    text = svg_file(make_log())
     style = text.partition("<style>")[2].partition("</style>")[0]
     used = {name for names in re.findall(r'class="([^"]*)"', text) for name in names.split()}
     assert used <= set(re.findall(r"\.([a-z]+)", style))
     assert set(re.findall(r"var\((--\w+)\)", style)) <= set(re.findall(r"(--\w+):", style))
 
 
-@TELLERS
-def test_no_caption_covers_another_caption_or_a_leader_line(teller: Tell) -> None:
-    for strip in strips(root(page_of(teller))):
-        found = flags(strip)
-        for place, one in enumerate(found):
-            assert one.left >= 0
-            assert one.right <= WIDTH
-            assert not any(one.overlaps(other) for other in found[:place])
-        for pole in poles(strip):
-            inside = [flag for flag in found if flag.left < pole.left < flag.right]
+@ALL_LOGS
+def test_no_caption_covers_another_caption_or_a_leader_line(make_log: LogFactory) -> None:
+    for strip in strips(root(page_of(make_log))):
+        boxes = captions(strip)
+        for index, box in enumerate(boxes):
+            assert box.left >= 0
+            assert box.right <= WIDTH
+            assert not any(box.overlaps(other) for other in boxes[:index])
+        for leader in leader_lines(strip):
+            inside = [caption for caption in boxes if caption.left < leader.left < caption.right]
             assert not any(
-                flag.overlaps(replace(pole, left=pole.left - 0.1, right=pole.right + 0.1)) for flag in inside
+                caption.overlaps(replace(leader, left=leader.left - 0.1, right=leader.right + 0.1))
+                for caption in inside
             )
 
 
-@TELLERS
-def test_burst_counts_overlap_neither_captions_nor_each_other(teller: Tell) -> None:
-    for strip in strips(root(page_of(teller))):
-        counts = [area(rect) for rect in having(strip, "rect", "count")]
-        assert not any(count.overlaps(flag) for count in counts for flag in flags(strip))
-        assert not any(one.overlaps(other) for place, one in enumerate(counts) for other in counts[:place])
+@ALL_LOGS
+def test_burst_counts_overlap_neither_captions_nor_each_other(make_log: LogFactory) -> None:
+    for strip in strips(root(page_of(make_log))):
+        counts = [area(rect) for rect in with_class(strip, "rect", "count")]
+        assert not any(count.overlaps(caption) for count in counts for caption in captions(strip))
+        assert not any(box.overlaps(other) for index, box in enumerate(counts) for other in counts[:index])
 
 
 def test_violation_is_described_on_the_page_and_marked_in_the_timeline() -> None:
-    text = html_page(broken(parted()))
+    text = html_page(with_violation(partition_log()))
     sentence = escape(VIOLATION.partition(": ")[2])
     assert f"<p>{sentence}</p>" in text
     assert "Invariant I2 was violated at" in text
     assert "Invariant: No address is allocated to two containers" in text
     last = strips(root(text))[-1]
-    assert len(list(having(last, "path", "broken"))) == 2, "a rule, and the pole of its flag"
-    assert sentence in svg_file(broken(parted()))
+    assert len(list(with_class(last, "path", "broken"))) == 2, "the marker line and the leader line of its caption"
+    assert sentence in svg_file(with_violation(partition_log()))
 
 
 def test_passing_run_is_described_on_the_page_and_marked_in_the_timeline() -> None:
-    assert "All invariants hold; converged in" in html_page(parted())
+    assert "All invariants hold; converged in" in html_page(partition_log())
     [rule] = [
         path
-        for path in having(strips(root(html_page(parted())))[-1], "path", "rule")
+        for path in with_class(strips(root(html_page(partition_log())))[-1], "path", "rule")
         if "kept" in path.get("class", "")
     ]
     assert rule is not None
 
 
 def test_timeline_shows_actions_faults_writes_and_messages() -> None:
-    text = html_page(parted())
+    text = html_page(partition_log())
     tree = root(text)
-    told = "\n".join(title for strip in strips(tree) for title in titles(strip))
-    assert "ash: attach web" in told
-    assert "split cedar | ash birch" in told
-    assert "cedar partitioned from ash, birch" in told
-    assert "birch: powered off" in told
-    assert "ash allocates 10.32.0.1 to web" in told
-    assert "on disk after" in told
-    assert "+ endpoint web ethwe" in told
-    assert re.search(r"ash → birch at [\d.]+ s: Deltas, arrived after", told)
-    assert re.search(r"sent while the path was down", told)
+    tooltips = "\n".join(title for strip in strips(tree) for title in titles(strip))
+    assert "ash: attach web" in tooltips
+    assert "split cedar | ash birch" in tooltips
+    assert "cedar partitioned from ash, birch" in tooltips
+    assert "birch: powered off" in tooltips
+    assert "ash allocates 10.32.0.1 to web" in tooltips
+    assert "on disk after" in tooltips
+    assert "+ endpoint web ethwe" in tooltips
+    assert re.search(r"ash → birch at [\d.]+ s: Deltas, arrived after", tooltips)
+    assert re.search(r"sent while the path was down", tooltips)
     for style in ("down", "cut", "answer", "fsync", "batch", "arrow", "held"):
         assert f'class="{style}"' in text, style
 
 
 def test_special_characters_in_titles_and_nicknames_are_escaped_or_replaced() -> None:
-    text = html_page(parted())
-    assert f"<h1>{escape(PARTED.title)}</h1>" in text
+    text = html_page(partition_log())
+    assert f"<h1>{escape(PARTITIONED.title)}</h1>" in text
     odd = tell(
-        replace(PARTED, title="a\x00b\ud800c", hosts=(replace(HOSTS[0], nickname="<&\x01>"), *HOSTS[1:]), steps=())
+        replace(PARTITIONED, title="a\x00b\ud800c", hosts=(replace(HOSTS[0], nickname="<&\x01>"), *HOSTS[1:]), steps=())
     )
     assert root(html_page(odd)).find(".//h1").text == "a\ufffdb\ufffdc"  # type: ignore[union-attr]
     assert root(svg_file(odd)) is not None
 
 
 def test_untitled_scenario_is_named_after_its_seed_and_host_count() -> None:
-    assert title_of(stormy()) == "Seed 3: five hosts"
-    assert title_of(tell(replace(PARTED, title="", hosts=HOSTS[:1], steps=()))) == "Seed 3: one host"
+    assert title_of(mixed_faults_log()) == "Seed 3: five hosts"
+    assert title_of(tell(replace(PARTITIONED, title="", hosts=HOSTS[:1], steps=()))) == "Seed 3: one host"
 
 
 def test_page_reports_omitted_steps_and_messages() -> None:
-    story = long()
-    text = page_of(long)
+    log = long_log()
+    text = page_of(long_log)
     shown = re.search(r"Showing 0 s to ([\d.]+) s of ([\d.]+) s\. (\d+) of (\d+) steps", text)
     assert shown is not None
-    later = [item for item in story.all(Performed) if item.at_us > float(shown[1]) * 1_000_000]
+    later = [item for item in log.all(Performed) if item.at_us > float(shown[1]) * 1_000_000]
     assert int(shown[3]) == pytest.approx(len(later), abs=1)
     assert "messages without new facts" in text
-    assert "Showing " not in html_page(parted())
+    assert "Showing " not in html_page(partition_log())
 
 
 def test_long_run_shows_its_end_if_it_failed_and_its_start_otherwise() -> None:
-    story = broken(long())
-    found = sheet_of(story)
-    assert len(found.strips) == STRIPS_MAX
-    assert found.strips[-1].axis.end_us == story.end_us
-    assert sheet_of(long()).strips[0].axis.begin_us == 0
+    log = with_violation(long_log())
+    sheet = sheet_of(log)
+    assert len(sheet.strips) == STRIPS_MAX
+    assert sheet.strips[-1].axis.end_us == log.end_us
+    assert sheet_of(long_log()).strips[0].axis.begin_us == 0
 
 
 def test_time_range_limits_the_page_to_the_events_within_it() -> None:
-    text = html_page(parted(), from_us=2_000_000, until_us=3_000_000)
-    told = "\n".join(title for strip in strips(root(text)) for title in titles(strip))
-    assert "attach cache" in told
-    assert "attach web" not in told
+    text = html_page(partition_log(), from_us=2_000_000, until_us=3_000_000)
+    tooltips = "\n".join(title for strip in strips(root(text)) for title in titles(strip))
+    assert "attach cache" in tooltips
+    assert "attach web" not in tooltips
     assert "Showing 2 s to 3 s" in text
-    silent = re.compile(r"([\d,]+) messages without new facts")
-    counts = [int(found[1]) for found in map(silent.search, (text, page_of(parted))) if found is not None]
+    routine_count = re.compile(r"([\d,]+) messages without new facts")
+    counts = [int(match[1]) for match in map(routine_count.search, (text, page_of(partition_log))) if match is not None]
     assert counts[0] < counts[1]
 
 
 def test_page_over_the_size_limit_shows_fewer_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    whole = page_of(long)
+    whole = page_of(long_log)
     assert len(whole.encode()) < SIZE_MAX_BYTES
     monkeypatch.setattr(page, "SIZE_MAX_BYTES", len(whole.encode()) - 1)
-    less = html_page(long())
+    less = html_page(long_log())
     assert len(strips(root(less))) == STRIPS_MAX // 2
     assert len(less.encode()) < len(whole.encode())
 
 
 def test_drawing_too_many_hosts_raises_an_error() -> None:
-    story = parted()
-    scenario = replace(story.report.scenario, hosts=HOSTS[:1] * (HOSTS_MAX + 1))
+    log = partition_log()
+    scenario = replace(log.report.scenario, hosts=HOSTS[:1] * (HOSTS_MAX + 1))
     with pytest.raises(TooManyHostsError, match=f"cannot draw {HOSTS_MAX + 1} hosts, the limit is {HOSTS_MAX}"):
-        html_page(replace(story, report=replace(story.report, scenario=scenario)))
+        html_page(replace(log, report=replace(log.report, scenario=scenario)))
 
 
 def test_svg_file_is_standalone_with_its_own_style_and_background() -> None:
-    tree = root(svg_file(parted()))
+    tree = root(svg_file(partition_log()))
     assert tree.tag == f"{SVG}svg"
     assert "prefers-color-scheme" in tree.findtext(f"{SVG}style", "")
     assert tree.get("width") == "1280"
-    whole = area(next(having(tree, "rect", "paper")))
+    whole = area(next(with_class(tree, "rect", "paper")))
     assert whole.bottom == float(tree.get("height", ""))
 
 
@@ -208,7 +209,7 @@ def test_timeline_command_writes_html_svg_or_text_as_requested(
 
 def test_timeline_command_replaces_unencodable_characters(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "odd.json"
-    file.write_text(dump(replace(PARTED, title="a", steps=())).replace('"a"', r'"a\ud800b"'), encoding="utf-8")
+    file.write_text(dump(replace(PARTITIONED, title="a", steps=())).replace('"a"', r'"a\ud800b"'), encoding="utf-8")
     assert cli.main(["timeline", str(file)]) == 0
     assert capsys.readouterr().out.startswith("a?b\n")
 
