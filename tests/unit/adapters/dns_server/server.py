@@ -41,13 +41,13 @@ class Server:
         for message in encode_effect(ServeNames(tuple(names), is_whole)):
             self.control.sendall(message)
 
-    def ask(self, query: bytes, *, timeout_s: float = UNIT_TIMEOUT_S) -> bytes:
+    def query_udp(self, query: bytes, *, timeout_s: float = UNIT_TIMEOUT_S) -> bytes:
         """Send a UDP query from a new socket and return the response."""
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
-            asker.settimeout(timeout_s)
-            asker.connect((self.host, self.port))
-            asker.send(query)
-            return asker.recv(65_535)
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+            client.settimeout(timeout_s)
+            client.connect((self.host, self.port))
+            client.send(query)
+            return client.recv(65_535)
 
     def connect(self) -> socket.socket:
         """Return a TCP connection."""
@@ -57,7 +57,7 @@ class Server:
         """Wait until a query for the name returns NOERROR."""
         query = DNSRecord.question(name, "ANY").pack()
         deadline = time.monotonic() + UNIT_TIMEOUT_S
-        while self.ask(query)[3] & 0x0F:
+        while self.query_udp(query)[3] & 0x0F:
             assert time.monotonic() < deadline, f"{name} is not answered"
 
 
@@ -67,34 +67,34 @@ def host_answers(name: str, addresses: Sequence[str], *, ttl_s: int = 1, rank: i
     return NameAnswers(name.lower(), hosts)
 
 
-def ask_tcp(connection: socket.socket, *queries: bytes) -> list[bytes]:
+def query_tcp(connection: socket.socket, *queries: bytes) -> list[bytes]:
     """Pipeline the queries on one connection and return the responses in order of arrival."""
     connection.sendall(b"".join(len(query).to_bytes(2) + query for query in queries))
-    answers = []
+    responses = []
     for _ in queries:
         size = int.from_bytes(_exactly(connection, 2))
-        answers.append(_exactly(connection, size))
-    return answers
+        responses.append(_exactly(connection, size))
+    return responses
 
 
 @contextmanager
 def running(resolv_conf: str = os.devnull, *, host: str = "127.0.0.1", timeout_ms: int = 5_000) -> Iterator[Server]:
     """Run a DNS server process on a free port."""
     options = ServerOptions(host=host, port=free_port(host), resolv_conf=resolv_conf, timeout_ms=timeout_ms)
-    ours, theirs = socket.socketpair()
+    control, child_end = socket.socketpair()
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     command = (sys.executable, "-m", "adapters.dns_server", options.to_text())
-    process = subprocess.Popen(command, stdin=theirs.fileno(), env=environment)
-    theirs.close()
+    process = subprocess.Popen(command, stdin=child_end.fileno(), env=environment)
+    child_end.close()
     try:
         address = (host, options.port)
-        ours.sendall(packed(["upstreams", ResolvConf(resolv_conf).servers(0, [address])]))
-        send_sockets(ours, dict(zip(socket_names(address), open_sockets(address), strict=True)))
-        assert ours.recv(65_536), "it has died"
-        yield Server(host, options.port, process.pid, ours)
-        assert process.poll() is None, "it has died"
+        control.sendall(packed(["upstreams", ResolvConf(resolv_conf).servers(0, [address])]))
+        send_sockets(control, dict(zip(socket_names(address), open_sockets(address), strict=True)))
+        assert control.recv(65_536), "the DNS server process has exited"
+        yield Server(host, options.port, process.pid, control)
+        assert process.poll() is None, "the DNS server process has exited"
     finally:
-        ours.close()
+        control.close()
         assert process.wait(UNIT_TIMEOUT_S) == 0
 
 
@@ -114,7 +114,7 @@ def free_port(host: str) -> int:
 def _exactly(connection: socket.socket, size: int) -> bytes:
     data = b""
     while len(data) < size:
-        more = connection.recv(size - len(data))
-        assert more, "closed"
-        data += more
+        chunk = connection.recv(size - len(data))
+        assert chunk, "the connection was closed"
+        data += chunk
     return data

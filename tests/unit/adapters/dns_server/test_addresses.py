@@ -13,8 +13,8 @@ QUERY = b"\x12\x34\1\0\0\1\0\0\0\0\0\0\3web\0\0\1\0\1"
 
 
 def test_link_local_zone_is_converted_to_a_numeric_scope_id() -> None:
-    number = socket.if_nametoindex("lo")
-    assert socket_address(("fe80::1%lo", 53)) == ("fe80::1", 53, 0, number)
+    ifindex = socket.if_nametoindex("lo")
+    assert socket_address(("fe80::1%lo", 53)) == ("fe80::1", 53, 0, ifindex)
     assert socket_address(("fe80::1%7", 53)) == ("fe80::1", 53, 0, 7)
     assert socket_address(("192.0.2.1", 53)) == ("192.0.2.1", 53)
     with pytest.raises(OSError, match="No such device"):

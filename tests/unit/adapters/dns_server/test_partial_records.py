@@ -11,7 +11,7 @@ from dnslib import EDNS0, QTYPE, RCODE, DNSRecord
 from adapters.agent.dns.process import encode_effect
 from core.effects import ServeNames
 from tests.support.timeouts import UNIT_TIMEOUT_S
-from tests.unit.adapters.dns_server.server import Server, ask_tcp, host_answers, running
+from tests.unit.adapters.dns_server.server import Server, host_answers, query_tcp, running
 
 WEB, DB = host_answers("web.weave.local.", ["10.32.0.1"]), host_answers("db.weave.local.", ["10.32.0.2"])
 
@@ -34,9 +34,9 @@ def server() -> Iterator[Server]:
 
 
 def test_an_unknown_name_gets_servfail_until_the_records_are_complete(server: Server) -> None:
-    assert DNSRecord.parse(server.ask(query("db.weave.local"))).header.rcode == RCODE.SERVFAIL
+    assert DNSRecord.parse(server.query_udp(query("db.weave.local"))).header.rcode == RCODE.SERVFAIL
     send(server, ServeNames(()))
-    assert DNSRecord.parse(server.ask(query("db.weave.local"))).header.rcode == RCODE.NXDOMAIN
+    assert DNSRecord.parse(server.query_udp(query("db.weave.local"))).header.rcode == RCODE.NXDOMAIN
 
 
 def test_a_held_query_is_answered_when_the_records_arrive(server: Server) -> None:
@@ -45,7 +45,7 @@ def test_a_held_query_is_answered_when_the_records_arrive(server: Server) -> Non
         udp.connect((server.host, server.port))
         udp.send(query("db"))
         tcp.sendall(len(query("db")).to_bytes(2) + query("db"))
-        (first,) = ask_tcp(tcp, query("web"))
+        (first,) = query_tcp(tcp, query("web"))
         assert str(DNSRecord.parse(first).a.rdata) == "10.32.0.1", "known names are not held"
         send(server, ServeNames((DB,)))
         for response in (udp.recv(512), tcp.recv(512)[2:]):
@@ -61,7 +61,7 @@ def test_an_error_has_an_opt_record_if_the_query_has_one(
 ) -> None:
     request = DNSRecord.question(name, "A", dns_class)
     request.header.opcode = opcode
-    assert not DNSRecord.parse(server.ask(bytes(request.pack()))).ar
+    assert not DNSRecord.parse(server.query_udp(bytes(request.pack()))).ar
     request.add_ar(EDNS0(udp_len=1232))
-    response = DNSRecord.parse(server.ask(bytes(request.pack())))
+    response = DNSRecord.parse(server.query_udp(bytes(request.pack())))
     assert (response.header.rcode, [record.rtype for record in response.ar]) == (rcode, [QTYPE.OPT])

@@ -37,21 +37,21 @@ def free_options() -> ServerOptions:
     return ServerOptions(host="127.0.0.1", port=free_port("127.0.0.1"), resolv_conf=os.devnull)
 
 
-async def until(is_so: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(UNIT_TIMEOUT_S):
-        while not is_so():
+        while not condition():
             await asyncio.sleep(0.02)
 
 
-async def answers(options: ServerOptions) -> list[str]:
-    def ask() -> list[str]:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
-            asker.settimeout(UNIT_TIMEOUT_S)
-            asker.connect((options.host, options.port))
-            asker.send(QUERY)
-            return [str(record.rdata) for record in DNSRecord.parse(asker.recv(512)).rr]
+async def resolve(options: ServerOptions) -> list[str]:
+    def query() -> list[str]:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+            client.settimeout(UNIT_TIMEOUT_S)
+            client.connect((options.host, options.port))
+            client.send(QUERY)
+            return [str(record.rdata) for record in DNSRecord.parse(client.recv(512)).rr]
 
-    return await asyncio.to_thread(ask)
+    return await asyncio.to_thread(query)
 
 
 def is_gone(pid: int) -> bool:
@@ -71,17 +71,17 @@ class NoRules:
 class Agent:
     """The part of an agent that manages its DNS server process."""
 
-    def __init__(self, folder: Path, options: ServerOptions, names: ServeNames = NAMES) -> None:
-        self.said: list[str] = []
-        self.asked = 0
+    def __init__(self, directory: Path, options: ServerOptions, names: ServeNames = NAMES) -> None:
+        self.log: list[str] = []
+        self.record_requests = 0
         self.names = names
-        self.tells = True
+        self.sends_records = True
         """Whether to send the records as soon as the server requests them."""
         self.server = DnsServerProcess(
             options,
-            folder,
+            directory,
             Listeners(options, (), Namespace(), NoRules(), host_addresses),
-            report=self._asked,
+            report=self._on_started,
             note=self._note,
         )
         self._running = asyncio.get_running_loop().create_task(self._run())
@@ -90,67 +90,67 @@ class Agent:
         await self.server.start()
         await self.server.run()
 
-    def _asked(self, event: DnsServerStarted) -> None:
+    def _on_started(self, event: DnsServerStarted) -> None:
         assert event == DnsServerStarted()
-        self.asked += 1
-        if self.tells:
-            asyncio.get_running_loop().call_soon(self.tell)
+        self.record_requests += 1
+        if self.sends_records:
+            asyncio.get_running_loop().call_soon(self.send_records)
 
-    def tell(self) -> None:
+    def send_records(self) -> None:
         self.server.serve(self.names)
 
     def _note(self, level: LogLevel, text: str) -> None:
-        self.said.append(f"{level} {text}")
+        self.log.append(f"{level} {text}")
 
-    async def end(self, *, is_over: bool = False) -> None:
+    async def stop(self, *, is_over: bool = False) -> None:
         self._running.cancel()
         await self.server.close(is_over=is_over)
 
 
-async def serve_die_and_serve_again(folder: Path) -> None:
+async def crash_and_restart(directory: Path) -> None:
     options = free_options()
-    agent = Agent(folder, options)
+    agent = Agent(directory, options)
     agent.server.serve(NAMES)
     await until(lambda: not agent.server.status.problem)
     assert agent.server.status.addresses == (f"127.0.0.1:{options.port}",)
-    assert await answers(options) == ["10.32.0.1"]
+    assert await resolve(options) == ["10.32.0.1"]
     first = agent.server.pid
     assert first is not None
-    agent.tells = False
+    agent.sends_records = False
     os.kill(first, signal.SIGKILL)
-    await until(lambda: agent.asked == 2)
-    assert "WARN DNS server: its process died (status -9); restarting it" in agent.said
+    await until(lambda: agent.record_requests == 2)
+    assert "WARN DNS server: its process died (status -9); restarting it" in agent.log
     await until(lambda: not agent.server.status.problem)
-    waiting = asyncio.ensure_future(answers(options))
-    agent.tell()
-    assert await waiting == ["10.32.0.1"], "queries wait until it knows all names"
+    waiting = asyncio.ensure_future(resolve(options))
+    agent.send_records()
+    assert await waiting == ["10.32.0.1"], "queries wait until the server has all records"
     second = agent.server.pid
-    await agent.end(is_over=True)
+    await agent.stop(is_over=True)
     assert second is not None
     assert is_gone(second)
-    assert not list(folder.iterdir())
+    assert not list(directory.iterdir())
 
 
 def test_crashed_dns_server_is_restarted_and_requests_all_records(tmp_path: Path) -> None:
-    asyncio.run(serve_die_and_serve_again(tmp_path))
+    asyncio.run(crash_and_restart(tmp_path))
 
 
-async def hold_starts(folder: Path) -> None:
-    agent = Agent(folder, free_options())
-    agent.tells = False
+async def hold_starts(directory: Path) -> None:
+    agent = Agent(directory, free_options())
+    agent.sends_records = False
     start = asyncio.ensure_future(agent.server.wait_until_serving())
-    await until(lambda: agent.asked == 1 and not agent.server.status.problem)
+    await until(lambda: agent.record_requests == 1 and not agent.server.status.problem)
     assert not start.done(), "the worker has no records yet"
-    agent.tell()
+    agent.send_records()
     await start
     assert agent.server.pid is not None
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(process, "START_HOLD_S", 0.0)
         os.kill(agent.server.pid, signal.SIGKILL)
-        await until(lambda: agent.asked == 2)
+        await until(lambda: agent.record_requests == 2)
     second = asyncio.ensure_future(agent.server.wait_until_serving())
     await until(second.done)
-    await agent.end(is_over=True)
+    await agent.stop(is_over=True)
 
 
 def test_container_start_waits_for_the_dns_server_with_a_timeout(
@@ -160,34 +160,34 @@ def test_container_start_waits_for_the_dns_server_with_a_timeout(
     asyncio.run(hold_starts(tmp_path))
 
 
-async def hand_over(folder: Path, second_options: Callable[[ServerOptions], ServerOptions]) -> tuple[int, int]:
+async def hand_over(directory: Path, second_options: Callable[[ServerOptions], ServerOptions]) -> tuple[int, int]:
     """Replace one agent with another while sending queries; return the PIDs of their DNS servers."""
     options = free_options()
-    first = Agent(folder, options)
+    first = Agent(directory, options)
     await until(lambda: not first.server.status.problem)
-    assert await answers(options) == ["10.32.0.1"]
+    assert await resolve(options) == ["10.32.0.1"]
     before = first.server.pid
-    await first.end()
-    assert await answers(options) == ["10.32.0.1"], "it goes on without an agent"
-    later = ServeNames((host_answers("web.weave.local.", ["10.32.0.2"]),), is_whole=True)
-    second = Agent(folder, second_options(options), later)
-    second.tells = False
+    await first.stop()
+    assert await resolve(options) == ["10.32.0.1"], "the server keeps running without an agent"
+    new_records = ServeNames((host_answers("web.weave.local.", ["10.32.0.2"]),), is_whole=True)
+    second = Agent(directory, second_options(options), new_records)
+    second.sends_records = False
     await until(lambda: not second.server.status.problem)
     for _ in range(QUERIES):
-        assert await answers(options) == ["10.32.0.1"], "who does not know all names yet answers nothing"
-    second.tell()
-    seen = [await answers(options)]
+        assert await resolve(options) == ["10.32.0.1"], "a server without records does not answer yet"
+    second.send_records()
+    responses = [await resolve(options)]
     async with asyncio.timeout(UNIT_TIMEOUT_S):
-        while seen[-1] != ["10.32.0.2"]:
-            seen.append(await answers(options))
-    assert all(answer in (["10.32.0.1"], ["10.32.0.2"]) for answer in seen), "no moment without names"
+        while responses[-1] != ["10.32.0.2"]:
+            responses.append(await resolve(options))
+    assert all(addresses in (["10.32.0.1"], ["10.32.0.2"]) for addresses in responses), "the name always resolves"
     after = second.server.pid
     assert before is not None
     assert after is not None
     if after != before:
         await until(lambda: is_gone(before))
-        assert await answers(options) == ["10.32.0.2"]
-    await second.end(is_over=True)
+        assert await resolve(options) == ["10.32.0.2"]
+    await second.stop(is_over=True)
     await until(lambda: is_gone(after))
     return before, after
 
@@ -202,9 +202,9 @@ def test_dns_server_is_replaced_without_downtime_when_its_options_change(tmp_pat
     assert before != after
 
 
-async def tell_a_stuck_one(folder: Path) -> None:
+async def send_to_stalled_server(directory: Path) -> None:
     options = free_options()
-    agent = Agent(folder, options)
+    agent = Agent(directory, options)
     await until(lambda: not agent.server.status.problem)
     stuck = agent.server.pid
     assert stuck is not None
@@ -214,28 +214,28 @@ async def tell_a_stuck_one(folder: Path) -> None:
     assert await asyncio.wait_for(asyncio.sleep(0, "the agent goes on"), UNIT_TIMEOUT_S)
     os.kill(stuck, signal.SIGCONT)
     agent.server.serve(NAMES)
-    while await answers(options) != ["10.32.0.1"]:
+    while await resolve(options) != ["10.32.0.1"]:
         await asyncio.sleep(0.02)
-    await agent.end(is_over=True)
+    await agent.stop(is_over=True)
 
 
 def test_stalled_dns_server_does_not_block_the_agent(tmp_path: Path) -> None:
-    asyncio.run(tell_a_stuck_one(tmp_path))
+    asyncio.run(send_to_stalled_server(tmp_path))
 
 
-async def check_while_it_serves(folder: Path) -> None:
+async def check_address_while_serving(directory: Path) -> None:
     options = free_options()
-    agent = Agent(folder, options)
+    agent = Agent(directory, options)
     await until(lambda: not agent.server.status.problem)
     await agent.server.ready()
-    await agent.end()
-    await asyncio.to_thread(check_address, options, folder, host_addresses)
-    await asyncio.to_thread(stop_processes, folder)
-    assert not list(folder.iterdir())
+    await agent.stop()
+    await asyncio.to_thread(check_address, options, directory, host_addresses)
+    await asyncio.to_thread(stop_processes, directory)
+    assert not list(directory.iterdir())
 
 
 def test_address_held_by_the_previous_agents_dns_server_is_not_a_conflict(tmp_path: Path) -> None:
-    asyncio.run(check_while_it_serves(tmp_path))
+    asyncio.run(check_address_while_serving(tmp_path))
 
 
 def test_explicit_listen_address_that_is_in_use_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -249,22 +249,22 @@ def test_explicit_listen_address_that_is_in_use_is_an_error(tmp_path: Path, monk
     check_address(ServerOptions(host="", port=options.port), tmp_path, host_addresses)
 
 
-async def look_at_a_worker(folder: Path) -> tuple[tuple[str, ...], str]:
-    options = replace(free_options(), resolv_conf=str(folder / "resolv.conf"))
+async def inspect_worker(directory: Path) -> tuple[tuple[str, ...], str]:
+    options = replace(free_options(), resolv_conf=str(directory / "resolv.conf"))
     Path(options.resolv_conf).write_text(f"nameserver [{options.host}]:{options.port}\nnameserver 127.0.0.9\n")
-    agent = Agent(folder, options)
+    agent = Agent(directory, options)
     await asyncio.wait_for(agent.server.ready(), UNIT_TIMEOUT_S)
-    found = agent.server.status.upstreams, Path(f"/proc/{agent.server.pid}/status").read_text()
-    await agent.end(is_over=True)
-    return found
+    result = agent.server.status.upstreams, Path(f"/proc/{agent.server.pid}/status").read_text()
+    await agent.stop(is_over=True)
+    return result
 
 
 def test_own_listen_address_is_excluded_from_the_upstream_servers(tmp_path: Path) -> None:
-    assert asyncio.run(look_at_a_worker(tmp_path))[0] == ("127.0.0.9:53",)
+    assert asyncio.run(inspect_worker(tmp_path))[0] == ("127.0.0.9:53",)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root has rights to give up")
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root has privileges to drop")
 def test_dns_server_runs_as_nobody_without_capabilities(tmp_path: Path) -> None:
-    status = asyncio.run(look_at_a_worker(tmp_path))[1]
+    status = asyncio.run(inspect_worker(tmp_path))[1]
     for line in ("Uid:" + "\t65534" * 4, "Gid:" + "\t65534" * 4, "CapPrm:\t" + "0" * 16, "NoNewPrivs:\t1"):
         assert line in status

@@ -14,13 +14,13 @@ STEPS = st.lists(st.tuples(st.integers(0, 5), st.integers(0, 1)), min_size=4 * S
 @settings(max_examples=25)
 @given(STEPS)
 def test_reverse_index_returns_the_lowest_ranked_remaining_name(steps: list[tuple[int, int]]) -> None:
-    reverse, there = Reverse(), dict[str, Entry]()
+    reverse, entries = Reverse(), dict[str, Entry]()
     for number, rank in steps:
         key = f"{number}.weave.local."
-        if key in there:
-            del there[key]
+        if key in entries:
+            del entries[key]
             first = reverse.remove(ADDRESS, key)
         else:
-            there[key] = (rank, key, key, 1)
-            first = reverse.add(ADDRESS, there[key])
-        assert first == min(there.values(), default=None)
+            entries[key] = (rank, key, key, 1)
+            first = reverse.add(ADDRESS, entries[key])
+        assert first == min(entries.values(), default=None)

@@ -17,7 +17,7 @@ def test_upstream_is_marked_unresponsive_after_a_timeout_until_it_responds() -> 
     assert silence.is_silent(target, 1_000 + SILENT_MS)
     silence.note_response(target)
     assert not silence.is_silent(target, 9_000)
-    assert not silence.is_silent((FIRST, True), 9_000), "of TCP nothing is known"
+    assert not silence.is_silent((FIRST, True), 9_000), "TCP is tracked separately"
 
 
 def test_unresponsive_upstreams_are_tried_last_and_retried_periodically() -> None:

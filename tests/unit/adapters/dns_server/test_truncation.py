@@ -11,7 +11,7 @@ from dnslib.dns import EDNS0
 from adapters.dns_server.truncation import truncate, udp_size
 
 
-def answer(answers: int, authorities: int = 0, others: int = 0, *, flags: str | None = None) -> bytes:
+def make_response(answers: int, authorities: int = 0, additionals: int = 0, *, flags: str | None = None) -> bytes:
     """Return a response with these record counts. With `flags`, the additional section starts with an OPT record."""
     reply = DNSRecord.question("Many.example.com").reply()
     for number in range(answers):
@@ -20,40 +20,40 @@ def answer(answers: int, authorities: int = 0, others: int = 0, *, flags: str | 
         reply.add_auth(RR("example.com", QTYPE.NS, ttl=9, rdata=NS(f"ns{number}.example.com")))
     if flags is not None:
         reply.add_ar(EDNS0(udp_len=1_232, flags=flags))
-    for number in range(others):
+    for number in range(additionals):
         reply.add_ar(RR(f"ns{number}.example.com", ttl=9, rdata=A(f"198.51.100.{number}")))
     return bytes(reply.pack())
 
 
 def test_truncation_keeps_the_records_that_fit_and_sets_the_tc_bit() -> None:
-    message = answer(40, 2, 2)
+    message = make_response(40, 2, 2)
     assert truncate(message, len(message)) == message
-    cut = DNSRecord.parse(truncate(message, 512))
-    assert [str(record.rdata) for record in cut.rr] == [f"192.0.2.{number}" for number in range(29)]
-    assert (cut.header.tc, cut.auth, cut.ar) == (1, [], [])
-    assert str(cut.q.qname) == "Many.example.com."
+    truncated = DNSRecord.parse(truncate(message, 512))
+    assert [str(record.rdata) for record in truncated.rr] == [f"192.0.2.{number}" for number in range(29)]
+    assert (truncated.header.tc, truncated.auth, truncated.ar) == (1, [], [])
+    assert str(truncated.q.qname) == "Many.example.com."
 
 
 @pytest.mark.parametrize(
-    ("message", "counts", "is_cut"),
+    ("message", "counts", "is_truncated"),
     [
-        (answer(20, 4, 10), (20, 4, 0), False),
-        (answer(20, 20, 4), (20, 0, 0), False),
-        (answer(20, 4, 10, flags=""), (20, 4, 1), False),
+        (make_response(20, 4, 10), (20, 4, 0), False),
+        (make_response(20, 20, 4), (20, 0, 0), False),
+        (make_response(20, 4, 10, flags=""), (20, 4, 1), False),
         # With the DO bit set, the response cannot be validated without its authority section.
-        (answer(20, 20, 4, flags="do"), (20, 0, 1), True),
-        (answer(40, flags=""), (29, 0, 1), True),
-        (answer(0, 40), (0, 0, 0), True),
+        (make_response(20, 20, 4, flags="do"), (20, 0, 1), True),
+        (make_response(40, flags=""), (29, 0, 1), True),
+        (make_response(0, 40), (0, 0, 0), True),
     ],
 )
 def test_additional_and_authority_sections_are_dropped_before_answers(
-    message: bytes, counts: tuple[int, int, int], is_cut: bool
+    message: bytes, counts: tuple[int, int, int], is_truncated: bool
 ) -> None:
-    cut = truncate(message, 512)
-    assert len(cut) <= 512
-    read = DNSRecord.parse(cut)
-    assert (len(read.rr), len(read.auth), len(read.ar)) == counts
-    assert bool(read.header.tc) == is_cut
+    truncated = truncate(message, 512)
+    assert len(truncated) <= 512
+    parsed = DNSRecord.parse(truncated)
+    assert (len(parsed.rr), len(parsed.auth), len(parsed.ar)) == counts
+    assert bool(parsed.header.tc) == is_truncated
 
 
 def test_truncated_negative_response_keeps_its_soa_record() -> None:
@@ -61,24 +61,24 @@ def test_truncated_negative_response_keeps_its_soa_record() -> None:
     reply.add_auth(RR("example.com", QTYPE.SOA, rdata=SOA("ns.example.com", "root.example.com", (1, 2, 3, 4, 5))))
     for number in range(40):
         reply.add_ar(RR(f"ns{number}.example.com", rdata=A("192.0.2.1")))
-    read = DNSRecord.parse(truncate(bytes(reply.pack()), 512))
-    assert (len(read.auth), read.header.tc) == (1, 0)
+    parsed = DNSRecord.parse(truncate(bytes(reply.pack()), 512))
+    assert (len(parsed.auth), parsed.header.tc) == (1, 0)
 
 
 def test_malformed_response_is_still_truncated_to_the_size_limit() -> None:
-    noise, good = random.Random(3), answer(40, 2, 2, flags="do")
+    rng, good = random.Random(3), make_response(40, 2, 2, flags="do")
     for _ in range(2_000):
         message = bytearray(good)
-        for _ in range(noise.randrange(1, 20)):
-            message[noise.randrange(4, len(message))] = noise.randrange(256)
+        for _ in range(rng.randrange(1, 20)):
+            message[rng.randrange(4, len(message))] = rng.randrange(256)
         assert len(truncate(bytes(message), 512)) <= 512
-        head = good[: noise.randrange(12, 40)]
-        assert len(truncate(head + noise.randbytes(600), 512)) <= 512
+        head = good[: rng.randrange(12, 40)]
+        assert len(truncate(head + rng.randbytes(600), 512)) <= 512
 
 
 def test_edns_udp_size_defaults_to_512_and_is_clamped_to_512_to_4096() -> None:
     query = DNSRecord.question("example.com")
     assert udp_size(bytes(query.pack())) == 512
-    for asked, size in ((100, 512), (1_232, 1_232), (65_535, 4_096)):
-        query.ar = [EDNS0(udp_len=asked)]
+    for advertised, size in ((100, 512), (1_232, 1_232), (65_535, 4_096)):
+        query.ar = [EDNS0(udp_len=advertised)]
         assert udp_size(bytes(query.pack())) == size
