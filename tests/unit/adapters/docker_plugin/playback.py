@@ -31,7 +31,7 @@ class FakeAgent:
         self.peers: list[str] = []
         self.next_address = ""
         self.now_s = 1000.0
-        self.is_away = False
+        self.is_down = False
 
     async def allocate(self, holder: str, subnet: str) -> tuple[str, ...]:
         self._check()
@@ -59,7 +59,7 @@ class FakeAgent:
         self._check()
         endpoint = endpoint_of(container)
         assert endpoint not in self.interfaces
-        assert not netns, "Docker moves it"
+        assert not netns, "Docker moves the interface into the namespace"
         self.interfaces[endpoint] = (mac, tuple(addresses), multicast)
 
     async def gone(self, container: str) -> None:
@@ -77,7 +77,7 @@ class FakeAgent:
         self.peers.append(peer)
 
     def _check(self) -> None:
-        if self.is_away:
+        if self.is_down:
             raise NotRunning("the weave agent is not running; start it with 'weave launch'")
 
 
@@ -87,16 +87,16 @@ def endpoint_of(container: str) -> str:
     return container.removeprefix(ENDPOINT)
 
 
-class Door:
+class PluginHarness:
     """One plugin socket with a fake agent behind it."""
 
-    def __init__(self, folder: Path, scope: str = "local", subnet: str = "10.44.0.0/24") -> None:
-        self.path = folder / "plugins" / "weave.sock"
+    def __init__(self, directory: Path, scope: str = "local", subnet: str = "10.44.0.0/24") -> None:
+        self.path = directory / "plugins" / "weave.sock"
         self.agent = FakeAgent()
         self.notes: list[str] = []
         self.to_be_freed: list[str] = []
         self.options: dict[str, Body] = {}
-        self.networks = Networks(folder / "state.json", self.note)
+        self.networks = Networks(directory / "state.json", self.note)
         agent: Any = self.agent
         network = NetworkDriver(
             scope,
@@ -112,7 +112,7 @@ class Door:
         ipam = IpamDriver(agent, subnet, self.to_be_freed.append, self.networks)
         self.server = PluginServer(self.path, methods_of(network, ipam), self.note)
 
-    async def __aenter__(self) -> Door:
+    async def __aenter__(self) -> PluginHarness:
         await self.start()
         return self
 
@@ -139,8 +139,8 @@ class Door:
         return await self.send(docker_request(f"/{method}", b"" if body is None else json.dumps(body).encode()))
 
     async def send(self, raw: bytes) -> tuple[int, dict[str, Any]]:
-        answer = await self.raw(raw)
-        head, _, rest = answer.partition(b"\r\n\r\n")
+        response = await self.raw(raw)
+        head, _, rest = response.partition(b"\r\n\r\n")
         return int(head.split()[1]), json.loads(rest)
 
     async def raw(self, raw: bytes) -> bytes:
@@ -164,4 +164,4 @@ def docker_request(path: str, body: bytes) -> bytes:
 def transcript(name: str) -> list[list[tuple[str, Any, Any]]]:
     """Return each daemon's recorded requests: path, body, and the response if later requests depend on it."""
     hosts = json.loads((TRANSCRIPTS / f"{name}.json").read_text())
-    return [[(path, body, answer) for path, body, answer in host] for host in hosts]
+    return [[(path, body, response) for path, body, response in host] for host in hosts]

@@ -49,8 +49,8 @@ def test_empty_plugin_settings_use_defaults_and_a_bad_log_level_is_rejected() ->
 
 
 def test_peer_name_is_derived_from_the_hosts_machine_id(tmp_path: Path) -> None:
-    words = managed_plugin.agent_args({})
-    name = words[words.index("--name") + 1]
+    args = managed_plugin.agent_args({})
+    name = args[args.index("--name") + 1]
     (tmp_path / "etc/machine-id").write_text("another\n")
     assert name not in managed_plugin.agent_args({})
 
@@ -66,17 +66,17 @@ def test_driver_has_global_scope_discovers_peers_and_uses_the_docker_socket() ->
 
 def test_crashed_child_process_is_restarted_until_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(managed_plugin, "RESTART_S", 0.01)
-    over = threading.Event()
+    shutdown = threading.Event()
     started: list[subprocess.Popen[bytes]] = []
 
     def start() -> subprocess.Popen[bytes]:
         code = "import sys; sys.exit(1)" if len(started) < 2 else "import time; time.sleep(100)"
         started.append(subprocess.Popen((sys.executable, "-S", "-c", code)))
         if len(started) == 3:
-            over.set()
+            shutdown.set()
         return started[-1]
 
-    managed_plugin.keep_running("it", start, over)
+    managed_plugin.keep_running("it", start, shutdown)
     assert [process.returncode for process in started] == [1, 1, -15]
 
 

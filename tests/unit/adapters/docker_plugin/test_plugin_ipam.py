@@ -9,23 +9,23 @@ from typing import Any
 import pytest
 
 from adapters.docker_plugin.ipam_driver import OFFERS_MAX
-from tests.unit.adapters.docker_plugin.playback import Door
+from tests.unit.adapters.docker_plugin.playback import PluginHarness
 
 POOL = "weave-10.44.0.0/24-10.44.0.128/25"
 
 
-def answers(tmp_path: Path, *questions: tuple[str, Any]) -> list[tuple[int, dict[str, Any]]]:
-    async def play() -> list[tuple[int, dict[str, Any]]]:
-        async with Door(tmp_path) as door:
-            door.agent.next_address = "10.44.0.129/25"
-            paths = [method if "." in method else f"IpamDriver.{method}" for method, _ in questions]
-            return [await door.call(path, body) for path, (_, body) in zip(paths, questions, strict=True)]
+def call_plugin(tmp_path: Path, *requests: tuple[str, Any]) -> list[tuple[int, dict[str, Any]]]:
+    async def scenario() -> list[tuple[int, dict[str, Any]]]:
+        async with PluginHarness(tmp_path) as plugin:
+            plugin.agent.next_address = "10.44.0.129/25"
+            paths = [method if "." in method else f"IpamDriver.{method}" for method, _ in requests]
+            return [await plugin.call(path, body) for path, (_, body) in zip(paths, requests, strict=True)]
 
-    return asyncio.run(play())
+    return asyncio.run(scenario())
 
 
 @pytest.mark.parametrize(
-    ("pool", "part", "found"),
+    ("pool", "sub_pool", "expected"),
     [
         ("", "", ("weave-10.44.0.0/24-10.44.0.0/24", "10.44.0.0/24")),
         ("10.45.0.0/16", "", ("weave-10.45.0.0/16-10.45.0.0/16", "10.45.0.0/16")),
@@ -33,11 +33,11 @@ def answers(tmp_path: Path, *questions: tuple[str, Any]) -> list[tuple[int, dict
     ],
 )
 def test_pool_id_encodes_the_subnet_and_the_ip_range(
-    tmp_path: Path, pool: str, part: str, found: tuple[str, str]
+    tmp_path: Path, pool: str, sub_pool: str, expected: tuple[str, str]
 ) -> None:
-    ((status, answer),) = answers(tmp_path, ("RequestPool", {"Pool": pool, "SubPool": part, "V6": False}))
-    assert (status, answer["PoolID"], answer["Pool"]) == (200, *found)
-    assert answer["Data"] == {"com.docker.network.gateway": found[1]}, "a gateway that no container can get"
+    ((status, response),) = call_plugin(tmp_path, ("RequestPool", {"Pool": pool, "SubPool": sub_pool, "V6": False}))
+    assert (status, response["PoolID"], response["Pool"]) == (200, *expected)
+    assert response["Data"] == {"com.docker.network.gateway": expected[1]}, "a gateway that no container can get"
 
 
 @pytest.mark.parametrize(
@@ -52,64 +52,64 @@ def test_pool_id_encodes_the_subnet_and_the_ip_range(
     ],
 )
 def test_invalid_pool_request_is_rejected_with_a_short_error(tmp_path: Path, body: Any, text: str) -> None:
-    ((status, answer),) = answers(tmp_path, ("RequestPool", body))
+    ((status, response),) = call_plugin(tmp_path, ("RequestPool", body))
     assert status == 400
-    assert text in answer["Error"]
-    assert len(answer["Error"]) < 1000
+    assert text in response["Error"]
+    assert len(response["Error"]) < 1000
 
 
 def test_repeated_requests_for_the_default_pool_are_eventually_rejected(tmp_path: Path) -> None:
-    ask: tuple[str, Any] = ("RequestPool", {"Pool": ""})
-    *taken, refused, again = answers(tmp_path, *[ask] * (OFFERS_MAX + 2))
-    assert all(status == 200 for status, _ in taken)
+    request: tuple[str, Any] = ("RequestPool", {"Pool": ""})
+    *accepted, refused, again = call_plugin(tmp_path, *[request] * (OFFERS_MAX + 2))
+    assert all(status == 200 for status, _ in accepted)
     assert "--subnet 10.44.0.0/24" in refused[1]["Error"]
     assert again[0] == 200
     for between in (("IpamDriver.ReleasePool", {}), ("NetworkDriver.CreateNetwork", {"NetworkID": "n1"})):
-        found = answers(tmp_path, *[ask, between] * (OFFERS_MAX + 2))
-        assert all(status == 200 for status, _ in found), "each is another network"
+        responses = call_plugin(tmp_path, *[request, between] * (OFFERS_MAX + 2))
+        assert all(status == 200 for status, _ in responses), "each request is for a different network"
 
 
 def test_address_has_the_subnet_mask_and_can_be_released_after_a_restart(tmp_path: Path) -> None:
-    async def play() -> None:
-        async with Door(tmp_path) as door:
-            door.agent.next_address = "10.44.0.129/25"
-            _, answer = await door.call("IpamDriver.RequestAddress", {"PoolID": POOL, "Address": ""})
-            assert answer["Address"] == "10.44.0.129/24"
-            _, answer = await door.call("IpamDriver.RequestAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
-            assert answer["Address"] == "10.44.0.7/24"
-            agent = door.agent
-        async with Door(tmp_path) as later:
-            later.agent.addresses = agent.addresses
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            plugin.agent.next_address = "10.44.0.129/25"
+            _, response = await plugin.call("IpamDriver.RequestAddress", {"PoolID": POOL, "Address": ""})
+            assert response["Address"] == "10.44.0.129/24"
+            _, response = await plugin.call("IpamDriver.RequestAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
+            assert response["Address"] == "10.44.0.7/24"
+            agent = plugin.agent
+        async with PluginHarness(tmp_path) as restarted:
+            restarted.agent.addresses = agent.addresses
             for address in ("10.44.0.129", "10.44.0.7", "10.44.0.7", "10.44.0.0", "0.0.0.0"):
                 body = {"PoolID": POOL, "Address": address}
-                assert (await later.call("IpamDriver.ReleaseAddress", body))[0] == 200
-            assert not later.agent.addresses
+                assert (await restarted.call("IpamDriver.ReleaseAddress", body))[0] == 200
+            assert not restarted.agent.addresses
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_duplicate_or_out_of_subnet_address_request_is_rejected(tmp_path: Path) -> None:
     wanted = ("RequestAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
     other = ("RequestAddress", {"PoolID": POOL, "Address": "10.45.0.7"})
     gateway = ("RequestAddress", {"PoolID": POOL, "Address": "10.44.0.0"})
-    first, second, third, *same = answers(tmp_path, wanted, wanted, other, gateway, gateway)
+    first, second, third, *same = call_plugin(tmp_path, wanted, wanted, other, gateway, gateway)
     assert first[0] == 200
     assert "already owned" in second[1]["Error"]
     assert "not in the subnet" in third[1]["Error"]
-    assert [answer["Address"] for _, answer in same] == ["10.44.0.0/24"] * 2, "it is nobody's"
+    assert [response["Address"] for _, response in same] == ["10.44.0.0/24"] * 2, "the gateway address is not allocated"
 
 
 def test_release_is_deferred_while_the_agent_is_down(tmp_path: Path) -> None:
-    async def play() -> None:
-        async with Door(tmp_path) as door:
-            await door.call("IpamDriver.RequestAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
-            door.agent.is_away = True
-            status, answer = await door.call("IpamDriver.ReleaseAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
-            assert (status, "weave launch" in answer["Err"]) == (503, True)
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            await plugin.call("IpamDriver.RequestAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
+            plugin.agent.is_down = True
+            status, response = await plugin.call("IpamDriver.ReleaseAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
+            assert (status, "weave launch" in response["Err"]) == (503, True)
             body = {"NetworkID": "n1", "EndpointID": "e1"}
-            assert (await door.call("NetworkDriver.DeleteEndpoint", body))[0] == 503
-            assert door.to_be_freed == ["10.44.0.7", "e1"]
+            assert (await plugin.call("NetworkDriver.DeleteEndpoint", body))[0] == 503
+            assert plugin.to_be_freed == ["10.44.0.7", "e1"]
             for method in ("Plugin.Activate", "IpamDriver.GetCapabilities", "NetworkDriver.Leave"):
-                assert (await door.call(method, body))[0] == 200, "nothing of the agent is needed"
+                assert (await plugin.call(method, body))[0] == 200, "these methods do not need the agent"
 
-    asyncio.run(play())
+    asyncio.run(scenario())

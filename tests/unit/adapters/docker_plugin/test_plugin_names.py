@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from adapters.docker_plugin.event_watcher import names_at_start
-from tests.unit.adapters.docker_plugin.playback import Door
+from tests.unit.adapters.docker_plugin.playback import PluginHarness
 
 DOMAIN = "weave.local."
 CONTAINER = "0123456789ab" + "c" * 52
@@ -18,19 +18,19 @@ CONTAINER = "0123456789ab" + "c" * 52
 class StartingDaemon:
     """A fake Docker daemon that is starting a container: it can describe the network and list the container."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, root_dir: Path) -> None:
+        self.root_dir = root_dir
         endpoint = {"Name": "web", "EndpointID": "e1"}
-        self.found: Mapping[str, Any] | None = {"Name": "mine", "Id": "n1", "Containers": {"ep-e1": endpoint}}
+        self.description: Mapping[str, Any] | None = {"Name": "mine", "Id": "n1", "Containers": {"ep-e1": endpoint}}
 
     async def network(self, _: str) -> Mapping[str, Any] | None:
-        return self.found
+        return self.description
 
     async def identity(self, name: str) -> str:
         return CONTAINER if name == "web" else ""
 
     async def directory(self) -> str:
-        return str(self.folder)
+        return str(self.root_dir)
 
 
 def names(daemon: Any, endpoint: str = "e1") -> tuple[str, ...]:
@@ -39,7 +39,7 @@ def names(daemon: Any, endpoint: str = "e1") -> tuple[str, ...]:
 
 def test_hostname_and_aliases_are_read_from_dockers_config_file(tmp_path: Path) -> None:
     daemon = StartingDaemon(tmp_path)
-    assert names(daemon) == ("web.weave.local.",), "the file is not everybody's to read"
+    assert names(daemon) == ("web.weave.local.",), "the config file may be unreadable"
     file = tmp_path / "containers" / CONTAINER / "config.v2.json"
     file.parent.mkdir(parents=True)
     for text in ("", "[]", "{"):
@@ -55,15 +55,15 @@ def test_hostname_and_aliases_are_read_from_dockers_config_file(tmp_path: Path) 
 def test_unknown_endpoint_or_network_yields_no_dns_names(tmp_path: Path) -> None:
     daemon = StartingDaemon(tmp_path)
     assert names(daemon, "e2") == ()
-    for found in (None, {}, {"Containers": None}):
-        daemon.found = found
+    for description in (None, {}, {"Containers": None}):
+        daemon.description = description
         assert names(daemon) == ()
 
 
 def test_dns_names_are_registered_before_join_returns(tmp_path: Path) -> None:
-    async def play() -> None:
-        async with Door(tmp_path) as door:
-            assert (await door.call("NetworkDriver.Join", {"NetworkID": "n1", "EndpointID": "e1"}))[0] == 200
-            assert door.agent.names == {"e1": ["started-on-n1"]}
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            assert (await plugin.call("NetworkDriver.Join", {"NetworkID": "n1", "EndpointID": "e1"}))[0] == 200
+            assert plugin.agent.names == {"e1": ["started-on-n1"]}
 
-    asyncio.run(play())
+    asyncio.run(scenario())

@@ -25,54 +25,54 @@ from core.log_level import LogLevel
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
-def options(folder: Path) -> PluginOptions:
+def options(directory: Path) -> PluginOptions:
     return PluginOptions(
         drivers=(
-            DriverSocket("weave", "global", f"{folder}/p/w.sock"),
-            DriverSocket("weavemesh", "local", f"{folder}/p/m.sock"),
+            DriverSocket("weave", "global", f"{directory}/p/w.sock"),
+            DriverSocket("weavemesh", "local", f"{directory}/p/m.sock"),
         ),
         docker="",
-        agent=f"{folder}/control.sock",
-        state=f"{folder}/state.json",
+        agent=f"{directory}/control.sock",
+        state=f"{directory}/state.json",
         subnet="10.32.0.0/12",
     )
 
 
 def test_plugin_outlives_the_agent_and_is_adopted_or_replaced_by_the_next(tmp_path: Path) -> None:
-    notes: list[str] = []
+    log: list[str] = []
 
     def note(level: LogLevel, text: str) -> None:
-        notes.append(text)
+        log.append(text)
 
-    async def play() -> None:
+    async def scenario() -> None:
         first = DockerPlugin(options(tmp_path), tmp_path, note)
         await first.start()
         # Docker may send requests immediately, because the sockets exist before the process starts.
         assert b'"NetworkDriver"]' in await asyncio.to_thread(activate, tmp_path / "p" / "w.sock")
         await first.ready()
         await first.close(is_over=False)
-        (there,) = await asyncio.to_thread(pids, tmp_path)
+        (pid,) = await asyncio.to_thread(pids, tmp_path)
         assert b"IpamDriver" in await asyncio.to_thread(activate, tmp_path / "p" / "m.sock")
         second = DockerPlugin(options(tmp_path), tmp_path, note)
         await second.start()
         await second.ready()
-        assert await asyncio.to_thread(pids, tmp_path) == [there]
+        assert await asyncio.to_thread(pids, tmp_path) == [pid]
         await second.close(is_over=False)
         third = DockerPlugin(replace(options(tmp_path), multicast=True), tmp_path, note)
         await third.start()
         await third.ready()
-        await gone(there)
+        await wait_for_exit(pid)
         assert b"200" in await asyncio.to_thread(activate, tmp_path / "p" / "w.sock")
         await third.close(is_over=True)
         assert not list((tmp_path / "p").iterdir())
         assert not await asyncio.to_thread(pids, tmp_path)
-        assert not notes
+        assert not log
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_crashed_plugin_is_restarted_without_failing_dockers_request(tmp_path: Path) -> None:
-    async def play() -> None:
+    async def scenario() -> None:
         process = DockerPlugin(options(tmp_path), tmp_path, lambda *_: None)
         await process.start()
         await process.ready()
@@ -82,11 +82,11 @@ def test_crashed_plugin_is_restarted_without_failing_dockers_request(tmp_path: P
         assert await asyncio.to_thread(pids, tmp_path) != [first]
         await process.close(is_over=True)
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_plugin_process_left_by_a_previous_agent_can_be_stopped(tmp_path: Path) -> None:
-    async def play() -> None:
+    async def scenario() -> None:
         process = DockerPlugin(options(tmp_path), tmp_path, lambda *_: None)
         await process.start()
         await process.ready()
@@ -94,28 +94,28 @@ def test_plugin_process_left_by_a_previous_agent_can_be_stopped(tmp_path: Path) 
         (pid,) = await asyncio.to_thread(pids, tmp_path)
         await asyncio.to_thread(stop_processes, tmp_path)
         await asyncio.to_thread(stop_processes, tmp_path)
-        await gone(pid)
+        await wait_for_exit(pid)
         assert not list((tmp_path / "p").iterdir())
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_request_queued_before_a_standalone_driver_starts_is_answered(tmp_path: Path) -> None:
     path = tmp_path / "weave.sock"
-    with open_listener(path) as listener, socket.socket(socket.AF_UNIX) as asking:
-        asking.settimeout(UNIT_TIMEOUT_S)
-        asking.connect(str(path))
-        asking.sendall(b"POST /Plugin.Activate HTTP/1.1\r\nHost: \r\nContent-Length: 0\r\n\r\n")
-        number = listener.fileno()
-        drivers = (DriverSocket("weave", "local", str(path), number),)
+    with open_listener(path) as listener, socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(UNIT_TIMEOUT_S)
+        client.connect(str(path))
+        client.sendall(b"POST /Plugin.Activate HTTP/1.1\r\nHost: \r\nContent-Length: 0\r\n\r\n")
+        fd = listener.fileno()
+        drivers = (DriverSocket("weave", "local", str(path), fd),)
         command = (
             sys.executable,
             "-m",
             "adapters.docker_plugin",
             replace(options(tmp_path), drivers=drivers).to_text(),
         )
-        with subprocess.Popen(command, pass_fds=(number,), env={**os.environ, "PYTHONPATH": str(ROOT)}) as process:
-            assert b"200" in asking.recv(4096)
+        with subprocess.Popen(command, pass_fds=(fd,), env={**os.environ, "PYTHONPATH": str(ROOT)}) as process:
+            assert b"200" in client.recv(4096)
             process.terminate()
     assert not path.exists()
 
@@ -127,25 +127,25 @@ def test_failure_to_listen_on_the_plugin_socket_is_reported(tmp_path: Path) -> N
 
 
 def pids(runtime: Path) -> list[int]:
-    found = find_processes(runtime)
-    for one in found:
-        one.close()
-    return [one.pid for one in found]
+    processes = find_processes(runtime)
+    for process in processes:
+        process.close()
+    return [process.pid for process in processes]
 
 
 def activate(path: Path) -> bytes:
-    with contextlib.closing(socket.socket(socket.AF_UNIX)) as asking:
-        asking.settimeout(UNIT_TIMEOUT_S)
-        asking.connect(str(path))
-        asking.sendall(b"POST /Plugin.Activate HTTP/1.1\r\nHost: \r\nContent-Length: 0\r\n\r\n")
-        found = b""
-        while part := asking.recv(4096):
-            found += part
-        return found
+    with contextlib.closing(socket.socket(socket.AF_UNIX)) as client:
+        client.settimeout(UNIT_TIMEOUT_S)
+        client.connect(str(path))
+        client.sendall(b"POST /Plugin.Activate HTTP/1.1\r\nHost: \r\nContent-Length: 0\r\n\r\n")
+        response = b""
+        while chunk := client.recv(4096):
+            response += chunk
+        return response
 
 
-async def gone(pid: int) -> None:
-    until = time.monotonic() + UNIT_TIMEOUT_S
+async def wait_for_exit(pid: int) -> None:
+    deadline = time.monotonic() + UNIT_TIMEOUT_S
     while is_alive(pid):
-        assert time.monotonic() < until, "it lives on"
+        assert time.monotonic() < deadline, "the process is still running"
         await asyncio.sleep(0.02)

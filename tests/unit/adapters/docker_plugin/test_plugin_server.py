@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from adapters.docker_plugin import server
-from tests.unit.adapters.docker_plugin.playback import Door, docker_request
+from tests.unit.adapters.docker_plugin.playback import PluginHarness, docker_request
 
 BODIES = [
     b"",
@@ -39,17 +39,17 @@ BODIES = [
 
 
 def test_malformed_request_body_never_causes_a_server_error(tmp_path: Path) -> None:
-    async def play() -> None:
-        async with Door(tmp_path) as door:
-            door.agent.next_address = "10.44.0.9/24"
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            plugin.agent.next_address = "10.44.0.9/24"
             for name in METHODS:
                 for body in BODIES:
-                    status, answer = await door.send(docker_request(f"/{name}", body))
-                    assert status in (200, 400), (name, body, answer)
-                    assert isinstance(answer, dict)
-                    assert status == 200 or answer["Err"]
+                    status, response = await plugin.send(docker_request(f"/{name}", body))
+                    assert status in (200, 400), (name, body, response)
+                    assert isinstance(response, dict)
+                    assert status == 200 or response["Err"]
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 METHODS = [
@@ -67,35 +67,35 @@ METHODS = [
 
 
 def test_server_survives_randomly_corrupted_requests(tmp_path: Path) -> None:
-    entropy = random.Random(1)
+    rng = random.Random(1)
 
-    async def play() -> None:
-        async with Door(tmp_path) as door:
-            whole = docker_request("/NetworkDriver.Join", b'{"NetworkID": "n", "EndpointID": "e"}')
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            request = docker_request("/NetworkDriver.Join", b'{"NetworkID": "n", "EndpointID": "e"}')
             for _ in range(200):
-                raw = bytearray(whole)
-                for _ in range(entropy.randrange(1, 8)):
-                    raw[entropy.randrange(len(raw))] = entropy.randrange(256)
+                raw = bytearray(request)
+                for _ in range(rng.randrange(1, 8)):
+                    raw[rng.randrange(len(raw))] = rng.randrange(256)
                 # The server would wait for the rest of an incomplete request, so send EOF right away.
-                reader, writer = await asyncio.open_unix_connection(str(door.path))
+                reader, writer = await asyncio.open_unix_connection(str(plugin.path))
                 writer.write(bytes(raw))
                 writer.write_eof()
                 await reader.read()
                 writer.close()
-            assert (await door.send(whole))[0] == 200
+            assert (await plugin.send(request))[0] == 200
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_oversized_body_and_unknown_or_oversized_path_are_rejected(tmp_path: Path) -> None:
-    async def play() -> None:
-        async with Door(tmp_path) as door:
-            status, answer = await door.call("NetworkDriver.Join", {"NetworkID": "n" * server.BODY_SIZE_MAX})
-            assert (status, "bytes" in answer["Err"]) == (413, True)
-            assert (await door.call("Nobody.Knows"))[0] == 404
-            assert b" 400 " in (await door.raw(b"POST /" + b"x" * 100_000 + b" HTTP/1.1\r\n\r\n"))[:20]
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            status, response = await plugin.call("NetworkDriver.Join", {"NetworkID": "n" * server.BODY_SIZE_MAX})
+            assert (status, "bytes" in response["Err"]) == (413, True)
+            assert (await plugin.call("Nobody.Knows"))[0] == 404
+            assert b" 400 " in (await plugin.raw(b"POST /" + b"x" * 100_000 + b" HTTP/1.1\r\n\r\n"))[:20]
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_idle_clients_and_clients_over_the_connection_limit_are_disconnected(
@@ -105,38 +105,38 @@ def test_idle_clients_and_clients_over_the_connection_limit_are_disconnected(
     monkeypatch.setattr(server, "HEAD_S", 0.2)
     monkeypatch.setattr(server, "READ_S", 0.2)
 
-    async def play() -> None:
-        async with Door(tmp_path) as door:
-            silent = [await asyncio.open_unix_connection(str(door.path)) for _ in range(2)]
-            assert await door.raw(docker_request("/Plugin.Activate", b"")) == b""
-            for reader, writer in silent:
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            idle = [await asyncio.open_unix_connection(str(plugin.path)) for _ in range(2)]
+            assert await plugin.raw(docker_request("/Plugin.Activate", b"")) == b""
+            for reader, writer in idle:
                 assert await reader.read() == b""
                 writer.close()
-            assert (await door.call("Plugin.Activate"))[0] == 200
+            assert (await plugin.call("Plugin.Activate"))[0] == 200
             short = docker_request("/NetworkDriver.Join", b"{}" + b" " * 100)[:-50]
-            assert b" 408 " in (await door.raw(short))[:20]
+            assert b" 408 " in (await plugin.raw(short))[:20]
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_new_server_takes_over_the_socket_and_the_old_one_does_not_unlink_it(tmp_path: Path) -> None:
-    async def play() -> None:
-        earlier, later = Door(tmp_path), Door(tmp_path)
-        await earlier.start()
-        await later.start()
-        await earlier.server.close()
-        assert (await later.call("Plugin.Activate")) == (200, {"Implements": ["NetworkDriver", "IpamDriver"]})
-        assert [path.name for path in later.path.parent.iterdir()] == ["weave.sock"]
-        await later.server.close()
-        assert not list(later.path.parent.iterdir())
+    async def scenario() -> None:
+        old, new = PluginHarness(tmp_path), PluginHarness(tmp_path)
+        await old.start()
+        await new.start()
+        await old.server.close()
+        assert (await new.call("Plugin.Activate")) == (200, {"Implements": ["NetworkDriver", "IpamDriver"]})
+        assert [path.name for path in new.path.parent.iterdir()] == ["weave.sock"]
+        await new.server.close()
+        assert not list(new.path.parent.iterdir())
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"multicast": 1, "owed": 2}', "\0", json.dumps({"multicast": {}})])
 def test_corrupt_state_file_is_logged_and_replaced(tmp_path: Path, text: str) -> None:
     (tmp_path / "state.json").write_text(text)
-    door = Door(tmp_path)
-    assert "cannot read" in door.notes[0]
-    door.networks.add("n", multicast=True)
-    assert Door(tmp_path).networks.multicast("n") is True
+    plugin = PluginHarness(tmp_path)
+    assert "cannot read" in plugin.notes[0]
+    plugin.networks.add("n", multicast=True)
+    assert PluginHarness(tmp_path).networks.multicast("n") is True

@@ -24,7 +24,7 @@ class FakeDaemon:
         self.all: dict[str, dict[str, Any]] = {}
         self.containers: dict[str, dict[str, Any]] = {}
         self.problem = ""
-        self.moved: dict[str, Mapping[str, Any]] = {}
+        self.reconnected: dict[str, Mapping[str, Any]] = {}
 
     async def networks(self) -> tuple[Mapping[str, Any], ...]:
         return tuple(self.all.values())
@@ -49,7 +49,7 @@ class FakeDaemon:
     async def reconnect(self, container: str, _network: str, settings: Mapping[str, Any]) -> None:
         if self.problem:
             raise DockerError(500, self.problem)
-        self.moved[container] = settings
+        self.reconnected[container] = settings
 
     async def remove_network(self, name: str) -> None:
         if self.problem:
@@ -57,8 +57,8 @@ class FakeDaemon:
         del self.all[name]
 
 
-class Bench:
-    def __init__(self, folder: Path) -> None:
+class WatchHarness:
+    def __init__(self, directory: Path) -> None:
         self.daemon, self.agent, self.notes = FakeDaemon(), FakeAgent(), list[str]()
         daemon: Any = self.daemon
         agent: Any = self.agent
@@ -66,7 +66,7 @@ class Bench:
         def note(level: LogLevel, text: str) -> None:
             self.notes.append(text)
 
-        self.networks = Networks(folder / "state.json", note)
+        self.networks = Networks(directory / "state.json", note)
         self.default = DefaultNetwork(daemon, note, drivers=("weave", "weavemesh"), subnet="10.32.0.0/12")
         self.watch = Watch(daemon, agent, self.networks, note, default=self.default, domain="weave.local.")
         self.watch._now_s = lambda: self.agent.now_s
@@ -80,111 +80,113 @@ class Bench:
 
 
 def test_sweep_frees_leaked_addresses_and_endpoints_after_a_grace_period(tmp_path: Path) -> None:
-    async def play() -> None:
-        bench = Bench(tmp_path)
-        bench.use("used", "10.32.0.1")
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        harness.use("used", "10.32.0.1")
         for address in ("10.32.0.1", "10.32.0.2", "10.32.0.8", "10.32.0.9"):
-            await bench.agent.claim(f"docker-{address}", f"{address}/12")
+            await harness.agent.claim(f"docker-{address}", f"{address}/12")
         for endpoint in ("used", "lost"):
-            await bench.agent.attach(ENDPOINT + endpoint, "", (), multicast=False)
-        await bench.watch._sweep()
-        assert len(bench.agent.addresses) == 4, "it may be about to use them"
-        bench.agent.now_s += YOUNG_S
-        await bench.watch._sweep()
-        assert list(bench.agent.addresses) == ["10.32.0.1", "10.32.0.8", "10.32.0.9"]
-        assert list(bench.agent.interfaces) == ["used"]
+            await harness.agent.attach(ENDPOINT + endpoint, "", (), multicast=False)
+        await harness.watch._sweep()
+        assert len(harness.agent.addresses) == 4, "Docker may be about to use them"
+        harness.agent.now_s += YOUNG_S
+        await harness.watch._sweep()
+        assert list(harness.agent.addresses) == ["10.32.0.1", "10.32.0.8", "10.32.0.9"]
+        assert list(harness.agent.interfaces) == ["used"]
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_deferred_release_survives_a_restart_and_skips_the_grace_period(tmp_path: Path) -> None:
-    async def play() -> None:
-        first = Bench(tmp_path)
+    async def scenario() -> None:
+        first = WatchHarness(tmp_path)
         first.watch.free_later("10.32.0.2")
         first.watch.free_later("lost")
-        later = Bench(tmp_path)
-        later.agent.now_s -= 1
-        await later.agent.claim("docker-x", "10.32.0.2/12")
-        await later.agent.attach(f"{ENDPOINT}lost", "", (), multicast=False)
-        await later.watch._sweep()
-        assert not later.agent.addresses
-        assert not later.agent.interfaces
-        assert not Bench(tmp_path).networks.to_be_freed()
+        restarted = WatchHarness(tmp_path)
+        restarted.agent.now_s -= 1
+        await restarted.agent.claim("docker-x", "10.32.0.2/12")
+        await restarted.agent.attach(f"{ENDPOINT}lost", "", (), multicast=False)
+        await restarted.watch._sweep()
+        assert not restarted.agent.addresses
+        assert not restarted.agent.interfaces
+        assert not WatchHarness(tmp_path).networks.to_be_freed()
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_deferred_release_skips_an_address_that_was_reallocated(tmp_path: Path) -> None:
-    async def play() -> None:
-        bench = Bench(tmp_path)
-        bench.watch.free_later("10.32.0.1")
-        bench.agent.now_s += 1
-        await bench.agent.claim("docker-new", "10.32.0.1/12")
-        await bench.watch._sweep()
-        assert bench.agent.addresses
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        harness.watch.free_later("10.32.0.1")
+        harness.agent.now_s += 1
+        await harness.agent.claim("docker-new", "10.32.0.1/12")
+        await harness.watch._sweep()
+        assert harness.agent.addresses
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_deferred_release_skips_an_address_that_docker_still_uses(tmp_path: Path) -> None:
-    async def play() -> None:
-        bench = Bench(tmp_path)
-        bench.use("used", "10.32.0.1")
-        await bench.agent.claim("docker-x", "10.32.0.1/12")
-        bench.watch.free_later("10.32.0.1")
-        await bench.watch._sweep()
-        assert bench.agent.addresses
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        harness.use("used", "10.32.0.1")
+        await harness.agent.claim("docker-x", "10.32.0.1/12")
+        harness.watch.free_later("10.32.0.1")
+        await harness.watch._sweep()
+        assert harness.agent.addresses
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_default_network_is_created_once_and_a_foreign_one_is_left_alone(tmp_path: Path) -> None:
-    async def play() -> None:
-        bench = Bench(tmp_path)
-        await bench.default.create()
-        await bench.default.create()
-        assert bench.daemon.all["weave"]["Driver"] == "weavemesh"
-        assert len(bench.notes) == 1
-        await bench.default.remove()
-        assert not bench.daemon.all
-        bench.daemon.all["weave"] = {"Driver": "bridge", "IPAM": None}
-        await bench.default.create()
-        assert "exists with another driver" in bench.notes[-1]
-        await bench.default.remove()
-        assert bench.daemon.all
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        await harness.default.create()
+        await harness.default.create()
+        assert harness.daemon.all["weave"]["Driver"] == "weavemesh"
+        assert len(harness.notes) == 1
+        await harness.default.remove()
+        assert not harness.daemon.all
+        harness.daemon.all["weave"] = {"Driver": "bridge", "IPAM": None}
+        await harness.default.create()
+        assert "exists with another driver" in harness.notes[-1]
+        await harness.default.remove()
+        assert harness.daemon.all
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_removed_default_network_is_recreated_and_stopped_containers_reconnected(tmp_path: Path) -> None:
-    async def play() -> None:
-        bench = Bench(tmp_path)
-        given = {"IPAMConfig": {"IPv4Address": "10.32.0.9"}, "Aliases": ["api", "0123"], "NetworkID": "old"}
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        endpoint_settings = {"IPAMConfig": {"IPv4Address": "10.32.0.9"}, "Aliases": ["api", "0123"], "NetworkID": "old"}
         for container, network, is_running in (("01234", "weave", False), ("1", "weave", True), ("2", "other", False)):
-            networks = {network: given}
-            found = {"State": {"Running": is_running}, "NetworkSettings": {"Networks": networks}}
-            bench.daemon.containers[container] = found
+            networks = {network: endpoint_settings}
+            description = {"State": {"Running": is_running}, "NetworkSettings": {"Networks": networks}}
+            harness.daemon.containers[container] = description
         for removed in ("mine", "weave"):
-            assert not bench.daemon.all
-            bench.watch.on_event(DockerEvent("network", "destroy", "0", {"name": removed}))
-            await bench.watch.settle()
-        assert list(bench.daemon.all) == ["weave"]
-        assert bench.daemon.moved == {"01234": {"IPAMConfig": given["IPAMConfig"], "Aliases": ["api"]}}
+            assert not harness.daemon.all
+            harness.watch.on_event(DockerEvent("network", "destroy", "0", {"name": removed}))
+            await harness.watch.settle()
+        assert list(harness.daemon.all) == ["weave"]
+        assert harness.daemon.reconnected == {
+            "01234": {"IPAMConfig": endpoint_settings["IPAMConfig"], "Aliases": ["api"]}
+        }
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_docker_errors_for_the_default_network_are_logged(tmp_path: Path) -> None:
-    async def play() -> None:
-        bench = Bench(tmp_path)
-        bench.daemon.problem = "pool overlaps"
-        await bench.default.create()
-        bench.daemon.all["weave"] = {"Driver": "weavemesh", "IPAM": {}}
-        bench.daemon.problem = "has active endpoints"
-        await bench.default.remove()
-        assert ["pool overlaps" in note or "active endpoints" in note for note in bench.notes] == [True, True]
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        harness.daemon.problem = "pool overlaps"
+        await harness.default.create()
+        harness.daemon.all["weave"] = {"Driver": "weavemesh", "IPAM": {}}
+        harness.daemon.problem = "has active endpoints"
+        await harness.default.remove()
+        assert ["pool overlaps" in note or "active endpoints" in note for note in harness.notes] == [True, True]
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize(
@@ -207,25 +209,25 @@ def test_dns_names_are_derived_from_container_name_hostname_and_aliases(
 
 
 def test_renaming_a_container_replaces_its_dns_names(tmp_path: Path) -> None:
-    async def play() -> None:
-        bench = Bench(tmp_path)
-        await bench.agent.attach(f"{ENDPOINT}e1", "", ("10.32.0.1/12",), multicast=False)
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        await harness.agent.attach(f"{ENDPOINT}e1", "", ("10.32.0.1/12",), multicast=False)
         settings = {
             "n": {"EndpointID": "e1", "IPAddress": "10.32.0.1"},
             "o": {"EndpointID": "e2", "IPAddress": "1.1.1.1"},
         }
-        found = {"Name": "/web", "State": {"Running": True}, "NetworkSettings": {"Networks": settings}}
-        bench.daemon.containers["c"] = found
-        await bench.watch._register("c")
-        found["Name"] = "/other"
-        await bench.watch._register("c")
-        bench.watch.begin(bench.watch._register, "nobody")
-        await bench.watch.settle()
-        assert bench.agent.names == {"e1": ["other.weave.local."]}
+        description = {"Name": "/web", "State": {"Running": True}, "NetworkSettings": {"Networks": settings}}
+        harness.daemon.containers["c"] = description
+        await harness.watch._register("c")
+        description["Name"] = "/other"
+        await harness.watch._register("c")
+        harness.watch.begin(harness.watch._register, "nobody")
+        await harness.watch.settle()
+        assert harness.agent.names == {"e1": ["other.weave.local."]}
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_incomplete_network_descriptions_mark_no_address_as_in_use() -> None:
-    odd: list[Mapping[str, Any]] = [{}, {"IPAM": None, "Containers": None}, {"IPAM": {"Config": [{}]}}]
-    assert in_use_on(odd) == ({"": None}, {})
+    incomplete: list[Mapping[str, Any]] = [{}, {"IPAM": None, "Containers": None}, {"IPAM": {"Config": [{}]}}]
+    assert in_use_on(incomplete) == ({"": None}, {})

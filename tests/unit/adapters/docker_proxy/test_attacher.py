@@ -50,26 +50,26 @@ class Host:
 
     def __init__(self) -> None:
         self.pid = 0
-        self.is_there = True
+        self.exists = True
         self.entrypoint = ["/w/w", "sleep"]
         self.on_network: dict[str, str] = {}
         self.calls: list[str] = []
         self.problem = ""
         self.mount = "/shim/wait"
         self.multicast = False
-        self.deaf = 0
+        self.inspect_failures = 0
         self.before_attach: Callable[[], Awaitable[None]] | None = None
-        self.ends = 0
+        self.exits = 0
         self.environment: list[str] = []
-        self.kept_by_hand: SavedAttachment | None = None
+        self.saved_attachment: SavedAttachment | None = None
         self.taken: dict[str, str] = {}
 
     async def container(self, name: str) -> Mapping[str, Any]:
         await asyncio.sleep(0)
-        if self.deaf:
-            self.deaf -= 1
+        if self.inspect_failures:
+            self.inspect_failures -= 1
             raise DockerError(0, "no answer")
-        if not self.is_there:
+        if not self.exists:
             raise Missing(404, f"No such container: {name}")
         config = {"Entrypoint": self.entrypoint, "Env": self.environment, "Hostname": "h"}
         mounts = [{"Destination": "/w", "Source": self.mount}]
@@ -96,17 +96,17 @@ class Host:
         is_by_hand: bool = False,
         workload: Sequence[tuple[str, str]] = (),
     ) -> str:
-        assert ("namespace", "default") in workload, "policies go by the labels of a container"
+        assert ("namespace", "default") in workload, "policies select containers by their labels"
         if is_by_hand:
-            return self._give_back(netns, *addresses)
+            return self._restore(netns, *addresses)
         self.calls.append(f"attach {netns}")
         self.multicast = multicast
-        ends = self.ends
+        exits = self.exits
         if self.before_attach is not None:
             await self.before_attach()
         for _ in range(3):
             await asyncio.sleep(0)
-        if self.ends != ends:
+        if self.exits != exits:
             raise AgentError(400, f"{container} has ended")
         if self.problem:
             raise AgentError(400, self.problem)
@@ -115,9 +115,9 @@ class Host:
 
     async def kept(self, container: str, netns: str) -> SavedAttachment | None:
         await asyncio.sleep(0)
-        return self.kept_by_hand
+        return self.saved_attachment
 
-    def _give_back(self, netns: str, address: str) -> str:
+    def _restore(self, netns: str, address: str) -> str:
         self.calls.append(f"give back {address} in {netns}")
         if address in self.taken:
             raise AgentError(400, self.taken[address])
@@ -130,7 +130,7 @@ class Host:
         for _ in range(6):
             await asyncio.sleep(0)
         self.calls.append("removed" if is_removed else "gone")
-        self.ends += 1
+        self.exits += 1
         self.on_network.pop(container, None)
 
 
@@ -138,10 +138,10 @@ def run(test: Callable[[Host, Attacher], Awaitable[None]]) -> None:
     host = Host()
     notes: list[str] = []
     attacher = Attacher(host, host, OPTIONS, lambda level, text: notes.append(text))  # type: ignore[arg-type]
-    asyncio.run(asyncio.wait_for(_whole(test(host, attacher)), 10))
+    asyncio.run(asyncio.wait_for(_await(test(host, attacher)), 10))
 
 
-async def _whole(work: Awaitable[None]) -> None:
+async def _await(work: Awaitable[None]) -> None:
     await work
 
 
@@ -165,7 +165,7 @@ def test_addresses_are_preallocated_and_freed_only_for_a_stopped_container() -> 
         for pid in (7, 0):
             host.pid = pid
             await attacher.not_started(ID)
-        assert host.calls[1:] == ["free"], "only if nobody else has started it"
+        assert host.calls[1:] == ["free"], "addresses are freed only if the container is not running"
 
     run(test)
 
@@ -210,15 +210,15 @@ def test_concurrent_die_and_start_events_converge_to_the_container_state() -> No
     run(test)
 
 
-@pytest.mark.parametrize("turns", range(24))
-def test_container_that_starts_during_a_detach_ends_up_attached(turns: int) -> None:
+@pytest.mark.parametrize("iterations", range(24))
+def test_container_that_starts_during_a_detach_ends_up_attached(iterations: int) -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         # The exit has already been reported; this is the last event of that run.
-        ending = asyncio.ensure_future(attacher.ended(ID))
-        for _ in range(turns):
+        detaching = asyncio.ensure_future(attacher.ended(ID))
+        for _ in range(iterations):
             await asyncio.sleep(0)
         host.pid = 8
-        await asyncio.gather(ending, attacher.ensure(ID))
+        await asyncio.gather(detaching, attacher.ensure(ID))
         assert host.on_network == {ID: "/proc/8/ns/net"}
 
     run(test)
@@ -228,7 +228,7 @@ def test_removed_container_is_detached_and_cannot_be_attached_again() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid = 7
         await attacher.ensure(ID)
-        host.is_there = False
+        host.exists = False
         await attacher.ended(ID)
         assert host.on_network == {}
         with pytest.raises(Missing):
@@ -251,12 +251,12 @@ def test_stopped_container_or_one_without_the_shim_is_not_attached() -> None:
 def test_manually_attached_addresses_are_restored_with_or_without_the_shim(program: str) -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid, host.entrypoint = 7, [program]
-        host.kept_by_hand = SavedAttachment("", True, ("10.9.9.1/24", "fd00::1/64"))
+        host.saved_attachment = SavedAttachment("", True, ("10.9.9.1/24", "fd00::1/64"))
         await attacher.ensure(ID)
         await attacher.ensure(ID)
         netns = "/proc/7/ns/net"
-        given = [f"give back 10.9.9.1/24 in {netns}", f"give back fd00::1/64 in {netns}", "names back"]
-        assert host.calls == [f"attach {netns}"] * (program == "/w/w") + given
+        restored = [f"give back 10.9.9.1/24 in {netns}", f"give back fd00::1/64 in {netns}", "names back"]
+        assert host.calls == [f"attach {netns}"] * (program == "/w/w") + restored
 
     run(test)
 
@@ -264,10 +264,10 @@ def test_manually_attached_addresses_are_restored_with_or_without_the_shim(progr
 def test_saved_address_that_is_taken_is_replaced_from_the_same_subnet() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid, host.taken = 7, {"10.32.7.7/12": "somebody has it"}
-        host.kept_by_hand = SavedAttachment("", True, ("10.32.7.7/12", "10.9.9.1/24"))
+        host.saved_attachment = SavedAttachment("", True, ("10.32.7.7/12", "10.9.9.1/24"))
         assert await attacher.ensure(ID) == ("10.32.0.1/12",)
-        given = [call.split()[2] for call in host.calls if call.startswith("give back")]
-        assert given == ["10.32.7.7/12", "net:10.32.0.0/12", "10.9.9.1/24"]
+        restored = [call.split()[2] for call in host.calls if call.startswith("give back")]
+        assert restored == ["10.32.7.7/12", "net:10.32.0.0/12", "10.9.9.1/24"]
         assert host.calls[-1] == "names back"
 
     run(test)
@@ -300,14 +300,14 @@ def test_container_exit_during_attach_is_not_an_error() -> None:
 
 def test_exit_is_reported_while_an_attach_is_waiting_for_an_address() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
-        told = asyncio.Event()
+        exit_reported = asyncio.Event()
 
         async def wait() -> None:
-            await told.wait()
+            await exit_reported.wait()
             host.problem = "it has ended"
 
         async def gone(container: str, *, is_removed: bool = False) -> None:
-            told.set()
+            exit_reported.set()
 
         host.pid, host.before_attach, host.gone = 7, wait, gone  # type: ignore[method-assign]
         attaching = asyncio.ensure_future(attacher.ensure(ID))
@@ -338,7 +338,7 @@ def test_start_request_reports_the_error_of_a_concurrent_failed_attach(is_remove
         host.pid, host.problem = 7, "no free address"
         with pytest.raises(AttachError):
             await attacher.ensure(ID)
-        host.pid, host.problem, host.is_there = 0, "", not is_removed
+        host.pid, host.problem, host.exists = 0, "", not is_removed
         with pytest.raises(AttachError, match="no free address"):
             await attacher.ensure_started(ID, since)
         await attacher.ensure_started(ID, attacher.moment)
@@ -365,34 +365,38 @@ def test_exec_must_wait_only_while_the_attachment_is_pending() -> None:
         await attacher.ensure(ID)
         assert not attacher.must_wait(await host.container(ID))
         host.pid = 8
-        assert attacher.must_wait(await host.container(ID)), "it was started anew"
+        assert attacher.must_wait(await host.container(ID)), "the container was restarted"
         host.mount = ""
-        assert not attacher.must_wait(await host.container(ID)), "there is nothing to wait with"
+        assert not attacher.must_wait(await host.container(ID)), "the shim is not mounted"
 
     run(test)
 
 
 def test_attach_waits_for_other_hosts_but_fails_if_the_subnet_is_exhausted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stuck_allocations, "POLL_INTERVAL_S", 0.01)
-    waits = [(Obstacle.NONE, ""), (Obstacle.ASKED, "h7 was asked"), (Obstacle.FULL, "10.2.0.0/30 has no free address")]
+    reasons = [
+        (Obstacle.NONE, ""),
+        (Obstacle.ASKED, "h7 was asked"),
+        (Obstacle.FULL, "10.2.0.0/30 has no free address"),
+    ]
 
     async def test(host: Host, attacher: Attacher) -> None:
         async def wait() -> None:
             await asyncio.Event().wait()
 
         async def why_waiting(container: str) -> tuple[Obstacle, str]:
-            return waits.pop(0)
+            return reasons.pop(0)
 
         host.pid, host.before_attach, host.why_waiting = 7, wait, why_waiting  # type: ignore[attr-defined]
         with pytest.raises(AttachError, match=r"10\.2\.0\.0/30 has no free address"):
             await attacher.ensure(ID)
-        assert not waits
+        assert not reasons
         assert host.calls[-1] == "free"
 
     run(test)
 
 
-class Lists(Host):
+class ListingHost(Host):
     """A fake daemon and agent that can also list containers and address holders."""
 
     async def running(self) -> tuple[str, ...]:
@@ -405,7 +409,7 @@ class Lists(Host):
         return (*self.on_network, "weave:expose")
 
     async def existing(self) -> tuple[str, ...]:
-        return (ID,) if self.is_there else ()
+        return (ID,) if self.exists else ()
 
     async def docker_seen(self, named: list[str], *, is_answering: bool) -> None:
         self.seen = (named, is_answering)
@@ -419,7 +423,7 @@ def watch_of(host: Any, path: Path = Path("/nowhere/named.json")) -> Watch:
 @pytest.mark.parametrize("damage", [b"", b"[1]", b'{"a": 1}', b'{"a": [1]}', b"\xff"])
 def test_static_addresses_and_docker_downtime_are_reported_to_the_agent(tmp_path: Path, damage: bytes) -> None:
     async def test() -> None:
-        host, path = Lists(), tmp_path / "named.json"
+        host, path = ListingHost(), tmp_path / "named.json"
         path.write_bytes(damage)
         host.environment = ["WEAVE_CIDR=ip:10.32.7.7/12 net:10.33.0.0/16 nonsense fd00::7/64"]
         watch, named = watch_of(host, path), ["10.32.7.7", "fd00::7"]
@@ -430,7 +434,7 @@ def test_static_addresses_and_docker_downtime_are_reported_to_the_agent(tmp_path
         await watch.settle()
         assert host.seen == (named, False)
         assert StaticAddresses(None, path, print).all() == named, "known at boot"  # type: ignore[arg-type]
-        host.is_there = False
+        host.exists = False
         watch.on_event(DockerEvent("container", "destroy", ID, {}))
         await watch.settle()
         assert host.seen[0] == []
@@ -444,7 +448,7 @@ def test_agent_is_notified_of_container_exit_and_removal_separately() -> None:
         await attacher.ensure(ID)
         host.pid = 0
         await attacher.ended(ID)
-        host.is_there = False
+        host.exists = False
         await attacher.ended(ID)
         assert host.calls[1:] == ["gone", "removed"]
 
@@ -453,7 +457,7 @@ def test_agent_is_notified_of_container_exit_and_removal_separately() -> None:
 
 def test_burst_of_events_for_one_container_is_coalesced() -> None:
     async def test() -> None:
-        host = Lists()
+        host = ListingHost()
         watch = watch_of(host)
         for _ in range(100):
             watch.on_event(DockerEvent("container", "die", ID, {}))
@@ -463,7 +467,7 @@ def test_burst_of_events_for_one_container_is_coalesced() -> None:
         await asyncio.sleep(0)
         watch.on_event(DockerEvent("container", "die", ID, {}))
         await watch.settle()
-        assert host.calls == ["gone"] * 3, "what comes while one is under way is looked at afterwards"
+        assert host.calls == ["gone"] * 3, "an event during a check triggers another check"
 
     asyncio.run(asyncio.wait_for(test(), 10))
 
@@ -472,13 +476,13 @@ def test_failed_container_inspect_request_is_retried(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(events_module, "RETRY_FIRST_S", 0.001)
 
     async def test() -> None:
-        host = Lists()
-        host.pid, host.deaf = 7, 3
+        host = ListingHost()
+        host.pid, host.inspect_failures = 7, 3
         watch = watch_of(host)
         watch.on_event(DockerEvent("container", "start", ID, {}))
         await watch.settle()
         assert host.on_network == {ID: "/proc/7/ns/net"}
-        assert host.deaf == 0
+        assert host.inspect_failures == 0
 
     asyncio.run(asyncio.wait_for(test(), 10))
 
@@ -488,8 +492,8 @@ def test_container_of_another_runtime_is_not_detached(monkeypatch: pytest.Monkey
     monkeypatch.setattr(watch_module, "control_groups", lambda: groups)
 
     async def test() -> None:
-        host = Lists()
-        host.on_network[ID], host.is_there = "/run/netns/cni-1", False
+        host = ListingHost()
+        host.on_network[ID], host.exists = "/run/netns/cni-1", False
         watch = watch_of(host)
         await watch.look()
         await watch.settle()
@@ -504,7 +508,7 @@ def test_container_of_another_runtime_is_not_detached(monkeypatch: pytest.Monkey
 
 def test_resync_catches_up_on_missed_start_and_die_events() -> None:
     async def test() -> None:
-        host = Lists()
+        host = ListingHost()
         host.pid = 7
         watch = watch_of(host)
         for pid, expected in ((7, {ID: "/proc/7/ns/net"}), (0, {}), (9, {ID: "/proc/9/ns/net"})):

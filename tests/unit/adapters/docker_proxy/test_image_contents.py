@@ -15,22 +15,22 @@ from adapters.docker_proxy.rewrite_create import ImageSettings
 from adapters.shared.docker.client import Docker, Missing
 
 CONFIG = {"Entrypoint": ["/entry"], "Cmd": ["a"], "Env": ["B=c"]}
-CONTENTS = ImageSettings(("/entry",), ("a",), ("B=c",))
+SETTINGS = ImageSettings(("/entry",), ("a",), ("B=c",))
 
 
 class Daemon(Docker):
     """A fake daemon with one image, whose full settings may be visible only in a container created from it."""
 
-    def __init__(self, described: Mapping[str, Any]) -> None:
-        self._described = described
-        self.asked: list[object] = []
+    def __init__(self, metadata: Mapping[str, Any]) -> None:
+        self._metadata = metadata
+        self.requests: list[object] = []
 
     async def image(self, name: str, platform: Mapping[str, str] | None = None) -> Mapping[str, Any]:
-        self.asked.append(platform)
-        return self._described
+        self.requests.append(platform)
+        return self._metadata
 
     async def create(self, body: Mapping[str, Any], platform: str) -> str:
-        self.asked.append((body, platform))
+        self.requests.append((body, platform))
         return "trial"
 
     async def container(self, name: str) -> Mapping[str, Any]:
@@ -39,23 +39,25 @@ class Daemon(Docker):
         return {"Config": CONFIG}
 
     async def remove(self, container: str) -> None:
-        self.asked.append(f"remove {container}")
+        self.requests.append(f"remove {container}")
 
 
-def contents(daemon: Daemon, platform: str = "", **body: object) -> ImageSettings:
+def image_settings(daemon: Daemon, platform: str = "", **body: object) -> ImageSettings:
     return asyncio.run(read_image_settings(JsonEdit(json.dumps({"Image": "i", **body})), platform, daemon))
 
 
 @pytest.mark.parametrize("platform", ["", "linux/arm64", "linux/arm64/v8", "arm64"])
 def test_complete_image_metadata_is_used_without_a_trial_container(platform: str) -> None:
     daemon = Daemon({"Architecture": "arm64", "Config": CONFIG})
-    assert contents(daemon, platform) == CONTENTS
-    assert len(daemon.asked) == 1
-    assert contents(Daemon({"Architecture": "arm64", "Config": {}})) == ImageSettings((), (), ()), "it is empty"
+    assert image_settings(daemon, platform) == SETTINGS
+    assert len(daemon.requests) == 1
+    assert image_settings(Daemon({"Architecture": "arm64", "Config": {}})) == ImageSettings((), (), ()), (
+        "the image has no settings"
+    )
 
 
 @pytest.mark.parametrize(
-    ("described", "platform"),
+    ("metadata", "platform"),
     [
         ({"Id": "sha256:1"}, ""),
         ({"Architecture": "", "Config": None}, ""),
@@ -63,15 +65,15 @@ def test_complete_image_metadata_is_used_without_a_trial_container(platform: str
     ],
 )
 def test_incomplete_or_wrong_platform_metadata_falls_back_to_a_trial_container(
-    described: dict[str, Any], platform: str
+    metadata: dict[str, Any], platform: str
 ) -> None:
-    daemon = Daemon(described)
-    assert contents(daemon, platform, Cmd=["mine"]) == CONTENTS
-    _, (body, asked), last = daemon.asked
-    assert (body["Image"], body["Cmd"], asked, last) == ("i", ["mine"], platform, "remove trial")
+    daemon = Daemon(metadata)
+    assert image_settings(daemon, platform, Cmd=["mine"]) == SETTINGS
+    _, (body, requested_platform), last = daemon.requests
+    assert (body["Image"], body["Cmd"], requested_platform, last) == ("i", ["mine"], platform, "remove trial")
 
 
 def test_platform_is_passed_to_the_image_inspect_request() -> None:
     daemon = Daemon({"Architecture": "arm", "Config": CONFIG})
-    contents(daemon, "linux/arm/v7")
-    assert daemon.asked == [{"os": "linux", "architecture": "arm", "variant": "v7"}]
+    image_settings(daemon, "linux/arm/v7")
+    assert daemon.requests == [{"os": "linux", "architecture": "arm", "variant": "v7"}]

@@ -23,80 +23,85 @@ UPGRADE = (
 )
 
 
-class Ends:
+class RelaySockets:
     """The client-side and daemon-side sockets of one relay."""
 
     def __init__(self, intercept: Callable[[Request], Exchange | None]) -> None:
         pairs = [socket.socketpair() for _ in range(2)]
-        for end in (end for pair in pairs for end in pair):
-            end.setblocking(False)
+        for sock in (sock for pair in pairs for sock in pair):
+            sock.setblocking(False)
         self.client, self.daemon = pairs[0][0], pairs[1][1]
         self._loop = asyncio.get_running_loop()
 
         async def connect() -> Stream:
             return Stream(pairs[1][0])
 
-        self.leaving = asyncio.Event()
-        relay = Relay(Stream(pairs[0][1]), connect, intercept, self.leaving)
+        self.draining = asyncio.Event()
+        relay = Relay(Stream(pairs[0][1]), connect, intercept, self.draining)
         self.done = asyncio.ensure_future(relay.run())
 
-    async def expect(self, end: socket.socket, data: bytes) -> None:
-        got = b""
-        while len(got) < len(data):
-            piece = await self._loop.sock_recv(end, len(data) - len(got))
-            assert piece, f"ended after {got!r}"
-            got += piece
-        assert got == data
+    async def expect(self, sock: socket.socket, data: bytes) -> None:
+        received = b""
+        while len(received) < len(data):
+            chunk = await self._loop.sock_recv(sock, len(data) - len(received))
+            assert chunk, f"ended after {received!r}"
+            received += chunk
+        assert received == data
 
-    async def expect_end(self, end: socket.socket) -> None:
-        assert await self._loop.sock_recv(end, 1) == b""
+    async def expect_eof(self, sock: socket.socket) -> None:
+        assert await self._loop.sock_recv(sock, 1) == b""
 
-    async def send(self, end: socket.socket, data: bytes) -> None:
-        await self._loop.sock_sendall(end, data)
+    async def send(self, sock: socket.socket, data: bytes) -> None:
+        await self._loop.sock_sendall(sock, data)
 
-    async def rest(self, end: socket.socket) -> bytes:
-        got = b""
-        while piece := await self._loop.sock_recv(end, 65536):
-            got += piece
-        return got
+    async def read_to_eof(self, sock: socket.socket) -> bytes:
+        received = b""
+        while chunk := await self._loop.sock_recv(sock, 65536):
+            received += chunk
+        return received
 
 
-def run(test: Callable[[Ends], Awaitable[None]], intercept: Callable[[Request], Exchange | None] | None = None) -> None:
+def run(
+    test: Callable[[RelaySockets], Awaitable[None]], intercept: Callable[[Request], Exchange | None] | None = None
+) -> None:
     async def main() -> None:
-        ends = Ends(intercept or (lambda _: None))
+        sockets = RelaySockets(intercept or (lambda _: None))
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            await test(ends)
-            ends.client.close()
-            ends.daemon.close()
-            await ends.done
+            await test(sockets)
+            sockets.client.close()
+            sockets.daemon.close()
+            await sockets.done
 
     asyncio.run(main())
 
 
 def test_keep_alive_connection_relays_successive_requests() -> None:
-    async def test(ends: Ends) -> None:
+    async def test(sockets: RelaySockets) -> None:
         for _ in range(3):
-            await ends.send(ends.client, PING)
-            await ends.expect(ends.daemon, PING)
-            await ends.send(ends.daemon, PONG)
-            await ends.expect(ends.client, PONG)
-        ends.daemon.shutdown(socket.SHUT_WR)
-        await ends.expect_end(ends.client)
+            await sockets.send(sockets.client, PING)
+            await sockets.expect(sockets.daemon, PING)
+            await sockets.send(sockets.daemon, PONG)
+            await sockets.expect(sockets.client, PONG)
+        sockets.daemon.shutdown(socket.SHUT_WR)
+        await sockets.expect_eof(sockets.client)
 
     run(test)
 
 
 def test_request_and_response_are_relayed_when_split_at_any_byte() -> None:
     request = b"PUT /v1.41/containers/a/files HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"
-    answer = b"HTTP/1.1 100 Continue\r\n\r\n" + CHUNKED + b"2\r\nok\r\n0\r\n\r\n"
+    response = b"HTTP/1.1 100 Continue\r\n\r\n" + CHUNKED + b"2\r\nok\r\n0\r\n\r\n"
 
-    async def test(ends: Ends) -> None:
-        for at in range(1, max(len(request), len(answer))):
-            for source, sink, data in ((ends.client, ends.daemon, request), (ends.daemon, ends.client, answer)):
-                await ends.send(source, data[:at])
+    async def test(sockets: RelaySockets) -> None:
+        for offset in range(1, max(len(request), len(response))):
+            for source, sink, data in (
+                (sockets.client, sockets.daemon, request),
+                (sockets.daemon, sockets.client, response),
+            ):
+                await sockets.send(source, data[:offset])
                 await asyncio.sleep(0)
-                await ends.send(source, data[at:])
-                await ends.expect(sink, data)
+                await sockets.send(source, data[offset:])
+                await sockets.expect(sink, data)
 
     run(test)
 
@@ -104,106 +109,106 @@ def test_request_and_response_are_relayed_when_split_at_any_byte() -> None:
 def test_http2_connection_is_relayed_unmodified() -> None:
     preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-    async def test(ends: Ends) -> None:
+    async def test(sockets: RelaySockets) -> None:
         for _ in range(2):
-            await ends.send(ends.client, preface)
-            await ends.expect(ends.daemon, preface)
-            await ends.send(ends.daemon, b"\0\0\0\4\0\0\0\0\0")
-            await ends.expect(ends.client, b"\0\0\0\4\0\0\0\0\0")
-        ends.client.shutdown(socket.SHUT_WR)
-        await ends.expect_end(ends.daemon)
+            await sockets.send(sockets.client, preface)
+            await sockets.expect(sockets.daemon, preface)
+            await sockets.send(sockets.daemon, b"\0\0\0\4\0\0\0\0\0")
+            await sockets.expect(sockets.client, b"\0\0\0\4\0\0\0\0\0")
+        sockets.client.shutdown(socket.SHUT_WR)
+        await sockets.expect_eof(sockets.daemon)
 
     run(test)
 
 
 def test_chunks_are_relayed_unbuffered_and_client_close_reaches_the_daemon() -> None:
-    async def test(ends: Ends) -> None:
+    async def test(sockets: RelaySockets) -> None:
         request = b"POST /containers/a/wait?condition=next-exit HTTP/1.1\r\n\r\n"
-        await ends.send(ends.client, request)
-        await ends.expect(ends.daemon, request)
-        await ends.send(ends.daemon, CHUNKED)
-        await ends.expect(ends.client, CHUNKED)
-        await ends.send(ends.daemon, b"1\r\nx\r\n")
-        await ends.expect(ends.client, b"1\r\nx\r\n")
-        ends.client.close()
-        await ends.expect_end(ends.daemon)
+        await sockets.send(sockets.client, request)
+        await sockets.expect(sockets.daemon, request)
+        await sockets.send(sockets.daemon, CHUNKED)
+        await sockets.expect(sockets.client, CHUNKED)
+        await sockets.send(sockets.daemon, b"1\r\nx\r\n")
+        await sockets.expect(sockets.client, b"1\r\nx\r\n")
+        sockets.client.close()
+        await sockets.expect_eof(sockets.daemon)
 
     run(test)
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "raw_response",
     [
         b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n",
         b"HTTP/1.1 200 OK\r\nContent-Type: application/vnd.docker.raw-stream\r\n\r\n",
         b"HTTP/1.1 200 OK\r\nContent-Type: application/vnd.docker.multiplexed-stream\r\n\r\n",
     ],
 )
-def test_hijacked_connection_is_bidirectional_and_supports_half_close(answer: bytes) -> None:
-    async def test(ends: Ends) -> None:
+def test_hijacked_connection_is_bidirectional_and_supports_half_close(raw_response: bytes) -> None:
+    async def test(sockets: RelaySockets) -> None:
         # Input that the client sends before the upgrade response must not be lost.
-        await ends.send(ends.client, UPGRADE + b"early")
-        await ends.expect(ends.daemon, UPGRADE)
-        await ends.send(ends.daemon, answer + b"\x01\x00\x00")
-        await ends.expect(ends.client, answer + b"\x01\x00\x00")
-        await ends.expect(ends.daemon, b"early")
-        await ends.send(ends.client, b"GET / HTTP/9.9\r\n\r\n")
-        ends.client.shutdown(socket.SHUT_WR)
-        await ends.expect(ends.daemon, b"GET / HTTP/9.9\r\n\r\n")
-        await ends.expect_end(ends.daemon)
-        await ends.send(ends.daemon, b"still")
-        ends.daemon.shutdown(socket.SHUT_WR)
-        await ends.expect(ends.client, b"still")
-        await ends.expect_end(ends.client)
+        await sockets.send(sockets.client, UPGRADE + b"early")
+        await sockets.expect(sockets.daemon, UPGRADE)
+        await sockets.send(sockets.daemon, raw_response + b"\x01\x00\x00")
+        await sockets.expect(sockets.client, raw_response + b"\x01\x00\x00")
+        await sockets.expect(sockets.daemon, b"early")
+        await sockets.send(sockets.client, b"GET / HTTP/9.9\r\n\r\n")
+        sockets.client.shutdown(socket.SHUT_WR)
+        await sockets.expect(sockets.daemon, b"GET / HTTP/9.9\r\n\r\n")
+        await sockets.expect_eof(sockets.daemon)
+        await sockets.send(sockets.daemon, b"still")
+        sockets.daemon.shutdown(socket.SHUT_WR)
+        await sockets.expect(sockets.client, b"still")
+        await sockets.expect_eof(sockets.client)
 
     run(test)
 
 
 def test_relay_exits_on_client_close_even_if_the_daemon_keeps_its_side_open() -> None:
-    async def test(ends: Ends) -> None:
-        answer = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
-        await ends.send(ends.client, UPGRADE)
-        await ends.expect(ends.daemon, UPGRADE)
-        await ends.send(ends.daemon, answer)
-        await ends.expect(ends.client, answer)
-        ends.client.shutdown(socket.SHUT_WR)
-        await ends.expect_end(ends.daemon)
-        assert not ends.done.done()
-        ends.client.close()
-        await ends.done
+    async def test(sockets: RelaySockets) -> None:
+        response = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
+        await sockets.send(sockets.client, UPGRADE)
+        await sockets.expect(sockets.daemon, UPGRADE)
+        await sockets.send(sockets.daemon, response)
+        await sockets.expect(sockets.client, response)
+        sockets.client.shutdown(socket.SHUT_WR)
+        await sockets.expect_eof(sockets.daemon)
+        assert not sockets.done.done()
+        sockets.client.close()
+        await sockets.done
 
     run(test)
 
 
-@pytest.mark.parametrize("begun", [b"", CHUNKED + b"1\r\na\r\n"])
-def test_relay_exits_if_the_client_disconnects_before_the_response_ends(begun: bytes) -> None:
-    async def test(ends: Ends) -> None:
-        await ends.send(ends.client, PING.replace(b"HEAD", b"GET"))
-        await ends.expect(ends.daemon, PING.replace(b"HEAD", b"GET"))
-        await ends.send(ends.daemon, begun)
-        await ends.expect(ends.client, begun)
-        ends.client.close()
-        await ends.done
+@pytest.mark.parametrize("partial_response", [b"", CHUNKED + b"1\r\na\r\n"])
+def test_relay_exits_if_the_client_disconnects_before_the_response_ends(partial_response: bytes) -> None:
+    async def test(sockets: RelaySockets) -> None:
+        await sockets.send(sockets.client, PING.replace(b"HEAD", b"GET"))
+        await sockets.expect(sockets.daemon, PING.replace(b"HEAD", b"GET"))
+        await sockets.send(sockets.daemon, partial_response)
+        await sockets.expect(sockets.client, partial_response)
+        sockets.client.close()
+        await sockets.done
 
     run(test)
 
 
 def test_draining_relay_closes_a_connection_that_has_sent_no_request() -> None:
-    async def test(ends: Ends) -> None:
+    async def test(sockets: RelaySockets) -> None:
         await asyncio.sleep(0)
-        ends.leaving.set()
-        await ends.expect_end(ends.client)
+        sockets.draining.set()
+        await sockets.expect_eof(sockets.client)
 
     run(test)
 
 
 def test_close_delimited_response_body_is_relayed() -> None:
-    async def test(ends: Ends) -> None:
-        await ends.send(ends.client, b"GET /a HTTP/1.0\r\n\r\n")
-        await ends.expect(ends.daemon, b"GET /a HTTP/1.0\r\n\r\n")
-        await ends.send(ends.daemon, b"HTTP/1.0 200 OK\r\n\r\nbody")
-        ends.daemon.close()
-        assert await ends.rest(ends.client) == b"HTTP/1.0 200 OK\r\n\r\nbody"
+    async def test(sockets: RelaySockets) -> None:
+        await sockets.send(sockets.client, b"GET /a HTTP/1.0\r\n\r\n")
+        await sockets.expect(sockets.daemon, b"GET /a HTTP/1.0\r\n\r\n")
+        await sockets.send(sockets.daemon, b"HTTP/1.0 200 OK\r\n\r\nbody")
+        sockets.daemon.close()
+        assert await sockets.read_to_eof(sockets.client) == b"HTTP/1.0 200 OK\r\n\r\nbody"
 
     run(test)
 
@@ -213,39 +218,42 @@ def test_large_bodies_are_relayed_both_ways_and_the_connection_is_reusable() -> 
     body = b"%x\r\n%s\r\n" % (len(data), data) * 8 + b"0\r\n\r\n"
     request = b"POST /v1.52/build HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n"
 
-    async def test(ends: Ends) -> None:
-        for source, sink, head in ((ends.client, ends.daemon, request), (ends.daemon, ends.client, CHUNKED)):
-            await asyncio.gather(ends.send(source, head + body), ends.expect(sink, head + body))
-        await ends.send(ends.client, PING)
-        await ends.expect(ends.daemon, PING)
+    async def test(sockets: RelaySockets) -> None:
+        for source, sink, head in (
+            (sockets.client, sockets.daemon, request),
+            (sockets.daemon, sockets.client, CHUNKED),
+        ):
+            await asyncio.gather(sockets.send(source, head + body), sockets.expect(sink, head + body))
+        await sockets.send(sockets.client, PING)
+        await sockets.expect(sockets.daemon, PING)
 
     run(test)
 
 
 def test_client_disconnect_during_a_large_response_closes_the_daemon_connection() -> None:
-    async def test(ends: Ends) -> None:
-        await ends.send(ends.client, b"GET /images/get HTTP/1.1\r\n\r\n")
-        await ends.expect(ends.daemon, b"GET /images/get HTTP/1.1\r\n\r\n")
+    async def test(sockets: RelaySockets) -> None:
+        await sockets.send(sockets.client, b"GET /images/get HTTP/1.1\r\n\r\n")
+        await sockets.expect(sockets.daemon, b"GET /images/get HTTP/1.1\r\n\r\n")
         head = b"HTTP/1.1 200 OK\r\nContent-Length: 100000000\r\n\r\n"
-        await ends.send(ends.daemon, head)
-        await ends.expect(ends.client, head)
-        ends.client.close()
+        await sockets.send(sockets.daemon, head)
+        await sockets.expect(sockets.client, head)
+        sockets.client.close()
         with pytest.raises((BrokenPipeError, ConnectionResetError)):
             # This is more than the socket buffers in between can hold.
-            await ends.send(ends.daemon, bytes(10_000_000))
-        await ends.done
+            await sockets.send(sockets.daemon, bytes(10_000_000))
+        await sockets.done
 
     run(test)
 
 
 def test_client_that_does_not_read_applies_backpressure_to_the_daemon() -> None:
-    async def test(ends: Ends) -> None:
-        await ends.send(ends.client, b"GET /images/json HTTP/1.1\r\n\r\n")
-        await ends.expect(ends.daemon, b"GET /images/json HTTP/1.1\r\n\r\n")
-        await ends.send(ends.daemon, b"HTTP/1.1 200 OK\r\nContent-Length: 100000000\r\n\r\n")
+    async def test(sockets: RelaySockets) -> None:
+        await sockets.send(sockets.client, b"GET /images/json HTTP/1.1\r\n\r\n")
+        await sockets.expect(sockets.daemon, b"GET /images/json HTTP/1.1\r\n\r\n")
+        await sockets.send(sockets.daemon, b"HTTP/1.1 200 OK\r\nContent-Length: 100000000\r\n\r\n")
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.1):
-                await ends.send(ends.daemon, bytes(100_000_000))
+                await sockets.send(sockets.daemon, bytes(100_000_000))
 
     run(test)
 
@@ -259,17 +267,17 @@ def test_client_that_does_not_read_applies_backpressure_to_the_daemon() -> None:
     ],
 )
 def test_malformed_request_is_rejected_by_the_proxy_with_400(data: bytes, status: bytes) -> None:
-    async def test(ends: Ends) -> None:
-        await ends.send(ends.client, data)
-        ends.client.shutdown(socket.SHUT_WR)
-        answer = await ends.rest(ends.client)
-        assert answer.startswith(b"HTTP/1.1 " + status)
-        assert "malformed" in json.loads(answer.partition(b"\r\n\r\n")[2])["message"]
+    async def test(sockets: RelaySockets) -> None:
+        await sockets.send(sockets.client, data)
+        sockets.client.shutdown(socket.SHUT_WR)
+        response = await sockets.read_to_eof(sockets.client)
+        assert response.startswith(b"HTTP/1.1 " + status)
+        assert "malformed" in json.loads(response.partition(b"\r\n\r\n")[2])["message"]
 
     run(test)
 
 
-class Upper:
+class UppercaseInterceptor:
     """An interceptor that uppercases requests, prefixes responses with their status, and rejects the body `no`."""
 
     holds_response = True
@@ -287,13 +295,13 @@ class Upper:
     "framing", [b"Content-Length: 3\r\n\r\nabc", b"Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"]
 )
 def test_intercepted_message_is_rewritten_with_a_new_content_length(framing: bytes) -> None:
-    async def test(ends: Ends) -> None:
-        await ends.send(ends.client, b"POST /containers/create HTTP/1.1\r\n" + framing + PING)
-        await ends.expect(ends.daemon, b"POST /containers/create HTTP/1.1\r\nContent-Length: 4\r\n\r\nABC!")
-        await ends.send(ends.daemon, CHUNKED + b"2\r\nok\r\n0\r\n\r\n")
-        await ends.expect(ends.client, b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n200ok")
+    async def test(sockets: RelaySockets) -> None:
+        await sockets.send(sockets.client, b"POST /containers/create HTTP/1.1\r\n" + framing + PING)
+        await sockets.expect(sockets.daemon, b"POST /containers/create HTTP/1.1\r\nContent-Length: 4\r\n\r\nABC!")
+        await sockets.send(sockets.daemon, CHUNKED + b"2\r\nok\r\n0\r\n\r\n")
+        await sockets.expect(sockets.client, b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n200ok")
 
-    run(test, lambda request: Upper() if request.path == "/containers/create" else None)
+    run(test, lambda request: UppercaseInterceptor() if request.path == "/containers/create" else None)
 
 
 @pytest.mark.parametrize(
@@ -303,12 +311,14 @@ def test_intercepted_message_is_rewritten_with_a_new_content_length(framing: byt
 def test_rejected_or_oversized_intercepted_request_gets_an_http_error(
     head: bytes, body: bytes | None, status: bytes
 ) -> None:
-    async def test(ends: Ends) -> None:
+    async def test(sockets: RelaySockets) -> None:
         sending = asyncio.ensure_future(
-            ends.send(ends.client, b"POST / HTTP/1.1\r\n%s\r\n\r\n%s" % (head, body or bytes(MESSAGE_SIZE_MAX + 1)))
+            sockets.send(
+                sockets.client, b"POST / HTTP/1.1\r\n%s\r\n\r\n%s" % (head, body or bytes(MESSAGE_SIZE_MAX + 1))
+            )
         )
-        answer = await ends.rest(ends.client)
+        response = await sockets.read_to_eof(sockets.client)
         sending.cancel()
-        assert answer.startswith(b"HTTP/1.1 " + status)
+        assert response.startswith(b"HTTP/1.1 " + status)
 
-    run(test, lambda _: Upper())
+    run(test, lambda _: UppercaseInterceptor())

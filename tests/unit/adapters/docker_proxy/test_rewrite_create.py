@@ -37,34 +37,41 @@ from adapters.shared.options.docker_proxy import (
 IMAGE = ImageSettings(("/entry",), ("image-cmd",), ())
 ADDED = "# static names added with --add-host\n"
 DNS = "172.17.0.1"
-AROUND = HostSettings(DNS)
+HOST_SETTINGS = HostSettings(DNS)
 MOUNT = "/var/lib/weave/shim/wait:/w:ro,z"
 
 
-def options(*words: str, domain: str = "weave.local.", env: dict[str, str] | None = None) -> ProxyOptions | None:
+def options(*args: str, domain: str = "weave.local.", env: dict[str, str] | None = None) -> ProxyOptions | None:
     parser = argparse.ArgumentParser()
     add_options(parser)
     for flag in ("--no-dns", "--without-dns"):
         parser.add_argument(flag, action="store_true")
-    asked = parser.parse_args(normalised(list(words)))
-    return read_options(asked, env or {}, runtime=Path("/run/w"), data=Path("/var/lib/weave"), domain=domain)
+    namespace = parser.parse_args(normalised(list(args)))
+    return read_options(namespace, env or {}, runtime=Path("/run/w"), data=Path("/var/lib/weave"), domain=domain)
 
 
-def some(*words: str) -> ProxyOptions:
-    found = options("--proxy", *words)
-    assert found is not None
-    return found
+def proxy_options(*args: str) -> ProxyOptions:
+    parsed = options("--proxy", *args)
+    assert parsed is not None
+    return parsed
 
 
-def created(
-    body: dict[str, Any], *words: str, name: str = "", image: ImageSettings = IMAGE, around: HostSettings | None = None
+def rewritten_request(
+    body: dict[str, Any],
+    *args: str,
+    name: str = "",
+    image: ImageSettings = IMAGE,
+    host_settings: HostSettings | None = None,
 ) -> dict[str, Any] | None:
     document = JsonEdit(json.dumps(body))
-    if rewrite(document, {"name": [name]} if name else {}, image, some(*words), around or AROUND) is None:
+    if (
+        rewrite(document, {"name": [name]} if name else {}, image, proxy_options(*args), host_settings or HOST_SETTINGS)
+        is None
+    ):
         return None
-    found = json.loads(str(document))
-    assert isinstance(found, dict)
-    return found
+    result = json.loads(str(document))
+    assert isinstance(result, dict)
+    return result
 
 
 @pytest.mark.parametrize(
@@ -83,29 +90,31 @@ def created(
 def test_shim_is_prepended_to_the_effective_entrypoint(
     own: dict[str, Any], entrypoint: list[str], command: list[str] | str | None
 ) -> None:
-    found = created(own)
-    assert found is not None
-    assert found["Entrypoint"] == entrypoint
-    assert found.get("Cmd") == command
+    result = rewritten_request(own)
+    assert result is not None
+    assert result["Entrypoint"] == entrypoint
+    assert result.get("Cmd") == command
 
 
 def test_shim_is_not_added_twice_for_a_committed_image() -> None:
-    found = created({}, image=ImageSettings(("/w/w", "sh"), (), ()))
-    assert found is not None
-    assert "Entrypoint" not in found or found["Entrypoint"] == ["/w/w", "sh"]
+    result = rewritten_request({}, image=ImageSettings(("/w/w", "sh"), (), ()))
+    assert result is not None
+    assert "Entrypoint" not in result or result["Entrypoint"] == ["/w/w", "sh"]
 
 
 @pytest.mark.parametrize("network", ["host", "container:a", "none"])
 def test_shim_is_stripped_from_a_committed_image_that_is_not_attached(network: str) -> None:
     body = {"HostConfig": {"NetworkMode": network}, "Env": ["WEAVE_CIDR=none"]}
     document = JsonEdit(json.dumps(body))
-    assert rewrite(document, {}, ImageSettings(("/w/w", "sh"), ("-c", "id"), ()), some(), AROUND) is None
+    assert (
+        rewrite(document, {}, ImageSettings(("/w/w", "sh"), ("-c", "id"), ()), proxy_options(), HOST_SETTINGS) is None
+    )
     assert json.loads(str(document)) == {**body, "Entrypoint": ["sh"], "Cmd": ["-c", "id"]}
 
 
 def test_start_request_with_host_networking_mounts_the_no_wait_shim() -> None:
     document = JsonEdit('{"HostConfig": {"NetworkMode": "host"}}')
-    rewrite_start(document, some(), DNS)
+    rewrite_start(document, proxy_options(), DNS)
     assert json.loads(str(document))["HostConfig"] == {
         "NetworkMode": "host",
         "Binds": [MOUNT.replace("/wait:", "/no-wait:")],
@@ -113,21 +122,21 @@ def test_start_request_with_host_networking_mounts_the_no_wait_shim() -> None:
 
 
 def test_request_without_a_command_is_left_for_the_daemon_to_reject() -> None:
-    assert created({}, image=ImageSettings((), (), ())) is None
-    assert created({"Entrypoint": [""]}) is None
+    assert rewritten_request({}, image=ImageSettings((), (), ())) is None
+    assert rewritten_request({"Entrypoint": [""]}) is None
 
 
 def test_shim_mount_replaces_a_user_bind_mount_at_the_same_path() -> None:
-    found = created({"HostConfig": {"Binds": ["/a:/b", "/evil:/w", "/evil:/w/:ro"]}})
-    assert found is not None
-    assert found["HostConfig"]["Binds"] == ["/a:/b", MOUNT]
-    other = created({}, "--no-multicast-route")
+    result = rewritten_request({"HostConfig": {"Binds": ["/a:/b", "/evil:/w", "/evil:/w/:ro"]}})
+    assert result is not None
+    assert result["HostConfig"]["Binds"] == ["/a:/b", MOUNT]
+    other = rewritten_request({}, "--no-multicast-route")
     assert other is not None
     assert other["HostConfig"]["Binds"] == [MOUNT.replace("/wait:", "/wait-no-multicast:")]
 
 
 @pytest.mark.parametrize(
-    ("network", "environment", "words", "addresses"),
+    ("network", "environment", "args", "addresses"),
     [
         ("", (), (), ("net:default",)),
         ("default", ("WEAVE_CIDR=",), (), ("net:default",)),
@@ -141,21 +150,21 @@ def test_shim_mount_replaces_a_user_bind_mount_at_the_same_path() -> None:
     ],
 )
 def test_network_mode_and_weave_cidr_decide_whether_to_attach(
-    network: str, environment: tuple[str, ...], words: tuple[str, ...], addresses: tuple[str, ...] | None
+    network: str, environment: tuple[str, ...], args: tuple[str, ...], addresses: tuple[str, ...] | None
 ) -> None:
-    assert wanted_addresses(network, environment, by_default=some(*words).default_ipalloc) == addresses
-    found = created({"HostConfig": {"NetworkMode": network}, "Env": list(environment)}, *words)
-    assert (found is None) == (addresses is None)
+    assert wanted_addresses(network, environment, by_default=proxy_options(*args).default_ipalloc) == addresses
+    result = rewritten_request({"HostConfig": {"NetworkMode": network}, "Env": list(environment)}, *args)
+    assert (result is None) == (addresses is None)
 
 
 def test_container_weave_cidr_overrides_the_images_weave_cidr() -> None:
     image = replace(IMAGE, environment=("WEAVE_CIDR=none",))
-    assert created({}, image=image) is None
-    assert created({"Env": ["WEAVE_CIDR="]}, image=image) is not None
+    assert rewritten_request({}, image=image) is None
+    assert rewritten_request({"Env": ["WEAVE_CIDR="]}, image=image) is not None
 
 
 @pytest.mark.parametrize(
-    ("name", "words", "hostname"),
+    ("name", "args", "hostname"),
     [
         ("web", (), "web"),
         ("web-1", ("--hostname-match", "(.*)-[0-9]+", "--hostname-replacement", "my-$1-app"), "my-web-app"),
@@ -166,47 +175,47 @@ def test_container_weave_cidr_overrides_the_images_weave_cidr() -> None:
         ("abc", ("--hostname-match", "b*", "--hostname-replacement", "-"), "-a-c-"),
     ],
 )
-def test_hostname_replacement_follows_go_regexp_semantics(name: str, words: tuple[str, ...], hostname: str) -> None:
-    assert hostname_of(name, some(*words)) == hostname
+def test_hostname_replacement_follows_go_regexp_semantics(name: str, args: tuple[str, ...], hostname: str) -> None:
+    assert hostname_of(name, proxy_options(*args)) == hostname
 
 
-def named(body: dict[str, Any], *words: str, name: str = "web", **around: Any) -> dict[str, Any]:
-    found = created(body, *words, name=name, around=HostSettings(DNS, **around))
-    assert found is not None
-    return found
+def rewritten_with_name(body: dict[str, Any], *args: str, name: str = "web", **host_settings: Any) -> dict[str, Any]:
+    result = rewritten_request(body, *args, name=name, host_settings=HostSettings(DNS, **host_settings))
+    assert result is not None
+    return result
 
 
 def test_create_sets_the_hostname_domain_and_dns_server() -> None:
-    found = named({"HostConfig": {"Dns": ["8.8.8.8"]}})
-    assert (found["Hostname"], found["Domainname"]) == ("web", "weave.local")
-    assert found["HostConfig"]["Dns"] == ["169.254.53.54", "8.8.8.8"]
-    assert named({}, "--hostname-from-label", "host", name="x")["Hostname"] == "x"
-    assert named({"Labels": {"host": "lab"}}, "--hostname-from-label", "host")["Hostname"] == "lab"
-    for nameless in (named({}, name=""), named({}, name="x" * 60)):
+    result = rewritten_with_name({"HostConfig": {"Dns": ["8.8.8.8"]}})
+    assert (result["Hostname"], result["Domainname"]) == ("web", "weave.local")
+    assert result["HostConfig"]["Dns"] == ["169.254.53.54", "8.8.8.8"]
+    assert rewritten_with_name({}, "--hostname-from-label", "host", name="x")["Hostname"] == "x"
+    assert rewritten_with_name({"Labels": {"host": "lab"}}, "--hostname-from-label", "host")["Hostname"] == "lab"
+    for nameless in (rewritten_with_name({}, name=""), rewritten_with_name({}, name="x" * 60)):
         assert "Hostname" not in nameless
         assert nameless["HostConfig"]["Dns"] == [DNS]
-    assert set(named({}, "--without-dns")["HostConfig"]) == {"Binds"}
+    assert set(rewritten_with_name({}, "--without-dns")["HostConfig"]) == {"Binds"}
 
 
 @pytest.mark.parametrize(("is_one_off", "name"), [("False", "web"), ("True", "shop-web-run-1")])
 def test_compose_service_label_sets_the_hostname_except_for_one_off_containers(is_one_off: str, name: str) -> None:
     labels = {"com.docker.compose.service": "web", "com.docker.compose.oneoff": is_one_off}
-    words = ("--hostname-from-label", "com.docker.compose.service")
-    assert named({"Labels": labels}, *words, name="shop-web-run-1")["Hostname"] == name
+    args = ("--hostname-from-label", "com.docker.compose.service")
+    assert rewritten_with_name({"Labels": labels}, *args, name="shop-web-run-1")["Hostname"] == name
 
 
 def test_explicit_hostname_domain_and_dns_search_are_preserved() -> None:
-    own = named({"Hostname": "own", "HostConfig": {"DnsSearch": ["a.b"]}})
+    own = rewritten_with_name({"Hostname": "own", "HostConfig": {"DnsSearch": ["a.b"]}})
     assert (own["Hostname"], own["HostConfig"]["DnsSearch"]) == ("own", ["a.b"])
-    domain = named({"Domainname": "example.com"})
+    domain = rewritten_with_name({"Domainname": "example.com"})
     assert (domain["Hostname"], domain["Domainname"]) == ("web", "example.com")
 
 
 def test_hostname_and_domain_are_omitted_where_docker_would_reject_them() -> None:
-    assert not {"Hostname", "Domainname"} & set(named({"HostConfig": {"UTSMode": "host"}}))
-    remapped = named({}, remaps_users=True)
+    assert not {"Hostname", "Domainname"} & set(rewritten_with_name({"HostConfig": {"UTSMode": "host"}}))
+    remapped = rewritten_with_name({}, remaps_users=True)
     assert (remapped["Hostname"], "Domainname" in remapped) == ("web.weave.local", False)
-    assert named({"HostConfig": {"UsernsMode": "host"}}, remaps_users=True)["Domainname"] == "weave.local"
+    assert rewritten_with_name({"HostConfig": {"UsernsMode": "host"}}, remaps_users=True)["Domainname"] == "weave.local"
 
 
 @pytest.mark.parametrize(
@@ -224,7 +233,7 @@ def test_hostname_and_domain_are_omitted_where_docker_would_reject_them() -> Non
 def test_dns_search_lists_the_weave_domain_before_the_hosts_domains(
     body: dict[str, Any], search: tuple[str, ...], expected: list[str]
 ) -> None:
-    assert named(body, search=search)["HostConfig"]["DnsSearch"] == expected
+    assert rewritten_with_name(body, search=search)["HostConfig"]["DnsSearch"] == expected
 
 
 def test_search_domains_are_parsed_from_resolv_conf_as_resolvers_do() -> None:
@@ -235,9 +244,9 @@ def test_search_domains_are_parsed_from_resolv_conf_as_resolvers_do() -> None:
 @pytest.mark.parametrize("body", [{"Dns": ["8.8.8.8"]}, {"HostConfig": {"Binds": ["/a:/b"], "Dns": ["8.8.8.8"]}}])
 def test_host_config_in_a_start_request_gets_the_shim_mount_and_dns_server(body: dict[str, Any]) -> None:
     document = JsonEdit(json.dumps(body))
-    rewrite_start(document, some(), DNS)
-    found = json.loads(str(document))
-    host = found.get("HostConfig", found)
+    rewrite_start(document, proxy_options(), DNS)
+    result = json.loads(str(document))
+    host = result.get("HostConfig", result)
     assert host["Binds"][-1] == MOUNT
     assert host["Dns"] == ["169.254.53.54", "8.8.8.8"]
 
@@ -247,7 +256,7 @@ def test_rewrite_preserves_unmodified_json_byte_for_byte() -> None:
         b'{ "Big" : 12345678901234567890123, "F":1.50e+3,"Odd\\u0041":"\\/\xff","HostConfig":{"Memory": 1e0 },"Z":null}'
     )
     document = document_of(text)
-    assert rewrite(document, {}, IMAGE, some("--without-dns"), AROUND) is not None
+    assert rewrite(document, {}, IMAGE, proxy_options("--without-dns"), HOST_SETTINGS) is not None
     out = bytes_of(document)
     assert out.startswith(
         b'{ "Big" : 12345678901234567890123, "F":1.50e+3,"Odd\\u0041":"\\/\xff","HostConfig":{"Memory": 1e0 '
@@ -266,7 +275,7 @@ def test_arbitrary_json_is_rewritten_to_valid_json_or_rejected(value: object) ->
     for body in (value, {"HostConfig": value}, {"Env": value, "Cmd": value}, {"Labels": value, "Hostname": value}):
         try:
             document = JsonEdit(json.dumps(body))
-            rewrite(document, {}, IMAGE, some(), AROUND)
+            rewrite(document, {}, IMAGE, proxy_options(), HOST_SETTINGS)
             json.loads(str(document))
         except DocumentError:
             continue
@@ -289,37 +298,37 @@ def test_json_keys_match_case_insensitively_and_the_last_wins_as_in_go() -> None
 
 
 def test_proxy_options_are_defaulted_validated_and_serialised() -> None:
-    found = some("-H", "tcp://0.0.0.0:12375", "-H", "unix:///x.sock")
-    assert from_text(found.to_text()) == found
-    assert found.listen == ("tcp://0.0.0.0:12375", "unix:///x.sock")
-    assert some().listen == ("unix:///run/w/weave.sock",)
-    assert some("--docker-api", "tcp://10.0.0.1:2375").listen == ("tcp://127.0.0.1:12375",)
+    parsed = proxy_options("-H", "tcp://0.0.0.0:12375", "-H", "unix:///x.sock")
+    assert from_text(parsed.to_text()) == parsed
+    assert parsed.listen == ("tcp://0.0.0.0:12375", "unix:///x.sock")
+    assert proxy_options().listen == ("unix:///run/w/weave.sock",)
+    assert proxy_options("--docker-api", "tcp://10.0.0.1:2375").listen == ("tcp://127.0.0.1:12375",)
     assert options("--proxy=false", "--docker-api", "") is None
     watching = options("--proxy=false", "--docker-api", "unix:///nowhere.sock")
     assert watching is not None
     assert watching.listen == (), "containers are watched without a proxy, too"
     assert options("--proxy=false", env={"DOCKER_HOST": "tcp://h:2376", "DOCKER_TLS_VERIFY": "1"}) is None
-    assert options("--docker-api", "unix:///nowhere.sock") is None, "no daemon, no proxy, unless it is asked for"
-    assert options(env={"DOCKER_HOST": "ssh://host"}) is None, "what only a client can reach"
+    assert options("--docker-api", "unix:///nowhere.sock") is None, "without a daemon, the proxy is off by default"
+    assert options(env={"DOCKER_HOST": "ssh://host"}) is None, "only the Docker CLI supports ssh://"
     own = options("--proxy", env={"DOCKER_HOST": "unix:///run/w/weave.sock"})
     assert own is not None
-    assert own.docker == "unix:///var/run/docker.sock", "not itself"
+    assert own.docker == "unix:///var/run/docker.sock", "the proxy does not forward to itself"
     for proxy in ("unix:///run/w/weave.sock", "tcp://127.0.0.1:12375"):
         again = options("--proxy", env={"DOCKER_HOST": proxy, "ORIG_DOCKER_HOST": "tcp://h:2375"})
         assert again is not None
-        assert again.docker == "tcp://h:2375", "that of this shell before `eval $(weave env)`"
-    for words, text in (
+        assert again.docker == "tcp://h:2375", "the DOCKER_HOST from before `eval $(weave env)`"
+    for args, text in (
         (("-H", "unix://x.sock"), "unix sockets must be specified as an absolute path"),
         (("-H", "fd://"), "neither unix"),
         (("--hostname-match", "("), "Incorrect hostname match"),
         (("--tlsverify",), "--tlscacert is needed"),
     ):
         with pytest.raises(OptionsError, match=text):
-            some(*words)
+            proxy_options(*args)
 
 
 @pytest.mark.parametrize(
-    ("words", "found"),
+    ("args", "expected"),
     [
         (("-H", "fd://"), None),
         (("--tls=false",), None),
@@ -328,8 +337,8 @@ def test_proxy_options_are_defaulted_validated_and_serialised() -> None:
         (("--tlsverify=true", "--tlscacert", "/c", "--tlskey"), Tls(("/c", "/d/cert.pem", "/d/key.pem"), True)),
     ],
 )
-def test_daemon_tls_settings_are_parsed_from_its_command_line(words: tuple[str, ...], found: Tls | None) -> None:
-    assert of_daemon(words, "/d") == found
+def test_daemon_tls_settings_are_parsed_from_its_command_line(args: tuple[str, ...], expected: Tls | None) -> None:
+    assert of_daemon(args, "/d") == expected
 
 
 def test_tls_to_the_daemon_follows_the_docker_cli_environment_and_flags(tmp_path: Path) -> None:
@@ -338,27 +347,27 @@ def test_tls_to_the_daemon_follows_the_docker_cli_environment_and_flags(tmp_path
         options(env=env)
     for name in ("ca.pem", "cert.pem", "key.pem"):
         (tmp_path / name).touch()
-    found = options(env=env)
-    assert found is not None
+    from_env = options(env=env)
+    assert from_env is not None
     files = tuple(str(tmp_path / name) for name in ("ca.pem", "cert.pem", "key.pem"))
-    assert (found.docker_tls, found.docker_tls_verify) == (files, True)
-    assert from_text(found.to_text()) == found
+    assert (from_env.docker_tls, from_env.docker_tls_verify) == (files, True)
+    assert from_text(from_env.to_text()) == from_env
     assert of_client({"DOCKER_TLS": "1", "DOCKER_CERT_PATH": "/d"}) == Tls(("", "", ""), False)
     assert of_client({"DOCKER_CERT_PATH": "/d"}) is None
-    words = ("--tlsverify", *(f"--{name}={file}" for name, file in zip(TLS_FILES, files, strict=True)))
-    asked = options("--docker-api", "tcp://h:2376", *words)
-    assert asked is not None
-    assert asked.docker_tls == asked.tls == files
-    plain = options("--proxy", "--docker-api", "unix:///d.sock", *words, env=env)
+    args = ("--tlsverify", *(f"--{name}={file}" for name, file in zip(TLS_FILES, files, strict=True)))
+    from_flags = options("--docker-api", "tcp://h:2376", *args)
+    assert from_flags is not None
+    assert from_flags.docker_tls == from_flags.tls == files
+    plain = options("--proxy", "--docker-api", "unix:///d.sock", *args, env=env)
     assert plain is not None
-    assert plain.docker_tls is None, "a unix socket has none"
+    assert plain.docker_tls is None, "a Unix socket does not use TLS"
 
 
 def test_hosts_file_lists_the_overlay_address_first_and_keeps_dockers_entries(tmp_path: Path) -> None:
     path = tmp_path / "abc" / "hosts"
     path.parent.mkdir()
-    docker_s = "127.0.0.1\tlocalhost\n10.0.0.9\tdb\n172.17.0.2\tdatabase 0123456789ab db\n"
-    path.write_text(f"{docker_s}172.17.0.3\tweb.weave.local web\n")
+    docker_entries = "127.0.0.1\tlocalhost\n10.0.0.9\tdb\n172.17.0.2\tdatabase 0123456789ab db\n"
+    path.write_text(f"{docker_entries}172.17.0.3\tweb.weave.local web\n")
     mounted = path.open()
     for address in ("10.32.0.1", "10.32.0.2"):
         text = hosts_text("web", "weave.local", [address], ["six:fe80::1"])
@@ -366,11 +375,11 @@ def test_hosts_file_lists_the_overlay_address_first_and_keeps_dockers_entries(tm
         assert lines in text
         write_hosts(str(path), "abc", text)
         mounted.seek(0)
-        assert mounted.read() == text + docker_s
+        assert mounted.read() == text + docker_entries
     with path.open("a") as by_docker:
         by_docker.write("172.18.0.3\tweb.weave.local web\n")
     mounted.seek(0)
-    assert mounted.read().endswith("172.18.0.3\tweb.weave.local web\n"), "the container sees what comes later, too"
+    assert mounted.read().endswith("172.18.0.3\tweb.weave.local web\n"), "the container also sees later entries"
 
 
 def test_hosts_file_write_rejects_symlinks_and_foreign_paths(tmp_path: Path) -> None:

@@ -24,8 +24,8 @@ DATA = bytes(range(256)) * 4096
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> tuple[str, str, str]:
-    folder = tmp_path_factory.mktemp("tls")
-    key, cert = str(folder / "key.pem"), str(folder / "cert.pem")
+    directory = tmp_path_factory.mktemp("tls")
+    key, cert = str(directory / "key.pem"), str(directory / "cert.pem")
     command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost"
     names = ("-addext", "subjectAltName=IP:127.0.0.1")
     subprocess.run((*command.split(), *names, "-keyout", key, "-out", cert), check=True, capture_output=True)
@@ -38,14 +38,14 @@ def run(
     test: Callable[[SecureStream, SecureStream], Awaitable[None]],
 ) -> None:
     async def main() -> None:
-        there, here = socket.socketpair()
-        there.setblocking(False)
-        here.setblocking(False)
+        server_sock, client_sock = socket.socketpair()
+        server_sock.setblocking(False)
+        client_sock.setblocking(False)
         tls = Tls(files, is_verifying=True)
         context = tls.server_context()
         context.maximum_version = version
-        server = SecureStream(there, context)
-        client = SecureStream(here, tls.client_context(), "127.0.0.1")
+        server = SecureStream(server_sock, context)
+        client = SecureStream(client_sock, tls.client_context(), "127.0.0.1")
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             await asyncio.gather(server.handshake_tls(), client.handshake_tls())
             await test(client, server)
@@ -55,11 +55,11 @@ def run(
     asyncio.run(main())
 
 
-async def rest(stream: SecureStream) -> bytes:
-    found = b""
+async def read_to_eof(stream: SecureStream) -> bytes:
+    received = b""
     while data := await stream.receive():
-        found += data
-    return found
+        received += data
+    return received
 
 
 VERSIONS = pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
@@ -71,10 +71,10 @@ def test_tls_client_can_still_read_after_a_half_close(files: tuple[str, str, str
         await server.send(b"first")
         await client.send(b"input")
         await client.end()
-        assert await rest(server) == b"input"
+        assert await read_to_eof(server) == b"input"
         await server.send(b", second")
         await server.end()
-        assert await rest(client) == b"first, second"
+        assert await read_to_eof(client) == b"first, second"
 
     run(files, version, test)
 
@@ -84,12 +84,14 @@ def test_full_duplex_tls_transfer_delivers_the_data_intact(
     files: tuple[str, str, str], version: ssl.TLSVersion
 ) -> None:
     async def test(client: SecureStream, server: SecureStream) -> None:
-        async def say(stream: SecureStream) -> None:
+        async def send_all(stream: SecureStream) -> None:
             await stream.send(DATA)
             await stream.end()
 
-        _, there, _, back = await asyncio.gather(say(client), rest(server), say(server), rest(client))
-        assert there == back == DATA
+        _, at_server, _, at_client = await asyncio.gather(
+            send_all(client), read_to_eof(server), send_all(server), read_to_eof(client)
+        )
+        assert at_server == at_client == DATA
 
     run(files, version, test)
 

@@ -14,21 +14,21 @@ from adapters.docker_proxy.rewrite_create import HostSettings
 from adapters.docker_proxy.user_settings import own_resolver, strip_from_request
 from adapters.shared.dns.container_resolv_conf import pointed, restored
 from adapters.shared.docker.workload import CHANGES
-from tests.unit.adapters.docker_proxy.test_rewrite_create import MOUNT, created
+from tests.unit.adapters.docker_proxy.test_rewrite_create import MOUNT, rewritten_request
 
 DOMAIN = "weave.local."
 
 
-def taken_back(body: object) -> Any:
+def stripped(body: object) -> Any:
     """Return a request without the proxy's settings and without empty fields."""
     document = JsonEdit(json.dumps(body))
     strip_from_request(document, DOMAIN)
-    return json.loads(str(document), object_hook=lambda found: {key: value for key, value in found.items() if value})
+    return json.loads(str(document), object_hook=lambda fields: {key: value for key, value in fields.items() if value})
 
 
 @pytest.mark.parametrize("server", ["", "169.254.53.53"])
 @pytest.mark.parametrize(
-    "own",
+    "user_body",
     [
         {},
         {"Cmd": ["a"]},
@@ -38,14 +38,14 @@ def taken_back(body: object) -> Any:
         {"HostConfig": {"Binds": ["/a:/b"], "Dns": ["192.0.2.1"], "DnsSearch": [DOMAIN]}},
     ],
 )
-def test_stripping_the_proxy_settings_restores_the_original_request(own: dict[str, Any], server: str) -> None:
-    assert taken_back(created(own, name="web", around=HostSettings(server))) == own
-    assert taken_back(own) == own
+def test_stripping_the_proxy_settings_restores_the_original_request(user_body: dict[str, Any], server: str) -> None:
+    assert stripped(rewritten_request(user_body, name="web", host_settings=HostSettings(server))) == user_body
+    assert stripped(user_body) == user_body
 
 
 def test_stripping_the_proxy_settings_keeps_later_edits_by_other_tools() -> None:
     edits = {"Hostname": "other", "Entrypoint": ["/w/w", "e"], "Domainname": "example.com"}
-    assert taken_back({**(created({}, name="web") or {}), **edits}) == {
+    assert stripped({**(rewritten_request({}, name="web") or {}), **edits}) == {
         **edits,
         "Entrypoint": ["e"],
         "Cmd": ["image-cmd"],
@@ -53,14 +53,14 @@ def test_stripping_the_proxy_settings_keeps_later_edits_by_other_tools() -> None
 
 
 def test_entrypoint_and_command_are_not_copied_into_a_label() -> None:
-    assert "secret" not in str((created({"Entrypoint": ["secret"], "Cmd": ["secret"]}) or {})["Labels"])
+    assert "secret" not in str((rewritten_request({"Entrypoint": ["secret"], "Cmd": ["secret"]}) or {})["Labels"])
 
 
 def test_the_settings_of_version_0_4_are_recognised() -> None:
     host = {"Binds": [MOUNT], "Dns": ["192.0.2.1", "172.17.0.1"], "DnsSearch": [DOMAIN]}
     names = {"Hostname": "web", "Domainname": "weave.local", "Labels": {"works.weave.hostname": "web"}}
     config = {"Entrypoint": ["/w/w", "e"], **names}
-    assert taken_back({**config, "HostConfig": host}) == {"Entrypoint": ["e"], "HostConfig": {"Dns": ["192.0.2.1"]}}
+    assert stripped({**config, "HostConfig": host}) == {"Entrypoint": ["e"], "HostConfig": {"Dns": ["192.0.2.1"]}}
     assert own_resolver({"Config": config, "HostConfig": host}, DOMAIN) == (["192.0.2.1"], [])
 
 
@@ -74,18 +74,21 @@ def test_the_settings_of_version_0_4_are_recognised() -> None:
 def test_arbitrary_request_or_changes_label_does_not_crash_stripping(value: object) -> None:
     for body in ({"Labels": {CHANGES: json.dumps(value)}, "Entrypoint": value}, {"Labels": value, "HostConfig": value}):
         try:
-            taken_back(body)
+            stripped(body)
         except DocumentError:
             continue
 
 
 def test_resolv_conf_rewrite_is_reversible_and_idempotent() -> None:
-    def in_force(text: str) -> list[str]:
+    def effective_lines(text: str) -> list[str]:
         return [line for line in text.splitlines() if not line.startswith("#")]
 
-    theirs = "# by Docker\nnameserver\t192.0.2.1\ndomain example\noptions ndots:2"
-    ours = pointed(theirs, ["169.254.53.53"], [DOMAIN])
-    assert in_force(ours) == ["nameserver 169.254.53.53", "search weave.local.", "options ndots:2"]
-    assert in_force(restored(ours)) == in_force(theirs)
-    assert restored(theirs) == theirs
-    assert [pointed(text, ["169.254.53.53"], [DOMAIN]) for text in (ours, restored(ours))] == [ours, ours]
+    original = "# by Docker\nnameserver\t192.0.2.1\ndomain example\noptions ndots:2"
+    rewritten = pointed(original, ["169.254.53.53"], [DOMAIN])
+    assert effective_lines(rewritten) == ["nameserver 169.254.53.53", "search weave.local.", "options ndots:2"]
+    assert effective_lines(restored(rewritten)) == effective_lines(original)
+    assert restored(original) == original
+    assert [pointed(text, ["169.254.53.53"], [DOMAIN]) for text in (rewritten, restored(rewritten))] == [
+        rewritten,
+        rewritten,
+    ]
