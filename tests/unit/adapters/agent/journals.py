@@ -19,17 +19,17 @@ from crdt.store import Store
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 ME = PeerName("7e:21:4a:70:2f:45")
-BORN_S = 1_700_000_000
+WALL_CLOCK_S = 1_700_000_000
 """The wall-clock time in these tests, in seconds."""
 HISTORY_SIZE = 1 << 20
 
 
 def clock() -> Instant:
     """Return a fixed instant, independent of when the test runs."""
-    return Instant(0, BORN_S * 1000 + 999)
+    return Instant(0, WALL_CLOCK_S * 1000 + 999)
 
 
-class Desk:
+class JournalHarness:
     """An open journal, its commit results, and an in-memory store that receives the same changes."""
 
     def __init__(
@@ -60,7 +60,7 @@ class Desk:
         self.journal.submit(Persist(ticket, deltas, tuple(dropped), sync), self._done)
         return ticket
 
-    def say(self, key: str, body: bytes | None = b"body", origin: Origin | None = None) -> Delta:
+    def write_fact(self, key: str, body: bytes | None = b"body", origin: Origin | None = None) -> Delta:
         """Write a change to a fact stream, by default this host's own, and return its delta."""
         return self.store.write(origin or self.me, [Change(key, "kind.1", body)])
 
@@ -73,9 +73,9 @@ class Desk:
     def commit(self, *deltas: Delta, dropped: Sequence[Origin] = (), sync: bool = True) -> str | None:
         """Submit a commit, wait for it, and return its error, or None on success."""
         ticket = self.submit(*deltas, dropped=dropped, sync=sync)
-        reported, why = self.report()
+        reported, error = self.report()
         assert reported == ticket
-        return why
+        return error
 
     def close(self) -> None:
         """Close the journal and collect the remaining commit results."""
@@ -83,11 +83,11 @@ class Desk:
         while not self._posted.empty():
             self._posted.get()()
 
-    def _done(self, ticket: Ticket, why: str | None) -> None:
-        self.reports.append((ticket, why))
+    def _done(self, ticket: Ticket, error: str | None) -> None:
+        self.reports.append((ticket, error))
 
 
-def held(recovered: Recovered) -> Store:
+def store_of(recovered: Recovered) -> Store:
     """Return the recovered fact streams as a store."""
     store = Store()
     for delta in recovered.streams:
@@ -97,18 +97,18 @@ def held(recovered: Recovered) -> Store:
 
 def write_until_killed(path: Path) -> None:
     """Commit as fast as possible, and print the sequence number of our newest fact once it is confirmed."""
-    desk = Desk(path, history_size_max=HISTORY_SIZE)
-    print("ready", desk.me.incarnation, flush=True)
+    harness = JournalHarness(path, history_size_max=HISTORY_SIZE)
+    print("ready", harness.me.incarnation, flush=True)
     other = Origin("other", 1)
     number = 0
     while True:
         number += 1
-        own = [desk.say(f"key-{number % 7}", bytes(number % 5_000)) for _ in range(3)]
-        heard = desk.say(f"key-{number % 50}", b"x" if number % 3 else None, other)
-        tickets = [desk.submit(delta, sync=index != 1) for index, delta in enumerate(own)]
-        tickets.append(desk.submit(heard, sync=False))
+        own = [harness.write_fact(f"key-{number % 7}", bytes(number % 5_000)) for _ in range(3)]
+        remote = harness.write_fact(f"key-{number % 50}", b"x" if number % 3 else None, other)
+        tickets = [harness.submit(delta, sync=index != 1) for index, delta in enumerate(own)]
+        tickets.append(harness.submit(remote, sync=False))
         for ticket in tickets:
-            assert desk.report() == (ticket, None)
+            assert harness.report() == (ticket, None)
         print(own[-1].head.seq, flush=True)
 
 

@@ -12,7 +12,7 @@ from core.health.diagnostic import WRONG, Finding
 
 
 @pytest.fixture(autouse=True)
-def nobody_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def no_agent_or_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
 

@@ -20,7 +20,7 @@ from adapters.agent.watchers.traffic_watch import TrafficWatch
 from adapters.shared import clock
 from adapters.shared.options.dns import ServerOptions
 from core.events import KernelChanged, PeerTrafficSeen, TimerFired
-from tests.unit.adapters.agent.test_loop import run, staged
+from tests.unit.adapters.agent.test_loop import loop_harness, run
 
 
 @contextlib.asynccontextmanager
@@ -43,16 +43,16 @@ def test_legacy_rules_and_traffic_are_polled_only_while_that_is_needed(tmp_path:
     async def test() -> None:
         host, links = SimpleNamespace(has_nat_rules=False), SimpleNamespace(is_sparse=False)
         state: Any = SimpleNamespace(mesh=SimpleNamespace(sessions=SimpleNamespace(own_links=links)))
-        async with staged(tmp_path, {}) as (stage, replica):
-            stage.start()
+        async with loop_harness(tmp_path, {}) as (harness, replica):
+            harness.start()
             before = timers()
             async with (
-                running(ForeignRulesWatch(host, lambda: b"rules", stage.loop)),
-                running(TrafficWatch(state, lambda: (7,), stage.loop)),
+                running(ForeignRulesWatch(host, lambda: b"rules", harness.loop)),
+                running(TrafficWatch(state, lambda: (7,), harness.loop)),
             ):
                 assert timers() == before
                 host.has_nat_rules = links.is_sparse = True
-                stage.loop.report(TimerFired("any"))
+                harness.loop.report(TimerFired("any"))
                 await replica.next(KernelChanged)
                 await replica.next(PeerTrafficSeen)
 

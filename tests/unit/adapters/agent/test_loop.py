@@ -64,7 +64,7 @@ from core.types import Instant, PeerName, RequestId, ShortId, Ticket
 from crdt.fact import Change, Origin
 from crdt.store import Store
 from tests.support.timeouts import UNIT_TIMEOUT_S
-from tests.unit.adapters.agent.mesh.greeting import greeted
+from tests.unit.adapters.agent.mesh.greeting import connect_and_handshake
 from tests.unit.adapters.agent.watching import Watcher
 
 LOOPBACK = "127.0.0.1"
@@ -75,7 +75,7 @@ OPS = (Op(Verb.CREATE, BRIDGE), Op(Verb.CREATE, Identity(ShortId(7))))
 Script = dict[type[Event], list[Effect]]
 
 
-class Scripted(Watcher):
+class ScriptedReplica(Watcher):
     """A fake replica that returns scripted effects once per event type, and records every event and its time."""
 
     def __init__(self, script: Script) -> None:
@@ -119,12 +119,12 @@ class Driver:
         self.is_closed = True
 
 
-class Stage(AgentPart):
+class LoopHarness(AgentPart):
     """An event loop with its journal, kernel driver and transport."""
 
-    def __init__(self, path: Path, replica: Scripted | Replica | None = None, *, peer: PeerName = ME) -> None:
+    def __init__(self, path: Path, replica: ScriptedReplica | Replica | None = None, *, peer: PeerName = ME) -> None:
         self.driver = Driver()
-        self.said: list[object] = []
+        self.outputs: list[object] = []
         self.answers: dict[RequestId, asyncio.Future[Ok | Refusal]] = {}
         self.journal, self.recovered = Journal.open(
             path / "journal.db", peer, post=asyncio.get_running_loop().call_soon_threadsafe
@@ -132,7 +132,7 @@ class Stage(AgentPart):
         if replica is not None:
             self.begin(replica)
 
-    def begin(self, replica: Scripted | Replica) -> None:
+    def begin(self, replica: ScriptedReplica | Replica) -> None:
         """Create the loop. This is a separate step because a replica may need the recovered state first."""
         self.loop = Loop(replica, self.journal, self.driver, note=self._note)
         self.transport = Transport(self.loop.report, port=0, host=LOOPBACK, note=self._note)
@@ -148,7 +148,7 @@ class Stage(AgentPart):
     def _probe(self, effect: ProbeAddresses) -> None:
         asyncio.get_running_loop().call_soon(self.loop.report, AddressesProbed(effect.probe, ()))
 
-    async def ask(self, command: Allocate | Lookup | Prime) -> Ok | Refusal:
+    async def send_command(self, command: Allocate | Lookup | Prime) -> Ok | Refusal:
         """Send a command to the replica and wait for the response."""
         request = RequestId(len(self.answers) + 1)
         self.answers[request] = asyncio.get_running_loop().create_future()
@@ -163,22 +163,22 @@ class Stage(AgentPart):
         self.loop.close()
 
     def _answer(self, effect: Answer) -> None:
-        self.said.append(effect.reply)
+        self.outputs.append(effect.reply)
         if effect.request in self.answers:
             self.answers[effect.request].set_result(effect.reply)
 
     def _note(self, level: LogLevel, text: str) -> None:
-        self.said.append((level, text))
+        self.outputs.append((level, text))
 
 
 @contextlib.asynccontextmanager
-async def staged(path: Path, script: Script) -> AsyncIterator[tuple[Stage, Scripted]]:
-    replica = Scripted(script)
-    stage = Stage(path, replica)
+async def loop_harness(path: Path, script: Script) -> AsyncIterator[tuple[LoopHarness, ScriptedReplica]]:
+    replica = ScriptedReplica(script)
+    harness = LoopHarness(path, replica)
     try:
-        yield stage, replica
+        yield harness, replica
     finally:
-        await stage.close()
+        await harness.close()
 
 
 def run(test: Callable[[], Awaitable[None]]) -> None:
@@ -193,20 +193,20 @@ def test_effects_are_executed_in_order(tmp_path: Path) -> None:
             Note(LogLevel.WARNING, "three"),
             Answer(RequestId(2), Refusal("four")),
         ]
-        async with staged(tmp_path, {Started: effects}) as (stage, _):
-            stage.start()
-            assert stage.said == [(LogLevel.INFO, "one"), Ok("two"), (LogLevel.WARNING, "three"), Refusal("four")]
+        async with loop_harness(tmp_path, {Started: effects}) as (harness, _):
+            harness.start()
+            assert harness.outputs == [(LogLevel.INFO, "one"), Ok("two"), (LogLevel.WARNING, "three"), Refusal("four")]
 
     run(test)
 
 
 def test_events_reported_before_the_start_are_queued(tmp_path: Path) -> None:
     async def test() -> None:
-        async with staged(tmp_path, {}) as (stage, replica):
-            stage.loop.report(KernelChanged())
-            stage.loop.report(TimerFired("x"))
+        async with loop_harness(tmp_path, {}) as (harness, replica):
+            harness.loop.report(KernelChanged())
+            harness.loop.report(TimerFired("x"))
             assert replica.events == []
-            stage.start()
+            harness.start()
             assert replica.events == [Started(), KernelChanged(), TimerFired("x")]
 
     run(test)
@@ -214,34 +214,34 @@ def test_events_reported_before_the_start_are_queued(tmp_path: Path) -> None:
 
 def test_an_event_caused_by_an_effect_comes_after_all_effects(tmp_path: Path) -> None:
     async def test() -> None:
-        replica = Scripted(
+        replica = ScriptedReplica(
             {
                 Started: [Note(LogLevel.INFO, "first"), Note(LogLevel.INFO, "second")],
                 KernelChanged: [Note(LogLevel.INFO, "x")],
             }
         )
-        stage = Stage(tmp_path)
-        note = stage._note
+        harness = LoopHarness(tmp_path)
+        note = harness._note
 
         def echo(level: LogLevel, text: str) -> None:
             note(level, text)
             if text == "first":
-                stage.loop.report(KernelChanged())
+                harness.loop.report(KernelChanged())
 
-        stage._note = echo
-        stage.begin(replica)
-        stage.start()
-        assert [text for _, text in stage.said] == ["first", "second", "x"]  # type: ignore[misc]
-        await stage.close()
+        harness._note = echo
+        harness.begin(replica)
+        harness.start()
+        assert [text for _, text in harness.outputs] == ["first", "second", "x"]  # type: ignore[misc]
+        await harness.close()
 
     run(test)
 
 
 def test_events_carry_monotonic_and_wall_clock_time(tmp_path: Path) -> None:
     async def test() -> None:
-        async with staged(tmp_path, {}) as (stage, replica):
+        async with loop_harness(tmp_path, {}) as (harness, replica):
             before = now()
-            stage.start()
+            harness.start()
             after = now()
             assert before.mono_ms <= replica.at[0].mono_ms <= after.mono_ms
             assert before.wall_ms <= replica.at[0].wall_ms <= after.wall_ms
@@ -260,8 +260,8 @@ def test_commits_are_reported_in_order_and_are_on_disk(tmp_path: Path) -> None:
             Persist(Ticket(2), (late,), (), sync=True),
             Persist(Ticket(3), (), (), sync=False),
         ]
-        async with staged(tmp_path, {Started: effects}) as (stage, replica):
-            stage.start()
+        async with loop_harness(tmp_path, {Started: effects}) as (harness, replica):
+            harness.start()
             assert replica.events == [Started()], "nothing is confirmed before it is on disk"
             await replica.until(lambda: len(replica.events) == 4)
             assert replica.events[1] == Persisted(Ticket(1))
@@ -287,9 +287,9 @@ def test_timers_fire_once_never_early_and_can_be_replaced_or_cancelled(tmp_path:
             SetTimer("past", start - 1_000),
             SetTimer("last", start + 40),
         ]
-        async with staged(tmp_path, {Started: effects}) as (stage, replica):
-            stage.start()
-            assert replica.events == [Started()], "also what is due already comes as an event of its own"
+        async with loop_harness(tmp_path, {Started: effects}) as (harness, replica):
+            harness.start()
+            assert replica.events == [Started()], "an overdue timer also fires as a separate event"
             await replica.until(lambda: TimerFired("last") in replica.events)
             assert replica.events[1:] == [TimerFired("past"), TimerFired("replaced"), TimerFired("last")]
             assert replica.at[2].mono_ms >= start + 30
@@ -301,8 +301,8 @@ def test_timers_fire_once_never_early_and_can_be_replaced_or_cancelled(tmp_path:
 def test_timer_can_be_rearmed_by_its_own_event(tmp_path: Path) -> None:
     async def test() -> None:
         script: Script = {Started: [SetTimer("x", 0)], TimerFired: [SetTimer("x", 0)]}
-        async with staged(tmp_path, script) as (stage, replica):
-            stage.start()
+        async with loop_harness(tmp_path, script) as (harness, replica):
+            harness.start()
             await replica.next(TimerFired, 2)
 
     run(test)
@@ -310,57 +310,60 @@ def test_timer_can_be_rearmed_by_its_own_event(tmp_path: Path) -> None:
 
 def test_kernel_operations_run_in_order_on_one_dedicated_thread(tmp_path: Path) -> None:
     async def test() -> None:
-        news = Announce("c1", "ethwe", ME, ("10.32.0.1/12",))
-        async with staged(tmp_path, {Started: [DumpKernel(), Execute(OPS), news, DumpKernel()]}) as (stage, replica):
-            stage.start()
+        announcement = Announce("c1", "ethwe", ME, ("10.32.0.1/12",))
+        async with loop_harness(tmp_path, {Started: [DumpKernel(), Execute(OPS), announcement, DumpKernel()]}) as (
+            harness,
+            replica,
+        ):
+            harness.start()
             await replica.until(lambda: len(replica.events) == 4)
             assert replica.events[1:] == [
                 KernelDumped(()),
                 OpsDone(((OPS[0], Done()), (OPS[1], RetryLater(100, "busy")))),
                 KernelDumped((BRIDGE, Identity(ShortId(7)))),
             ]
-            assert stage.driver.announced == (ME, ("10.32.0.1/12",))
-            assert len(stage.driver.threads) == 1
-            assert threading.get_ident() not in stage.driver.threads
-        assert stage.driver.is_closed
+            assert harness.driver.announced == (ME, ("10.32.0.1/12",))
+            assert len(harness.driver.threads) == 1
+            assert threading.get_ident() not in harness.driver.threads
+        assert harness.driver.is_closed
 
     run(test)
 
 
 def test_run_on_kernel_thread_waits_for_earlier_operations(tmp_path: Path) -> None:
     async def test() -> None:
-        async with staged(tmp_path, {Started: [Execute(OPS)]}) as (stage, _):
-            stage.start()
-            count = await stage.loop.run_on_kernel_thread(lambda: (threading.get_ident(), len(stage.driver.done)))
-            assert count == (next(iter(stage.driver.threads)), len(OPS))
+        async with loop_harness(tmp_path, {Started: [Execute(OPS)]}) as (harness, _):
+            harness.start()
+            count = await harness.loop.run_on_kernel_thread(lambda: (threading.get_ident(), len(harness.driver.done)))
+            assert count == (next(iter(harness.driver.threads)), len(OPS))
 
     run(test)
 
 
 def test_dial_send_and_hangup_effects_drive_the_transport(tmp_path: Path) -> None:
     async def test() -> None:
-        replica = Scripted({})
-        stage = Stage(tmp_path, replica)
-        await stage.transport.start()
-        target = f"{LOOPBACK}:{stage.transport.port}"
+        replica = ScriptedReplica({})
+        harness = LoopHarness(tmp_path, replica)
+        await harness.transport.start()
+        target = f"{LOOPBACK}:{harness.transport.port}"
         replica._script[Started] = [Dial(target), Dial("host:x")]
-        stage.start()
+        harness.start()
         await replica.next(LinkUp, 2)
         assert (await replica.next(DialFailed)).target == "host:x"
-        (out,) = [event.link for event in replica.all(LinkUp) if event.outbound]
-        (into,) = [event.link for event in replica.all(LinkUp) if not event.outbound]
-        replica._script[KernelChanged] = [Send(out, Heartbeat()), Hangup(out, "done")]
-        stage.loop.report(KernelChanged())
-        assert await replica.next(Received) == Received(into, Heartbeat())
-        assert await replica.next(LinkDown) == LinkDown(into, "EOF")
-        assert (LogLevel.INFO, f"link {out}: closing the connection: done") in stage.said
-        await stage.close()
+        (out_link,) = [event.link for event in replica.all(LinkUp) if event.outbound]
+        (in_link,) = [event.link for event in replica.all(LinkUp) if not event.outbound]
+        replica._script[KernelChanged] = [Send(out_link, Heartbeat()), Hangup(out_link, "done")]
+        harness.loop.report(KernelChanged())
+        assert await replica.next(Received) == Received(in_link, Heartbeat())
+        assert await replica.next(LinkDown) == LinkDown(in_link, "EOF")
+        assert (LogLevel.INFO, f"link {out_link}: closing the connection: done") in harness.outputs
+        await harness.close()
         assert len(replica.all(LinkDown)) == 1
 
     run(test)
 
 
-class Fragile(Scripted):
+class BuggyReplica(ScriptedReplica):
     """A replica with a bug."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
@@ -370,26 +373,26 @@ class Fragile(Scripted):
 
 def test_replica_exception_stops_the_loop(tmp_path: Path) -> None:
     async def test() -> None:
-        replica = Fragile({Started: [SetTimer("x", 0)]})
-        stage = Stage(tmp_path, replica)
-        stage.start()
-        stage.loop.report(KernelChanged())
-        stage.loop.report(TimerFired("y"))
+        replica = BuggyReplica({Started: [SetTimer("x", 0)]})
+        harness = LoopHarness(tmp_path, replica)
+        harness.start()
+        harness.loop.report(KernelChanged())
+        harness.loop.report(TimerFired("y"))
         with pytest.raises(AssertionError, match="a bug in the replica"):
-            await stage.loop.run()
-        assert replica.events == [Started()], "it decides nothing any more"
-        await stage.close()
+            await harness.loop.run()
+        assert replica.events == [Started()], "no further events are handled"
+        await harness.close()
 
     run(test)
 
 
 def test_kernel_driver_exception_stops_the_loop(tmp_path: Path) -> None:
     async def test() -> None:
-        async with staged(tmp_path, {Started: [Execute(OPS)]}) as (stage, replica):
-            stage.driver.is_broken = True
-            stage.start()
+        async with loop_harness(tmp_path, {Started: [Execute(OPS)]}) as (harness, replica):
+            harness.driver.is_broken = True
+            harness.start()
             with pytest.raises(AssertionError, match="a bug in the driver"):
-                await stage.loop.run()
+                await harness.loop.run()
             assert not replica.all(OpsDone)
 
     run(test)
@@ -401,10 +404,10 @@ def test_journal_exception_stops_the_loop(tmp_path: Path, monkeypatch: pytest.Mo
             raise AssertionError("a bug in the journal")
 
         monkeypatch.setattr(JournalFile, "commit", broken)
-        async with staged(tmp_path, {Started: [Persist(Ticket(1), (), (), sync=True)]}) as (stage, _):
-            stage.start()
+        async with loop_harness(tmp_path, {Started: [Persist(Ticket(1), (), (), sync=True)]}) as (harness, _):
+            harness.start()
             with pytest.raises(AssertionError, match="a bug in the journal"):
-                await stage.loop.run()
+                await harness.loop.run()
 
     run(test)
 
@@ -415,13 +418,13 @@ def test_message_decoder_exception_stops_the_loop(tmp_path: Path, monkeypatch: p
             raise AssertionError("a bug in the codec")
 
         monkeypatch.setattr("adapters.agent.mesh.framing.decode", broken)
-        async with staged(tmp_path, {}) as (stage, _):
-            await stage.transport.start()
-            stage.start()
-            _, writer = await greeted(stage.transport.port)
+        async with loop_harness(tmp_path, {}) as (harness, _):
+            await harness.transport.start()
+            harness.start()
+            _, writer = await connect_and_handshake(harness.transport.port)
             writer.write(b"\0\0\0\1x")
             with pytest.raises(AssertionError, match="a bug in the codec"):
-                await stage.loop.run()
+                await harness.loop.run()
             writer.close()
 
     run(test)
@@ -429,19 +432,19 @@ def test_message_decoder_exception_stops_the_loop(tmp_path: Path, monkeypatch: p
 
 def test_os_error_in_asyncio_is_logged_and_does_not_stop_the_loop(tmp_path: Path) -> None:
     async def test() -> None:
-        async with staged(tmp_path, {}) as (stage, replica):
+        async with loop_harness(tmp_path, {}) as (harness, replica):
             context = {
                 "message": "socket.accept() out of system resource",
                 "exception": OSError(24, "Too many open files"),
             }
             asyncio.get_running_loop().call_exception_handler(context)
-            assert stage.said == [
+            assert harness.outputs == [
                 (LogLevel.WARNING, "socket.accept() out of system resource: [Errno 24] Too many open files")
             ]
-            stage.start()
+            harness.start()
             assert replica.events == [Started()]
-            stage.loop.stop()
-            await stage.loop.run()
+            harness.loop.stop()
+            await harness.loop.run()
 
     run(test)
 
@@ -459,32 +462,38 @@ def host(number: int, **more: object) -> Config:
     )
 
 
-async def living(path: Path, config: Config, *, seed: int) -> Stage:
+async def start_host(path: Path, config: Config, *, seed: int) -> LoopHarness:
     """Start a host with a real replica, from the state in its journal."""
-    stage = Stage(path, peer=config.peer)
-    stage.begin(Replica(config, stage.recovered, random.Random(seed)))
-    await stage.transport.start()
-    stage.start()
-    return stage
+    harness = LoopHarness(path, peer=config.peer)
+    harness.begin(Replica(config, harness.recovered, random.Random(seed)))
+    await harness.transport.start()
+    harness.start()
+    return harness
 
 
 def test_two_hosts_allocate_distinct_addresses_that_survive_a_restart(tmp_path: Path) -> None:
     async def test() -> None:
-        one = await living(tmp_path / "1", host(1), seed=1)
-        two = await living(tmp_path / "2", host(2, targets=(f"{LOOPBACK}:{one.transport.port}",)), seed=2)
-        first, second = await asyncio.gather(one.ask(Allocate("c1", "")), two.ask(Allocate("c2", "")))
+        host_a = await start_host(tmp_path / "1", host(1), seed=1)
+        host_b = await start_host(tmp_path / "2", host(2, targets=(f"{LOOPBACK}:{host_a.transport.port}",)), seed=2)
+        first, second = await asyncio.gather(
+            host_a.send_command(Allocate("c1", "")), host_b.send_command(Allocate("c2", ""))
+        )
         assert isinstance(first, Ok)
         assert isinstance(second, Ok)
         assert first != second
-        await two.close()
+        await host_b.close()
         # A restarted agent recovers the lease, and does not allocate its address to another container.
-        again = await living(tmp_path / "2", host(2, targets=(f"{LOOPBACK}:{one.transport.port}",)), seed=3)
-        assert again.recovered.origin == two.recovered.origin
-        assert await again.ask(Allocate("c2", "")) == second
-        third = await again.ask(Allocate("c3", ""))
+        restarted = await start_host(tmp_path / "2", host(2, targets=(f"{LOOPBACK}:{host_a.transport.port}",)), seed=3)
+        assert restarted.recovered.origin == host_b.recovered.origin
+        assert await restarted.send_command(Allocate("c2", "")) == second
+        third = await restarted.send_command(Allocate("c3", ""))
         assert third not in (first, second)
-        assert not [said for said in (*one.said, *again.said) if isinstance(said, tuple) and said[0] == LogLevel.ERROR]
-        await again.close()
-        await one.close()
+        assert not [
+            entry
+            for entry in (*host_a.outputs, *restarted.outputs)
+            if isinstance(entry, tuple) and entry[0] == LogLevel.ERROR
+        ]
+        await restarted.close()
+        await host_a.close()
 
     run(test)

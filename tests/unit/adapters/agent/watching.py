@@ -33,9 +33,9 @@ class Watcher:
         await self.until(lambda: len(self.all(kind)) >= count)
         return self.all(kind)[count - 1]
 
-    async def until(self, is_so: Callable[[], bool]) -> None:
+    async def until(self, condition: Callable[[], bool]) -> None:
         """Wait until a condition holds; it is checked after every event."""
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            while not is_so():
+            while not condition():
                 self._changed.clear()
                 await self._changed.wait()

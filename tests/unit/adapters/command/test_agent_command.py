@@ -22,8 +22,8 @@ def serve_once(path: Path, body: str) -> threading.Thread:
 
     def serve() -> None:
         connection, _ = listener.accept()
-        asked = connection.recv(65_536)
-        assert asked.startswith(b"GET /networks/weave ")
+        request = connection.recv(65_536)
+        assert request.startswith(b"GET /networks/weave ")
         connection.sendall(f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
         connection.close()
         listener.close()
@@ -40,10 +40,12 @@ def test_stop_warns_about_containers_that_depend_on_the_plugin(
     thread = serve_once(path, f'{{"Name": "weave", "Containers": {{"{ID}": {{}}}}}}')
     lifecycle._warn_of_attached(["--name=::1", "--plugin", f"--docker-api=unix://{path}"])
     thread.join()
-    told = capsys.readouterr().err
-    assert told.startswith('WARNING: the following containers are still attached to network "weave":\n  0123456789ab\n')
+    stderr = capsys.readouterr().err
+    assert stderr.startswith(
+        'WARNING: the following containers are still attached to network "weave":\n  0123456789ab\n'
+    )
     lifecycle._warn_of_attached(["--name=::1", "--plugin=false", f"--docker-api=unix://{path}"])
-    assert capsys.readouterr().err == "", "without a plugin Docker does not wait for one"
+    assert capsys.readouterr().err == "", "there is no warning if the plugin is disabled"
 
 
 def test_unreachable_docker_daemon_yields_no_attached_containers(tmp_path: Path) -> None:

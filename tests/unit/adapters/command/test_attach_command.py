@@ -23,24 +23,27 @@ eth1\t0000030A\t00000000\t0000\t0\t0\t0\t0000FFFF\t0\t0\t0
 
 
 def test_options_before_the_container_name_are_parsed() -> None:
-    typed = _parse_args(["--without-dns", "--add-host", "a:10.0.0.1", "--add-host=b:fd00::1", "--rewrite-hosts", "web"])
-    assert (typed.containers, typed.hosts) == (["web"], ["a:10.0.0.1", "b:fd00::1"])
-    assert (typed.names, typed.rewrite, typed.multicast) == (False, True, True)
+    parsed = _parse_args(
+        ["--without-dns", "--add-host", "a:10.0.0.1", "--add-host=b:fd00::1", "--rewrite-hosts", "web"]
+    )
+    assert (parsed.containers, parsed.hosts) == (["web"], ["a:10.0.0.1", "b:fd00::1"])
+    assert (parsed.names, parsed.rewrite, parsed.multicast) == (False, True, True)
     assert not _parse_args(["--no-multicast-route", "web"]).multicast
 
 
 @pytest.mark.parametrize(
-    "typed", ["", "a b", "--foo a", "--add-host", "--add-host a:b c", "--add-host :1.2.3.4 c", "--add-host=a c", "-x"]
+    "command_line",
+    ["", "a b", "--foo a", "--add-host", "--add-host a:b c", "--add-host :1.2.3.4 c", "--add-host=a c", "-x"],
 )
-def test_invalid_arguments_are_a_usage_error(typed: str) -> None:
+def test_invalid_arguments_are_a_usage_error(command_line: str) -> None:
     with pytest.raises(UsageError):
-        _parse_args(typed.split())
+        _parse_args(command_line.split())
     with pytest.raises(UsageError):
         _parse_args(["--add-host", "a\nb:10.0.0.1", "c"])
 
 
 @pytest.mark.parametrize(
-    ("verb", "typed", "why"),
+    ("verb", "command_line", "message"),
     [
         (attach, "10.2.1.5 web", "10.2.1.5 has no prefix length; try 10.2.1.5/24"),
         (attach, "net:10.2.1.0 web", "try net:10.2.1.0/24"),
@@ -57,15 +60,17 @@ def test_invalid_arguments_are_a_usage_error(typed: str) -> None:
         (hide, "10.2.1.5", "weave hide: 10.2.1.5 has no prefix length"),
     ],
 )
-def test_invalid_or_misplaced_address_is_explained(verb: Callable[[list[str]], str], typed: str, why: str) -> None:
-    with pytest.raises(UsageError, match=why):
-        verb(typed.split())
+def test_invalid_or_misplaced_address_is_explained(
+    verb: Callable[[list[str]], str], command_line: str, message: str
+) -> None:
+    with pytest.raises(UsageError, match=message):
+        verb(command_line.split())
 
 
 def test_addresses_are_printed_in_the_requested_order() -> None:
-    typed = ("net:default", "net:10.2.0.0/16", "ip:10.2.1.1/24", "10.3.0.1/16", "net:fd00::/64")
-    told = ["10.3.0.1/16", "10.32.0.7/12", "10.2.1.1/24", "10.2.0.9/16", "fd00::5/64"]
-    assert in_order(typed, told) == ["10.32.0.7/12", "10.2.0.9/16", "10.2.1.1/24", "10.3.0.1/16", "fd00::5/64"]
+    requested = ("net:default", "net:10.2.0.0/16", "ip:10.2.1.1/24", "10.3.0.1/16", "net:fd00::/64")
+    allocated = ["10.3.0.1/16", "10.32.0.7/12", "10.2.1.1/24", "10.2.0.9/16", "fd00::5/64"]
+    assert in_order(requested, allocated) == ["10.32.0.7/12", "10.2.0.9/16", "10.2.1.1/24", "10.3.0.1/16", "fd00::5/64"]
     assert in_order((), ["10.32.0.1/12", "fd00::1/64"]) == ["10.32.0.1/12", "fd00::1/64"]
 
 

@@ -16,7 +16,7 @@ DOWN = {"Attachments": [{"Container": "web", "Interface": "ethwe", "Up": False, 
 
 
 @pytest.mark.parametrize(
-    ("ours", "said"),
+    ("report", "expected"),
     [
         (WAIT, "no address yet: no ring"),
         ({"InSync": False, **DOWN}, "this host has not caught up with its peers yet"),
@@ -25,26 +25,26 @@ DOWN = {"Attachments": [{"Container": "web", "Interface": "ethwe", "Up": False, 
         ({}, OTHERWISE),
     ],
 )
-def test_most_relevant_wait_reason_is_chosen(ours: dict[str, Any], said: str) -> None:
-    assert reason(ours, "web").startswith(said)
-    assert reason(ours, "api") != reason(WAIT, "web")
+def test_most_relevant_wait_reason_is_chosen(report: dict[str, Any], expected: str) -> None:
+    assert reason(report, "web").startswith(expected)
+    assert reason(report, "api") != reason(WAIT, "web")
 
 
 def test_repeated_wait_reason_is_printed_only_once(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(progress, "REPORT_AFTER_S", 0.001)
-    answers, asked_all = iter([WAIT] * 3), threading.Event()
+    responses, exhausted = iter([WAIT] * 3), threading.Event()
 
     def query() -> Any:
-        found = next(answers, None)
-        if found is None:
-            asked_all.set()
+        response = next(responses, None)
+        if response is None:
+            exhausted.set()
             raise NotRunning("weave is not running")
-        return found
+        return response
 
     with WaitReporter("web", query=query):
-        assert asked_all.wait(10)
+        assert exhausted.wait(10)
     lines = capsys.readouterr().err.splitlines()
     assert lines[0] == "web is waiting: no address yet: no ring (Ctrl-C to cancel)"
     assert len(lines) <= 2

@@ -23,8 +23,8 @@ def names(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(completion, "_NAMES", kinds)
 
 
-def offered(*words: str) -> list[str]:
-    return [word for word, _ in candidates(list(words))]
+def offered(*args: str) -> list[str]:
+    return [candidate for candidate, _ in candidates(list(args))]
 
 
 def test_every_subcommand_is_offered_with_its_description() -> None:
@@ -33,7 +33,7 @@ def test_every_subcommand_is_offered_with_its_description() -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed", "words"),
+    ("command_line", "expected"),
     [
         ("status |con", "connections"),
         ("status dns|", ""),
@@ -54,10 +54,10 @@ def test_every_subcommand_is_offered_with_its_description() -> None:
         ("nonsense|", ""),
     ],
 )
-def test_argument_completions_follow_the_usage_text(typed: str, words: str) -> None:
-    before, _, current = typed.partition("|")
-    found = offered(*before.split(), current)
-    assert found == words.split()
+def test_argument_completions_follow_the_usage_text(command_line: str, expected: str) -> None:
+    before, _, current = command_line.partition("|")
+    completions = offered(*before.split(), current)
+    assert completions == expected.split()
 
 
 def test_completion_scripts_exist_for_bash_zsh_and_fish() -> None:
@@ -73,7 +73,7 @@ def test_completion_script_runs_in_its_shell(tmp_path: Path, shell: str) -> None
         pytest.skip(f"{shell} is not installed")
     (tmp_path / "weave").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m adapters.command.cli "$@"\n')
     (tmp_path / "weave").chmod(0o755)
-    ask = {
+    scripts = {
         "bash": "COMP_WORDS=(weave status con); COMP_CWORD=2; _weave; echo ${COMPREPLY[@]}",
         # zsh's completion system needs a terminal, so a stub of `_describe` prints the candidates.
         "zsh": "function _describe { print -r -- ${${(P)2}%%:*} }; words=(weave status con); CURRENT=3; _weave",
@@ -81,6 +81,6 @@ def test_completion_script_runs_in_its_shell(tmp_path: Path, shell: str) -> None
     }
     before = "function compdef { }\n" if shell == "zsh" else ""
     env = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT), "HOME": str(tmp_path)}
-    words = (program, "-c", f"{before}{run([shell])}{ask[shell]}")
-    done = subprocess.run(words, env=env, capture_output=True, text=True, check=True)
-    assert (done.stdout.strip(), done.stderr) == ("connections", "")
+    command = (program, "-c", f"{before}{run([shell])}{scripts[shell]}")
+    result = subprocess.run(command, env=env, capture_output=True, text=True, check=True)
+    assert (result.stdout.strip(), result.stderr) == ("connections", "")

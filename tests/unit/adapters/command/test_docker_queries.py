@@ -16,7 +16,7 @@ from adapters.shared.docker.client import DockerError, Missing
 
 
 @pytest.mark.parametrize(
-    ("env", "where"),
+    ("env", "docker_host"),
     [
         ({}, "unix:///var/run/docker.sock"),
         ({"DOCKER_HOST": "tcp://h:1"}, "tcp://h:1"),
@@ -25,12 +25,12 @@ from adapters.shared.docker.client import DockerError, Missing
         ({"DOCKER_CLIENT_ARGS": "-H"}, "unix:///var/run/docker.sock"),
     ],
 )
-def test_docker_address_is_resolved_like_the_docker_cli(env: dict[str, str], where: str) -> None:
-    assert address(env) == where
+def test_docker_address_is_resolved_like_the_docker_cli(env: dict[str, str], docker_host: str) -> None:
+    assert address(env) == docker_host
 
 
 @pytest.mark.parametrize(
-    ("where", "message"),
+    ("docker_host", "message"),
     [
         ("unix:///nowhere/docker.sock", "connect to Docker at unix:///nowhere/docker.sock: no such file or directory"),
         ("ssh://h", "expected unix:///PATH or tcp://HOST:PORT"),
@@ -41,9 +41,9 @@ def test_docker_address_is_resolved_like_the_docker_cli(env: dict[str, str], whe
     ],
 )
 def test_invalid_or_unreachable_docker_host_is_reported_with_the_cause(
-    monkeypatch: pytest.MonkeyPatch, where: str, message: str
+    monkeypatch: pytest.MonkeyPatch, docker_host: str, message: str
 ) -> None:
-    monkeypatch.setenv("DOCKER_HOST", where)
+    monkeypatch.setenv("DOCKER_HOST", docker_host)
     with pytest.raises(DockerError, match=message):
         inspect("web")
 
@@ -56,7 +56,7 @@ def test_missing_tls_certificate_error_includes_the_path(monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize(
-    ("answer", "error", "message"),
+    ("response", "error", "message"),
     [
         (b"HTTP/1.1 404 Not Found\r\n\r\n{}", Missing, "web"),
         (b'HTTP/1.1 500 Oops\r\n\r\n{"message": "out of order"}', DockerError, "error from Docker at .*: out of order"),
@@ -68,7 +68,7 @@ def test_missing_tls_certificate_error_includes_the_path(monkeypatch: pytest.Mon
     ],
 )
 def test_error_or_malformed_response_raises_a_docker_error(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: bytes, error: type[Exception], message: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, response: bytes, error: type[Exception], message: str
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/d")
     with socket.socket(socket.AF_UNIX) as listener:
@@ -78,7 +78,7 @@ def test_error_or_malformed_response_raises_a_docker_error(
         def serve() -> None:
             connection, _ = listener.accept()
             connection.recv(65_536)
-            connection.sendall(answer)
+            connection.sendall(response)
             connection.close()
 
         thread = threading.Thread(target=serve)
@@ -118,10 +118,10 @@ def test_network_namespace_owner_is_found_through_container_network_modes(monkey
         return {"Id": f"id of {name}", "HostConfig": {"NetworkMode": modes[name]}, "State": state}
 
     monkeypatch.setattr(docker_queries, "inspect", inspect)
-    monkeypatch.setattr("os.path.samefile", lambda one, other: one == other)
-    found = {name: docker_queries.network_owner(name) for name in (*modes, "nobody")}
+    monkeypatch.setattr("os.path.samefile", lambda path, other: path == other)
+    owners = {name: docker_queries.network_owner(name) for name in (*modes, "nobody")}
     web = "id of web"
-    assert found == {
+    assert owners == {
         **dict.fromkeys(("web", "side", "third"), web),
         **dict.fromkeys(("a", "b", "nobody"), ""),
         **{name: f"id of {name}" for name in ("orphan", "ended", "widow", "left", "again")},
@@ -130,12 +130,12 @@ def test_network_namespace_owner_is_found_through_container_network_modes(monkey
 
 def test_invalid_docker_tls_settings_fail_the_client_check(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("DOCKER_HOST", raising=False)
-    for words in ("", "--tls=false", "-H unix:///d.sock"):
-        docker_queries.check_client({"DOCKER_CLIENT_ARGS": words})
+    for client_args in ("", "--tls=false", "-H unix:///d.sock"):
+        docker_queries.check_client({"DOCKER_CLIENT_ARGS": client_args})
     with pytest.raises(DockerError, match=r"enables TLS, but Docker at unix:///var/run/docker\.sock does not use it"):
         docker_queries.check_client({"DOCKER_CLIENT_ARGS": "--tls"})
     with socket.create_server(("127.0.0.1", 0)) as server:
-        where = f"tcp://127.0.0.1:{server.getsockname()[1]}"
-        monkeypatch.setenv("DOCKER_CLIENT_ARGS", f"--tls -H {where}")
-        with pytest.raises(DockerError, match=f"cannot set up TLS to Docker at {where}"):
-            docker_queries.check_client({"DOCKER_CLIENT_ARGS": f"--tls -H {where}"})
+        docker_host = f"tcp://127.0.0.1:{server.getsockname()[1]}"
+        monkeypatch.setenv("DOCKER_CLIENT_ARGS", f"--tls -H {docker_host}")
+        with pytest.raises(DockerError, match=f"cannot set up TLS to Docker at {docker_host}"):
+            docker_queries.check_client({"DOCKER_CLIENT_ARGS": f"--tls -H {docker_host}"})

@@ -22,46 +22,46 @@ PEERS = {
     },
 }
 AGENT = {"/peers": PEERS, "/ps": f"weave:expose {ME} 10.32.0.1/12\n", "/services?format=json": []}
-Tell = Callable[..., str]
+GetHint = Callable[..., str]
 
 
 @pytest.fixture
-def tell(monkeypatch: pytest.MonkeyPatch) -> Tell:
+def get_hint(monkeypatch: pytest.MonkeyPatch) -> GetHint:
     """Return a function that gets a command's hint, given the agent's responses by route; other requests fail."""
 
-    def told(verb: str, typed: str, responses: dict[str, object]) -> str:
-        def ask(_path: Path, _method: str, what: str, **_: object) -> str:
-            if what not in responses:
+    def hint(verb: str, args: str, responses: dict[str, object]) -> str:
+        def ask(_path: Path, _method: str, route: str, **_: object) -> str:
+            if route not in responses:
                 raise NotRunning("it was stopped")
-            response = responses[what]
+            response = responses[route]
             return response if isinstance(response, str) else json.dumps(response)
 
         monkeypatch.setattr(hints, "ask", ask)
         monkeypatch.setattr(agent_queries, "ask", ask)
-        return hints.hint_for(verb, typed.split())("")
+        return hints.hint_for(verb, args.split())("")
 
-    return told
+    return hint
 
 
-def served(**service: object) -> dict[str, object]:
+def with_service(**service: object) -> dict[str, object]:
     return {**AGENT, "/services?format=json": [{"Name": "db", "Hosts": [], "Endpoints": [], **service}]}
 
 
-def test_forget_hints_at_unknown_peers(tell: Tell) -> None:
-    assert tell("forget", "host2 10.0.0.3:7000 10.0.0.2 shop", AGENT) == ""
-    assert tell("forget", "host2 host9", AGENT).startswith("host9: no such peer; ")
-    assert tell("forget", "a b", AGENT).startswith("a, b: no such peers; ")
+def test_forget_hints_at_unknown_peers(get_hint: GetHint) -> None:
+    assert get_hint("forget", "host2 10.0.0.3:7000 10.0.0.2 shop", AGENT) == ""
+    assert get_hint("forget", "host2 host9", AGENT).startswith("host9: no such peer; ")
+    assert get_hint("forget", "a b", AGENT).startswith("a, b: no such peers; ")
 
 
-def test_hide_hints_that_the_address_was_not_exposed(tell: Tell) -> None:
+def test_hide_hints_that_the_address_was_not_exposed(get_hint: GetHint) -> None:
     hidden = {**AGENT, "/ps": f"weave:expose {ME}\n"}
-    assert tell("hide", "", hidden) == "this host had no address in the network, so there was nothing to hide"
-    assert tell("hide", "10.32.0.1/12", AGENT) == ""
-    assert tell("hide", "10.9.0.1/24", AGENT) == "this host had no address 10.9.0.1/24; it had 10.32.0.1/12"
+    assert get_hint("hide", "", hidden) == "this host had no address in the network, so there was nothing to hide"
+    assert get_hint("hide", "10.32.0.1/12", AGENT) == ""
+    assert get_hint("hide", "10.9.0.1/24", AGENT) == "this host had no address 10.9.0.1/24; it had 10.32.0.1/12"
 
 
 @pytest.mark.parametrize(
-    ("service", "is_told"),
+    ("service", "has_hint"),
     [
         ({}, True),
         ({"Hosts": [ME]}, True),
@@ -70,14 +70,14 @@ def test_hide_hints_that_the_address_was_not_exposed(tell: Tell) -> None:
     ],
 )
 def test_hide_hints_at_services_that_still_use_the_address(
-    tell: Tell, service: dict[str, object], is_told: bool
+    get_hint: GetHint, service: dict[str, object], has_hint: bool
 ) -> None:
-    assert ("for its services (db)" in tell("hide", "", served(**service))) == is_told
+    assert ("for its services (db)" in get_hint("hide", "", with_service(**service))) == has_hint
 
 
 @pytest.mark.parametrize("verb", ["forget", "hide"])
-def test_no_hint_is_printed_if_the_agent_is_unreachable(tell: Tell, verb: str) -> None:
-    assert tell(verb, "web", {}) == ""
+def test_no_hint_is_printed_if_the_agent_is_unreachable(get_hint: GetHint, verb: str) -> None:
+    assert get_hint(verb, "web", {}) == ""
 
 
 def test_ps_hints_at_requested_containers_that_are_not_attached() -> None:

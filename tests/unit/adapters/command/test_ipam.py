@@ -18,7 +18,7 @@ from adapters.command import container_names, ipam
 from adapters.command.ipam import Verdict, find_holder, gc, judge
 from adapters.shared.command_line import Failure
 
-GONE, STOPPED, MADE, BROKEN = ("a" * 64, "b" * 64, "c" * 64, "d" * 64)
+GONE, STOPPED, CREATED, BROKEN = ("a" * 64, "b" * 64, "c" * 64, "d" * 64)
 NOW_S = 1_000_000.0
 OLD_MS = 0
 
@@ -28,14 +28,14 @@ def entry(ident: str, *, since_ms: int = OLD_MS, left: tuple[str, ...] = ()) -> 
 
 
 class _Server(ThreadingUnixStreamServer):
-    def __init__(self, path: Path, answers: dict[str, tuple[int, str]]) -> None:
-        self.asked: list[str] = []
+    def __init__(self, path: Path, responses: dict[str, tuple[int, str]]) -> None:
+        self.requests: list[str] = []
         server = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                server.asked.append(f"{self.command} {self.path}")
-                status, body = answers.get(self.path.partition("?")[0], (404, "none"))
+                server.requests.append(f"{self.command} {self.path}")
+                status, body = responses.get(self.path.partition("?")[0], (404, "none"))
                 self.send_response(status)
                 self.end_headers()
                 self.wfile.write(body.encode())
@@ -63,7 +63,7 @@ def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[_Server]
         path,
         {
             f"/containers/{STOPPED}/json": state("exited"),
-            f"/containers/{MADE}/json": state("created"),
+            f"/containers/{CREATED}/json": state("created"),
             f"/containers/{BROKEN}/json": (500, "out of order"),
         },
     )
@@ -89,7 +89,7 @@ def test_pid_holder_is_gone_only_if_the_process_has_exited() -> None:
 
 def test_container_holder_is_gone_only_if_docker_confirms_it(docker: _Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ipam, "control_groups", lambda: ["0::/system.slice"])
-    assert [find_holder(ident).is_gone for ident in (GONE, STOPPED, MADE, BROKEN)] == [True, True, False, False]
+    assert [find_holder(ident).is_gone for ident in (GONE, STOPPED, CREATED, BROKEN)] == [True, True, False, False]
     monkeypatch.setattr(ipam, "control_groups", lambda: [f"0::/kubepods/cri-containerd-{GONE}.scope"])
     assert not find_holder(GONE).is_gone
     monkeypatch.setenv("DOCKER_HOST", "unix:///nowhere/docker.sock")
@@ -124,9 +124,9 @@ def test_gc_frees_an_unidentified_holder_only_if_it_is_named_explicitly(
         dry = gc(["--dry-run"])
         assert "my-script 10.32.0.1/12 kept: cannot identify its holder" in dry
         assert "pid-0 10.32.0.1/12 would be freed: process 0 no longer exists" in dry
-        assert agent.asked == ["GET /ipam/idle"]
+        assert agent.requests == ["GET /ipam/idle"]
         gc([])
-        assert agent.asked[1:] == ["GET /ipam/idle", "DELETE /ipam/idle/pid-0"]
+        assert agent.requests[1:] == ["GET /ipam/idle", "DELETE /ipam/idle/pid-0"]
         assert gc(["my-script"]) == "my-script 10.32.0.1/12 freed: named by you\n"
         with pytest.raises(Failure, match="other: no unused addresses"):
             gc(["other"])

@@ -21,32 +21,34 @@ COUNT = 1000
 @pytest.fixture(autouse=True)
 def agent(monkeypatch: pytest.MonkeyPatch) -> None:
     """Respond with copies of a replica's only host and connection; the last copy of each has a problem."""
-    book = Playbook()
-    book.start()
-    book.session(1, HIGH)
-    status = book.replica.describe(Instant(book.now_ms, 0))
-    me, here = status.mesh.peers[0], hosts(status, book.replica.facts)[0]
+    playbook = Playbook()
+    playbook.start()
+    playbook.session(1, HIGH)
+    status = playbook.replica.describe(Instant(playbook.now_ms, 0))
+    me, local_host = status.mesh.peers[0], hosts(status, playbook.replica.facts)[0]
     listed = []
     for number in range(COUNT):
         web = {"ID": "c", "Name": f"web{number}", "Addresses": [f"fd00::{number}/64"], "DNSNames": []}
-        listed.append(here | {"NickName": f"host{number}", "State": "connected", "Containers": [web]})
+        listed.append(local_host | {"NickName": f"host{number}", "State": "connected", "Containers": [web]})
     listed[-1]["State"] = "not connected"
     failed = ConnectionStatus("10.0.0.7:6783", True, "failed", None, "", "i/o timeout", (), None)
-    well = replace(me, links=(replace(me.links[0], established=True),))
-    mesh = replace(status.mesh, peers=(*[well] * (COUNT - 1), me), connections=(*status.mesh.connections * 200, failed))
-    answers = {
+    healthy = replace(me, links=(replace(me.links[0], established=True),))
+    mesh = replace(
+        status.mesh, peers=(*[healthy] * (COUNT - 1), me), connections=(*status.mesh.connections * 200, failed)
+    )
+    responses = {
         "/hosts": json.dumps(listed),
         "/status/peers": status_text.peers_text(replace(status, mesh=mesh)),
         "/status/connections": status_text.connections_text(replace(status, mesh=mesh)),
     }
     for module in (ls, status_command):
-        monkeypatch.setattr(module, "ask_raw", lambda _method, path: answers[path])
+        monkeypatch.setattr(module, "ask_raw", lambda _method, path: responses[path])
     for name in ("fetch_problems", "unattached_containers"):
         monkeypatch.setattr(ls, name, lambda _: [])
 
 
 @pytest.mark.parametrize(
-    ("typed", "length", "counts", "trouble"),
+    ("command_line", "length", "counts", "problem"),
     [
         ("ls", 3 * COUNT + 1, "1000 hosts with 1000 containers: 999 connected, 1 not connected;", "! host999: "),
         ("status peers", 2 * COUNT, "1000 peers; their connections: 999 established, 1 pending", "(me): 1 pending"),
@@ -54,17 +56,17 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_only_a_terminal_gets_a_summary(
-    monkeypatch: pytest.MonkeyPatch, typed: str, length: int, counts: str, trouble: str
+    monkeypatch: pytest.MonkeyPatch, command_line: str, length: int, counts: str, problem: str
 ) -> None:
-    verb, *words = typed.split()
+    verb, *args = command_line.split()
     module = ls if verb == "ls" else status_command
-    assert len(module.VERBS[verb](words).splitlines()) == length
+    assert len(module.VERBS[verb](args).splitlines()) == length
     monkeypatch.setattr(module, "is_terminal", lambda: True)
-    first, second, _hint = module.VERBS[verb](words).splitlines()
+    first, second, _hint = module.VERBS[verb](args).splitlines()
     assert first.startswith(counts)
-    assert trouble in second
+    assert problem in second
 
 
-@pytest.mark.parametrize(("word", "count"), [("host7", 1), ("WEB7", 1), ("fd00::7", 1), ("eb77", 11), ("db", 0)])
-def test_ls_filter_prefers_an_exact_match_to_substring_matches(word: str, count: int) -> None:
-    assert len(json.loads(ls.ls([word, "--json"]))) == count
+@pytest.mark.parametrize(("pattern", "count"), [("host7", 1), ("WEB7", 1), ("fd00::7", 1), ("eb77", 11), ("db", 0)])
+def test_ls_filter_prefers_an_exact_match_to_substring_matches(pattern: str, count: int) -> None:
+    assert len(json.loads(ls.ls([pattern, "--json"]))) == count

@@ -21,14 +21,14 @@ before = set(sys.modules)
 sys.path.insert(0, {root!r})
 os.geteuid = lambda: 0
 from adapters.command import cli
-status = cli.main({words!r})
+status = cli.main({args!r})
 print(*sorted(set(sys.modules) - before))
 sys.exit(status)
 """
 
 
 @pytest.mark.parametrize(
-    ("words", "answer", "own"),
+    ("argv", "response", "command_modules"),
     [
         (("status",), "Version: 0.6.0", ("status",)),
         (("status", "peers"), "aa:bb:cc:dd:ee:ff(here)", ("status",)),
@@ -38,16 +38,16 @@ sys.exit(status)
     ],
 )
 def test_query_commands_import_only_the_allowed_modules(
-    tmp_path: Path, words: tuple[str, ...], answer: str, own: tuple[str, ...]
+    tmp_path: Path, argv: tuple[str, ...], response: str, command_modules: tuple[str, ...]
 ) -> None:
     (tmp_path / "there").touch()
-    typed = [word.replace("/run/netns", str(tmp_path)) for word in words]
+    args = [arg.replace("/run/netns", str(tmp_path)) for arg in argv]
 
     def serve() -> None:
         connection, _ = listener.accept()
         with connection:
             connection.recv(65_536)
-            connection.sendall(f"HTTP/1.0 200 OK\r\n\r\n{answer}\n".encode())
+            connection.sendall(f"HTTP/1.0 200 OK\r\n\r\n{response}\n".encode())
 
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "control.sock"))
@@ -56,18 +56,18 @@ def test_query_commands_import_only_the_allowed_modules(
         thread = threading.Thread(target=serve)
         thread.start()
         # -S skips the modules that a developer's site-packages would load.
-        command = (sys.executable, "-S", "-c", PROGRAM.format(root=str(ROOT), words=typed))
+        command = (sys.executable, "-S", "-c", PROGRAM.format(root=str(ROOT), args=args))
         env = {"WEAVE_RUNTIME_DIR": str(tmp_path)}
-        done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=SLOW_TIMEOUT_S)
+        result = subprocess.run(command, env=env, capture_output=True, text=True, timeout=SLOW_TIMEOUT_S)
         thread.join()
-    assert done.returncode == 0, done.stderr
-    *printed, loaded = done.stdout.splitlines()
-    assert answer.partition("/")[0] in printed
+    assert result.returncode == 0, result.stderr
+    *printed, loaded = result.stdout.splitlines()
+    assert response.partition("/")[0] in printed
     assert not LARGE & set(loaded.split())
-    ours = {name for name in loaded.split() if name.startswith(("adapters.", "core.", "datapath."))}
+    project_modules = {name for name in loaded.split() if name.startswith(("adapters.", "core.", "datapath."))}
     shared = {f"shared.{name}" for name in ("agent_client", "command_line", "http_client", "http_message")}
-    mine = {f"command.{name}" for name in ("cli", "common", "container_names", *own)}
+    cli_modules = {f"command.{name}" for name in ("cli", "common", "container_names", *command_modules)}
     packages = {"command", "shared"}
     subjects = ("device_names", "dns", "docker", "ip_range", "ipsec_rekey", "mtu", "paths", "ports")
     defaults = {"core.defaults", *(f"core.defaults.{name}" for name in subjects)}
-    assert ours == {*defaults, *(f"adapters.{name}" for name in shared | mine | packages)}
+    assert project_modules == {*defaults, *(f"adapters.{name}" for name in shared | cli_modules | packages)}

@@ -26,11 +26,11 @@ def recorded() -> dict:
     return json.loads((RECORDED / "report-host2.json").read_text())
 
 
-def translated(*more: str) -> list[str]:
+def translated(*extra_args: str) -> list[str]:
     def host_path(path: str) -> str:
         return path.replace("/var/run/weave/etc", "/etc").replace("/home/weave/tls", "/etc/docker")
 
-    return list(RouterOptions([*ARGUMENTS, *more]).translated(host_path, ["172.17.0.1:53"]))
+    return list(RouterOptions([*ARGUMENTS, *extra_args]).translated(host_path, ["172.17.0.1:53"]))
 
 
 def test_migrated_host_keeps_its_peer_name_and_ranges() -> None:
@@ -38,12 +38,12 @@ def test_migrated_host_keeps_its_peer_name_and_ranges() -> None:
     config = settings.config
     assert (config.peer, config.nickname, config.fastdp) == ("4a:d9:88:27:5a:6a", "host2", False)
     ends = ("10.40.0.224", "10.40.1.0", "10.44.0.0", "10.48.0.0")
-    assert [end for one in config.seed.inherited for end in one] == list(map(address_of, ends))
+    assert [end for inherited in config.seed.inherited for end in inherited] == list(map(address_of, ends))
     assert settings.name_server.host == "", "the agent must start before Docker has created its bridge"
 
 
 @pytest.mark.parametrize(
-    ("given", "expected"),
+    ("router_args", "expected"),
     [
         (["--without-dns", "--hostname-match", "-(.*)"], ["--without-dns", "--hostname-match=-(.*)"]),
         (["--proxy=false", "--plugin=0"], ["--proxy=false", "--plugin=false"]),
@@ -53,8 +53,10 @@ def test_migrated_host_keeps_its_peer_name_and_ranges() -> None:
         (["--no-discovery=false", "--password=secret", "--token", "t"], []),
     ],
 )
-def test_router_options_are_translated_to_equivalent_launch_options(given: list[str], expected: list[str]) -> None:
-    assert [word for word in translated(*given) if word not in translated()] == expected
+def test_router_options_are_translated_to_equivalent_launch_options(
+    router_args: list[str], expected: list[str]
+) -> None:
+    assert [arg for arg in translated(*router_args) if arg not in translated()] == expected
 
 
 def test_a_router_that_cannot_be_migrated_is_refused() -> None:
@@ -66,15 +68,20 @@ def test_a_router_that_cannot_be_migrated_is_refused() -> None:
 def test_a_ring_entry_wraps_around_the_end_of_the_range() -> None:
     report = recorded()
     report["IPAM"]["Entries"] = [{"Token": "10.47.255.0", "Size": 512, "Peer": report["Router"]["Name"]}]
-    words = identity_options(parse_report(report))
-    assert words[-1] == "weave-net=10.32.0.0-10.32.0.255,10.47.255.0-10.47.255.255"
+    args = identity_options(parse_report(report))
+    assert args[-1] == "weave-net=10.32.0.0-10.32.0.255,10.47.255.0-10.47.255.255"
 
 
 def test_a_host_that_relays_for_others_is_recognised() -> None:
     report = parse_report(recorded())
     host2, host1, _ = (peer.name for peer in report.peers)
     assert not report.cut_off_from(host1, without=host2)
-    star = replace(report, connections=tuple(one for one in report.connections if host2 in (one.source, one.target)))
+    star = replace(
+        report,
+        connections=tuple(
+            connection for connection in report.connections if host2 in (connection.source, connection.target)
+        ),
+    )
     assert [peer.label for peer in star.cut_off_from(host1, without=host2)] == ["host3"]
     assert sorted(gateway.addresses_of_others(report)) == ["192.0.2.1:6783", "192.0.2.3:6783"]
 
@@ -83,7 +90,7 @@ def test_a_router_that_has_just_stopped_is_not_connected() -> None:
     """Weave Net lists it, with its last connections, for about two seconds."""
     document = recorded()
     for peer in document["Router"]["Peers"]:
-        peer["Connections"] = [one for one in peer["Connections"] if one["NickName"] != "host3"]
+        peer["Connections"] = [connection for connection in peer["Connections"] if connection["NickName"] != "host3"]
     report = parse_report(document)
     host2, host1, host3 = report.peers
     assert not report.cut_off_from(host1.name, without=host2.name)
@@ -94,7 +101,7 @@ def test_a_router_whose_udp_is_blocked_is_connected() -> None:
     """It can still allocate addresses, so `--finish` must not treat it as dead."""
     document = recorded()
     for peer in document["Router"]["Peers"]:
-        peer["Connections"] = [{**one, "Established": False} for one in peer["Connections"]]
+        peer["Connections"] = [{**connection, "Established": False} for connection in peer["Connections"]]
     assert all(peer.is_connected for peer in parse_report(document).peers)
 
 
@@ -119,9 +126,9 @@ def test_only_the_rules_of_weave_net_are_removed() -> None:
         for text in (saved, recorded_rules)
     )
     assert removals == without_users
-    deleted = [words[3] for words in removals if words[2] == "-D"]
+    deleted = [args[3] for args in removals if args[2] == "-D"]
     assert deleted == ["INPUT"] * 6 + ["FORWARD"] * 5 + ["POSTROUTING"]
-    chains = sorted(words[3] for words in removals if words[2] == "-X")
+    chains = sorted(args[3] for args in removals if args[2] == "-X")
     assert chains == ["WEAVE", *["WEAVE-CANARY"] * 3, "WEAVE-EXPOSE"]
 
 
@@ -137,20 +144,20 @@ def test_host_counts_as_unmigrated_until_its_range_is_claimed() -> None:
 
 
 def test_finishing_needs_each_unreachable_owner_to_be_named() -> None:
-    left = [OldPeer("02:01", "a", False, ((0, 1),)), OldPeer("02:02", "b", False, ((1, 2),))]
-    finish.check(left, ["a", "02:02"])
+    remaining_peers = [OldPeer("02:01", "a", False, ((0, 1),)), OldPeer("02:02", "b", False, ((1, 2),))]
+    finish.check(remaining_peers, ["a", "02:02"])
     for dead, message in (([], "--dead a b"), (["a"], "--dead a b"), (["a", "b", "c"], "is called c")):
         with pytest.raises(Failure, match=message):
-            finish.check(left, dead)
+            finish.check(remaining_peers, dead)
     with pytest.raises(Failure, match="still run Weave Net: a"):
-        finish.check([replace(left[0], is_connected=True)], ["a"])
+        finish.check([replace(remaining_peers[0], is_connected=True)], ["a"])
 
 
 def test_vanished_dns_records_are_retained_for_a_while_and_deleted_ones_are_not() -> None:
-    moving, ended = ("moving.weave.local.", "10.32.0.1"), ("ended.weave.local.", "10.32.0.2")
+    moving, deleted = ("moving.weave.local.", "10.32.0.1"), ("ended.weave.local.", "10.32.0.2")
     records = RetainedRecords()
-    assert records.update([moving, ended], (), (), 0) == (moving, ended)
-    assert records.update([], [ended], (), RETAIN_MS - 1) == (moving,)
+    assert records.update([moving, deleted], (), (), 0) == (moving, deleted)
+    assert records.update([], [deleted], (), RETAIN_MS - 1) == (moving,)
     assert records.update([], (), (), RETAIN_MS) == ()
 
 
@@ -177,7 +184,7 @@ def test_import_bypasses_the_docker_proxy(env: dict[str, str], expected: dict[st
     assert env == expected
 
 
-@pytest.mark.parametrize("words", ["one", "--first --finish", "--finish host3", "--clean --dead a", "--revert --dead"])
-def test_invalid_step_arguments_are_a_usage_error(words: str) -> None:
+@pytest.mark.parametrize("args", ["one", "--first --finish", "--finish host3", "--clean --dead a", "--revert --dead"])
+def test_invalid_step_arguments_are_a_usage_error(args: str) -> None:
     with pytest.raises(UsageError):
-        command.run(words.split())
+        command.run(args.split())

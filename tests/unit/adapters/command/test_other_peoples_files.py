@@ -22,12 +22,12 @@ NO_DEVICE = "longer-than-any-interface-name"
 @pytest.fixture
 def marker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Change to a directory with modules that shadow ours; return the file that they create when imported."""
-    found = tmp_path / "imported"
+    marker_file = tmp_path / "imported"
     for name in ("adapters", "core", "crdt", "datapath"):
-        (tmp_path / f"{name}.py").write_text(f"open({str(found)!r}, 'w').close()\n")
+        (tmp_path / f"{name}.py").write_text(f"open({str(marker_file)!r}, 'w').close()\n")
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.chdir(tmp_path)
-    return found
+    return marker_file
 
 
 def test_agent_does_not_import_from_the_working_directory(tmp_path: Path, marker: Path) -> None:

@@ -12,27 +12,27 @@ from adapters.command.common import UsageError
 from adapters.command.status import why
 from adapters.shared.command_line import Failure
 
-Asked = list[tuple[str, str, list[tuple[str, str]]]]
+Requests = list[tuple[str, str, list[tuple[str, str]]]]
 
 
 @pytest.fixture
-def asked(monkeypatch: pytest.MonkeyPatch) -> Asked:
-    found: Asked = []
+def requests(monkeypatch: pytest.MonkeyPatch) -> Requests:
+    recorded: Requests = []
 
     def ask(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
-        found.append((method, path, form or []))
+        recorded.append((method, path, form or []))
         return "done\n"
 
     monkeypatch.setattr(policy, "request_or_fail", ask)
     monkeypatch.setenv("SUDO_USER", "anna")
-    return found
+    return recorded
 
 
-def test_all_documents_of_a_file_are_applied_together(asked: Asked, tmp_path: Path) -> None:
+def test_all_documents_of_a_file_are_applied_together(requests: Requests, tmp_path: Path) -> None:
     file = tmp_path / "shop.yaml"
     file.write_text("kind: Namespace\n---\n---\nkind: List\nitems: [{kind: NetworkPolicy}]\n")
     assert policy.policy(["apply", str(file)]) == ""
-    ((method, path, form),) = asked
+    ((method, path, form),) = requests
     assert (method, path) == ("POST", "/policies")
     documents = [json.loads(text) for name, text in form if name == "document"]
     assert documents == [{"kind": "Namespace"}, {"kind": "NetworkPolicy"}]
@@ -42,28 +42,28 @@ def test_all_documents_of_a_file_are_applied_together(asked: Asked, tmp_path: Pa
 @pytest.mark.parametrize(
     "text", ["a: &x [1]\nb: *x\n", "a: [", "!!python/name:os.system", "", "2026-01-01: x", "kind: List\nitems: 5"]
 )
-def test_file_without_valid_policy_documents_is_refused(asked: Asked, tmp_path: Path, text: str) -> None:
+def test_file_without_valid_policy_documents_is_refused(requests: Requests, tmp_path: Path, text: str) -> None:
     file = tmp_path / "odd.yaml"
     file.write_text(text)
     with pytest.raises(Failure, match=r"odd\.yaml"):
         policy.policy(["apply", str(file)])
-    assert not asked
+    assert not requests
 
 
-def test_policies_are_listed_and_removed(asked: Asked) -> None:
+def test_policies_are_listed_and_removed(requests: Requests) -> None:
     assert policy.policy(["ls"]) == "done\n"
     policy.policy(["rm", "shop/web", "closed"])
-    assert asked[1][:2] == ("POST", "/policies/remove")
-    assert asked[1][2][:2] == [("name", "shop/web"), ("name", "closed")]
-    for words in ([], ["ls", "x"], ["rm"], ["apply"], ["up"]):
+    assert requests[1][:2] == ("POST", "/policies/remove")
+    assert requests[1][2][:2] == [("name", "shop/web"), ("name", "closed")]
+    for args in ([], ["ls", "x"], ["rm"], ["apply"], ["up"]):
         with pytest.raises(UsageError):
-            policy.policy(words)
+            policy.policy(args)
 
 
-def test_why_with_a_port_queries_the_policy_verdict(asked: Asked) -> None:
+def test_why_with_a_port_queries_the_policy_verdict(requests: Requests) -> None:
     assert why(["web", "db:5432"]) == "done\n"
     assert why(["shop/web", "[fd00::7]:53/udp"]) == "done\n"
-    assert [path for _, path, _ in asked] == [
+    assert [path for _, path, _ in requests] == [
         "/policies/why?from=web&to=db&port=5432",
         "/policies/why?from=shop%2Fweb&to=%5Bfd00%3A%3A7%5D&port=53%2Fudp",
     ]
@@ -72,7 +72,7 @@ def test_why_with_a_port_queries_the_policy_verdict(asked: Asked) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ('ingress:\n- ports:\n  - port: "5432"\n', "line 3: port '5432' is a string"),
         ("ports: [{port: 80-90}]", "line 1: port '80-90' is a string"),
@@ -81,56 +81,60 @@ def test_why_with_a_port_queries_the_policy_verdict(asked: Asked) -> None:
         ("spec:\n\tingress: []\n", "line 2"),
     ],
 )
-def test_policy_file_error_includes_the_line_number(asked: Asked, tmp_path: Path, text: str, says: str) -> None:
+def test_policy_file_error_includes_the_line_number(
+    requests: Requests, tmp_path: Path, text: str, message: str
+) -> None:
     (tmp_path / "file").write_text(text)
-    with pytest.raises(Failure, match=says):
+    with pytest.raises(Failure, match=message):
         policy.policy(["apply", str(tmp_path / "file")])
-    assert not asked
+    assert not requests
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_json_may_have_tabs_and_a_label_may_be_called_port(asked: Asked, tmp_path: Path, encoding: str) -> None:
+def test_json_may_have_tabs_and_a_label_may_be_called_port(requests: Requests, tmp_path: Path, encoding: str) -> None:
     document = {"matchLabels": {"port": "5432"}, "ports": [{"port": "http-2"}]}
     text = json.dumps(document, indent="\t", separators=(",", ":\t"))
     (tmp_path / "file").write_text(f"\t{text}\t\n\t\n", encoding, newline="\r\n")
     policy.policy(["apply", str(tmp_path / "file")])
-    assert json.loads(asked[0][2][0][1]) == document
+    assert json.loads(requests[0][2][0][1]) == document
 
 
 @pytest.mark.parametrize(
     "number", ["53:53", "1:20:30", "053", "080", "0o17", "0b11", "1e3", "80.0", "on", "!!int 53:53"]
 )
 @pytest.mark.parametrize(
-    "place",
+    "prefix",
     ["ports:\n- port:", "ports:\n- endPort:", "destinationPort:\n  number:", "range:\n  end:", "spec:\n  priority:"],
 )
 def test_a_number_that_yaml_versions_read_differently_is_refused(
-    asked: Asked, tmp_path: Path, place: str, number: str
+    requests: Requests, tmp_path: Path, prefix: str, number: str
 ) -> None:
-    (tmp_path / "file").write_text(f"{place} {number}\n")
+    (tmp_path / "file").write_text(f"{prefix} {number}\n")
     with pytest.raises(Failure, match=r"line 2: \w+ '.*' is not a plain decimal number"):
         policy.policy(["apply", str(tmp_path / "file")])
-    assert not asked
+    assert not requests
 
 
 @pytest.mark.parametrize(
-    "word", ["no", "On", "true", "010", "0", "1.10", "12:30", "2026-01-01", "1e3", "0x1f", "=", ".inf"]
+    "value", ["no", "On", "true", "010", "0", "1.10", "12:30", "2026-01-01", "1e3", "0x1f", "=", ".inf"]
 )
-def test_names_and_labels_are_read_as_strings_without_yaml_coercion(asked: Asked, tmp_path: Path, word: str) -> None:
-    (tmp_path / "file").write_text(f"namespace: {word}\nmatchLabels:\n  port: {word}\nvalues:\n- {word}\n")
+def test_names_and_labels_are_read_as_strings_without_yaml_coercion(
+    requests: Requests, tmp_path: Path, value: str
+) -> None:
+    (tmp_path / "file").write_text(f"namespace: {value}\nmatchLabels:\n  port: {value}\nvalues:\n- {value}\n")
     policy.policy(["apply", str(tmp_path / "file")])
-    assert json.loads(asked[0][2][0][1]) == {"namespace": word, "matchLabels": {"port": word}, "values": [word]}
+    assert json.loads(requests[0][2][0][1]) == {"namespace": value, "matchLabels": {"port": value}, "values": [value]}
 
 
-def test_numbers_and_null_keep_their_types(asked: Asked, tmp_path: Path) -> None:
+def test_numbers_and_null_keep_their_types(requests: Requests, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("spec:\n  priority: 0\n  ports: [{port: 0x50, endPort: 1_000}]\n  egress:\n")
     policy.policy(["apply", str(tmp_path / "file")])
     spec = {"priority": 0, "ports": [{"port": 80, "endPort": 1000}], "egress": None}
-    assert json.loads(asked[0][2][0][1]) == {"spec": spec}
+    assert json.loads(requests[0][2][0][1]) == {"spec": spec}
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("ports: [{port:80}]", "line 1: 'port:80' has no value"),
         ("ports: [{port: 80,443}]", "line 1: '443' has no value"),
@@ -139,8 +143,10 @@ def test_numbers_and_null_keep_their_types(asked: Asked, tmp_path: Path) -> None
         ("a: 1\n<<: {a: 2}\n", "line 2: merge keys"),
     ],
 )
-def test_a_key_that_would_be_lost_or_renamed_is_refused(asked: Asked, tmp_path: Path, text: str, says: str) -> None:
+def test_a_key_that_would_be_lost_or_renamed_is_refused(
+    requests: Requests, tmp_path: Path, text: str, message: str
+) -> None:
     (tmp_path / "file").write_text(text)
-    with pytest.raises(Failure, match=says):
+    with pytest.raises(Failure, match=message):
         policy.policy(["apply", str(tmp_path / "file")])
-    assert not asked
+    assert not requests

@@ -21,10 +21,10 @@ def test_ps_without_arguments_lists_all_containers_by_short_id() -> None:
 
 def test_ps_labels_containers_with_the_name_that_was_passed() -> None:
     names = {"a-rather-long-name": ID}
-    found = ps_lines(
-        TEXT, ("a-rather-long-name", ID[:14], "/run/netns/ns1", "nobody"), lambda word: names.get(word, "")
+    lines = ps_lines(
+        TEXT, ("a-rather-long-name", ID[:14], "/run/netns/ns1", "nobody"), lambda name: names.get(name, "")
     )
-    assert list(found) == [
+    assert list(lines) == [
         "# a note",
         f"a-rather-lon {REST}",
         f"{ID[:12]} {REST}",
@@ -33,9 +33,9 @@ def test_ps_labels_containers_with_the_name_that_was_passed() -> None:
 
 
 def test_ps_queries_docker_only_for_names_that_it_cannot_resolve() -> None:
-    asked: list[str] = []
-    list(ps_lines(TEXT, ("weave:expose", ID, "ns1", "web"), lambda word: asked.append(word) or ""))
-    assert asked == ["web"]
+    lookups: list[str] = []
+    list(ps_lines(TEXT, ("weave:expose", ID, "ns1", "web"), lambda name: lookups.append(name) or ""))
+    assert lookups == ["web"]
 
 
 def test_ps_maps_docker_endpoints_to_their_containers() -> None:
@@ -44,6 +44,6 @@ def test_ps_maps_docker_endpoints_to_their_containers() -> None:
 
 
 def test_ps_does_not_query_docker_if_there_are_no_endpoints() -> None:
-    asked: list[str] = []
-    assert with_containers(TEXT, lambda: asked.append("") or {}) == TEXT
-    assert not asked
+    lookups: list[str] = []
+    assert with_containers(TEXT, lambda: lookups.append("") or {}) == TEXT
+    assert not lookups

@@ -17,53 +17,53 @@ from core.defaults import EXPORT_HOLDER
 from core.dns.records import EXPORTED
 from core.events import Command, CommandReceived, EndpointsChecked, NameAdd, ServiceBind, ServiceSet
 from core.types import RequestId
-from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
+from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
 from tests.unit.core.playbook import ME, Playbook, config
 
-IDENTITY = "3f" * 32
+CONTAINER_ID = "3f" * 32
 
 
 @pytest.fixture
-def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], tuple[str, list[Command]]]:
+def run_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], tuple[str, list[Command]]]:
     """Return a function that runs the command on a host with two services, and returns its output and requests."""
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
     monkeypatch.delenv("WEAVE_HTTP_ADDR", raising=False)
 
-    def container_of(word: str, *, must_exist: bool) -> Container:
+    def container_of(name: str, *, must_exist: bool) -> Container:
         assert not must_exist
-        return Container(IDENTITY if word == "shop_web_1" else word)
+        return Container(CONTAINER_ID if name == "shop_web_1" else name)
 
     monkeypatch.setattr(services, "container_of", container_of)
-    book = Playbook(config(datapath=True))
-    book.start()
+    playbook = Playbook(config(datapath=True))
+    playbook.start()
     for number, command in enumerate(
         (
-            ServiceSet("web", "export", "80", ("all",), (f"{IDENTITY}:8080",)),
+            ServiceSet("web", "export", "80", ("all",), (f"{CONTAINER_ID}:8080",)),
             ServiceSet("time", "import", "123/udp", (), ("192.0.2.7:123",)),
             NameAdd("c1", "app.weave.local", ("10.32.0.7",)),
         )
     ):
-        book.happens(CommandReceived(RequestId(number), command))
-    book.happens(EndpointsChecked((), ()))
+        playbook.happens(CommandReceived(RequestId(number), command))
+    playbook.happens(EndpointsChecked((), ()))
 
-    def said(words: str) -> tuple[str, list[Command]]:
-        answer = ""
+    def run(args: str) -> tuple[str, list[Command]]:
+        output = ""
 
-        async def look(_server: Surroundings, _get: Get) -> None:
-            nonlocal answer
-            answer = await asyncio.to_thread(service, words.split())
+        async def scenario(_backend: FakeBackend, _get: Get) -> None:
+            nonlocal output
+            output = await asyncio.to_thread(service, args.split())
 
-        asked = with_server(tmp_path, (), look, book)
-        return answer, [event.command for event in asked if isinstance(event, CommandReceived)]
+        events = with_server(tmp_path, (), scenario, playbook)
+        return output, [event.command for event in events if isinstance(event, CommandReceived)]
 
-    return said
+    return run
 
 
-Say = Callable[[str], tuple[str, list[Command]]]
+RunService = Callable[[str], tuple[str, list[Command]]]
 
 
 @pytest.mark.parametrize(
-    ("words", "command"),
+    ("args", "command"),
     [
         ("export web 80", ServiceSet("web", "export", "80", (), ())),
         (
@@ -74,7 +74,7 @@ Say = Callable[[str], tuple[str, list[Command]]]
                 "export",
                 "53/udp",
                 ("h1", "h2"),
-                ("app:5353", IDENTITY, "10.32.0.7:53", "[fd00::7]:53"),
+                ("app:5353", CONTAINER_ID, "10.32.0.7:53", "[fd00::7]:53"),
                 "x",
             ),
         ),
@@ -83,19 +83,19 @@ Say = Callable[[str], tuple[str, list[Command]]]
             ServiceSet("db", "import", "5000", ("all",), ("db.example.com:5432", "192.0.2.7:5433")),
         ),
         ("route gate 10123 time --on all", ServiceSet("gate", "export", "10123/udp", ("all",), ("time:123",))),
-        ("bind web shop_web_1:81 nobody", ServiceBind("web", (f"{IDENTITY}:81", "nobody"))),
+        ("bind web shop_web_1:81 nobody", ServiceBind("web", (f"{CONTAINER_ID}:81", "nobody"))),
         ("bind time shop_web_1:81", ServiceBind("time", ("shop_web_1:81",))),
     ],
 )
-def test_arguments_are_translated_into_service_commands(say: Say, words: str, command: Command) -> None:
-    assert say(words) == ("", [command])
+def test_arguments_are_translated_into_service_commands(run_service: RunService, args: str, command: Command) -> None:
+    assert run_service(args) == ("", [command])
 
 
 def test_rm_continues_with_the_other_services_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = []
+    requests = []
 
     def ask(method: str, path: str) -> str:
-        asked.append(f"{method} {path}")
+        requests.append(f"{method} {path}")
         if path.endswith("gone"):
             raise Failure("there is no service 'gone'")
         return ""
@@ -103,45 +103,45 @@ def test_rm_continues_with_the_other_services_after_an_error(monkeypatch: pytest
     monkeypatch.setattr(services, "request_or_fail", ask)
     with pytest.raises(Failure, match="there is no service 'gone'"):
         service(["rm", "web", "gone", "db"])
-    assert asked == ["DELETE /services/web", "DELETE /services/gone", "DELETE /services/db"]
+    assert requests == ["DELETE /services/web", "DELETE /services/gone", "DELETE /services/db"]
 
 
-def test_ls_shows_services_with_hosts_targets_and_problems(say: Say) -> None:
-    shown, asked = say("ls")
-    assert asked == []
+def test_ls_shows_services_with_hosts_targets_and_problems(run_service: RunService) -> None:
+    output, commands = run_service("ls")
+    assert commands == []
     web = "no healthy endpoint for 3f3f3f3f3f3f:8080: attach a container with that name or address on any host"
-    assert shown.splitlines() == [
+    assert output.splitlines() == [
         "NAME  KIND    PORT     HOSTS  TARGETS",
         "time  import  123/udp  me     192.0.2.7:123",
         "  ! no healthy endpoint for 192.0.2.7:123; run 'weave service ls' on a host that serves it to see why",
         "web   export  80/tcp   all    3f3f3f3f3f3f:8080",
         f"  ! {web}, and start its server",
     ]
-    (found,) = json.loads(say("ls web --json")[0])
-    assert (found["Name"], found["Hosts"], found["Targets"]) == ("web", [], [f"{IDENTITY}:8080"])
-    assert json.loads(say("ls time --json")[0])[0]["Hosts"] == [ME]
+    (listed,) = json.loads(run_service("ls web --json")[0])
+    assert (listed["Name"], listed["Hosts"], listed["Targets"]) == ("web", [], [f"{CONTAINER_ID}:8080"])
+    assert json.loads(run_service("ls time --json")[0])[0]["Hosts"] == [ME]
 
 
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("args", "message"),
     [
         ("ls nobody", "no such service: 'nobody'"),
         ("route gate 81 web", "web is an export"),
         ("bind nobody x", "no such service: 'nobody'"),
     ],
 )
-def test_unknown_service_or_wrong_service_kind_is_an_error(say: Say, words: str, why: str) -> None:
-    with pytest.raises(Failure, match=why):
-        say(words)
+def test_unknown_service_or_wrong_service_kind_is_an_error(run_service: RunService, args: str, message: str) -> None:
+    with pytest.raises(Failure, match=message):
+        run_service(args)
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     ["", "x", "export web", "export web 80 --port 1", "import db", "bind web", "rm", "ls a b", "export a 1 --on"],
 )
-def test_invalid_arguments_are_a_usage_error(words: str) -> None:
+def test_invalid_arguments_are_a_usage_error(args: str) -> None:
     with pytest.raises(UsageError):
-        service(words.split())
+        service(args.split())
 
 
 def test_both_definitions_of_the_export_holder_ident_match() -> None:
@@ -149,6 +149,6 @@ def test_both_definitions_of_the_export_holder_ident_match() -> None:
 
 
 def test_empty_argument_is_a_usage_error() -> None:
-    for words in (["export", "", "80"], ["rm", ""], ["bind", "web", ""]):
+    for args in (["export", "", "80"], ["rm", ""], ["bind", "web", ""]):
         with pytest.raises(UsageError, match="an argument is empty"):
-            service(words)
+            service(args)

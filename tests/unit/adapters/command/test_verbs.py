@@ -40,7 +40,7 @@ NOT_RUNNING = "weave is not running. Have you launched it?\n"
 
 
 @pytest.fixture(autouse=True)
-def nobody_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def no_agent_or_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
     for name in ("WEAVE_HTTP_ADDR", "DOCKER_CLIENT_ARGS", "ORIG_DOCKER_HOST"):
@@ -50,16 +50,16 @@ def nobody_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "execve", exec_program)
 
 
-class Became(Exception):
+class ExecCalled(Exception):
     """Raised instead of an exec; carries the arguments that follow the interpreter's path."""
 
 
-def exec_program(_path: str, words: tuple[str, ...], _env: object) -> None:
-    raise Became(*words[1:])
+def exec_program(_path: str, args: tuple[str, ...], _env: object) -> None:
+    raise ExecCalled(*args[1:])
 
 
 @pytest.mark.parametrize(
-    ("typed", "err"),
+    ("command_line", "err"),
     [
         ("stop", "Weave is not running (ignore on Kubernetes).\n"),
         ("reset --force", ""),
@@ -72,25 +72,25 @@ def exec_program(_path: str, words: tuple[str, ...], _env: object) -> None:
     ],
 )
 def test_commands_that_need_agent_code_exec_the_agent_program(
-    capfd: pytest.CaptureFixture[str], typed: str, err: str
+    capfd: pytest.CaptureFixture[str], command_line: str, err: str
 ) -> None:
-    with pytest.raises(Became) as became:
-        main(typed.split())
-    assert became.value.args == ("-P", "-m", "adapters.agent", *typed.replace(" --force", "").split())
+    with pytest.raises(ExecCalled) as exec_call:
+        main(command_line.split())
+    assert exec_call.value.args == ("-P", "-m", "adapters.agent", *command_line.replace(" --force", "").split())
     assert capfd.readouterr() == ("", err)
 
 
 def test_an_agent_gets_its_password_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WEAVE_PASSWORD", "other")
-    with pytest.raises(Became) as became:
+    with pytest.raises(ExecCalled) as exec_call:
         main(["agent", "--password", "hunter2", "host1"])
-    *program, verb, option, number, peer = became.value.args
+    *program, verb, option, number, peer = exec_call.value.args
     assert (program, verb, option, peer) == (["-P", "-m", "adapters.agent"], "agent", "--password-fd", "host1")
     assert from_pipe(int(number)) == "hunter2"
 
 
 @pytest.mark.parametrize(
-    ("typed", "status", "out", "err"),
+    ("command_line", "status", "out", "err"),
     [
         ("status", 1, "", NOT_RUNNING),
         ("--local status", 1, "", NOT_RUNNING),
@@ -126,9 +126,9 @@ def test_an_agent_gets_its_password_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -
     ],
 )
 def test_exit_status_stdout_and_stderr_match_for_each_command(
-    capfd: pytest.CaptureFixture[str], typed: str, status: int, out: str, err: str
+    capfd: pytest.CaptureFixture[str], command_line: str, status: int, out: str, err: str
 ) -> None:
-    assert main(typed.split()) == status
+    assert main(command_line.split()) == status
     assert capfd.readouterr() == (out, err)
 
 
@@ -140,32 +140,36 @@ def test_removed_commands_print_the_message_of_weave_net(capfd: pytest.CaptureFi
 
 
 def test_every_command_has_its_own_usage_and_every_usage_line_has_a_command() -> None:
-    told = {verb: usage_of(verb) for verb in cli._VERBS}
-    listed = {verb for verb in told if re.search(rf"^(weave|     ) {verb}( |$)", USAGE, re.MULTILINE)}
-    assert set(told) - listed == {"bridge-type"}, "only scripts call these"
-    calls = [line.strip().removeprefix("weave ") for line in USAGE.partition("where ")[0].splitlines()[2:] if line]
-    assert [line for line in calls if not any(line in text for text in told.values()) and "help" not in line] == []
-    assert "<peer>" in told["connect"]
-    assert "<cidr>" not in told["connect"]
-    assert "rmpeer" not in told["connect"]
+    usages = {verb: usage_of(verb) for verb in cli._VERBS}
+    listed = {verb for verb in usages if re.search(rf"^(weave|     ) {verb}( |$)", USAGE, re.MULTILINE)}
+    assert set(usages) - listed == {"bridge-type"}, "only scripts call these"
+    usage_lines = [
+        line.strip().removeprefix("weave ") for line in USAGE.partition("where ")[0].splitlines()[2:] if line
+    ]
+    assert [
+        line for line in usage_lines if not any(line in text for text in usages.values()) and "help" not in line
+    ] == []
+    assert "<peer>" in usages["connect"]
+    assert "<cidr>" not in usages["connect"]
+    assert "rmpeer" not in usages["connect"]
 
 
 def test_command_help_starts_with_a_description_and_ends_with_an_example(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     assert set(VERBS) == set(cli._VERBS)
-    for verb, (about, example) in VERBS.items():
+    for verb, (description, example) in VERBS.items():
         assert main(["help", verb]) == 0
         out, err = capfd.readouterr()
         assert err == ""
         if verb not in ("lab", "sim"):
-            assert out.startswith(f"{about}\n\n")
+            assert out.startswith(f"{description}\n\n")
         assert out.rstrip().endswith(example)
 
 
 def test_non_utf_8_argument_is_reported_with_escaped_bytes(capfd: pytest.CaptureFixture[str]) -> None:
-    for typed in (["\udcff"], ["status", "a\udcff"], ["attach", "\udcff"], ["launch", "--nickname", "\udcff"]):
-        assert main(typed) == 1
+    for command_line in (["\udcff"], ["status", "a\udcff"], ["attach", "\udcff"], ["launch", "--nickname", "\udcff"]):
+        assert main(command_line) == 1
         out, err = capfd.readouterr()
         assert out == ""
         assert "\\xff" in err
@@ -180,7 +184,7 @@ def test_privileged_commands_require_root(
     assert capfd.readouterr() == ("", "weave must be run as 'root' when run locally\n")
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="a socket that only root may open needs root to make")
+@pytest.mark.skipif(os.getuid() != 0, reason="creating a root-only socket requires root")
 def test_permission_denied_on_the_control_socket_is_reported_as_needing_root(tmp_path: Path) -> None:
     (tmp_path / "control.sock").touch()
     tmp_path.chmod(0o700)
@@ -193,11 +197,11 @@ def test_permission_denied_on_the_control_socket_is_reported_as_needing_root(tmp
         "    except v.Failure as error: print(error)"
     )
     env = {**os.environ, "PYTHONPATH": str(ROOT)}
-    done = subprocess.run((sys.executable, "-c", program), env=env, capture_output=True, text=True, check=True)
-    assert done.stdout.count(f"weave must be run as 'root': {tmp_path}/control.sock is for root only\n") == 2
+    result = subprocess.run((sys.executable, "-c", program), env=env, capture_output=True, text=True, check=True)
+    assert result.stdout.count(f"weave must be run as 'root': {tmp_path}/control.sock is for root only\n") == 2
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="a socket that only root may open needs root to make")
+@pytest.mark.skipif(os.getuid() != 0, reason="creating a root-only socket requires root")
 def test_unprivileged_doctor_suggests_root_instead_of_reporting_ports_in_use(tmp_path: Path) -> None:
     (tmp_path / "control.sock").touch()
     tmp_path.chmod(0o700)
@@ -208,8 +212,8 @@ def test_unprivileged_doctor_suggests_root_instead_of_reporting_ports_in_use(tmp
         "print([finding.advice for finding in host_findings(settings) if finding.what in ('agent', 'ports', 'peers')])"
     )
     env = {**os.environ, "PYTHONPATH": str(ROOT)}
-    done = subprocess.run((sys.executable, "-c", program), env=env, capture_output=True, text=True, check=True)
-    assert ast.literal_eval(done.stdout) == ["run this as root"]
+    result = subprocess.run((sys.executable, "-c", program), env=env, capture_output=True, text=True, check=True)
+    assert ast.literal_eval(result.stdout) == ["run this as root"]
 
 
 def test_quick_commands_do_not_import_slow_libraries() -> None:
@@ -222,16 +226,16 @@ def test_quick_commands_do_not_import_slow_libraries() -> None:
         f"print([name for name in {SLOW!r} if name in sys.modules])"
     )
     env = {**os.environ, "PYTHONPATH": str(ROOT)}
-    done = subprocess.run((sys.executable, "-c", program), env=env, capture_output=True, text=True, check=True)
-    assert ast.literal_eval(done.stdout) == []
+    result = subprocess.run((sys.executable, "-c", program), env=env, capture_output=True, text=True, check=True)
+    assert ast.literal_eval(result.stdout) == []
 
 
 def test_broken_pipe_and_full_disk_on_stdout_print_no_traceback() -> None:
     env = {**os.environ, "PYTHONPATH": str(ROOT)}
     command = f"{sys.executable} -m adapters.command.cli"
     shell = f"{command} dns-args > /dev/full; echo $?; {command} launch --help | true; echo ${{PIPESTATUS[0]}}"
-    done = subprocess.run(("bash", "-c", shell), env=env, capture_output=True, text=True, check=True)
-    assert (done.stdout, done.stderr) == ("1\n0\n", "weave: standard output: no space left\n")
+    result = subprocess.run(("bash", "-c", shell), env=env, capture_output=True, text=True, check=True)
+    assert (result.stdout, result.stderr) == ("1\n0\n", "weave: standard output: no space left\n")
 
 
 def test_empty_container_name_is_rejected(capfd: pytest.CaptureFixture[str]) -> None:
@@ -242,7 +246,7 @@ def test_empty_container_name_is_rejected(capfd: pytest.CaptureFixture[str]) -> 
 
 
 def test_number_too_large_for_a_pid_is_treated_as_a_container_id(tmp_path: Path) -> None:
-    process, container = (common.container_of(word, must_exist=False) for word in ("7", "123456789012"))
+    process, container = (common.container_of(name, must_exist=False) for name in ("7", "123456789012"))
     assert (process.name, process.netns) == ("pid-7", "/proc/7/ns/net")
     assert (container.name, container.netns) == ("123456789012", "")
     with pytest.raises(common.Failure, match=re.escape(f"connect to Docker at unix://{tmp_path}/docker.sock: no")):
@@ -261,9 +265,9 @@ def test_control_characters_are_replaced_only_on_a_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     text = "büro\t\x1b[31mred\x07\nnext\n"
-    monkeypatch.setattr("adapters.command.status.VERBS", {"report": lambda _words: text})
+    monkeypatch.setattr("adapters.command.status.VERBS", {"report": lambda _args: text})
     assert main(["report"]) == 0
-    assert capsys.readouterr().out == text, "scripts get what they always got"
+    assert capsys.readouterr().out == text, "output for scripts is unchanged"
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     assert main(["report"]) == 0
     assert capsys.readouterr().out == "büro\t?[31mred?\nnext\n"
@@ -275,7 +279,7 @@ def test_error_messages_replace_container_ids_with_names(
     web, other, endpoint = "a1" * 32, "b2" * 32, "c3" * 32
     monkeypatch.setattr("adapters.command.container_names.container_names", lambda: {web: "web", endpoint: "db\x1b"})
 
-    def fail(_words: list[str]) -> str:
+    def fail(_args: list[str]) -> str:
         raise common.Failure(f"{web} and endpoint-{endpoint} have what {other} wants")
 
     monkeypatch.setattr("adapters.command.status.VERBS", {"why": fail})
@@ -291,16 +295,16 @@ def test_ps_shows_pods_by_name_and_finds_them_by_name_or_id(
     text += f"{pod} 02:00:00:00:00:01 10.32.0.1/12\n{other} 02:00:00:00:00:02 10.32.0.2/12\n"
     monkeypatch.setattr("adapters.command.status.request_or_fail", lambda *_: text)
     monkeypatch.setattr("adapters.command.container_names.workload_names", lambda: {pod: "default/web-0"})
-    said = {}
-    for typed in ("ps", "ps default/web-0", f"ps {pod}", "ps --json"):
-        assert main(typed.split()) == 0
-        said[typed] = capsys.readouterr().out
-    assert said["ps"].splitlines()[1:] == [
+    outputs = {}
+    for command_line in ("ps", "ps default/web-0", f"ps {pod}", "ps --json"):
+        assert main(command_line.split()) == 0
+        outputs[command_line] = capsys.readouterr().out
+    assert outputs["ps"].splitlines()[1:] == [
         "default/web-0 02:00:00:00:00:01 10.32.0.1/12",
         "cdcdcdcdcdcd 02:00:00:00:00:02 10.32.0.2/12",
     ]
-    assert said["ps default/web-0"] == "default/web-0 02:00:00:00:00:01 10.32.0.1/12\n"
-    assert said[f"ps {pod}"] == "abababababab 02:00:00:00:00:01 10.32.0.1/12\n"
-    _, first, second = json.loads(said["ps --json"])
+    assert outputs["ps default/web-0"] == "default/web-0 02:00:00:00:00:01 10.32.0.1/12\n"
+    assert outputs[f"ps {pod}"] == "abababababab 02:00:00:00:00:01 10.32.0.1/12\n"
+    _, first, second = json.loads(outputs["ps --json"])
     assert (first["Container"], first["Workload"]) == ("abababababab", "default/web-0")
-    assert list(second) == ["Container", "MAC", "Addresses"], "as ever"
+    assert list(second) == ["Container", "MAC", "Addresses"], "other containers keep the old fields"

@@ -16,46 +16,48 @@ from core.config import WEAVE_NET, SeedMode
 REPORT = Path(__file__).parents[3] / "docker" / "weave_net" / "report.json"
 
 
-def changed(tmp_path: Path, part: str, **values: Any) -> Path:
-    found = json.loads(REPORT.read_text())
-    found[part].update(values)
+def modified_report(tmp_path: Path, part: str, **values: Any) -> Path:
+    document = json.loads(REPORT.read_text())
+    document[part].update(values)
     path = tmp_path / "report"
-    path.write_text(json.dumps(found))
+    path.write_text(json.dumps(document))
     return path
 
 
 def test_launch_options_reproduce_the_settings_in_the_report(tmp_path: Path) -> None:
     peers = [{"Name": f"8a:3e:3e:3e:3e:0{n}"} for n in range(3)]
-    path = changed(tmp_path, "Router", Targets=["host2", "10.1.1.3:6790"], Peers=peers, TrustedSubnets=["10.1.0.0/16"])
+    path = modified_report(
+        tmp_path, "Router", Targets=["host2", "10.1.1.3:6790"], Peers=peers, TrustedSubnets=["10.1.0.0/16"]
+    )
     settings = parse([*options_of(read_report(path), 1376), "--docker-api="], {})
     config = settings.config
     assert (config.peer, config.nickname, config.port) == ("8a:3e:3e:3e:3e:3e", "nicknamington", 6783)
     assert str(config.universe) == "10.32.0.0/12"
     assert (config.targets, config.trusted) == (("host2", "10.1.1.3:6790"), ("10.1.0.0/16",))
-    (whole,) = config.universe.parts
-    assert config.seed == SeedMode("seed", (WEAVE_NET,), 0, ((whole.lo, whole.hi),))
+    (ip_range,) = config.universe.parts
+    assert config.seed == SeedMode("seed", (WEAVE_NET,), 0, ((ip_range.lo, ip_range.hi),))
     assert (config.mtu, config.domain, config.discovery) == (1376, "weave.local.", True)
 
 
 def test_report_without_a_ring_selects_consensus_mode(tmp_path: Path) -> None:
-    words = options_of(read_report(changed(tmp_path, "IPAM", Entries=None)), None)
-    assert parse([*words, "--docker-api="], {}).config.seed == SeedMode("consensus", (), 1)
+    args = options_of(read_report(modified_report(tmp_path, "IPAM", Entries=None)), None)
+    assert parse([*args, "--docker-api="], {}).config.seed == SeedMode("consensus", (), 1)
 
 
 def test_features_disabled_in_the_report_stay_disabled(tmp_path: Path) -> None:
-    found = json.loads(REPORT.read_text())
+    document = json.loads(REPORT.read_text())
     for part in ("IPAM", "DNS", "Proxy", "Plugin"):
-        del found[part]
-    found["Router"]["PeerDiscovery"] = False
+        del document[part]
+    document["Router"]["PeerDiscovery"] = False
     path = tmp_path / "report"
-    path.write_text(json.dumps(found))
-    words = options_of(read_report(path), None)
-    config = parse([*words, "--docker-api="], {}).config
+    path.write_text(json.dumps(document))
+    args = options_of(read_report(path), None)
+    config = parse([*args, "--docker-api="], {}).config
     assert (config.universe, config.dns, config.discovery) == (None, False, False)
 
 
 def test_live_local_dns_entries_and_a_first_to_last_ip_range_are_parsed(tmp_path: Path) -> None:
-    report = read_report(changed(tmp_path, "IPAM", Range="10.32.0.0-10.47.255.255"))
+    report = read_report(modified_report(tmp_path, "IPAM", Range="10.32.0.0-10.47.255.255"))
     assert [entry.name for entry in report.own_entries] == ["db.weave.local.", "printer.weave.local."]
     assert report.universe == "10.32.0.0/12"
 

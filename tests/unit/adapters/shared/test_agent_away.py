@@ -13,25 +13,25 @@ from adapters.shared.agent_client import Agent, AgentTimeouts, NotRunning, Refus
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
-async def serve(path: Path, answer: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> web.AppRunner:
+async def serve(path: Path, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> web.AppRunner:
     app = web.Application()
-    app.router.add_route("*", "/{path:.*}", answer)
+    app.router.add_route("*", "/{path:.*}", handler)
     runner = web.AppRunner(app)
     await runner.setup()
     await web.UnixSite(runner, str(path)).start()
     return runner
 
 
-def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, restart_s: float = UNIT_TIMEOUT_S) -> str:
-    """Send a request to the agent, run `while_asking` concurrently, and return the response."""
+def query_agent(path: Path, while_pending: Callable[[], Awaitable[None]], *, restart_s: float = UNIT_TIMEOUT_S) -> str:
+    """Send a request to the agent, run `while_pending` concurrently, and return the response."""
 
     async def main() -> str:
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            asking = asyncio.ensure_future(
+            pending = asyncio.ensure_future(
                 Agent(str(path), AgentTimeouts(restart_s, UNIT_TIMEOUT_S, None)).name_server()
             )
-            await while_asking()
-            return await asking
+            await while_pending()
+            return await pending
 
     return asyncio.run(main())
 
@@ -39,32 +39,32 @@ def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, restart_s: f
 def test_request_waits_for_the_agent_to_start(tmp_path: Path) -> None:
     path, runners = tmp_path / "control.sock", list[web.AppRunner]()
 
-    async def answer(_: web.Request) -> web.Response:
+    async def handler(_: web.Request) -> web.Response:
         return web.Response(text="10.32.0.1\n")
 
     async def launch() -> None:
         await asyncio.sleep(0.05)
-        runners.append(await serve(path, answer))
+        runners.append(await serve(path, handler))
 
-    assert ask(path, launch) == "10.32.0.1"
+    assert query_agent(path, launch) == "10.32.0.1"
 
 
 def test_request_is_retried_if_the_agent_drops_the_connection(tmp_path: Path) -> None:
     path = tmp_path / "control.sock"
-    asked = asyncio.Event()
+    received = asyncio.Event()
 
-    async def die(request: web.Request) -> web.Response:
-        if not asked.is_set():
-            asked.set()
+    async def drop_first_request(request: web.Request) -> web.Response:
+        if not received.is_set():
+            received.set()
             assert request.transport is not None
             request.transport.abort()
         return web.Response(text="10.32.0.2\n")
 
     async def launch() -> None:
-        await serve(path, die)
-        await asked.wait()
+        await serve(path, drop_first_request)
+        await received.wait()
 
-    assert ask(path, launch) == "10.32.0.2"
+    assert query_agent(path, launch) == "10.32.0.2"
 
 
 def test_request_fails_with_launch_advice_if_the_agent_stays_down(tmp_path: Path) -> None:
@@ -72,9 +72,9 @@ def test_request_fails_with_launch_advice_if_the_agent_stays_down(tmp_path: Path
         return
 
     with pytest.raises(NotRunning, match=r"has been unreachable for 0.2 s: .*'weave launch'"):
-        ask(tmp_path / "control.sock", nothing, restart_s=0.2)
+        query_agent(tmp_path / "control.sock", nothing, restart_s=0.2)
     with pytest.raises(NotRunning, match="is not running; start it with 'weave launch'"):
-        ask(tmp_path / "control.sock", nothing, restart_s=0)
+        query_agent(tmp_path / "control.sock", nothing, restart_s=0)
 
 
 def test_http_400_from_the_agent_is_raised_as_a_refusal(tmp_path: Path) -> None:
@@ -87,4 +87,4 @@ def test_http_400_from_the_agent_is_raised_as_a_refusal(tmp_path: Path) -> None:
         await serve(path, refuse)
 
     with pytest.raises(Refused, match="no"):
-        ask(path, launch)
+        query_agent(path, launch)

@@ -11,17 +11,19 @@ import pytest
 from adapters.shared.agent_client import NotRunning, Refused, RouteNotFound, ask
 
 
-def answered(folder: Path, answer: bytes, *question: str, form: tuple[tuple[str, str], ...] = ()) -> tuple[str, bytes]:
+def query_fake_agent(
+    directory: Path, response: bytes, *request: str, form: tuple[tuple[str, str], ...] = ()
+) -> tuple[str, bytes]:
     """Query a server that sends these `|`-separated responses; return the result of `ask` and the bytes it sent."""
-    path = folder / "control.sock"
-    heard = bytearray()
+    path = directory / "control.sock"
+    sent = bytearray()
 
     def serve() -> None:
-        for one in answer.split(b"|"):
+        for message in response.split(b"|"):
             connection, _ = listener.accept()
             with connection:
-                heard.extend(connection.recv(65_536))
-                connection.sendall(one)
+                sent.extend(connection.recv(65_536))
+                connection.sendall(message)
 
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
@@ -30,27 +32,27 @@ def answered(folder: Path, answer: bytes, *question: str, form: tuple[tuple[str,
         thread = threading.Thread(target=serve)
         thread.start()
         try:
-            method, what = question or ("GET", "/status")
-            return ask(path, method, what, form), bytes(heard)
+            method, route = request or ("GET", "/status")
+            return ask(path, method, route, form), bytes(sent)
         finally:
             thread.join()
 
 
 def test_successful_response_returns_the_decoded_body(tmp_path: Path) -> None:
-    answer = "HTTP/1.0 200 OK\r\nContent-Length: 5\r\n\r\nbüro".encode()
-    text, heard = answered(tmp_path, answer)
-    assert (text, heard) == ("büro", b"GET /status HTTP/1.0\r\nHost: weave\r\n\r\n")
+    response = "HTTP/1.0 200 OK\r\nContent-Length: 5\r\n\r\nbüro".encode()
+    text, sent = query_fake_agent(tmp_path, response)
+    assert (text, sent) == ("büro", b"GET /status HTTP/1.0\r\nHost: weave\r\n\r\n")
 
 
 def test_form_is_sent_url_encoded_in_the_request_body(tmp_path: Path) -> None:
     form = (("peer", "a b"), ("replace", "true"))
-    text, heard = answered(tmp_path, b"HTTP/1.1 204 No Content\r\n\r\n", "POST", "/connect", form=form)
+    text, sent = query_fake_agent(tmp_path, b"HTTP/1.1 204 No Content\r\n\r\n", "POST", "/connect", form=form)
     assert text == ""
-    assert heard.endswith(b"Content-Length: 21\r\n\r\npeer=a+b&replace=true")
+    assert sent.endswith(b"Content-Length: 21\r\n\r\npeer=a+b&replace=true")
 
 
 @pytest.mark.parametrize(
-    ("answer", "error", "text"),
+    ("response", "error", "text"),
     [
         (b"HTTP/1.1 404 Not Found\r\n\r\n404: Not Found|", RouteNotFound, "404: Not Found"),
         (
@@ -70,10 +72,10 @@ def test_form_is_sent_url_encoded_in_the_request_body(tmp_path: Path) -> None:
     ],
 )
 def test_error_and_malformed_responses_raise_specific_exceptions(
-    tmp_path: Path, answer: bytes, error: type[Exception], text: str
+    tmp_path: Path, response: bytes, error: type[Exception], text: str
 ) -> None:
     with pytest.raises(error, match=text):
-        answered(tmp_path, answer)
+        query_fake_agent(tmp_path, response)
 
 
 def test_missing_control_socket_suggests_launching_the_agent(tmp_path: Path) -> None:

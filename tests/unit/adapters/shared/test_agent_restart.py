@@ -79,7 +79,7 @@ def test_command_waits_for_the_systemd_unit_unless_it_has_failed(
 
     monkeypatch.setattr(systemd_unit, "RUNTIME", control.parent)
     monkeypatch.setattr(systemd_unit, "find", lambda _env: PausingUnit)
-    monkeypatch.setattr(systemd_unit, "systemctl", lambda *words: subprocess.CompletedProcess(words, 3, f"{state}\n"))
+    monkeypatch.setattr(systemd_unit, "systemctl", lambda *args: subprocess.CompletedProcess(args, 3, f"{state}\n"))
     if state == "failed":
         with pytest.raises(NotRunning):
             ask(control, "GET", "/report")

@@ -28,8 +28,8 @@ def request(*lines: bytes) -> bytes:
 
 def test_typical_docker_client_requests_are_parsed() -> None:
     raw = request(b"POST /v1.41/exec/ab/start HTTP/1.1", b"Host: ", b"Content-Length: 31", b"Connection: Upgrade")
-    found = read_request(raw)
-    assert (found.method, found.path, found.length) == ("POST", "/v1.41/exec/ab/start", 31)
+    parsed = read_request(raw)
+    assert (parsed.method, parsed.path, parsed.length) == ("POST", "/v1.41/exec/ab/start", 31)
     assert read_request(request(b"PUT /a?x=1 HTTP/1.1", b"Transfer-Encoding: chunked")).length == CHUNKED
     assert read_request(request(b"GET /a?x=1 HTTP/1.1")).query == "x=1"
 
@@ -97,10 +97,10 @@ def test_response_framing_depends_on_method_status_and_content_type() -> None:
 
 @pytest.mark.parametrize("size", range(1, len(CHUNKS) + 1))
 def test_the_end_of_a_chunked_body_is_found_in_pieces_of_any_size(size: int) -> None:
-    data, body, at = CHUNKS + b"next", Body(CHUNKED), 0
+    data, body, offset = CHUNKS + b"next", Body(CHUNKED), 0
     while not body.is_complete:
-        at += body.take(data[at : at + size])
-    assert data[at:] == b"next"
+        offset += body.take(data[offset : offset + size])
+    assert data[offset:] == b"next"
     assert decoded(CHUNKS) == b"hallo" + b"x" * 31
 
 

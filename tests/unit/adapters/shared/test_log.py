@@ -62,15 +62,15 @@ def test_duplicate_suppression_tracks_a_bounded_number_of_lines(path: Path, out:
 
 def test_oversized_log_is_rotated_whichever_process_wrote_it(path: Path, out: TextIO) -> None:
     log = Log(path, out, Clock())
-    aside = path.with_name("weave.log.1")
+    rotated = path.with_name("weave.log.1")
     with path.open("ab", buffering=0) as worker:
         worker.write(b"x" * SIZE_MAX)
         log.maintain()
-        assert not aside.exists()
+        assert not rotated.exists()
         worker.write(b"x" * SIZE_MAX * 2 + b"the last of it\n")
         log.maintain()
-        assert aside.stat().st_size == SIZE_MAX
-        assert aside.read_bytes().endswith(b"the last of it\n")
+        assert rotated.stat().st_size == SIZE_MAX
+        assert rotated.read_bytes().endswith(b"the last of it\n")
         worker.write(b"it goes on\n")
         log.write(LogLevel.INFO, "and so do we")
     assert path.read_text().startswith("it goes on\nINFO: ")

@@ -17,7 +17,7 @@ ENV = {"WEAVE_PASSWORD": "from-env"}
 
 
 @pytest.mark.parametrize(
-    ("words", "env", "found", "rest"),
+    ("args", "env", "expected", "rest"),
     [
         (["--port", "1", "peer"], {}, "", ["--port", "1", "peer"]),
         (["--password", "x", "peer"], {}, "x", ["peer"]),
@@ -30,9 +30,9 @@ ENV = {"WEAVE_PASSWORD": "from-env"}
     ],
 )
 def test_password_is_extracted_from_the_arguments_or_the_environment(
-    words: list[str], env: dict[str, str], found: str, rest: list[str]
+    args: list[str], env: dict[str, str], expected: str, rest: list[str]
 ) -> None:
-    assert split(words, env) == (found, rest)
+    assert split(args, env) == (expected, rest)
 
 
 def test_password_option_without_a_value_is_an_error() -> None:
@@ -68,8 +68,8 @@ def test_reexec_removes_the_password_from_arguments_and_environment() -> None:
         "password.reexec_with_pipe('adapters.command.cli', 'launch', ['peer'], 'hunter2')\n"
     )
     env = {"PYTHONPATH": str(ROOT), "WEAVE_PASSWORD": "hunter2", "PATH": os.environ["PATH"]}
-    done = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, text=True, check=True)
-    first, second = done.stdout.splitlines()
+    result = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, text=True, check=True)
+    first, second = result.stdout.splitlines()
     assert "hunter2" not in first
     assert "WEAVE_PASSWORD" not in first
     assert "'launch'" in first
@@ -84,8 +84,8 @@ def test_protected_process_is_not_dumpable_and_has_core_dumps_disabled() -> None
         "before = get(); protect_process(); print(before, get(), resource.getrlimit(resource.RLIMIT_CORE))\n"
     )
     env = {"PYTHONPATH": str(ROOT), "PATH": os.environ["PATH"]}
-    done = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, text=True, check=True)
-    assert done.stdout.split(maxsplit=1)[1] == "0 (0, 0)\n"
+    result = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, text=True, check=True)
+    assert result.stdout.split(maxsplit=1)[1] == "0 (0, 0)\n"
 
 
 @pytest.mark.parametrize(("end", "name"), [("\n", "(LF)"), ("\r\n", "(CRLF)"), ("\r", "(CR, ")])
@@ -95,13 +95,13 @@ def test_trailing_newline_causes_a_warning_and_stays_part_of_the_password(end: s
     assert "hunter2" not in warning
     assert password.warnings_about(f"hunter{end}2") == []
     (tmp_path / "key").write_bytes(stretched(f"hunter2{end}"))
-    kept = password.from_key_file(str(tmp_path / "key"))
-    assert password.has_trailing_newline(kept)
-    assert not kept.startswith(stretched("hunter2"))
+    key = password.from_key_file(str(tmp_path / "key"))
+    assert password.has_trailing_newline(key)
+    assert not key.startswith(stretched("hunter2"))
 
 
 @pytest.mark.parametrize(
-    ("words", "env", "found"),
+    ("args", "env", "expected"),
     [
         (["--old-password", "old"], ENV, ("from-env", "old")),
         (["--password=new"], {"WEAVE_OLD_PASSWORD": "none\n"}, ("new", None)),
@@ -111,13 +111,13 @@ def test_trailing_newline_causes_a_warning_and_stays_part_of_the_password(end: s
     ],
 )
 def test_new_and_old_passwords_both_reach_the_agent_as_keys(
-    words: list[str], env: dict[str, str], found: tuple[str | None, ...], tmp_path: Path
+    args: list[str], env: dict[str, str], expected: tuple[str | None, ...], tmp_path: Path
 ) -> None:
-    text, rest = split([*words, "peer"], env)
+    text, rest = split([*args, "peer"], env)
     assert (rest, password.without_passwords(env)) == (["peer"], {})
     (tmp_path / "key").write_bytes(stretched(from_pipe(to_pipe(text))))
     keys = password.keys_of(password.from_key_file(str(tmp_path / "key")))
-    assert keys == tuple(one and stretched(one) for one in found)
+    assert keys == tuple(secret and stretched(secret) for secret in expected)
 
 
 @pytest.mark.parametrize(("new", "old"), [("", "old"), ("", "none"), ("none", "none")])

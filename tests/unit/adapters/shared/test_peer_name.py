@@ -31,16 +31,16 @@ def write_journal(data: Path, name: str) -> None:
     opened.file.close()
 
 
-def launched(data: Path, *words: str) -> str:
+def name_at_launch(data: Path, *args: str) -> str:
     """Return the peer name that a launch with these options would use."""
-    return parse(words, {"WEAVE_DATA_DIR": str(data)}).config.peer
+    return parse(args, {"WEAVE_DATA_DIR": str(data)}).config.peer
 
 
 def test_peer_name_in_an_existing_journal_overrides_the_derived_name(tmp_path: Path) -> None:
-    derived = launched(tmp_path)
+    derived = name_at_launch(tmp_path)
     write_journal(tmp_path, NAME)
-    assert derived != launched(tmp_path) == NAME
-    assert launched(tmp_path, "--name", OTHER) == OTHER, "people decide"
+    assert derived != name_at_launch(tmp_path) == NAME
+    assert name_at_launch(tmp_path, "--name", OTHER) == OTHER, "an explicit name takes precedence"
     assert rename_warning(tmp_path, NAME) == ""
     assert rename_warning(tmp_path, OTHER).startswith(f"the peer name changes from {NAME} to {OTHER}")
 
@@ -49,7 +49,7 @@ def test_stored_peer_name_is_used_without_a_journal_until_it_is_deleted(tmp_path
     assert stored_peer_name(tmp_path) == ""
     assert keep_name(tmp_path, NAME, machine="one") == ()
     assert keep_name(tmp_path, NAME, machine="one") == ()
-    assert launched(tmp_path) == NAME
+    assert name_at_launch(tmp_path) == NAME
     delete_peer_name(tmp_path)
     delete_peer_name(tmp_path)
     assert stored_peer_name(tmp_path) == ""
@@ -59,20 +59,20 @@ def test_stored_peer_name_is_used_without_a_journal_until_it_is_deleted(tmp_path
 def test_changed_machine_id_keeps_the_peer_name_and_warns_until_confirmed(tmp_path: Path) -> None:
     keep_name(tmp_path, NAME, machine="one")
     for _ in range(2):
-        (said,) = keep_name(tmp_path, NAME, machine="two")
-        assert "weave reset --force" in said
-        assert f"weave launch --name {NAME}" in said
-    assert keep_name(tmp_path, NAME, is_given=True, machine="two") == (), "people say that it is right"
+        (warning,) = keep_name(tmp_path, NAME, machine="two")
+        assert "weave reset --force" in warning
+        assert f"weave launch --name {NAME}" in warning
+    assert keep_name(tmp_path, NAME, is_given=True, machine="two") == (), "an explicit name confirms the change"
     assert keep_name(tmp_path, NAME, machine="two") == ()
     assert keep_name(tmp_path, NAME, machine="two") == ()
     assert len(keep_name(tmp_path, NAME, machine="one")) == 1
 
 
 def test_corrupt_or_unwritable_name_files_do_not_prevent_a_launch(tmp_path: Path) -> None:
-    derived = launched(tmp_path)
+    derived = name_at_launch(tmp_path)
     (tmp_path / JOURNAL_FILE).write_bytes(b"no database" * 1000)
     (tmp_path / NAME_FILE).write_bytes(b"\xff\0" * 100_000)
     (tmp_path / MACHINE_FILE).mkdir()
-    assert launched(tmp_path) == derived
-    (said,) = keep_name(tmp_path, NAME, machine="one")
-    assert "may change at the next launch" in said
+    assert name_at_launch(tmp_path) == derived
+    (warning,) = keep_name(tmp_path, NAME, machine="one")
+    assert "may change at the next launch" in warning

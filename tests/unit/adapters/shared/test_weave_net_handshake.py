@@ -18,11 +18,11 @@ FEATURES = (
 
 
 def sent_to(response: bytes, password: bytes) -> bytes:
-    ours, router = socket.socketpair()
-    with ours, router, router.makefile("rb") as stream:
+    client, router = socket.socketpair()
+    with client, router, router.makefile("rb") as stream:
         router.sendall(response)
         router.shutdown(socket.SHUT_WR)
-        join_and_leave(ours, password)
+        join_and_leave(client, password)
         return stream.read()
 
 
@@ -33,10 +33,10 @@ def test_handshake_without_a_password_sends_the_features_in_plaintext() -> None:
 def test_handshake_with_a_password_encrypts_the_features_with_the_session_key() -> None:
     public, private = crypto_box_keypair()
     sent = sent_to(b"weave\x01\x02\x01" + public, b"secret")
-    header, their_public, length, sealed = sent[:8], sent[8:40], sent[40:44], sent[44:]
+    header, their_public, length, ciphertext = sent[:8], sent[8:40], sent[40:44], sent[44:]
     key = hashlib.sha256(crypto_box_beforenm(their_public, private) + b"secret").digest()
-    assert (header, int.from_bytes(length)) == (b"weave\x02\x02\x01", len(sealed))
-    assert crypto_secretbox_open(sealed, b"\xc0" + bytes(23), key) == FEATURES
+    assert (header, int.from_bytes(length)) == (b"weave\x02\x02\x01", len(ciphertext))
+    assert crypto_secretbox_open(ciphertext, b"\xc0" + bytes(23), key) == FEATURES
 
 
 @pytest.mark.parametrize(("response", "password"), [(b"", b""), (b"weave\x01\x02\x00", b"x"), (b"weave\1\2\1", b"")])

@@ -22,26 +22,34 @@ LIMIT_S = 30.0
 class Launch:
     """Starts and stops the Docker helper processes as a launch does."""
 
-    def __init__(self, folder: Path, *words: str) -> None:
-        env = {"WEAVE_RUNTIME_DIR": str(folder / "run"), "WEAVE_DATA_DIR": str(folder / "data")}
-        (folder / "run").mkdir(exist_ok=True)
-        own = ("--docker-api", f"unix://{folder}/docker.sock", "--plugin-socket", f"{folder}/w", "--no-dns")
-        settings = parse(["--name", "::1", *own, "--plugin-mesh-socket", f"{folder}/m", *words], env)
+    def __init__(self, directory: Path, *args: str) -> None:
+        env = {"WEAVE_RUNTIME_DIR": str(directory / "run"), "WEAVE_DATA_DIR": str(directory / "data")}
+        (directory / "run").mkdir(exist_ok=True)
+        common_args = (
+            "--docker-api",
+            f"unix://{directory}/docker.sock",
+            "--plugin-socket",
+            f"{directory}/w",
+            "--no-dns",
+        )
+        settings = parse(["--name", "::1", *common_args, "--plugin-mesh-socket", f"{directory}/m", *args], env)
         self.log = io.StringIO()
         log = Log(None, self.log)
         self._log = log
         self.parts = [docker_proxy(settings, log.write), docker_plugin(settings, log.write)]
-        self.said = asyncio.Queue[str]()
+        self.notifications = asyncio.Queue[str]()
 
     async def start(self) -> str:
         """Start the processes and return the readiness message that the launch receives."""
         for part in self.parts:
             await part.start()
-        self._telling = asyncio.create_task(main.notify_when_ready(self.parts, self._log, self.said.put_nowait))
-        return await self.said.get()
+        self._notify_task = asyncio.create_task(
+            main.notify_when_ready(self.parts, self._log, self.notifications.put_nowait)
+        )
+        return await self.notifications.get()
 
     async def close(self, *, is_over: bool) -> None:
-        self._telling.cancel()
+        self._notify_task.cancel()
         for part in self.parts:
             await part.close(is_over=is_over)
 
@@ -51,22 +59,22 @@ def test_slow_proxy_and_plugin_are_reported_as_not_ready_and_become_ready_later(
 ) -> None:
     monkeypatch.setattr(main, "READY_TIMEOUT_S", 0.0)
 
-    async def play() -> None:
+    async def scenario() -> None:
         async with asyncio.timeout(LIMIT_S):
-            beside = Launch(tmp_path, "--proxy", "--plugin")
-            what = "the Docker proxy and the Docker plugin"
-            assert await beside.start() == f"ok\nnot ready yet: {what}; requests will wait"
-            assert (tmp_path / "run/weave.sock").is_socket(), "clients may come, and wait"
-            while not beside.log.getvalue().endswith(": ready\n"):
+            launch = Launch(tmp_path, "--proxy", "--plugin")
+            components = "the Docker proxy and the Docker plugin"
+            assert await launch.start() == f"ok\nnot ready yet: {components}; requests will wait"
+            assert (tmp_path / "run/weave.sock").is_socket(), "clients can already connect and wait"
+            while not launch.log.getvalue().endswith(": ready\n"):
                 await asyncio.sleep(0.02)
-            await beside.close(is_over=True)
+            await launch.close(is_over=True)
 
-    asyncio.run(play())
+    asyncio.run(scenario())
     assert not (tmp_path / "run/weave.sock").exists()
 
 
 def test_agent_without_docker_helpers_stops_those_of_the_previous_agent(tmp_path: Path) -> None:
-    async def play() -> None:
+    async def scenario() -> None:
         async with asyncio.timeout(LIMIT_S):
             first = Launch(tmp_path, "--proxy", "--plugin=false")
             assert await first.start() == "ok"
@@ -76,20 +84,20 @@ def test_agent_without_docker_helpers_stops_those_of_the_previous_agent(tmp_path
             assert not await asyncio.to_thread(find_processes, tmp_path / "run")
             await second.close(is_over=True)
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_new_proxy_takes_over_the_port_when_the_listen_address_changes(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        port = sock.getsockname()[1]
 
-    async def play() -> None:
+    async def scenario() -> None:
         async with asyncio.timeout(LIMIT_S):
             for host in ("localhost", "127.0.0.1"):
-                one = Launch(tmp_path, "--proxy", "--plugin=false", "-H", f"tcp://{host}:{port}")
-                assert await one.start() == "ok"
+                launch = Launch(tmp_path, "--proxy", "--plugin=false", "-H", f"tcp://{host}:{port}")
+                assert await launch.start() == "ok"
                 _, writer = await asyncio.open_connection("127.0.0.1", port)
                 writer.close()
-                await one.close(is_over=host == "127.0.0.1")
+                await launch.close(is_over=host == "127.0.0.1")
 
-    asyncio.run(play())
+    asyncio.run(scenario())

@@ -57,28 +57,28 @@ while True:
 """.replace("import select, sys, time", "import select, sys, time\nfrom socket import MSG_PEEK")
 
 
-def process_of(folder: Path, *words: str, alone_s: float = 100.0) -> PersistentProcess:
-    command = (sys.executable, "-c", CODE, *(words or ("serves",)))
-    return PersistentProcess(PROXY, command, folder, alone_s=alone_s)
+def make_process(directory: Path, *args: str, alone_s: float = 100.0) -> PersistentProcess:
+    command = (sys.executable, "-c", CODE, *(args or ("serves",)))
+    return PersistentProcess(PROXY, command, directory, alone_s=alone_s)
 
 
 until = partial(eventually, timeout_s=UNIT_TIMEOUT_S)
 
 
-def states(folder: Path) -> dict[int, str]:
-    found = find_processes(folder)
-    for one in found:
-        one.close()
-    return {one.pid: one.state for one in found}
+def states(directory: Path) -> dict[int, str]:
+    processes = find_processes(directory)
+    for process in processes:
+        process.close()
+    return {process.pid: process.state for process in processes}
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Iterator[Path]:
+def directory(tmp_path: Path) -> Iterator[Path]:
     yield tmp_path
     stop_processes(tmp_path)
 
 
-def started(process: PersistentProcess, sockets: dict[str, socket.socket]) -> socket.socket:
+def start(process: PersistentProcess, sockets: dict[str, socket.socket]) -> socket.socket:
     connection = process.connect(sockets)
     connection.settimeout(UNIT_TIMEOUT_S)
     assert connection.recv(64) == READY
@@ -86,66 +86,66 @@ def started(process: PersistentProcess, sockets: dict[str, socket.socket]) -> so
     return connection
 
 
-def test_next_agent_adopts_a_helper_with_the_same_command_line(folder: Path) -> None:
+def test_next_agent_adopts_a_helper_with_the_same_command_line(directory: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        first = process_of(folder)
-        started(first, {"here": listener}).close()
-        second = process_of(folder)
-        (there,) = second.find_existing().values()
-        assert there.getsockname() == listener.getsockname()
-        there.close()
-        started(second, {}).close()
+        first = make_process(directory)
+        start(first, {"here": listener}).close()
+        second = make_process(directory)
+        (inherited,) = second.find_existing().values()
+        assert inherited.getsockname() == listener.getsockname()
+        inherited.close()
+        start(second, {}).close()
         assert second.pid == first.pid
 
 
-def test_replacement_helper_inherits_sockets_and_the_old_one_drains_once_it_is_ready(folder: Path) -> None:
+def test_replacement_helper_inherits_sockets_and_the_old_one_drains_once_it_is_ready(directory: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        first = process_of(folder)
-        started(first, {"here": listener}).close()
-    second = process_of(folder, "serves", "otherwise")
+        first = make_process(directory)
+        start(first, {"here": listener}).close()
+    second = make_process(directory, "serves", "otherwise")
     sockets = second.find_existing()
     connection = second.connect(sockets)
     assert first.pid is not None
-    assert states(folder)[first.pid] == SERVING, "until the next one is ready"
+    assert states(directory)[first.pid] == SERVING, "it serves until its successor is ready"
     assert connection.recv(64) == READY
     second.retire_predecessors()
-    until(lambda: states(folder).get(first.pid or 0) == LEAVING)
-    assert find_processes(folder)[-1].sockets.keys() == {"here"}
-    third = process_of(folder, "serves", "otherwise")
+    until(lambda: states(directory).get(first.pid or 0) == LEAVING)
+    assert find_processes(directory)[-1].sockets.keys() == {"here"}
+    third = make_process(directory, "serves", "otherwise")
     third.find_existing()
-    started(third, {})
-    assert third.pid == second.pid, "who leaves is left alone"
+    start(third, {})
+    assert third.pid == second.pid, "the draining helper is not adopted"
 
 
-def test_helper_that_never_became_ready_is_stopped_when_it_is_replaced(folder: Path) -> None:
-    first = process_of(folder, "waits")
+def test_helper_that_never_became_ready_is_stopped_when_it_is_replaced(directory: Path) -> None:
+    first = make_process(directory, "waits")
     connection = first.connect({})
-    until(lambda: list(states(folder).values()) == [STARTING])
+    until(lambda: list(states(directory).values()) == [STARTING])
     connection.close()
-    second = process_of(folder)
+    second = make_process(directory)
     assert not second.find_existing()
-    started(second, {})
-    until(lambda: list(states(folder).values()) == [SERVING])
+    start(second, {})
+    until(lambda: list(states(directory).values()) == [SERVING])
 
 
-def test_unresponsive_helper_is_killed(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unresponsive_helper_is_killed(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(takeover, "GREETING_S", 0.5)
-    first = process_of(folder)
-    started(first, {})
+    first = make_process(directory)
+    start(first, {})
     assert first.pid is not None
     os.kill(first.pid, signal.SIGSTOP)
-    second = process_of(folder)
+    second = make_process(directory)
     assert not second.find_existing()
     until(lambda: not is_alive(first.pid or 0))
-    started(second, {})
+    start(second, {})
 
 
-def test_agent_out_of_file_descriptors_does_not_kill_a_healthy_helper(folder: Path) -> None:
+def test_agent_out_of_file_descriptors_does_not_kill_a_healthy_helper(directory: Path) -> None:
     with contextlib.ExitStack() as stack:
         listeners = {str(number): stack.enter_context(socket.create_server(("127.0.0.1", 0))) for number in range(4)}
-        first = process_of(folder)
-        started(first, listeners).close()
-        second = process_of(folder)
+        first = make_process(directory)
+        start(first, listeners).close()
+        second = make_process(directory)
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         next_free = os.dup(0)
         os.close(next_free)
@@ -157,58 +157,58 @@ def test_agent_out_of_file_descriptors_does_not_kill_a_healthy_helper(folder: Pa
             finally:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
         assert len(second.find_existing()) == len(listeners)
-        started(second, {}).close()
+        start(second, {}).close()
     assert second.pid == first.pid
 
 
-def test_stale_control_sockets_and_regular_files_are_ignored_and_removed(folder: Path) -> None:
+def test_stale_control_sockets_and_regular_files_are_ignored_and_removed(directory: Path) -> None:
     with socket.socket(socket.AF_UNIX) as dead:
-        dead.bind(str(folder / f"{PROXY}-1.sock"))
-    (folder / f"{PROXY}-2.sock").write_text("a file")
-    assert not find_processes(folder)
-    assert not list(folder.iterdir())
+        dead.bind(str(directory / f"{PROXY}-1.sock"))
+    (directory / f"{PROXY}-2.sock").write_text("a file")
+    assert not find_processes(directory)
+    assert not list(directory.iterdir())
 
 
 @pytest.mark.parametrize("alone_s", [0.2, 100.0])
-def test_orphaned_helper_exits_after_its_timeout_or_when_its_socket_is_removed(folder: Path, alone_s: float) -> None:
-    first = process_of(folder, alone_s=alone_s)
-    started(first, {}).close()
+def test_orphaned_helper_exits_after_its_timeout_or_when_its_socket_is_removed(directory: Path, alone_s: float) -> None:
+    first = make_process(directory, alone_s=alone_s)
+    start(first, {}).close()
     if alone_s > 1:
-        for path in folder.iterdir():
+        for path in directory.iterdir():
             path.unlink()
     assert first.pid is not None
     until(lambda: not is_alive(first.pid or 0))
 
 
-def test_missing_helper_executable_raises_an_os_error(folder: Path) -> None:
+def test_missing_helper_executable_raises_an_os_error(directory: Path) -> None:
     with pytest.raises(OSError, match="No such file"):
-        PersistentProcess(PROXY, (str(folder / "none"),), folder, alone_s=1.0).connect({})
+        PersistentProcess(PROXY, (str(directory / "none"),), directory, alone_s=1.0).connect({})
 
 
-def test_unknown_control_command_closes_the_connection_and_the_helper_survives(folder: Path) -> None:
-    first = process_of(folder)
-    connection = started(first, {})
-    for word in ("nonsense", "", "x" * 100_000, "serv"):
-        (found,) = find_processes(folder)
-        found.send(word)
-        found.connection.settimeout(UNIT_TIMEOUT_S)
+def test_unknown_control_command_closes_the_connection_and_the_helper_survives(directory: Path) -> None:
+    first = make_process(directory)
+    connection = start(first, {})
+    for command in ("nonsense", "", "x" * 100_000, "serv"):
+        (processes,) = find_processes(directory)
+        processes.send(command)
+        processes.connection.settimeout(UNIT_TIMEOUT_S)
         with contextlib.suppress(ConnectionResetError):
-            assert found.connection.recv(64) == b"", "it is sent away"
-        found.close()
+            assert processes.connection.recv(64) == b"", "the helper closes the connection"
+        processes.close()
     assert subprocess.run(("kill", "-0", str(first.pid)), check=False).returncode == 0
     connection.close()
 
 
-def test_stop_processes_waits_until_the_helper_has_exited(folder: Path) -> None:
-    first = process_of(folder, "serves", "slowly")
-    started(first, {})
+def test_stop_processes_waits_until_the_helper_has_exited(directory: Path) -> None:
+    first = make_process(directory, "serves", "slowly")
+    start(first, {})
     assert first.pid is not None
-    stop_processes(folder)
+    stop_processes(directory)
     assert not is_alive(first.pid)
 
 
-def test_helper_that_is_still_starting_can_be_stopped(folder: Path) -> None:
-    first = process_of(folder)
+def test_helper_that_is_still_starting_can_be_stopped(directory: Path) -> None:
+    first = make_process(directory)
     first.connect({})
     pid = first.pid
     assert pid is not None

@@ -21,12 +21,12 @@ class Process:
 
 def test_failure_to_spawn_a_helper_is_logged_and_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(supervisor, "RESTART_S", 0.0)
-    refusals: list[Exception] = [OSError(12, "no memory"), RuntimeError("can't start new thread")]
-    notes: list[str] = []
+    errors: list[Exception] = [OSError(12, "no memory"), RuntimeError("can't start new thread")]
+    log: list[str] = []
 
     def connect() -> socket.socket:
-        if refusals:
-            raise refusals.pop(0)
+        if errors:
+            raise errors.pop(0)
         return socket.socket(socket.AF_UNIX)
 
     async def run() -> None:
@@ -38,13 +38,15 @@ def test_failure_to_spawn_a_helper_is_logged_and_retried(monkeypatch: pytest.Mon
             return ""
 
         process: Any = Process()  # a fake
-        made = Supervisor(process, "proxy", lambda _, text: notes.append(text), connect=connect, follow=follow)
-        made.start()
+        process_supervisor = Supervisor(
+            process, "proxy", lambda _, text: log.append(text), connect=connect, follow=follow
+        )
+        process_supervisor.start()
         await asyncio.wait_for(is_followed.wait(), 20)
-        await made.close(is_over=False)
+        await process_supervisor.close(is_over=False)
 
     asyncio.run(run())
-    assert notes == [
+    assert log == [
         "proxy: cannot start the process: no memory",
         "proxy: cannot start the process: can't start new thread",
     ]

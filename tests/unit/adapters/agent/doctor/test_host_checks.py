@@ -12,7 +12,7 @@ from core.health.diagnostic import LOOK, OK, WRONG, Finding
 
 
 @pytest.mark.parametrize(
-    ("files", "verdict", "named"),
+    ("files", "verdict", "expected"),
     [
         (("10-weave.conflist", ".10-weave.conflist.new", "cni.lock"), OK, "10-weave.conflist"),
         ((), LOOK, "has no 10-weave.conflist"),
@@ -21,18 +21,23 @@ from core.health.diagnostic import LOOK, OK, WRONG, Finding
     ],
 )
 def test_cni_config_check_reports_missing_shadowed_and_additional_configs(
-    tmp_path: Path, files: tuple[str, ...], verdict: str, named: str
+    tmp_path: Path, files: tuple[str, ...], verdict: str, expected: str
 ) -> None:
     for name in files:
         (tmp_path / name).touch()
     finding = check_pod_network(tmp_path)
     assert finding.verdict == verdict
-    assert named in finding.result
+    assert expected in finding.result
 
 
 def test_summary_lists_errors_first_truncates_warnings_and_counts_passed_checks() -> None:
-    many = [Finding(LOOK, "peers", f"h{number}\nis away") for number in range(12)]
-    found = [Finding(OK, "kernel", "6.1"), *many, Finding(WRONG, "disk", "full", "make room"), Finding(OK, "MTU", "1")]
-    lines = summary(found).splitlines()
+    warnings = [Finding(LOOK, "peers", f"h{number}\nis away") for number in range(12)]
+    findings = [
+        Finding(OK, "kernel", "6.1"),
+        *warnings,
+        Finding(WRONG, "disk", "full", "make room"),
+        Finding(OK, "MTU", "1"),
+    ]
+    lines = summary(findings).splitlines()
     assert lines[:3] == ["wrong  disk: full", "       → make room", "look   peers: h0 is away"]
     assert lines[12:] == ["look   peers: 2 more; use --json to list all", "2 checks are ok"]

@@ -21,16 +21,16 @@ def test_tcp_check_completes_while_a_duplicate_of_its_socket_is_open() -> None:
     async def run() -> str:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(lambda _, problem: problems.append(problem))
-        checks, answer = TcpChecks(10.0), loop.create_future()
+        checks, result = TcpChecks(10.0), loop.create_future()
         with contextlib.closing(socket.create_server(("127.0.0.1", 0))) as server:
-            checks.start("127.0.0.1", server.getsockname()[1], answer.set_result)
-            copy = os.dup(next(iter(checks._open)))
-            why = str(await answer)
+            checks.start("127.0.0.1", server.getsockname()[1], result.set_result)
+            duplicate = os.dup(next(iter(checks._open)))
+            error = str(await result)
             for _ in range(10):
                 await asyncio.sleep(0)
-            os.close(copy)
+            os.close(duplicate)
         checks.close()
-        return why
+        return error
 
     assert asyncio.run(run()) == ""
     assert problems == []

@@ -14,13 +14,13 @@ def test_ip_literal_resolves_to_itself(address: str) -> None:
 
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1", "::1", "0.0.0.0"])
 def test_loopback_and_unspecified_addresses_are_rejected_as_targets(host: str) -> None:
-    found = resolve(host)
-    assert found.addresses == ()
-    assert found.why.startswith(host)
-    assert "containers cannot be forwarded to it" in found.why
+    resolved = resolve(host)
+    assert resolved.addresses == ()
+    assert resolved.why.startswith(host)
+    assert "containers cannot be forwarded to it" in resolved.why
 
 
 def test_hostname_with_an_overlong_label_fails_to_resolve() -> None:
-    found = resolve("a" * 64 + ".example")
-    assert found.addresses == ()
-    assert "cannot resolve" in found.why
+    resolved = resolve("a" * 64 + ".example")
+    assert resolved.addresses == ()
+    assert "cannot resolve" in resolved.why

@@ -26,7 +26,7 @@ Get = Callable[[str, str], Awaitable[tuple[int, str]]]
 T = TypeVar("T")
 
 
-class Surroundings:
+class FakeBackend:
     """A fake event loop, kernel and journal that complete every request immediately."""
 
     history_error = ""
@@ -34,14 +34,14 @@ class Surroundings:
     program_fds = None
 
     def __init__(self) -> None:
-        self.asked = list[Event]()
+        self.events = list[Event]()
         self.parts = list[AgentPart]()
 
     def part(self, kind: type[T]) -> T:
         return next(part for part in self.parts if isinstance(part, kind))
 
     def report(self, event: Event) -> None:
-        self.asked.append(event)
+        self.events.append(event)
         if not isinstance(event, ContainerGone):
             asyncio.get_running_loop().call_soon(self.part(Requests).answer, Answer(event.request, Ok("done")))
 
@@ -59,36 +59,36 @@ class Surroundings:
 
 
 def with_server(
-    folder: Path,
-    words: tuple[str, ...],
-    look: Callable[[Surroundings, Get], Awaitable[None]],
-    book: Playbook | None = None,
+    directory: Path,
+    args: tuple[str, ...],
+    scenario: Callable[[FakeBackend, Get], Awaitable[None]],
+    playbook: Playbook | None = None,
 ) -> list[Event]:
-    """Run `look` against a server and return the events that the server sent. `Get` takes a socket and a path."""
-    around = Surroundings()
-    if book is None:
-        book = Playbook()
-        book.start()
-    env = {"WEAVE_RUNTIME_DIR": str(folder)}
+    """Run `scenario` against a server and return the events that the server sent. `Get` takes a socket and a path."""
+    backend = FakeBackend()
+    if playbook is None:
+        playbook = Playbook()
+        playbook.start()
+    env = {"WEAVE_RUNTIME_DIR": str(directory)}
     off = ("--name=::1", "--proxy=false", "--http-addr=", "--status-addr=")
 
-    async def get(where: str, path: str) -> tuple[int, str]:
+    async def get(socket_path: str, path: str) -> tuple[int, str]:
         method, _, path = path.partition(" ")
         async with (
-            aiohttp.ClientSession(connector=aiohttp.UnixConnector(where)) as session,
-            session.request(method, f"http://weave{path}") as answer,
+            aiohttp.ClientSession(connector=aiohttp.UnixConnector(socket_path)) as session,
+            session.request(method, f"http://weave{path}") as response,
         ):
-            return answer.status, await answer.text()
+            return response.status, await response.text()
 
     async def run() -> None:
         log = Log(None, io.StringIO())
-        around.parts = user_facing_parts(parse((*off, *words), env), book.replica, around, around, around, log)  # type: ignore[arg-type]  # a fake
-        server = around.part(HttpServer)
+        backend.parts = user_facing_parts(parse((*off, *args), env), playbook.replica, backend, backend, backend, log)  # type: ignore[arg-type]  # a fake
+        server = backend.part(HttpServer)
         await server.start()
         try:
-            await look(around, get)
+            await scenario(backend, get)
         finally:
             await server.close()
 
     asyncio.run(run())
-    return around.asked
+    return backend.events

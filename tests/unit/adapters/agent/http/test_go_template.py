@@ -51,7 +51,7 @@ def test_template_output_matches_go(template: str, text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("template", "words"),
+    ("template", "message"),
     [
         ("{{.Nonsense}}", "can't evaluate field Nonsense"),
         ("{{.Router.Name.X}}", "can't evaluate field X"),
@@ -74,23 +74,23 @@ def test_template_output_matches_go(template: str, text: str) -> None:
         ('{{printf "%.99999999f" 1}}', "wider than"),
     ],
 )
-def test_invalid_template_raises_an_error_that_names_the_cause(template: str, words: str) -> None:
-    with pytest.raises(TemplateError, match=re.escape(words)):
+def test_invalid_template_raises_an_error_that_names_the_cause(template: str, message: str) -> None:
+    with pytest.raises(TemplateError, match=re.escape(message)):
         render(template, DATA)
 
 
 LARGE = {"Peers": [{"Name": f"n{number}", "Links": [{"Up": True, "At": "10.0.0.1"}] * 50} for number in range(300)]}
-WORDS = " 0" * 3_000
+ARGUMENTS = " 0" * 3_000
 
 
 @pytest.mark.parametrize(
     "template",
     [
-        "{{range $.Peers}}" * 6 + f"{{{{or{WORDS}}}}}" + "{{end}}" * 6,
+        "{{range $.Peers}}" * 6 + f"{{{{or{ARGUMENTS}}}}}" + "{{end}}" * 6,
         "{{range $.Peers}}{{range $.Peers}}{{eq $.Peers $.Peers}}{{end}}{{end}}",
         "{{range $.Peers}}{{range $.Peers}}{{end}}{{end}}" * 100,
         f"{{{{range $.Peers}}}}{{{{print{' $' * 3_000}}}}}{{{{end}}}}",
-        f"{{{{range $.Peers}}}}{{{{$x := json $}}}}{{{{end}}}}{WORDS}",
+        f"{{{{range $.Peers}}}}{{{{$x := json $}}}}{{{{end}}}}{ARGUMENTS}",
         f'{{{{$x := "%1000d"}}}}{"{{$x = print $x $x}}" * 20}{{{{printf $x 1}}}}',
         f'{{{{$x := "%v%v%v%v"}}}}{"{{$x = print $x $x}}" * 20}{{{{printf $x 1}}}}',
         "{{" * 30_000,
@@ -104,15 +104,15 @@ def test_expensive_template_is_aborted_by_the_resource_limits(template: str, mon
 
 
 @pytest.mark.parametrize(
-    ("template", "words"),
+    ("template", "message"),
     [
         ("{{" + "(" * 1_000 + "1" + ")" * 1_000 + "}}", "parentheses nested"),
         ("{{if .Version}}" + "{{else if .Version}}" * 3_000 + "{{end}}", "'else if'"),
         ("{{" + "9" * 5_000 + "}}", "bad number"),
     ],
 )
-def test_excessive_nesting_and_overlong_numbers_are_rejected(template: str, words: str) -> None:
-    with pytest.raises(TemplateError, match=words):
+def test_excessive_nesting_and_overlong_numbers_are_rejected(template: str, message: str) -> None:
+    with pytest.raises(TemplateError, match=message):
         render(template, DATA)
 
 

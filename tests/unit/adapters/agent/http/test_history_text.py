@@ -45,7 +45,7 @@ NOW_MS = DAY_MS + 3_600_000
 ADDRESS = address_of("10.32.0.7")
 
 
-class Diary:
+class HistoryWriter:
     """Writes the facts of two hosts to a history, at times given in seconds after `DAY_MS`."""
 
     def __init__(self, path: Path) -> None:
@@ -64,20 +64,20 @@ class Diary:
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    diary = Diary(tmp_path / "history.db")
+    writer = HistoryWriter(tmp_path / "history.db")
     ring = ring_id_of(UNIVERSE, (ME, OTHER))
     for peer, nickname in ((ME, "ann"), (OTHER, "bob")):
-        diary.write(
+        writer.write(
             10,
             peer,
             put(peer_key(), PeerRecord(nickname, "0.1.0", 6783, 0)),
             put(home_key(), HomeRecord(str(UNIVERSE), ring)),
             put(decided_key(UNIVERSE), SeedAccepted(0, ME, (ME, OTHER))),
         )
-    diary.write(20, ME, put(link_key(OTHER), LinkRecord("192.0.2.2:6783", True, True, "fastdp")))
-    diary.write(20, ME, put("target/192.0.2.2", TargetRecord("192.0.2.2")))
-    diary.write(21, OTHER, put(link_key(ME), LinkRecord("192.0.2.1:6783", False, True, "fastdp")))
-    diary.write(
+    writer.write(20, ME, put(link_key(OTHER), LinkRecord("192.0.2.2:6783", True, True, "fastdp")))
+    writer.write(20, ME, put("target/192.0.2.2", TargetRecord("192.0.2.2")))
+    writer.write(21, OTHER, put(link_key(ME), LinkRecord("192.0.2.1:6783", False, True, "fastdp")))
+    writer.write(
         30,
         ME,
         put(address_key("web", ADDRESS), AddressRecord(ADDRESS, 120, reason_of("attach"), DAY_MS + 30_000)),
@@ -86,43 +86,43 @@ def path(tmp_path: Path) -> Path:
             AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "/n", True, "attach", DAY_MS + 30_000),
         ),
     )
-    diary.write(40, ME, gone(link_key(OTHER), LinkRecord))
-    diary.write(
+    writer.write(40, ME, gone(link_key(OTHER), LinkRecord))
+    writer.write(
         50,
         ME,
         gone(address_key("web", ADDRESS), AddressRecord),
         gone(attachment_key("web", "ethwe"), AttachmentRecord),
     )
-    diary.write(
+    writer.write(
         60, OTHER, put(address_key("db", ADDRESS), AddressRecord(ADDRESS, 120, reason_of("claim"), DAY_MS + 60_000))
     )
     web = ServiceRecord("web", 1, "export", "tcp", 80, (), ("app:80",), (), "tcp", DAY_MS + 70_000)
-    diary.write(70, OTHER, put(service_key("web"), web))
-    diary.history.close()
-    return diary.path
+    writer.write(70, OTHER, put(service_key("web"), web))
+    writer.history.close()
+    return writer.path
 
 
-def ask(path: Path, second: int, what: str, argument: str = "") -> str:
-    return at(CONFIG, path, NOW_MS, f"{DAY_MS // 1000 + second}", what, argument)
+def query_at(path: Path, second: int, section: str, argument: str = "") -> str:
+    return at(CONFIG, path, NOW_MS, f"{DAY_MS // 1000 + second}", section, argument)
 
 
 def test_at_shows_the_services_that_existed_at_that_time(path: Path) -> None:
-    before, after = (ask(path, second, "status", "services").splitlines() for second in (65, 75))
+    before, after = (query_at(path, second, "status", "services").splitlines() for second in (65, 75))
     assert before[1:] == ["# the reasons for failed health checks are not recorded"]
     assert after[2:4] == ["NAME  KIND    PORT    HOSTS  TARGETS", "web   export  80/tcp  all    app:80"]
-    assert "bob defined it (service export)" in ask(path, 75, "why", "web")
+    assert "bob defined it (service export)" in query_at(path, 75, "why", "web")
 
 
 def test_at_status_shows_the_state_at_that_time(path: Path) -> None:
-    early, linked, cut = (ask(path, second, "status") for second in (15, 35, 45))
+    early, connected, disconnected = (query_at(path, second, "status") for second in (15, 35, 45))
     assert early.startswith(
         "# as of 2023-11-14 22:13:35 UTC on this host; the last change arrived at 2023-11-14 22:13:30\n"
     )
-    assert "Name: 7e:00:00:00:00:01(ann)" in early, "the nickname of then"
+    assert "Name: 7e:00:00:00:00:01(ann)" in early, "the nickname at that time"
     assert "Connections: 0\n" in early
-    assert "Connections: 1 (1 established)" in linked
-    assert "Peers: 2 (with 2 established connections)" in linked
-    assert "Connections: 0\n" in cut
+    assert "Connections: 1 (1 established)" in connected
+    assert "Peers: 2 (with 2 established connections)" in connected
+    assert "Connections: 0\n" in disconnected
     assert "Status: ready" in early
 
 
@@ -133,76 +133,76 @@ def test_at_status_shows_the_past_ip_range_not_the_configured_one(path: Path) ->
 
 
 def test_at_shows_past_connections_peers_targets_ipam_and_containers(path: Path) -> None:
-    assert "-> 192.0.2.2:6783        established fastdp 7e:00:00:00:00:02(bob)" in ask(
+    assert "-> 192.0.2.2:6783        established fastdp 7e:00:00:00:00:02(bob)" in query_at(
         path, 35, "status", "connections"
     )
-    assert "7e:00:00:00:00:02(bob)" in ask(path, 35, "status", "peers")
-    assert ask(path, 35, "status", "targets").endswith("\n192.0.2.2\n")
-    ipam = ask(path, 35, "status", "ipam")
+    assert "7e:00:00:00:00:02(bob)" in query_at(path, 35, "status", "peers")
+    assert query_at(path, 35, "status", "targets").endswith("\n192.0.2.2\n")
+    ipam = query_at(path, 35, "status", "ipam")
     assert "(ann)                     128 IPs (50.0% of total) (1 active)" in ipam
     assert "unreachable" not in ipam
-    assert "unreachable!" in ask(path, 45, "status", "ipam")
-    assert "02:00:00:00:00:07 10.32.0.7/24" in ask(path, 35, "ps")
-    assert "02:00:00:00:00:07" not in ask(path, 55, "ps")
+    assert "unreachable!" in query_at(path, 45, "status", "ipam")
+    assert "02:00:00:00:00:07 10.32.0.7/24" in query_at(path, 35, "ps")
+    assert "02:00:00:00:00:07" not in query_at(path, 55, "ps")
 
 
 def test_at_report_includes_as_of_and_accepts_a_template(path: Path) -> None:
-    found = json.loads(ask(path, 35, "report"))
-    assert found["AsOf"] == {
+    report = json.loads(query_at(path, 35, "report"))
+    assert report["AsOf"] == {
         "AskedMS": DAY_MS + 35_999,
         "LearntMS": DAY_MS + 30_000,
-        "Entry": found["AsOf"]["Entry"],
+        "Entry": report["AsOf"]["Entry"],
         "ClockWasSetBack": False,
         "Gap": "",
     }
-    assert found["IPAM"]["ActiveIPs"] == 1
-    assert ask(path, 35, "report", "{{.Router.NickName}}") == "ann"
+    assert report["IPAM"]["ActiveIPs"] == 1
+    assert query_at(path, 35, "report", "{{.Router.NickName}}") == "ann"
     with pytest.raises(QueryError, match="field Nothing"):
-        ask(path, 35, "report", "{{.Nothing}}")
+        query_at(path, 35, "report", "{{.Nothing}}")
 
 
 def test_at_why_ignores_later_events(path: Path) -> None:
-    assert "10.32.0.7 is held by web on ann\n" in ask(path, 35, "why", "10.32.0.7")
-    gone_since = ask(path, 55, "why", "10.32.0.7")
-    assert "10.32.0.7 is not in use\n" in gone_since
-    assert "ann released it from web" in gone_since
-    assert "bob" not in gone_since.partition("its range")[0]
+    assert "10.32.0.7 is held by web on ann\n" in query_at(path, 35, "why", "10.32.0.7")
+    released = query_at(path, 55, "why", "10.32.0.7")
+    assert "10.32.0.7 is not in use\n" in released
+    assert "ann released it from web" in released
+    assert "bob" not in released.partition("its range")[0]
 
 
 def test_why_lists_the_previous_holders_of_an_address(path: Path) -> None:
-    found = why(CONFIG, path, NOW_MS, None, "10.32.0.7")
-    text = why_text(found)
+    explanation = why(CONFIG, path, NOW_MS, None, "10.32.0.7")
+    text = why_text(explanation)
     assert text.startswith(
         "10.32.0.7 is held by db on bob\n"
         "  2023-11-14 22:14:20  bob allocated it to db (claim)  [7e:00:00:00:00:02@1 #5]\n"
         "  2023-11-14 22:14:10    ann released it from web  [7e:00:00:00:00:01@1 #9]\n"
         "  2023-11-14 22:13:50    previously, ann allocated it to web (attach)  [7e:00:00:00:00:01@1 #6]\n"
     )
-    read = json.loads(why_json(found))
-    assert (read["kind"], read["steps"][0]["at_ms"]) == ("address", DAY_MS + 60_000)
+    document = json.loads(why_json(explanation))
+    assert (document["kind"], document["steps"][0]["at_ms"]) == ("address", DAY_MS + 60_000)
 
 
 def test_why_replaces_control_characters_in_nicknames(path: Path, tmp_path: Path) -> None:
-    diary = Diary(tmp_path / "other.db")
-    diary.write(1, OTHER, put(peer_key(), PeerRecord("a\x1b[2J\nb", "0.1.0", 6783, 0)))
-    text = why_text(why(CONFIG, None, NOW_MS, diary.streams(), OTHER))
+    writer = HistoryWriter(tmp_path / "other.db")
+    writer.write(1, OTHER, put(peer_key(), PeerRecord("a\x1b[2J\nb", "0.1.0", 6783, 0)))
+    text = why_text(why(CONFIG, None, NOW_MS, writer.streams(), OTHER))
     assert text.startswith("a?[2J?b (7e:00:00:00:00:02) is unreachable from this host\n")
 
 
 def test_why_works_with_a_missing_or_corrupt_history(path: Path, tmp_path: Path) -> None:
-    diary = Diary(tmp_path / "other.db")
-    diary.write(1, ME, put(peer_key(), PeerRecord("ann", "0.1.0", 6783, 0)))
-    assert why(CONFIG, None, NOW_MS, diary.streams(), "ann").headline == f"ann ({ME}) is this host"
+    writer = HistoryWriter(tmp_path / "other.db")
+    writer.write(1, ME, put(peer_key(), PeerRecord("ann", "0.1.0", 6783, 0)))
+    assert why(CONFIG, None, NOW_MS, writer.streams(), "ann").headline == f"ann ({ME}) is this host"
     path.write_bytes(b"rubbish" * 1000)
-    found = why(CONFIG, path, NOW_MS, diary.streams(), "10.32.0.7")
-    assert any("cannot read the history" in step.text for step in found.steps)
+    explanation = why(CONFIG, path, NOW_MS, writer.streams(), "10.32.0.7")
+    assert any("cannot read the history" in step.text for step in explanation.steps)
 
 
 def test_at_rejects_unknown_sections_and_times_without_history(path: Path) -> None:
     with pytest.raises(UnknownSection):
-        ask(path, 35, "status", "everything")
+        query_at(path, 35, "status", "everything")
     with pytest.raises(UnknownSection):
-        ask(path, 35, "sing")
+        query_at(path, 35, "sing")
     with pytest.raises(QueryError, match="begins at 2023-11-14 22:13:20"):
         at(CONFIG, path, NOW_MS, "2023-11-14T22:00:00Z", "status", "")
     with pytest.raises(QueryError, match="there is no history"):
@@ -212,46 +212,46 @@ def test_at_rejects_unknown_sections_and_times_without_history(path: Path) -> No
 # Argument parsing.
 
 
-class Asked(Exception):
+class Requested(Exception):
     """Carries the path that was requested."""
 
 
-def asked(*words: str, verb: str = "at") -> str:
+def requested_path(*args: str, verb: str = "at") -> str:
     def record(_method: str, path: str) -> str:
-        raise Asked(path)
+        raise Requested(path)
 
-    with pytest.raises(Asked) as caught:
-        history.VERBS[verb](list(words), record)
+    with pytest.raises(Requested) as caught:
+        history.VERBS[verb](list(args), record)
     return str(caught.value)
 
 
 def test_at_and_why_arguments_are_encoded_as_query_parameters() -> None:
-    assert asked("-5m", "status") == "/at?time=-5m&what=status&argument="
-    assert asked("5m", "ago", "status", "ipam") == "/at?time=5m+ago&what=status&argument=ipam"
-    assert asked("2026-11-25", "10:15", "ps", "web") == "/at?time=2026-11-25+10%3A15&what=ps&argument="
-    assert asked("10:15", "report", "-f", "{{.A}}") == "/at?time=10%3A15&what=report&argument=%7B%7B.A%7D%7D"
-    assert asked("10:15", "why", "a b") == "/at?time=10%3A15&what=why&argument=a+b"
-    assert asked("--json", "web", verb="why") == "/why?what=web&format=json"
+    assert requested_path("-5m", "status") == "/at?time=-5m&what=status&argument="
+    assert requested_path("5m", "ago", "status", "ipam") == "/at?time=5m+ago&what=status&argument=ipam"
+    assert requested_path("2026-11-25", "10:15", "ps", "web") == "/at?time=2026-11-25+10%3A15&what=ps&argument="
+    assert requested_path("10:15", "report", "-f", "{{.A}}") == "/at?time=10%3A15&what=report&argument=%7B%7B.A%7D%7D"
+    assert requested_path("10:15", "why", "a b") == "/at?time=10%3A15&what=why&argument=a+b"
+    assert requested_path("--json", "web", verb="why") == "/why?what=web&format=json"
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [(), ("-5m",), ("-5m", "sing"), ("-5m", "status", "a", "b"), ("-5m", "report", "-f"), ("-5m", "why"), ("ago",)],
 )
-def test_at_rejects_invalid_arguments(words: tuple[str, ...]) -> None:
+def test_at_rejects_invalid_arguments(args: tuple[str, ...]) -> None:
     with pytest.raises(BadArguments):
-        history.at(list(words), lambda *_: "")
+        history.at(list(args), lambda *_: "")
 
 
-@pytest.mark.parametrize("words", [(), ("a", "b"), ("--yaml",), ("--json",)])
-def test_why_requires_exactly_one_subject(words: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("args", [(), ("a", "b"), ("--yaml",), ("--json",)])
+def test_why_requires_exactly_one_subject(args: tuple[str, ...]) -> None:
     with pytest.raises(BadArguments):
-        history.why(list(words), lambda *_: "")
+        history.why(list(args), lambda *_: "")
 
 
 def test_at_ps_shows_only_the_requested_containers() -> None:
-    answer = "# as of then\nweb 02:00 10.1/8\ndb 02:01 10.2/8\n"
-    assert history.at(["-5m", "ps", "db"], lambda *_: answer) == "# as of then\ndb 02:01 10.2/8\n"
+    response = "# as of then\nweb 02:00 10.1/8\ndb 02:01 10.2/8\n"
+    assert history.at(["-5m", "ps", "db"], lambda *_: response) == "# as of then\ndb 02:01 10.2/8\n"
 
 
 def test_at_reports_the_error_response_of_the_agent() -> None:
@@ -268,10 +268,10 @@ def test_at_and_why_read_the_history_file_if_no_agent_is_running(path: Path, mon
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(path.parent))
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[5]))
 
-    def silent(*_: str) -> str:
+    def agent_down(*_: str) -> str:
         raise NotRunning("no agent")
 
-    assert "(ann)" in history.at([str(DAY_MS // 1000 + 35), "status"], silent)
-    assert history.why(["10.32.0.7"], silent).startswith("10.32.0.7 is held by db on bob\n")
+    assert "(ann)" in history.at([str(DAY_MS // 1000 + 35), "status"], agent_down)
+    assert history.why(["10.32.0.7"], agent_down).startswith("10.32.0.7 is held by db on bob\n")
     with pytest.raises(QueryFailed, match="in the future"):
-        history.at(["2999-01-01", "status"], silent)
+        history.at(["2999-01-01", "status"], agent_down)

@@ -13,134 +13,137 @@ import pytest
 from adapters.agent.http.listener import ControlError
 from core.events import CommandReceived, Connect
 from core.types import RequestId
-from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
+from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
 
 
 def test_status_and_readyz_return_503_until_the_agent_is_ready(tmp_path: Path) -> None:
-    async def look(around: Surroundings, get: Get) -> None:
-        door = str(tmp_path / "control.sock")
-        status, text = await get(door, "GET /status")
+    async def scenario(backend: FakeBackend, get: Get) -> None:
+        socket_path = str(tmp_path / "control.sock")
+        status, text = await get(socket_path, "GET /status")
         assert (status, "Service: proxy" in text) == (503, True)
-        assert (await get(door, "GET /holders"))[0] == 200, "the proxy asks for it while it is being started"
-        assert await get(door, "GET /report?format={{.Ready}}") == (200, "false")
-        assert await get(door, "GET /readyz") == (503, "not ready yet\n")
-        await around.all_have_started()
-        assert await get(door, "GET /readyz") == (200, "ok\n")
-        assert await get(door, "GET /status") == (200, text)
-        assert await get(door, "GET /report?format={{.Ready}}+{{.Proxy.Addresses}}") == (200, "true [unix:///p.sock]")
+        assert (await get(socket_path, "GET /holders"))[0] == 200, "the proxy requests this during startup"
+        assert await get(socket_path, "GET /report?format={{.Ready}}") == (200, "false")
+        assert await get(socket_path, "GET /readyz") == (503, "not ready yet\n")
+        await backend.all_have_started()
+        assert await get(socket_path, "GET /readyz") == (200, "ok\n")
+        assert await get(socket_path, "GET /status") == (200, text)
+        assert await get(socket_path, "GET /report?format={{.Ready}}+{{.Proxy.Addresses}}") == (
+            200,
+            "true [unix:///p.sock]",
+        )
 
-    with_server(tmp_path, ("--proxy=true", "-H", "unix:///p.sock"), look)
+    with_server(tmp_path, ("--proxy=true", "-H", "unix:///p.sock"), scenario)
 
 
 def test_claim_of_a_network_broadcast_or_loopback_address_returns_400(tmp_path: Path) -> None:
-    async def look(_around: Surroundings, get: Get) -> None:
-        door = str(tmp_path / "control.sock")
+    async def scenario(_backend: FakeBackend, get: Get) -> None:
+        socket_path = str(tmp_path / "control.sock")
         for cidr in ("10.2.1.0/24", "10.2.1.255/24", "127.0.0.1/8"):
-            status, text = await get(door, f"PUT /ip/script/{cidr}")
+            status, text = await get(socket_path, f"PUT /ip/script/{cidr}")
             assert (status, text.startswith(f"Unable to claim: {cidr} is ")) == (400, True)
         for cidr in ("10.2.1.5/24", "10.2.1.0/32", "nonsense/24"):
-            assert await get(door, f"PUT /ip/script/{cidr}") == (204, ""), "the allocator decides"
+            assert await get(socket_path, f"PUT /ip/script/{cidr}") == (204, ""), "the allocator decides"
 
-    assert len(with_server(tmp_path, (), look)) == 3
+    assert len(with_server(tmp_path, (), scenario)) == 3
 
 
 def test_delete_name_returns_a_remark_only_if_requested(tmp_path: Path) -> None:
-    async def look(_around: Surroundings, get: Get) -> None:
-        door = str(tmp_path / "control.sock")
-        assert await get(door, "DELETE /name/web") == (204, "")
-        assert await get(door, "DELETE /name/web?remark=true") == (200, "done")
+    async def scenario(_backend: FakeBackend, get: Get) -> None:
+        socket_path = str(tmp_path / "control.sock")
+        assert await get(socket_path, "DELETE /name/web") == (204, "")
+        assert await get(socket_path, "DELETE /name/web?remark=true") == (200, "done")
 
-    with_server(tmp_path, (), look)
+    with_server(tmp_path, (), scenario)
 
 
 def test_http_addr_unix_socket_serves_the_full_api_with_mode_0600(tmp_path: Path) -> None:
     second = tmp_path / "second.sock"
 
-    async def look(_around: Surroundings, get: Get) -> None:
+    async def scenario(_backend: FakeBackend, get: Get) -> None:
         assert stat.S_IMODE(second.stat().st_mode) == 0o600
-        for door in (str(second), str(tmp_path / "control.sock")):
-            assert await get(door, "GET /ring") == (200, "done")
-            assert await get(door, "POST /attach-bridge?bridge=br0") == (400, "br0 is no bridge\n")
+        for socket_path in (str(second), str(tmp_path / "control.sock")):
+            assert await get(socket_path, "GET /ring") == (200, "done")
+            assert await get(socket_path, "POST /attach-bridge?bridge=br0") == (400, "br0 is no bridge\n")
 
-    assert len(with_server(tmp_path, (f"--http-addr={second}",), look)) == 2
+    assert len(with_server(tmp_path, (f"--http-addr={second}",), scenario)) == 2
     assert not second.exists()
 
 
 def test_regular_file_at_the_socket_path_is_not_overwritten(tmp_path: Path) -> None:
-    precious = tmp_path / "precious"
-    precious.write_text("thesis")
+    regular_file = tmp_path / "precious"
+    regular_file.write_text("thesis")
 
-    async def look(_around: Surroundings, _get: Get) -> None:
-        raise AssertionError("it must not start")
+    async def scenario(_backend: FakeBackend, _get: Get) -> None:
+        raise AssertionError("the server must not start")
 
     with pytest.raises(ControlError, match=r"precious: .*; see --http-addr"):
-        with_server(tmp_path, (f"--http-addr={precious}",), look)
-    assert precious.read_text() == "thesis"
+        with_server(tmp_path, (f"--http-addr={regular_file}",), scenario)
+    assert regular_file.read_text() == "thesis"
 
 
 def test_stale_control_socket_is_replaced(tmp_path: Path) -> None:
     import socket
 
-    with socket.socket(socket.AF_UNIX) as left:
-        left.bind(str(tmp_path / "control.sock"))
+    with socket.socket(socket.AF_UNIX) as stale:
+        stale.bind(str(tmp_path / "control.sock"))
 
-    async def look(_around: Surroundings, get: Get) -> None:
+    async def scenario(_backend: FakeBackend, get: Get) -> None:
         assert (await get(str(tmp_path / "control.sock"), "GET /domain")) == (200, "weave.local.")
 
-    with_server(tmp_path, (), look)
+    with_server(tmp_path, (), scenario)
 
 
 def test_connect_rejects_an_invalid_hostname_and_dials_the_other_peers(tmp_path: Path) -> None:
     name = "x" * 64
 
-    async def look(_around: Surroundings, get: Get) -> None:
+    async def scenario(_backend: FakeBackend, get: Get) -> None:
         status, text = await get(str(tmp_path / "control.sock"), f"POST /connect?peer={name}&peer=127.0.0.1")
         assert (status, text) == (400, f'cannot find peer "{name}": not a valid host name\n')
 
-    (asked,) = with_server(tmp_path, (), look)
-    assert asked == CommandReceived(RequestId(1), Connect(("127.0.0.1",), replace=False))
+    (event,) = with_server(tmp_path, (), scenario)
+    assert event == CommandReceived(RequestId(1), Connect(("127.0.0.1",), replace=False))
 
 
 @pytest.mark.parametrize("option", ["--http-addr", "--status-addr", "--metrics-addr"])
 def test_loopback_listeners_reject_unknown_host_headers_against_dns_rebinding(tmp_path: Path, option: str) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        address = f"127.0.0.1:{sock.getsockname()[1]}"
 
-    async def look(_around: Surroundings, _get: Get) -> None:
+    async def scenario(_backend: FakeBackend, _get: Get) -> None:
         async with aiohttp.ClientSession() as session:
             for host, status in ((address, 200), ("localhost", 200), ("astray.example.com", 403)):
-                async with session.get(f"http://{address}/metrics", headers={"Host": host}) as answer:
-                    assert answer.status == status, host
+                async with session.get(f"http://{address}/metrics", headers={"Host": host}) as response:
+                    assert response.status == status, host
 
-    with_server(tmp_path, (f"{option}={address}",), look)
+    with_server(tmp_path, (f"{option}={address}",), scenario)
 
 
 @pytest.mark.parametrize("option", ["--http-addr", "--status-addr"])
 def test_wildcard_listener_accepts_any_host_header_only_for_metrics_and_readyz(tmp_path: Path, option: str) -> None:
-    with socket.create_server(("", 0)) as free:
-        port = free.getsockname()[1]
+    with socket.create_server(("", 0)) as sock:
+        port = sock.getsockname()[1]
 
     async def status(path: str, host: str) -> int:
-        async with aiohttp.request("GET", f"http://127.0.0.1:{port}{path}", headers={"Host": host}) as answer:
-            return answer.status
+        async with aiohttp.request("GET", f"http://127.0.0.1:{port}{path}", headers={"Host": host}) as response:
+            return response.status
 
-    async def look(around: Surroundings, _get: Get) -> None:
-        await around.all_have_started()
+    async def scenario(backend: FakeBackend, _get: Get) -> None:
+        await backend.all_have_started()
         for host in ("192.0.2.7", socket.gethostname(), f"weave.example.org:{port}"):
             assert await status("/status", host) == 200, host
         for path, expected in (("/status", 403), ("/report", 403), ("/metrics", 200), ("/readyz", 200)):
             assert await status(path, "astray.example.com") == expected, path
 
-    with_server(tmp_path, (f"{option}=0.0.0.0:{port}", "--http-names=other,Weave.example.org"), look)
+    with_server(tmp_path, (f"{option}=0.0.0.0:{port}", "--http-names=other,Weave.example.org"), scenario)
 
 
 def test_report_has_docker_driver_names_only_if_the_plugin_is_enabled(tmp_path: Path) -> None:
-    found = list[str]()
+    outputs = list[str]()
 
-    async def look(_around: Surroundings, get: Get) -> None:
+    async def scenario(_backend: FakeBackend, get: Get) -> None:
         template = quote("{{with .Plugin}}{{.DriverName}} {{.MeshDriverName}}{{else}}none{{end}}")
-        found.append((await get(f"{tmp_path}/control.sock", f"GET /report?format={template}"))[1])
+        outputs.append((await get(f"{tmp_path}/control.sock", f"GET /report?format={template}"))[1])
 
-    with_server(tmp_path, ("--plugin=false",), look)
-    with_server(tmp_path, ("--plugin=true",), look)
-    assert found == ["none", "weave weavemesh"]
+    with_server(tmp_path, ("--plugin=false",), scenario)
+    with_server(tmp_path, ("--plugin=true",), scenario)
+    assert outputs == ["none", "weave weavemesh"]

@@ -14,17 +14,17 @@ from adapters.shared.agent_client import Agent, AgentTimeouts, fetch_version
 from adapters.shared.agent_queries import fetch_peers, fetch_waiting
 from core.events import Allocate, CommandReceived
 from core.types import RequestId
-from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
+from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
 from tests.unit.core.playbook import Playbook, config
 
 SMALL_ROUTES = ("/version", "/peers", "/waiting", "/alarms")
 
 
 def waiting_for_a_quorum() -> Playbook:
-    book = Playbook(config(targets=("192.0.2.1",)))
-    book.start()
-    book.happens(CommandReceived(RequestId(1), Allocate("web", "")))
-    return book
+    playbook = Playbook(config(targets=("192.0.2.1",)))
+    playbook.start()
+    playbook.happens(CommandReceived(RequestId(1), Allocate("web", "")))
+    return playbook
 
 
 def is_excerpt(part: Any, whole: Any) -> bool:
@@ -36,14 +36,14 @@ def is_excerpt(part: Any, whole: Any) -> bool:
 
 
 def test_each_excerpt_has_the_fields_and_values_of_the_report(tmp_path: Path) -> None:
-    async def look(_around: Surroundings, get: Get) -> None:
+    async def scenario(_backend: FakeBackend, get: Get) -> None:
         control = str(tmp_path / "control.sock")
         report = json.loads((await get(control, "GET /report"))[1])
         assert await get(control, "GET /version") == (200, report["Version"])
         for path in SMALL_ROUTES[1:]:
             assert is_excerpt(json.loads((await get(control, f"GET {path}"))[1]), report), path
 
-    with_server(tmp_path, (), look, waiting_for_a_quorum())
+    with_server(tmp_path, (), scenario, waiting_for_a_quorum())
 
 
 @pytest.mark.parametrize("is_old_agent", [False, True])
@@ -52,11 +52,13 @@ def test_clients_fetch_the_report_only_from_an_older_agent(
 ) -> None:
     missing, routes = SMALL_ROUTES if is_old_agent else ("/report",), status_routes.StatusRoutes.routes
     monkeypatch.setattr(
-        status_routes.StatusRoutes, "routes", lambda self: [one for one in routes(self) if one.path not in missing]
+        status_routes.StatusRoutes,
+        "routes",
+        lambda self: [route for route in routes(self) if route.path not in missing],
     )
-    book = waiting_for_a_quorum()
+    playbook = waiting_for_a_quorum()
 
-    async def look(_around: Surroundings, _get: Get) -> None:
+    async def scenario(_backend: FakeBackend, _get: Get) -> None:
         control = tmp_path / "control.sock"
         assert await asyncio.to_thread(fetch_version, control) == config().version
         assert (await asyncio.to_thread(fetch_peers, control))["Router"]["Targets"] == ["192.0.2.1"]
@@ -65,4 +67,4 @@ def test_clients_fetch_the_report_only_from_an_older_agent(
         assert (await agent.why_waiting("web"))[1] == pending["Why"] != ""
         assert await agent.alarms() == []
 
-    with_server(tmp_path, (), look, book)
+    with_server(tmp_path, (), scenario, playbook)

@@ -56,13 +56,13 @@ STATUS = f"""\
 
 
 def snapshot() -> Status:
-    book = Playbook()
-    book.start()
-    book.session(1, HIGH)
-    book.happens(CommandReceived(RequestId(1), Connect(("10.0.0.7",), replace=False)))
-    book.happens(DialFailed("10.0.0.7", "dial tcp 10.0.0.7: no route to host"))
-    book.happens(CommandReceived(RequestId(2), Allocate("c1", "")))
-    return book.replica.describe(Instant(book.now_ms, 1_700_000_000_000))
+    playbook = Playbook()
+    playbook.start()
+    playbook.session(1, HIGH)
+    playbook.happens(CommandReceived(RequestId(1), Connect(("10.0.0.7",), replace=False)))
+    playbook.happens(DialFailed("10.0.0.7", "dial tcp 10.0.0.7: no route to host"))
+    playbook.happens(CommandReceived(RequestId(2), Allocate("c1", "")))
+    return playbook.replica.describe(Instant(playbook.now_ms, 1_700_000_000_000))
 
 
 def test_status_text_matches_the_format_that_scripts_parse() -> None:
@@ -72,9 +72,9 @@ def test_status_text_matches_the_format_that_scripts_parse() -> None:
 def test_status_and_report_include_component_entries_and_readiness() -> None:
     proxy = Entry((("Service", "proxy"), ("Address", "unix:///w.sock")), "Proxy", {"Addresses": ["unix:///w.sock"]})
     assert "Service: proxy\n        Address: unix:///w.sock\n" in status_text.status_text(snapshot(), [proxy])
-    found = report(snapshot(), Counters(), [proxy], is_ready=False)
-    assert found["Proxy"] == {"Addresses": ["unix:///w.sock"]}
-    assert found["Ready"] is False
+    document = report(snapshot(), Counters(), [proxy], is_ready=False)
+    assert document["Proxy"] == {"Addresses": ["unix:///w.sock"]}
+    assert document["Ready"] is False
 
 
 def test_status_connections_prints_one_line_per_connection() -> None:
@@ -106,7 +106,7 @@ def test_status_ipam_lists_pending_allocations_alarms_and_conflicts() -> None:
         "10.32.0.9 is used by two",
     ]
     no_ring = replace(status.ipam, owners=())
-    assert status_text.ipam_text(replace(status, ipam=no_ring)) == "", "as ever while there is no ring"
+    assert status_text.ipam_text(replace(status, ipam=no_ring)) == "", "the output is empty while there is no ring"
     waiting = replace(no_ring, pending=waits)
     assert (
         status_text.ipam_text(replace(status, ipam=waiting))
@@ -115,16 +115,16 @@ def test_status_ipam_lists_pending_allocations_alarms_and_conflicts() -> None:
 
 
 def test_report_has_the_fields_that_templates_reference() -> None:
-    found = json.loads(json.dumps(report(snapshot(), Counters())))
-    assert found["Router"]["Name"] == ME
-    assert found["Router"]["Targets"] == ["10.0.0.7"]
-    assert found["Router"]["Connections"][0]["State"] == "established"
-    assert found["Router"]["Peers"][0]["Connections"][0]["Name"] == HIGH
-    assert found["IPAM"]["RangeNumIPs"] == 256
-    assert found["IPAM"]["ActiveIPs"] == 1
-    assert found["IPAM"]["Entries"][0]["Token"] == "10.32.0.0"
-    assert found["DNS"]["Domain"] == "weave.local."
-    assert "Proxy" not in found, "what is off is left out"
+    document = json.loads(json.dumps(report(snapshot(), Counters())))
+    assert document["Router"]["Name"] == ME
+    assert document["Router"]["Targets"] == ["10.0.0.7"]
+    assert document["Router"]["Connections"][0]["State"] == "established"
+    assert document["Router"]["Peers"][0]["Connections"][0]["Name"] == HIGH
+    assert document["IPAM"]["RangeNumIPs"] == 256
+    assert document["IPAM"]["ActiveIPs"] == 1
+    assert document["IPAM"]["Entries"][0]["Token"] == "10.32.0.0"
+    assert document["DNS"]["Domain"] == "weave.local."
+    assert "Proxy" not in document, "disabled components are omitted"
 
 
 def test_metrics_keep_the_names_and_format_of_weave_net() -> None:
@@ -136,7 +136,7 @@ def test_metrics_keep_the_names_and_format_of_weave_net() -> None:
     assert others == [
         'weave_connections{encryption="",state="failed",type="unknown"} 1',
         'weave_connections{encryption="yes",state="failed",type="unknown"} 0',
-    ], "there is nothing in the other states"
+    ], "the other states have no series"
     assert not [line for line in lines if line.endswith(".0")], "scripts compare numbers as text"
     assert 'weave_ips{state="local-used"} 1' in lines
     assert "weave_max_ips 256" in lines
@@ -162,11 +162,11 @@ def test_connection_to_self_is_not_counted_as_failed_in_metrics() -> None:
 def test_encryption_and_trusted_subnets_are_shown() -> None:
     status = snapshot()
     config = replace(status.config, has_password=True, trusted=("10.0.0.0/8", "192.168.0.0/24"))
-    shown = replace(status, config=config)
-    lines = [line.strip() for line in status_text.status_text(shown).splitlines()]
+    encrypted = replace(status, config=config)
+    lines = [line.strip() for line in status_text.status_text(encrypted).splitlines()]
     assert "Encryption: enabled" in lines
     assert "TrustedSubnets: 10.0.0.0/8, 192.168.0.0/24" in lines
-    router = report(shown, Counters())["Router"]
+    router = report(encrypted, Counters())["Router"]
     assert (router["Encryption"], router["TrustedSubnets"]) == (True, ["10.0.0.0/8", "192.168.0.0/24"])
 
 
@@ -184,25 +184,25 @@ def test_drop_counters_appear_by_reason_in_report_and_metrics() -> None:
     assert 'weave_guard_drops_total{hook="input"} 2' in lines
     assert 'weave_sleeve_events_total{what="datagrams not authentic"} 7' in lines
     assert "weave_sleeve_deaths_total 1" in lines
-    told = Metrics().text(snapshot(), Counters(translated_connections=5)).decode().splitlines()
-    assert "weave_translated_connections 5" in told
+    metric_lines = Metrics().text(snapshot(), Counters(translated_connections=5)).decode().splitlines()
+    assert "weave_translated_connections 5" in metric_lines
 
 
 def test_dual_stack_ranges_are_reported_separately_with_exact_counts() -> None:
-    book = Playbook(config(universe=universe_of("10.32.0.0/24,fd00::/64")))
-    book.start()
-    book.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
-    book.happens(CommandReceived(RequestId(2), Allocate("c2", "fd00::/64")))
-    status = book.replica.describe(Instant(book.now_ms, 0))
+    playbook = Playbook(config(universe=universe_of("10.32.0.0/24,fd00::/64")))
+    playbook.start()
+    playbook.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
+    playbook.happens(CommandReceived(RequestId(2), Allocate("c2", "fd00::/64")))
+    status = playbook.replica.describe(Instant(playbook.now_ms, 0))
     assert "          Range: 10.32.0.0/24,fd00::/64\n" in status_text.status_text(status)
     assert status_text.ipam_text(status).splitlines() == [
         f"{ME + '(me)':<37}      256 IPs (100.0% of 10.32.0.0/24) (1 active)",
         f"{ME + '(me)':<37}     2^64 IPs (100.0% of fd00::/64) (2 active)",
     ]
-    found = json.loads(json.dumps(report(status, Counters())))
-    assert found["IPAM"]["RangeNumIPs"] == str(256 + (1 << 64)), "text, for JavaScript would round it"
-    assert [entry["Size"] for entry in found["IPAM"]["Entries"]] == [256, str(1 << 64)]
-    assert found["Weavenet"]["Ranges"][1] == {
+    document = json.loads(json.dumps(report(status, Counters())))
+    assert document["IPAM"]["RangeNumIPs"] == str(256 + (1 << 64)), "a string, because JavaScript would round it"
+    assert [entry["Size"] for entry in document["IPAM"]["Entries"]] == [256, str(1 << 64)]
+    assert document["Weavenet"]["Ranges"][1] == {
         "Range": "fd00::/64",
         "DefaultSubnet": "fd00::/64",
         "NumIPs": str(1 << 64),
@@ -217,17 +217,17 @@ def test_dual_stack_ranges_are_reported_separately_with_exact_counts() -> None:
 
 
 UNIVERSE = universe_of("10.32.0.0/24")
-TAKE = Allocate("c1", "")
+ALLOCATE = Allocate("c1", "")
 
 
-def ipam_block(book: Playbook) -> str:
+def ipam_block(playbook: Playbook) -> str:
     """Return the IPAM section of `weave status`, exactly as it is printed."""
-    shown = status_text.status_text(book.replica.describe(Instant(book.now_ms, 0)))
-    start = shown.index("        Service: ipam\n")
-    return shown[start : shown.index("\n\n", start) + 1]
+    text = status_text.status_text(playbook.replica.describe(Instant(playbook.now_ms, 0)))
+    start = text.index("        Service: ipam\n")
+    return text[start : text.index("\n\n", start) + 1]
 
 
-def block_of(state: str, universe: str = "10.32.0.0/24") -> str:
+def expected_block(state: str, universe: str = "10.32.0.0/24") -> str:
     return (
         f"        Service: ipam\n         Status: {state}\n          Range: {universe}\n  DefaultSubnet: {universe}\n"
     )
@@ -237,14 +237,14 @@ def block_of(state: str, universe: str = "10.32.0.0/24") -> str:
     ("seed", "commands", "state"),
     [
         (SeedMode("consensus", count=3), (), "idle"),
-        (SeedMode("consensus", count=3), (TAKE,), "awaiting consensus (quorum: 2, known: 1)"),
+        (SeedMode("consensus", count=3), (ALLOCATE,), "awaiting consensus (quorum: 2, known: 1)"),
         (SeedMode("consensus", count=5), (Prime(),), "awaiting consensus (quorum: 3, known: 1)"),
         (SeedMode("consensus", count=1), (Prime(),), "ready"),
         (SeedMode("observer"), (), "idle"),
-        (SeedMode("observer"), (TAKE,), "priming"),
+        (SeedMode("observer"), (ALLOCATE,), "priming"),
         (SeedMode("observer"), (Prime(),), "priming"),
         (SeedMode("seed", (ME,)), (), "ready"),
-        (SeedMode("seed", (ME,)), (TAKE,), "ready"),
+        (SeedMode("seed", (ME,)), (ALLOCATE,), "ready"),
         (SeedMode("seed", (ME,)), (Claim("c0", "10.32.0.1/30"), Allocate("c1", "10.32.0.0/30")), "ready"),
         (
             SeedMode("seed", (ME,)),
@@ -253,17 +253,17 @@ def block_of(state: str, universe: str = "10.32.0.0/24") -> str:
         ),
         (
             SeedMode("seed", (HIGH,)),
-            (TAKE,),
+            (ALLOCATE,),
             "all IP ranges owned by unreachable peers - use 'rmpeer' if they are dead",
         ),
     ],
 )
 def test_ipam_status_uses_the_wording_of_weave_net(seed: SeedMode, commands: tuple[Command, ...], state: str) -> None:
-    book = Playbook(config(universe=UNIVERSE, seed=seed))
-    book.start()
+    playbook = Playbook(config(universe=UNIVERSE, seed=seed))
+    playbook.start()
     for number, command in enumerate(commands, 1):
-        book.happens(CommandReceived(RequestId(number), command))
-    assert ipam_block(book) == block_of(state)
+        playbook.happens(CommandReceived(RequestId(number), command))
+    assert ipam_block(playbook) == expected_block(state)
 
 
 def test_prime_returns_an_empty_response_only_once_the_ring_exists() -> None:
@@ -276,37 +276,37 @@ def test_prime_returns_an_empty_response_only_once_the_ring_exists() -> None:
 
 
 def test_changed_ip_range_starts_idle_and_the_old_range_keeps_its_leases() -> None:
-    book = Playbook(config(universe=UNIVERSE, seed=SeedMode("consensus", count=1)))
-    book.start()
-    book.happens(CommandReceived(RequestId(1), TAKE))
-    assert ipam_block(book) == block_of("ready")
-    told = ((universe_of("10.40.0.0/24"), "idle"), (UNIVERSE, "ready"))
-    for universe, state in told:
-        streams = tuple(book.replica.store.delta_for(origin, 0) for origin in book.replica.store.origins())
-        book = Playbook(config(universe=universe, seed=SeedMode("consensus", count=3)), streams)
-        book.start()
-        assert ipam_block(book) == block_of(state, str(universe))
-    assert [str(cidr) for cidr in book.replica.allocator.held("c1")] == ["10.32.0.1/24"]
+    playbook = Playbook(config(universe=UNIVERSE, seed=SeedMode("consensus", count=1)))
+    playbook.start()
+    playbook.happens(CommandReceived(RequestId(1), ALLOCATE))
+    assert ipam_block(playbook) == expected_block("ready")
+    cases = ((universe_of("10.40.0.0/24"), "idle"), (UNIVERSE, "ready"))
+    for universe, state in cases:
+        streams = tuple(playbook.replica.store.delta_for(origin, 0) for origin in playbook.replica.store.origins())
+        playbook = Playbook(config(universe=universe, seed=SeedMode("consensus", count=3)), streams)
+        playbook.start()
+        assert ipam_block(playbook) == expected_block(state, str(universe))
+    assert [str(cidr) for cidr in playbook.replica.allocator.held("c1")] == ["10.32.0.1/24"]
 
 
 def test_services_appear_in_status_report_and_metrics() -> None:
-    place = EndpointStatus(address_of("10.32.0.7"), 80, ME, "")
-    dead = EndpointStatus(address_of("10.32.0.8"), 80, ME, "connection refused")
-    web = ServiceStatus("web", "export", "tcp", 80, (), ("web:80",), "tcp", (place, dead), "", 7)
+    healthy = EndpointStatus(address_of("10.32.0.7"), 80, ME, "")
+    unhealthy = EndpointStatus(address_of("10.32.0.8"), 80, ME, "connection refused")
+    web = ServiceStatus("web", "export", "tcp", 80, (), ("web:80",), "tcp", (healthy, unhealthy), "", 7)
     lost = replace(web, name="lost", endpoints=(), problem="nothing answers")
     status = replace(snapshot(), services=(lost, web))
     block = (
         "        Service: services\n       Services: 2\n      Endpoints: 1\n        Trouble: lost: nothing answers\n"
     )
     assert status_text.status_text(status) == f"{STATUS}\n{block}"
-    found = report(status, Counters())["Weavenet"]["Services"]
-    assert [(one["Name"], [item["Address"] for item in one["Endpoints"]]) for one in found] == [
+    services = report(status, Counters())["Weavenet"]["Services"]
+    assert [(service["Name"], [item["Address"] for item in service["Endpoints"]]) for service in services] == [
         ("lost", []),
         ("web", ["10.32.0.7", "10.32.0.8"]),
     ]
-    told = Metrics().text(status, Counters()).decode()
+    metrics = Metrics().text(status, Counters()).decode()
     for line in ("weave_services 2", "weave_services_silent 1", "weave_service_endpoints 1"):
-        assert f"\n{line}\n" in told
+        assert f"\n{line}\n" in metrics
 
 
 def test_control_characters_in_peer_nicknames_are_replaced_in_status_output() -> None:
@@ -316,7 +316,7 @@ def test_control_characters_in_peer_nicknames_are_replaced_in_status_output() ->
     endpoint = EndpointRecord("api", "api:81", address_of("10.32.0.9"), 24, 81, 1)
     host.hears(Origin(HIGH, 1), [put(endpoint_key("api", "api:81", endpoint.address, 81), endpoint)])
     status = host.book.replica.describe(Instant(host.book.now_ms, 0))
-    for shown in (status_text.peers_text(status), status_text.ipam_text(status), services_text(status)):
-        assert all(line.isprintable() for line in shown.splitlines())
-        assert not any(line.startswith("02:00:00:00:00:77") for line in shown.splitlines())
+    for text in (status_text.peers_text(status), status_text.ipam_text(status), services_text(status)):
+        assert all(line.isprintable() for line in text.splitlines())
+        assert not any(line.startswith("02:00:00:00:00:77") for line in text.splitlines())
     assert "evil?]0;owned??02:00:00:00:00:77(made up)" in status_text.peers_text(status)

@@ -14,7 +14,7 @@ NOW_MS = int(NOW.timestamp() * 1000)
 
 
 @pytest.mark.parametrize(
-    ("text", "meant"),
+    ("text", "expected_iso"),
     [
         ("-5m", "2026-11-25T15:25:20.500"),
         ("5m ago", "2026-11-25T15:25:20.500"),
@@ -34,8 +34,8 @@ NOW_MS = int(NOW.timestamp() * 1000)
         ("15:30:20", "2026-11-25T15:30:20.500"),
     ],
 )
-def test_relative_absolute_and_unix_times_are_parsed(text: str, meant: str) -> None:
-    expected = datetime.fromisoformat(meant).replace(tzinfo=UTC)
+def test_relative_absolute_and_unix_times_are_parsed(text: str, expected_iso: str) -> None:
+    expected = datetime.fromisoformat(expected_iso).replace(tzinfo=UTC)
     assert datetime.fromtimestamp(moment(text, NOW_MS) / 1000, UTC) == expected
 
 
@@ -69,9 +69,9 @@ def test_invalid_time_is_rejected_with_the_accepted_formats(text: str) -> None:
 
 
 def test_random_input_parses_to_a_past_time_or_raises_value_error() -> None:
-    entropy = random.Random(3)
+    rng = random.Random(3)
     for _ in range(3_000):
-        text = "".join(entropy.choices("0123456789-:.TZ+ smhdago\0é", k=entropy.randrange(14)))
+        text = "".join(rng.choices("0123456789-:.TZ+ smhdago\0é", k=rng.randrange(14)))
         try:
             assert 0 <= moment(text, NOW_MS) <= NOW_MS
         except ValueError as error:

@@ -16,7 +16,7 @@ from core.kernel.scope import HOST_SCOPE, Part
 from core.types import ShortId
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
-HELD = (Identity(ShortId(7)),)
+OBJECTS = (Identity(ShortId(7)),)
 
 
 class Kernel:
@@ -24,13 +24,13 @@ class Kernel:
 
     def __init__(self, *errors: Exception) -> None:
         self.errors = list(errors)
-        self.looks = 0
+        self.reads = 0
 
     def observe(self) -> tuple[KernelObject, ...]:
-        self.looks += 1
+        self.reads += 1
         if self.errors:
             raise self.errors.pop(0)
-        return HELD
+        return OBJECTS
 
     def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
         return self.observe() if part else ()
@@ -48,47 +48,47 @@ class Kernel:
         pass
 
 
-def outcome_of(kernel: Kernel, act: Callable[[KernelThread], None]) -> tuple[Event | BaseException, list[str]]:
+def outcome_of(kernel: Kernel, action: Callable[[KernelThread], None]) -> tuple[Event | BaseException, list[str]]:
     """Return the first event or exception that the thread reports, and the messages that it logged before."""
-    said: list[str] = []
+    log: list[str] = []
 
     async def test() -> Event | BaseException:
-        told: asyncio.Future[Event | BaseException] = asyncio.get_running_loop().create_future()
+        outcome: asyncio.Future[Event | BaseException] = asyncio.get_running_loop().create_future()
         thread = KernelThread(
             kernel,
-            report=told.set_result,
-            fail=lambda error, _: told.set_result(error),
-            note=lambda level, text: said.append(f"{level} {text}"),
+            report=outcome.set_result,
+            fail=lambda error, _: outcome.set_result(error),
+            note=lambda level, text: log.append(f"{level} {text}"),
         )
         try:
-            act(thread)
+            action(thread)
             async with asyncio.timeout(UNIT_TIMEOUT_S):
-                return await told
+                return await outcome
         finally:
             thread.close()
 
-    return asyncio.run(test()), said
+    return asyncio.run(test()), log
 
 
 def test_failed_kernel_read_is_logged_and_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kernel_thread, "RETRY_MIN_S", 0.001)
     kernel = Kernel(*(OSError(errno.EMFILE, "too many open files") for _ in range(3)))
-    told, said = outcome_of(kernel, lambda thread: thread.observe())
-    assert told == KernelDumped(HELD)
-    assert kernel.looks == 4
-    assert len(said) == 3
-    assert "WARN cannot read kernel state" in said[0]
-    assert "too many open files" in said[0]
+    outcome, log = outcome_of(kernel, lambda thread: thread.observe())
+    assert outcome == KernelDumped(OBJECTS)
+    assert kernel.reads == 4
+    assert len(log) == 3
+    assert "WARN cannot read kernel state" in log[0]
+    assert "too many open files" in log[0]
 
 
 def test_partial_kernel_dump_is_reported_with_its_scope() -> None:
-    told, _ = outcome_of(Kernel(), lambda thread: thread.observe(HOST_SCOPE))
-    assert told == KernelDumped(HELD, HOST_SCOPE)
+    outcome, _ = outcome_of(Kernel(), lambda thread: thread.observe(HOST_SCOPE))
+    assert outcome == KernelDumped(OBJECTS, HOST_SCOPE)
 
 
 def test_unexpected_exception_is_propagated_without_a_retry() -> None:
     kernel = Kernel(AssertionError("a bug"))
-    told, said = outcome_of(kernel, lambda thread: thread.observe())
-    assert isinstance(told, AssertionError)
-    assert said == []
-    assert kernel.looks == 1
+    outcome, log = outcome_of(kernel, lambda thread: thread.observe())
+    assert isinstance(outcome, AssertionError)
+    assert log == []
+    assert kernel.reads == 1

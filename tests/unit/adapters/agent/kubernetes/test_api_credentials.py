@@ -19,8 +19,8 @@ CONFIG = {
 }
 
 
-def written(folder: Path, text: str) -> str:
-    path = folder / "config"
+def write_kubeconfig(directory: Path, text: str) -> str:
+    path = directory / "config"
     path.write_text(text)
     return str(path)
 
@@ -43,15 +43,15 @@ def test_pod_uses_its_service_account_and_rereads_a_rotated_token(tmp_path: Path
 
 def test_x509_strict_mode_is_disabled_for_certificates_of_old_clusters(monkeypatch: pytest.MonkeyPatch) -> None:
     def as_since_python_3_13(cadata: str | None) -> ssl.SSLContext:
-        made = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        made.verify_flags |= ssl.VERIFY_X509_STRICT
-        return made
+        strict_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        strict_context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return strict_context
 
     monkeypatch.setattr(ssl, "create_default_context", as_since_python_3_13)
     context = ApiAccess("https://10.0.0.1:6443").context()
     assert context is not None
     assert context.verify_mode is ssl.CERT_REQUIRED
-    assert not context.verify_flags & ssl.VERIFY_X509_STRICT, "it demands identifiers of keys"
+    assert not context.verify_flags & ssl.VERIFY_X509_STRICT, "strict mode requires key identifiers"
 
 
 def test_error_outside_a_pod_suggests_the_kubeconfig_option() -> None:
@@ -62,17 +62,17 @@ def test_error_outside_a_pod_suggests_the_kubeconfig_option() -> None:
 def test_a_kubeconfig_is_read_as_json_and_as_yaml(tmp_path: Path) -> None:
     yaml = pytest.importorskip("yaml")
     for text in (json.dumps(CONFIG), yaml.safe_dump(CONFIG)):
-        access = from_kubeconfig(written(tmp_path, text))
+        access = from_kubeconfig(write_kubeconfig(tmp_path, text))
         assert access.url == "https://10.0.0.1:6443"
         assert access.headers() == {"Authorization": "Bearer secret"}
         context = access.context()
         assert context is not None
         assert context.verify_mode is ssl.CERT_NONE
-        assert access.context() is context, "made once"
+        assert access.context() is context, "the context is cached"
 
 
 @pytest.mark.parametrize(
-    ("change", "why"),
+    ("change", "message"),
     [
         ({"users": []}, "has no user called 'u'"),
         ({"current-context": "there"}, "has no context called 'there'"),
@@ -81,9 +81,9 @@ def test_a_kubeconfig_is_read_as_json_and_as_yaml(tmp_path: Path) -> None:
         ({"users": [{"name": "u", "user": {"client-key-data": "%"}}]}, "client-key-data is no base64"),
     ],
 )
-def test_invalid_kubeconfig_is_rejected_with_the_cause(tmp_path: Path, change: dict[str, object], why: str) -> None:
-    with pytest.raises(AccessError, match=why):
-        from_kubeconfig(written(tmp_path, json.dumps({**CONFIG, **change})))
+def test_invalid_kubeconfig_is_rejected_with_the_cause(tmp_path: Path, change: dict[str, object], message: str) -> None:
+    with pytest.raises(AccessError, match=message):
+        from_kubeconfig(write_kubeconfig(tmp_path, json.dumps({**CONFIG, **change})))
 
 
 def test_yaml_kubeconfig_without_pyyaml_suggests_a_kubectl_command(
@@ -91,7 +91,7 @@ def test_yaml_kubeconfig_without_pyyaml_suggests_a_kubectl_command(
 ) -> None:
     monkeypatch.setitem(sys.modules, "yaml", None)
     with pytest.raises(AccessError, match="kubectl config view --raw"):
-        from_kubeconfig(written(tmp_path, "a: b"))
+        from_kubeconfig(write_kubeconfig(tmp_path, "a: b"))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be"])

@@ -23,7 +23,7 @@ from core.health.problems import Problem
 from core.types import Ticket
 from crdt.fact import Origin
 from crdt.stream import Stream
-from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
+from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer, fixed_response
 from tests.unit.core.playbook import HIGH, ME, Playbook, config, hello, of
 
 OLD, NEW = "old-cluster", "new-cluster"
@@ -50,7 +50,7 @@ class Node:
         for file in self.data.glob(f"{JOURNAL_FILE}*"):
             file.unlink()
 
-    async def start(self, server: SmallApiServer, *, has_pods: bool = False) -> Settings:
+    async def start(self, server: FakeApiServer, *, has_pods: bool = False) -> Settings:
         context, cluster = {"cluster": "c", "user": "c"}, {"server": server.url}
         entries = {"context": context, "cluster": cluster, "user": {"token": "t"}}
         kubeconfig = {"current-context": "c", **{f"{kind}s": [{"name": "c", kind: entries[kind]}] for kind in entries}}
@@ -59,15 +59,15 @@ class Node:
         settings = replace(settings, data=self.data)
         return (await asyncio.to_thread(prepare_node, settings, lambda: has_pods, self.discard))[0]
 
-    async def alarm_in(self, server: SmallApiServer, cluster: str) -> str:
+    async def alarm_in(self, server: FakeApiServer, cluster: str) -> str:
         part = ClusterChange(self.data, server.access, lambda: asyncio.sleep(0, cluster), lambda *_: None)
         await part.run()
         return part.alarm()
 
 
-def with_clusters(data: Path, test: Callable[[Node, SmallApiServer, SmallApiServer], Awaitable[None]]) -> None:
+def with_clusters(data: Path, test: Callable[[Node, FakeApiServer, FakeApiServer], Awaitable[None]]) -> None:
     async def run() -> None:
-        async with SmallApiServer() as old, SmallApiServer() as new:
+        async with FakeApiServer() as old, FakeApiServer() as new:
             for server, uid in ((old, OLD), (new, NEW)):
                 server.lists["namespaces"]["items"] = [{"metadata": {"name": "kube-system", "uid": uid}}]
             await test(Node(data), old, new)
@@ -76,13 +76,13 @@ def with_clusters(data: Path, test: Callable[[Node, SmallApiServer, SmallApiServ
 
 
 @pytest.fixture
-def _brief_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_change, "SAME_SERVER_S", 0.05)
     monkeypatch.setattr(cluster_change, "OTHER_SERVER_S", 0.05)
 
 
 @pytest.fixture(autouse=True)
-def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_change, "SAME_SERVER_S", cluster_change.OTHER_SERVER_S)
 
 
@@ -90,7 +90,7 @@ def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_without_pods_the_state_of_the_previous_cluster_is_discarded_once(
     tmp_path: Path, has_saved_identity: bool
 ) -> None:
-    async def test(node: Node, old: SmallApiServer, new: SmallApiServer) -> None:
+    async def test(node: Node, old: FakeApiServer, new: FakeApiServer) -> None:
         if has_saved_identity:
             assert (await node.start(old)).config.former_peers == ()
             assert (await node.alarm_in(old, OLD), node.discards) == ("", 0)
@@ -102,7 +102,7 @@ def test_without_pods_the_state_of_the_previous_cluster_is_discarded_once(
 
 
 def test_with_pods_nothing_is_discarded_and_the_alarm_outlasts_restarts(tmp_path: Path) -> None:
-    async def test(node: Node, _old: SmallApiServer, new: SmallApiServer) -> None:
+    async def test(node: Node, _old: FakeApiServer, new: FakeApiServer) -> None:
         for _ in range(2):
             await node.start(new, has_pods=True)
             assert f"another Kubernetes cluster ({NEW})" in await node.alarm_in(new, NEW)
@@ -111,12 +111,12 @@ def test_with_pods_nothing_is_discarded_and_the_alarm_outlasts_restarts(tmp_path
     with_clusters(tmp_path, test)
 
 
-@pytest.mark.usefixtures("_brief_waits")
+@pytest.mark.usefixtures("_short_waits")
 def test_startup_requires_the_api_server_only_if_the_server_has_changed(tmp_path: Path) -> None:
-    async def test(node: Node, old: SmallApiServer, new: SmallApiServer) -> None:
+    async def test(node: Node, old: FakeApiServer, new: FakeApiServer) -> None:
         assert await node.alarm_in(old, OLD) == ""
         for server in (old, new):
-            server.odd.extend([says(b"{}", 503)] * 100)
+            server.overrides.extend([fixed_response(b"{}", 503)] * 100)
         await node.start(old)
         with pytest.raises(StartError, match="may have joined another cluster"):
             await node.start(new)
@@ -126,7 +126,7 @@ def test_startup_requires_the_api_server_only_if_the_server_has_changed(tmp_path
 
 
 def test_an_interrupted_discard_is_repeated_and_keeps_the_former_peers(tmp_path: Path) -> None:
-    async def test(node: Node, _old: SmallApiServer, new: SmallApiServer) -> None:
+    async def test(node: Node, _old: FakeApiServer, new: FakeApiServer) -> None:
         def fail() -> None:
             Node.discard(node)
             raise OSError("interrupted")
@@ -147,9 +147,9 @@ def test_an_interrupted_discard_is_repeated_and_keeps_the_former_peers(tmp_path:
 def test_former_peer_is_refused_unless_it_has_a_new_incarnation_or_was_dialled(
     incarnation: int, target: str | None, is_refused: bool
 ) -> None:
-    book = Playbook(config(former_peers=(FORMER_PEER,)))
-    book.start()
-    book.link(1, target=target)
-    assert bool(of(book.hears(1, hello(HIGH, incarnation=incarnation)), Hangup)) == is_refused
-    codes = [line.code for line in book.replica.mesh.describe().connections]
+    playbook = Playbook(config(former_peers=(FORMER_PEER,)))
+    playbook.start()
+    playbook.link(1, target=target)
+    assert bool(of(playbook.hears(1, hello(HIGH, incarnation=incarnation)), Hangup)) == is_refused
+    codes = [line.code for line in playbook.replica.mesh.describe().connections]
     assert (Problem.FORMER_CLUSTER in codes) == is_refused

@@ -17,10 +17,10 @@ from core.events import Command
 class Node:
     """A fake agent and CNI plugin that fail once for each queued refusal or failure."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.exposed: list[str] = []
-        self.notes: list[str] = []
+        self.log: list[str] = []
         self.refusals: list[str] = []
         self.failures: list[CniError] = []
 
@@ -28,17 +28,17 @@ class Node:
         return Refusal(self.refusals.pop()) if self.refusals else Ok("")
 
     async def expose(self, address: str) -> None:
-        assert not any(self.folder.iterdir()), "the node says that it is ready, but it reaches no pod"
+        assert not any(self.directory.iterdir()), "the node reports readiness before it can reach pods"
         if self.failures:
             raise self.failures.pop()
         self.exposed.append(address)
 
     async def write(self) -> None:
-        (self.folder / "10-weave.conflist").touch()
+        (self.directory / "10-weave.conflist").touch()
 
     def offer(self, address: str = "") -> None:
         offer = NetworkConfigWriter(
-            self.ask, self, address, self.write, lambda *words: self.notes.append(" ".join(words))
+            self.ask, self, address, self.write, lambda *fields: self.log.append(" ".join(fields))
         )  # type: ignore[arg-type]  # a fake
         asyncio.run(offer.run())
 
@@ -54,8 +54,8 @@ def test_cni_config_is_written_only_after_the_node_is_exposed(node: Node) -> Non
     node.failures = [CniError(TRY_AGAIN, "no address yet")]
     node.offer("10.32.0.1/12")
     assert node.exposed == ["10.32.0.1/12"]
-    assert [path.name for path in node.folder.iterdir()] == ["10-weave.conflist"]
-    assert node.notes == [
+    assert [path.name for path in node.directory.iterdir()] == ["10-weave.conflist"]
+    assert node.log == [
         "WARN this node is not ready for pods yet: no agreement on the addresses",
         "WARN this node is not ready for pods yet: no address yet",
     ]
@@ -65,4 +65,4 @@ def test_node_falls_back_to_any_address_if_the_requested_one_is_in_use(node: Nod
     node.failures = [CniError(REFUSED, "a pod has it")]
     node.offer("10.32.0.1/12")
     assert node.exposed == [""]
-    assert node.notes == ["ERRO this host cannot have 10.32.0.1/12 in the network: a pod has it"]
+    assert node.log == ["ERRO this host cannot have 10.32.0.1/12 in the network: a pod has it"]

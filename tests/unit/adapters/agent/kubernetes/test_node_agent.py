@@ -20,33 +20,33 @@ from core.log_level import LogLevel
 from core.policy.parse_network_policy import policy_of
 from core.types import RequestId
 from tests.support.timeouts import UNIT_TIMEOUT_S
-from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
+from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer, fixed_response
 
 NODE = "dkk2"
 ALL = [(f"dkk{number}", (f"10.98.0.{number}",)) for number in (1, 2, 3)]
 
 
-class Lab:
+class NodeHarness:
     """An API server, an agent on one of its nodes, and a fake replica that records the events that it receives."""
 
     def __init__(
         self,
-        server: SmallApiServer,
+        server: FakeApiServer,
         *,
         published: tuple[SetWorkload, ...] = (),
         universe: str = "",
-        kept: str = "",
+        stored_division: str = "",
     ) -> None:
         self.server = server
-        self.told: list[Event] = []
-        self.notes: list[str] = []
+        self.reported: list[Event] = []
+        self.log: list[str] = []
         self.wants_nodes = False
         self.published = list(published)
         self._changed = asyncio.Event()
         self.division: tuple[str, ...] = ()
-        if kept:
-            server.config_map = {"data": {"divided-among.10.32.0.0_12": kept}}
-        side = AgentInterface(
+        if stored_division:
+            server.config_map = {"data": {"divided-among.10.32.0.0_12": stored_division}}
+        interface = AgentInterface(
             self._ask,
             self._report,
             lambda: self.wants_nodes,
@@ -54,32 +54,32 @@ class Lab:
             universe,
             lambda: self.division,
         )
-        self.agent = NodeAgent(server.access, KubernetesOptions(NODE, "", ""), side, self._note)
+        self.agent = NodeAgent(server.access, KubernetesOptions(NODE, "", ""), interface, self._note)
 
     async def _ask(self, command: Command) -> Ok | Refusal:
         self._report(CommandReceived(RequestId(1), command))
         return Ok("")
 
     def _report(self, event: Event) -> None:
-        self.told.append(event)
+        self.reported.append(event)
         self._changed.set()
 
     def _note(self, level: LogLevel, text: str) -> None:
-        self.notes.append(f"{level} {text}")
+        self.log.append(f"{level} {text}")
         self._changed.set()
 
     @property
     def lists(self) -> list[NodesListed]:
-        return [event for event in self.told if isinstance(event, NodesListed)]
+        return [event for event in self.reported if isinstance(event, NodesListed)]
 
     @property
     def pods(self) -> list[SetWorkload]:
-        commands = (event.command for event in self.told if isinstance(event, CommandReceived))
+        commands = (event.command for event in self.reported if isinstance(event, CommandReceived))
         return [command for command in commands if isinstance(command, SetWorkload)]
 
-    async def until(self, is_so: Callable[[], Any]) -> None:
+    async def until(self, predicate: Callable[[], Any]) -> None:
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            while not is_so():
+            while not predicate():
                 self._changed.clear()
                 try:
                     await asyncio.wait_for(self._changed.wait(), 0.05)
@@ -87,23 +87,25 @@ class Lab:
                     continue
 
 
-def with_lab(work: Callable[[Lab], Awaitable[None]], version: str = "1.36", **options: Any) -> Lab:
-    async def run() -> Lab:
-        async with SmallApiServer(version) as server:
-            lab = Lab(server, **options)
-            running = asyncio.create_task(lab.agent.run())
+def with_harness(
+    scenario: Callable[[NodeHarness], Awaitable[None]], version: str = "1.36", **options: Any
+) -> NodeHarness:
+    async def run() -> NodeHarness:
+        async with FakeApiServer(version) as server:
+            harness = NodeHarness(server, **options)
+            running = asyncio.create_task(harness.agent.run())
             try:
-                await work(lab)
+                await scenario(harness)
             finally:
                 running.cancel()
                 await asyncio.wait([running])
-            return lab
+            return harness
 
     return asyncio.run(run())
 
 
 @pytest.fixture(autouse=True)
-def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watcher, "RETRY_S", 0.01)
     monkeypatch.setattr(node_agent, "RELIST_CHECK_S", 0.01)
     monkeypatch.setattr(node_agent, "RETRY_S", 0.01)
@@ -112,116 +114,120 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("version", ["1.20", "1.36"])
 def test_all_nodes_are_reported_and_network_unavailable_is_cleared(version: str) -> None:
-    async def work(lab: Lab) -> None:
-        await lab.until(lambda: lab.lists and lab.server.patches)
-        (found,) = lab.lists
-        assert found.node == NODE
-        assert found.is_fresh
-        assert found.version == int(lab.server.lists["nodes"]["metadata"]["resourceVersion"])
-        assert found.cluster == lab.server.lists["namespaces"]["items"][3]["metadata"]["uid"]
-        assert sorted((node.name, node.addresses) for node in found.nodes) == ALL
-        (condition,) = lab.server.patches[0]["status"]["conditions"]
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.until(lambda: harness.lists and harness.server.patches)
+        (listed,) = harness.lists
+        assert listed.node == NODE
+        assert listed.is_fresh
+        assert listed.version == int(harness.server.lists["nodes"]["metadata"]["resourceVersion"])
+        assert listed.cluster == harness.server.lists["namespaces"]["items"][3]["metadata"]["uid"]
+        assert sorted((node.name, node.addresses) for node in listed.nodes) == ALL
+        (condition,) = harness.server.patches[0]["status"]["conditions"]
         assert (condition["type"], condition["status"]) == ("NetworkUnavailable", "False")
-        assert f"PATCH /api/v1/nodes/{NODE}/status" in lab.server.asked
+        assert f"PATCH /api/v1/nodes/{NODE}/status" in harness.server.requests
 
-    with_lab(work, version)
+    with_harness(scenario, version)
 
 
 def test_range_division_is_stored_in_the_config_map_and_restored_if_deleted() -> None:
     names = ("0a:00:00:00:00:01",)
 
-    async def work(lab: Lab) -> None:
-        await lab.until(lambda: lab.lists)
-        assert lab.lists[0].divided_among == ()
-        lab.division = names
-        await lab.until(lambda: lab.lists[-1].divided_among == names)
-        assert lab.server.config_map is not None
-        lab.server.config_map = None
-        lab.wants_nodes = True
-        await lab.until(lambda: lab.server.config_map is not None)
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.until(lambda: harness.lists)
+        assert harness.lists[0].divided_among == ()
+        harness.division = names
+        await harness.until(lambda: harness.lists[-1].divided_among == names)
+        assert harness.server.config_map is not None
+        harness.server.config_map = None
+        harness.wants_nodes = True
+        await harness.until(lambda: harness.server.config_map is not None)
 
-    with_lab(work, universe="10.32.0.0/12")
+    with_harness(scenario, universe="10.32.0.0/12")
 
 
 def test_invalid_range_division_in_the_config_map_raises_an_alarm() -> None:
-    async def work(lab: Lab) -> None:
-        await lab.until(lambda: lab.agent.alarm())
-        assert "no pod gets an address before it does: apply the manifest of this version" in lab.agent.alarm()
-        assert f"WARN {lab.agent.alarm()}" in lab.notes
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.until(lambda: harness.agent.alarm())
+        assert "no pod gets an address before it does: apply the manifest of this version" in harness.agent.alarm()
+        assert f"WARN {harness.agent.alarm()}" in harness.log
 
-    with_lab(work, universe="10.32.0.0/12", kept="somebody")
+    with_harness(scenario, universe="10.32.0.0/12", stored_division="somebody")
 
 
 def test_node_heartbeat_is_ignored_and_node_deletion_is_reported() -> None:
-    async def work(lab: Lab) -> None:
-        await lab.until(lambda: lab.lists)
-        first, _, last = lab.server.lists["nodes"]["items"]
-        beat = {**first, "metadata": {**first["metadata"], "resourceVersion": "500"}}
-        gone = {**last, "metadata": {**last["metadata"], "resourceVersion": "501"}}
-        await lab.server.tell("nodes", {"type": "MODIFIED", "object": beat}, {"type": "DELETED", "object": gone})
-        await lab.until(lambda: len(lab.lists) > 1)
-        found = lab.lists[1]
-        assert sorted(node.name for node in found.nodes) == ["dkk1", "dkk2"]
-        assert (found.version, found.is_fresh) == (501, False)
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.until(lambda: harness.lists)
+        first, _, last = harness.server.lists["nodes"]["items"]
+        heartbeat = {**first, "metadata": {**first["metadata"], "resourceVersion": "500"}}
+        deleted = {**last, "metadata": {**last["metadata"], "resourceVersion": "501"}}
+        await harness.server.send_events(
+            "nodes", {"type": "MODIFIED", "object": heartbeat}, {"type": "DELETED", "object": deleted}
+        )
+        await harness.until(lambda: len(harness.lists) > 1)
+        listed = harness.lists[1]
+        assert sorted(node.name for node in listed.nodes) == ["dkk1", "dkk2"]
+        assert (listed.version, listed.is_fresh) == (501, False)
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 def test_nodes_are_relisted_when_the_replica_requests_it() -> None:
-    async def work(lab: Lab) -> None:
-        await lab.until(lambda: lab.lists)
-        lab.wants_nodes = True
-        await lab.until(lambda: len(lab.lists) > 1)
-        assert lab.lists[1].is_fresh
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.until(lambda: harness.lists)
+        harness.wants_nodes = True
+        await harness.until(lambda: len(harness.lists) > 1)
+        assert harness.lists[1].is_fresh
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 @pytest.mark.parametrize("version", ["1.20", "1.36"])
 def test_labels_and_named_ports_of_local_pods_are_published_and_cached(version: str) -> None:
-    async def work(lab: Lab) -> None:
-        events = lab.server.recording["pod-events"]
-        here = [event for event in events if event["object"].get("spec", {}).get("nodeName") == NODE]
-        about = here[0]["object"]["metadata"]
-        await lab.server.tell("pods", here[0])
-        await lab.until(lambda: any(pod.uid == about["uid"] for pod in lab.pods))
-        found = await lab.agent.workload(about["namespace"], about["name"], about["uid"])
-        assert found.container == ""
-        assert found.labels == tuple(sorted(f"{key}={value}" for key, value in about["labels"].items()))
-        assert found.ports
-        assert all("=" in port and port.endswith(("/tcp", "/udp")) for port in found.ports)
-        asked = len(lab.server.asked)
-        await lab.agent.workload(about["namespace"], about["name"], about["uid"])
-        assert len(lab.server.asked) == asked, "the watch knows it"
+    async def scenario(harness: NodeHarness) -> None:
+        events = harness.server.recording["pod-events"]
+        local_events = [event for event in events if event["object"].get("spec", {}).get("nodeName") == NODE]
+        metadata = local_events[0]["object"]["metadata"]
+        await harness.server.send_events("pods", local_events[0])
+        await harness.until(lambda: any(pod.uid == metadata["uid"] for pod in harness.pods))
+        workload = await harness.agent.workload(metadata["namespace"], metadata["name"], metadata["uid"])
+        assert workload.container == ""
+        assert workload.labels == tuple(sorted(f"{key}={value}" for key, value in metadata["labels"].items()))
+        assert workload.ports
+        assert all("=" in port and port.endswith(("/tcp", "/udp")) for port in workload.ports)
+        request_count = len(harness.server.requests)
+        await harness.agent.workload(metadata["namespace"], metadata["name"], metadata["uid"])
+        assert len(harness.server.requests) == request_count, "the pod is in the watch cache"
 
-    with_lab(work, version)
+    with_harness(scenario, version)
 
 
 def test_pod_missing_from_the_watch_cache_is_fetched_from_the_api_server() -> None:
-    async def work(lab: Lab) -> None:
-        (web, *_) = [event["object"] for event in lab.server.recording["pod-events"]]
-        lab.server.lists["pods"]["items"] = [web]
-        about = web["metadata"]
-        found = await lab.agent.workload(about["namespace"], about["name"], about["uid"])
-        assert found.uid == about["uid"]
+    async def scenario(harness: NodeHarness) -> None:
+        (web, *_) = [event["object"] for event in harness.server.recording["pod-events"]]
+        harness.server.lists["pods"]["items"] = [web]
+        metadata = web["metadata"]
+        workload = await harness.agent.workload(metadata["namespace"], metadata["name"], metadata["uid"])
+        assert workload.uid == metadata["uid"]
         with pytest.raises(UnknownPod, match="the API server does not know it"):
-            await lab.agent.workload(about["namespace"], about["name"], "of-an-earlier-pod")
+            await harness.agent.workload(metadata["namespace"], metadata["name"], "of-an-earlier-pod")
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 def test_only_journalled_pods_are_resolved_while_the_api_server_is_down() -> None:
-    async def work(lab: Lab) -> None:
-        await lab.server.__aexit__(None, None, None)
-        lab.published = [SetWorkload("old", "default", "web", "u1", ("app=web",), ())]
-        assert await lab.agent.workload("default", "web", "u1") == SetWorkload("", "default", "web", "u1", ("app=web",))
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.server.__aexit__(None, None, None)
+        harness.published = [SetWorkload("old", "default", "web", "u1", ("app=web",), ())]
+        assert await harness.agent.workload("default", "web", "u1") == SetWorkload(
+            "", "default", "web", "u1", ("app=web",)
+        )
         for uid in ("u2", "u1"):
             with pytest.raises(UnknownPod, match=r"pod default/new .* is not known here: the API server is of no help"):
-                await lab.agent.workload("default", "new", uid)
-        await lab.until(lambda: lab.agent.alarm())
-        assert "Pod networking keeps working without it" in lab.agent.alarm()
+                await harness.agent.workload("default", "new", uid)
+        await harness.until(lambda: harness.agent.alarm())
+        assert "Pod networking keeps working without it" in harness.agent.alarm()
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 def annotations(uid: str) -> dict[str, str]:
@@ -230,39 +236,39 @@ def annotations(uid: str) -> dict[str, str]:
 
 
 def pod_named(namespace: str, name: str, uid: str, *, claims: str = "", app: str = "web") -> dict[str, Any]:
-    about = {"namespace": namespace, "name": name, "uid": uid, "resourceVersion": "100001", "labels": {"app": app}}
-    return {"metadata": about | ({"annotations": annotations(claims)} if claims else {}), "spec": {"nodeName": NODE}}
+    metadata = {"namespace": namespace, "name": name, "uid": uid, "resourceVersion": "100001", "labels": {"app": app}}
+    return {"metadata": metadata | ({"annotations": annotations(claims)} if claims else {}), "spec": {"nodeName": NODE}}
 
 
 def test_config_hash_annotation_overrides_the_uid_only_for_mirror_pods() -> None:
     forged = pod_named("evil", "x", "u-x")
     forged["metadata"]["annotations"] = {"kubernetes.io/config.hash": "u1"}
-    found = pod_of(forged)
-    assert found is not None
-    assert found.uid == "u-x"
+    parsed = pod_of(forged)
+    assert parsed is not None
+    assert parsed.uid == "u-x"
 
 
 def test_pod_that_forges_the_uid_of_another_pod_is_ignored() -> None:
-    async def work(lab: Lab) -> None:
-        async def tell(kind: str, pod: dict[str, Any]) -> None:
-            await lab.server.tell("pods", {"type": kind, "object": pod})
+    async def scenario(harness: NodeHarness) -> None:
+        async def send_pod_event(kind: str, pod: dict[str, Any]) -> None:
+            await harness.server.send_events("pods", {"type": kind, "object": pod})
 
-        await lab.server.watched("pods")
-        await tell("ADDED", pod_named("shop", "web", "u1"))
+        await harness.server.wait_for_watch("pods")
+        await send_pod_event("ADDED", pod_named("shop", "web", "u1"))
         forged = pod_named("evil", "x", "u-x", claims="u1", app="admin")
-        await tell("ADDED", forged)
-        await tell("DELETED", forged)
-        await tell("ADDED", pod_named("shop", "last", "u2"))
-        await lab.until(lambda: any(one.name == "last" for one in lab.pods))
-        assert not any(one.namespace == "evil" for one in lab.pods)
-        lab.server.lists["pods"]["items"] = [forged]
+        await send_pod_event("ADDED", forged)
+        await send_pod_event("DELETED", forged)
+        await send_pod_event("ADDED", pod_named("shop", "last", "u2"))
+        await harness.until(lambda: any(published_pod.name == "last" for published_pod in harness.pods))
+        assert not any(published_pod.namespace == "evil" for published_pod in harness.pods)
+        harness.server.lists["pods"]["items"] = [forged]
         for uid in ("", "u-x"):
             with pytest.raises(UnknownPod, match=r"config\.hash has the identity of another one, u1"):
-                await lab.agent.workload("evil", "x", uid)
-        lab.server.lists["pods"]["items"] = []
-        assert (await lab.agent.workload("shop", "web", "u1")).labels == ("app=web",)
+                await harness.agent.workload("evil", "x", uid)
+        harness.server.lists["pods"]["items"] = []
+        assert (await harness.agent.workload("shop", "web", "u1")).labels == ("app=web",)
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 @pytest.mark.parametrize("is_first", [True, False])
@@ -273,167 +279,177 @@ def test_forged_pod_uid_is_ignored_regardless_of_list_order(is_first: bool, is_p
     forged = pod_named("evil", "x", "u-x", claims="u1", app="admin")
     last = pod_named("shop", "last", "u2")
 
-    async def work(lab: Lab) -> None:
-        await lab.server.watched("pods")
-        lab.agent._pods_listed([forged, real, last] if is_first else [real, forged, last], 1)
-        await lab.until(lambda: any(one.name == "last" for one in lab.pods))
-        found = [(one.namespace, one.name) for one in lab.pods if one.uid == "u1"]
-        assert found == [("shop", "web")]
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.server.wait_for_watch("pods")
+        harness.agent._pods_listed([forged, real, last] if is_first else [real, forged, last], 1)
+        await harness.until(lambda: any(published_pod.name == "last" for published_pod in harness.pods))
+        owners = [
+            (published_pod.namespace, published_pod.name) for published_pod in harness.pods if published_pod.uid == "u1"
+        ]
+        assert owners == [("shop", "web")]
 
-    with_lab(work, published=(SetWorkload("c1", "shop", "web", "u1"),) if is_published else ())
+    with_harness(scenario, published=(SetWorkload("c1", "shop", "web", "u1"),) if is_published else ())
 
 
 def test_uid_conflict_between_static_pods_is_resolved_by_the_cni_request() -> None:
     pods = [pod_named("evil", "x", "u-x", claims="u1"), pod_named("shop", "web", "u-of-the-server", claims="u1")]
 
-    async def work(lab: Lab) -> None:
-        await lab.server.watched("pods")
-        lab.agent._pods_listed([*pods, pod_named("shop", "last", "u2")], 1)
-        await lab.until(lambda: any(one.name == "last" for one in lab.pods))
-        assert not any(one.uid == "u1" for one in lab.pods)
-        lab.server.lists["pods"]["items"] = pods[1:]
-        assert (await lab.agent.workload("shop", "web", "u1")).uid == "u1"
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.server.wait_for_watch("pods")
+        harness.agent._pods_listed([*pods, pod_named("shop", "last", "u2")], 1)
+        await harness.until(lambda: any(published_pod.name == "last" for published_pod in harness.pods))
+        assert not any(published_pod.uid == "u1" for published_pod in harness.pods)
+        harness.server.lists["pods"]["items"] = pods[1:]
+        assert (await harness.agent.workload("shop", "web", "u1")).uid == "u1"
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 def test_static_pod_is_published_under_its_kubelet_uid() -> None:
     """While the API server is down, the journal is the only source of the pod's labels."""
-    about = {"namespace": "default", "name": "web-n2", "uid": "u-of-the-server", "resourceVersion": "100001"}
-    about |= {"labels": {"app": "web"}, "annotations": annotations("u-of-kubelet")}
+    metadata = {"namespace": "default", "name": "web-n2", "uid": "u-of-the-server", "resourceVersion": "100001"}
+    metadata |= {"labels": {"app": "web"}, "annotations": annotations("u-of-kubelet")}
 
-    async def work(lab: Lab) -> None:
-        pod = {"metadata": about, "spec": {"nodeName": NODE}}
-        await lab.server.tell("pods", {"type": "ADDED", "object": pod})
-        await lab.until(lambda: any(one.name == "web-n2" for one in lab.pods))
+    async def scenario(harness: NodeHarness) -> None:
+        pod = {"metadata": metadata, "spec": {"nodeName": NODE}}
+        await harness.server.send_events("pods", {"type": "ADDED", "object": pod})
+        await harness.until(lambda: any(published_pod.name == "web-n2" for published_pod in harness.pods))
 
-    published = next(one for one in with_lab(work).pods if one.name == "web-n2")
+    published = next(published_pod for published_pod in with_harness(scenario).pods if published_pod.name == "web-n2")
 
-    async def later(lab: Lab) -> None:
-        await lab.server.__aexit__(None, None, None)
-        assert (await lab.agent.workload("default", "web-n2", "u-of-kubelet")).labels == ("app=web",)
+    async def after_restart(harness: NodeHarness) -> None:
+        await harness.server.__aexit__(None, None, None)
+        assert (await harness.agent.workload("default", "web-n2", "u-of-kubelet")).labels == ("app=web",)
 
-    with_lab(later, published=(published,))
+    with_harness(after_restart, published=(published,))
 
 
 def test_journalled_pod_is_still_resolved_after_its_old_container_is_removed() -> None:
     web = SetWorkload("old", "default", "web", "u1", ("app=web",), ())
 
-    async def work(lab: Lab) -> None:
-        await lab.server.__aexit__(None, None, None)
-        lab.published = []
-        assert await lab.agent.workload("default", "web", "u1") == SetWorkload("", "default", "web", "u1", ("app=web",))
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.server.__aexit__(None, None, None)
+        harness.published = []
+        assert await harness.agent.workload("default", "web", "u1") == SetWorkload(
+            "", "default", "web", "u1", ("app=web",)
+        )
 
-    with_lab(work, published=(web,))
+    with_harness(scenario, published=(web,))
 
 
 def test_pod_lookup_times_out_if_the_api_server_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_agent, "WORKLOAD_TIMEOUT_S", 0.05)
 
-    async def work(lab: Lab) -> None:
-        async def silent(_request: object) -> Any:
+    async def scenario(harness: NodeHarness) -> None:
+        async def never_respond(_request: object) -> Any:
             await asyncio.Event().wait()
 
-        await lab.server.watched("pods")
-        await lab.until(lambda: lab.server.patches)
-        await lab.server.watched("nodes")
-        lab.server.odd.append(silent)
+        await harness.server.wait_for_watch("pods")
+        await harness.until(lambda: harness.server.patches)
+        await harness.server.wait_for_watch("nodes")
+        harness.server.overrides.append(never_respond)
         with pytest.raises(UnknownPod, match="has not answered within"):
-            await lab.agent.workload("default", "new", "u2")
+            await harness.agent.workload("default", "new", "u2")
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 def test_watch_recovers_from_410_gone_and_ignores_a_stale_list() -> None:
-    async def work(lab: Lab) -> None:
-        await lab.server.watched("nodes")
-        await lab.server.watched("pods")
-        forgotten = {"type": "ERROR", "object": {"kind": "Status", "code": 410, "message": "too old"}}
-        lists = lab.server.lists["nodes"]
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.server.wait_for_watch("nodes")
+        await harness.server.wait_for_watch("pods")
+        expired_event = {"type": "ERROR", "object": {"kind": "Status", "code": 410, "message": "too old"}}
+        lists = harness.server.lists["nodes"]
         now = lists["metadata"]
         lists["metadata"] = {"resourceVersion": "7"}
-        await lab.server.tell("nodes", forgotten)
-        await lab.until(lambda: any("older data" in note for note in lab.notes))
-        assert len(lab.lists) == 1
+        await harness.server.send_events("nodes", expired_event)
+        await harness.until(lambda: any("older data" in note for note in harness.log))
+        assert len(harness.lists) == 1
         lists["metadata"] = {**now, "resourceVersion": "900"}
-        lab.server._changes["nodes"].clear()
-        await lab.until(lambda: len(lab.lists) == 2)
-        assert lab.lists[1].version == 900
-        await lab.until(lambda: "INFO the API server answers again" in lab.notes)
-        assert lab.agent.alarm() == ""
+        harness.server._changes["nodes"].clear()
+        await harness.until(lambda: len(harness.lists) == 2)
+        assert harness.lists[1].version == 900
+        await harness.until(lambda: "INFO the API server answers again" in harness.log)
+        assert harness.agent.alarm() == ""
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 def test_label_update_during_a_pod_lookup_overrides_the_stale_response() -> None:
     def pod(version: str, app: str) -> dict[str, Any]:
-        about = {"namespace": "shop", "name": "web", "uid": "u1", "resourceVersion": version, "labels": {"app": app}}
-        return {"metadata": about, "spec": {"nodeName": NODE}}
+        metadata = {"namespace": "shop", "name": "web", "uid": "u1", "resourceVersion": version, "labels": {"app": app}}
+        return {"metadata": metadata, "spec": {"nodeName": NODE}}
 
-    async def work(lab: Lab) -> None:
+    async def scenario(harness: NodeHarness) -> None:
         async def late(_request: object) -> Any:
-            await lab.server.tell("pods", {"type": "ADDED", "object": pod("100001", "new")})
-            await lab.until(lambda: any(one.uid == "u1" for one in lab.pods))
+            await harness.server.send_events("pods", {"type": "ADDED", "object": pod("100001", "new")})
+            await harness.until(lambda: any(published_pod.uid == "u1" for published_pod in harness.pods))
             return web.json_response({"items": [pod("100000", "old")]})
 
-        await lab.server.watched("pods")
-        for what in ("nodes", "namespaces", "networkpolicies"):
-            await lab.server.watched(what)
-        await lab.until(lambda: lab.server.patches and any(isinstance(event, PoliciesListed) for event in lab.told))
-        lab.server.odd.append(late)
-        assert (await lab.agent.workload("shop", "web", "u1")).labels == ("app=new",)
+        await harness.server.wait_for_watch("pods")
+        for resource in ("nodes", "namespaces", "networkpolicies"):
+            await harness.server.wait_for_watch(resource)
+        await harness.until(
+            lambda: harness.server.patches and any(isinstance(event, PoliciesListed) for event in harness.reported)
+        )
+        harness.server.overrides.append(late)
+        assert (await harness.agent.workload("shop", "web", "u1")).labels == ("app=new",)
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 def test_policies_are_reported_in_full_and_then_incrementally() -> None:
     policy = {"metadata": {"name": "p", "namespace": "shop", "resourceVersion": "2"}, "spec": {"podSelector": {}}}
 
-    def listed(lab: Lab) -> list[PoliciesListed]:
-        return [event for event in lab.told if isinstance(event, PoliciesListed)]
+    def listed(harness: NodeHarness) -> list[PoliciesListed]:
+        return [event for event in harness.reported if isinstance(event, PoliciesListed)]
 
-    async def work(lab: Lab) -> None:
-        await lab.until(lambda: listed(lab))
-        (whole,) = listed(lab)
-        assert whole.is_whole
-        assert {json.loads(text)["kind"] for text in whole.documents} == {"Namespace"}
-        await lab.server.tell("networkpolicies", {"type": "ADDED", "object": policy})
-        await lab.until(lambda: len(listed(lab)) == 2)
-        (text,) = listed(lab)[1].documents
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.until(lambda: listed(harness))
+        (full_list,) = listed(harness)
+        assert full_list.is_whole
+        assert {json.loads(text)["kind"] for text in full_list.documents} == {"Namespace"}
+        await harness.server.send_events("networkpolicies", {"type": "ADDED", "object": policy})
+        await harness.until(lambda: len(listed(harness)) == 2)
+        (text,) = listed(harness)[1].documents
         assert policy_of(json.loads(text)).title == "shop/p"
         gone = {**policy, "metadata": {**policy["metadata"], "resourceVersion": "3"}}
-        await lab.server.tell("networkpolicies", {"type": "DELETED", "object": gone})
-        await lab.until(lambda: len(listed(lab)) == 3)
-        assert listed(lab)[2].removed == ("policy/shop/p",)
+        await harness.server.send_events("networkpolicies", {"type": "DELETED", "object": gone})
+        await harness.until(lambda: len(listed(harness)) == 3)
+        assert listed(harness)[2].removed == ("policy/shop/p",)
 
-    with_lab(work)
+    with_harness(scenario)
 
 
 def test_malformed_list_response_is_not_treated_as_an_empty_list() -> None:
     async def run() -> None:
-        async with SmallApiServer() as server:
-            server.odd += [says(b"{}")] * 5
-            lab = Lab(server)
-            running = asyncio.create_task(lab.agent.run())
-            await lab.until(lambda: any(isinstance(event, PoliciesListed) for event in lab.told))
+        async with FakeApiServer() as server:
+            server.overrides += [fixed_response(b"{}")] * 5
+            harness = NodeHarness(server)
+            running = asyncio.create_task(harness.agent.run())
+            await harness.until(lambda: any(isinstance(event, PoliciesListed) for event in harness.reported))
             running.cancel()
             await asyncio.wait([running])
-            whole = next(event for event in lab.told if isinstance(event, PoliciesListed))
-            assert len(whole.documents) == len(server.lists["namespaces"]["items"])
+            full_list = next(event for event in harness.reported if isinstance(event, PoliciesListed))
+            assert len(full_list.documents) == len(server.lists["namespaces"]["items"])
 
     asyncio.run(run())
 
 
 def test_node_list_is_retried_after_malformed_responses() -> None:
-    async def work(lab: Lab) -> None:
-        await lab.until(lambda: lab.lists)
+    async def scenario(harness: NodeHarness) -> None:
+        await harness.until(lambda: harness.lists)
 
     async def run() -> None:
-        async with SmallApiServer() as server:
-            server.odd += [says(b"x"), says(b'{"items": [{"metadata": 7}, 3]}'), says(b"", 500)]
-            lab = Lab(server)
-            running = asyncio.create_task(lab.agent.run())
-            await work(lab)
+        async with FakeApiServer() as server:
+            server.overrides += [
+                fixed_response(b"x"),
+                fixed_response(b'{"items": [{"metadata": 7}, 3]}'),
+                fixed_response(b"", 500),
+            ]
+            harness = NodeHarness(server)
+            running = asyncio.create_task(harness.agent.run())
+            await scenario(harness)
             running.cancel()
             await asyncio.wait([running])
 

@@ -22,7 +22,7 @@ from adapters.shared.weave_net.paths import node_state_file
 from core.events import RemotePodsListed, SetWorkload
 from core.membership.migration import OldInterface
 from tests.support.timeouts import UNIT_TIMEOUT_S
-from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer
+from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer
 
 INTERFACE = OldInterface(7, "/var/run/netns/cni-1", "eth0", "02:00:00:00:00:07", ("10.32.0.7/12",))
 LEASES = {"abc123": ["10.32.0.7/12"]}
@@ -44,16 +44,16 @@ def cni_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.usefixtures("cni_cache")
 def test_a_pod_does_not_get_the_labels_of_the_previous_holder_of_its_address() -> None:
-    (found,) = sandboxes.identify([INTERFACE], LEASES, [pod("previous", "10.32.0.7"), pod("new")])
-    assert found == OldPod(INTERFACE, SetWorkload("abc123", "shop", "new", "uid-new", ("app=new",)))
+    (old_pod,) = sandboxes.identify([INTERFACE], LEASES, [pod("previous", "10.32.0.7"), pod("new")])
+    assert old_pod == OldPod(INTERFACE, SetWorkload("abc123", "shop", "new", "uid-new", ("app=new",)))
 
 
 @pytest.mark.usefixtures("cni_cache")
 def test_pod_recreated_with_the_same_name_counts_as_deleted() -> None:
     successor = pod("new")
     successor["metadata"]["uid"] = "another"
-    (found,) = sandboxes.identify([INTERFACE], LEASES, [successor])
-    assert (found.is_deleted, found.workload.labels) == (True, ())
+    (old_pod,) = sandboxes.identify([INTERFACE], LEASES, [successor])
+    assert (old_pod.is_deleted, old_pod.workload.labels) == (True, ())
 
 
 def test_a_node_with_a_pod_that_cannot_be_adopted_is_refused(cni_cache: Path) -> None:
@@ -99,8 +99,8 @@ def test_nodes_on_weave_net_are_not_dialled(phase: str, is_dialled: bool) -> Non
 
 def test_the_final_drop_rule_is_removed_only_together_with_weave_npc() -> None:
     def deleted(*lines: str) -> list[str]:
-        found = firewall.removals("\n".join(("*filter", *lines)), bridge="weave", docker_bridge="docker0", port=6783)
-        return [words[-1] for words in found if words[2] == "-D"]
+        commands = firewall.removals("\n".join(("*filter", *lines)), bridge="weave", docker_bridge="docker0", port=6783)
+        return [args[-1] for args in commands if args[2] == "-D"]
 
     drop = "-A FORWARD -o weave -j DROP"
     assert deleted(drop) == []
@@ -121,9 +121,9 @@ def test_remote_pod_watch_tracks_an_address_that_is_reused_by_another_pod() -> N
         async def changes() -> tuple[list[str], tuple[str, ...]]:
             while not ((event := await events.get()).pods or event.removed):
                 pass
-            return [f"{one.address} {one.labels[0]}" for one in event.pods], event.removed
+            return [f"{remote_pod.address} {remote_pod.labels[0]}" for remote_pod in event.pods], event.removed
 
-        async with SmallApiServer() as server, asyncio.timeout(UNIT_TIMEOUT_S):
+        async with FakeApiServer() as server, asyncio.timeout(UNIT_TIMEOUT_S):
             server.lists["pods"] = {"metadata": {"resourceVersion": "1"}, "items": [first, *ignored]}
             client = ApiClient(server.access)
             part = RemotePods(client, "here", events.put_nowait, cluster=identity, is_finished=bool, listed=[])
@@ -138,7 +138,7 @@ def test_remote_pod_watch_tracks_an_address_that_is_reused_by_another_pod() -> N
                 start=2,
             ):
                 changed = {**item, "metadata": {**item["metadata"], "resourceVersion": str(version)}}
-                await server.tell("pods", {"type": kind, "object": changed})
+                await server.send_events("pods", {"type": kind, "object": changed})
                 assert await changes() == expected
             task.cancel()
             await part.close()

@@ -20,23 +20,23 @@ CONFIG = "etc/containerd/config.toml"
 CNI = '[plugins."io.containerd.grpc.v1.cri".cni]\n'
 
 
-def write(folder: Path, files: dict[str, str]) -> None:
+def write(directory: Path, files: dict[str, str]) -> None:
     for name, text in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
 
 
 @pytest.fixture
 def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the root directory of a fake node that runs containerd."""
-    made = tmp_path / "1/root"
-    (made / "usr").mkdir(parents=True)
+    node_root = tmp_path / "1/root"
+    (node_root / "usr").mkdir(parents=True)
     write(tmp_path, {"00/comm": "containerd\n", "00/cmdline": "", "00/ns/net": "", f"{os.getppid()}/cmdline": SHIM})
     (tmp_path / "self").symlink_to("00")
     monkeypatch.setattr(container_runtime, "PROCESSES", tmp_path)
-    monkeypatch.setattr(node_plugins, "HOST", str(made))
-    monkeypatch.setattr(install, "NETWORKS", str(made / "etc/cni/net.d"))
-    return made
+    monkeypatch.setattr(node_plugins, "HOST", str(node_root))
+    monkeypatch.setattr(install, "NETWORKS", str(node_root / "etc/cni/net.d"))
+    return node_root
 
 
 def alarm(root: Path, *with_host_port: str) -> str:
@@ -53,7 +53,7 @@ def test_install_creates_no_directories_under_usr(root: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("files", "says"),
+    ("files", "message"),
     [
         ({CONFIG: f'{CNI}bin_dir = "/srv"'}, "looks for plugins in /srv,"),
         ({CONFIG: f'{CNI}conf_dir = "/srv"'}, "looks for networks in /srv,"),
@@ -62,10 +62,10 @@ def test_install_creates_no_directories_under_usr(root: Path) -> None:
     ],
 )
 def test_plugin_or_config_that_the_runtime_cannot_find_raises_an_alarm(
-    root: Path, files: dict[str, str], says: str
+    root: Path, files: dict[str, str], message: str
 ) -> None:
     write(root, files)
-    assert says in alarm(root)
+    assert message in alarm(root)
 
 
 @pytest.mark.parametrize("text", [f'grpc.address = "/run/other.sock"\n{CNI}bin_dir = "/srv"', "[", "plugins = 5"])

@@ -17,7 +17,7 @@ from tests.support.timeouts import UNIT_TIMEOUT_S
 
 CLUSTER = "clusternetworkpolicies"
 POLICY = {"metadata": {"name": "p"}, "spec": {}}
-UNKNOWN = ApiError("not found", 404)
+NOT_FOUND = ApiError("not found", 404)
 
 
 class Server(ApiClient):
@@ -41,7 +41,7 @@ class Server(ApiClient):
         await asyncio.Event().wait()
 
     async def read(self, path: str) -> Json:
-        raise UNKNOWN
+        raise NOT_FOUND
 
     def _fail(self) -> None:
         error = self.errors.pop(0) if self.errors else None
@@ -53,43 +53,45 @@ def names(event: PoliciesListed) -> list[str]:
     return [json.loads(text)["metadata"]["name"] for text in event.documents]
 
 
-def followed(server: Server, is_enough: Callable[[list[PoliciesListed]], bool]) -> tuple[list[list[str]], list[str]]:
+def collect_reports(
+    server: Server, is_enough: Callable[[list[PoliciesListed]], bool]
+) -> tuple[list[list[str]], list[str]]:
     """Collect reports until `is_enough`; return the policy names in each, and the problems that remain."""
 
     async def run() -> tuple[list[list[str]], list[str]]:
-        told: list[PoliciesListed] = []
+        events: list[PoliciesListed] = []
         problems: dict[str, str] = {}
-        following = asyncio.create_task(PolicyWatch(server, told.append, problems.__setitem__).run())
+        task = asyncio.create_task(PolicyWatch(server, events.append, problems.__setitem__).run())
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            while not is_enough(told):
+            while not is_enough(events):
                 await asyncio.sleep(0.001)
-        following.cancel()
-        await asyncio.wait([following])
-        return [names(event) for event in told], [why for why in problems.values() if why]
+        task.cancel()
+        await asyncio.wait([task])
+        return [names(event) for event in events], [problem for problem in problems.values() if problem]
 
     return asyncio.run(run())
 
 
 @pytest.fixture(autouse=True)
-def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watcher, "RETRY_S", 0.001)
     monkeypatch.setattr(policy_watcher, "MISSING_S", 0.001)
     monkeypatch.setattr(policy_watcher, "DOUBT_S", 0.001)
 
 
 def test_api_error_is_cleared_once_the_server_returns_404_for_the_crd() -> None:
-    server = Server(ApiError("refused"), *[UNKNOWN] * 100_000)
-    assert followed(server, bool) == ([[]], [])
+    server = Server(ApiError("refused"), *[NOT_FOUND] * 100_000)
+    assert collect_reports(server, bool) == ([[]], [])
 
 
 def test_cluster_policies_survive_a_transient_404_from_a_restarting_server() -> None:
-    server = Server(None, UNKNOWN, None)
-    assert followed(server, lambda told: len(told) == 2) == ([["p"], ["p"]], [])
+    server = Server(None, NOT_FOUND, None)
+    assert collect_reports(server, lambda events: len(events) == 2) == ([["p"], ["p"]], [])
 
 
 def test_cluster_policies_are_removed_after_persistent_404s() -> None:
-    server = Server(None, *[UNKNOWN] * 100_000)
-    assert followed(server, lambda told: len(told) == 2) == ([["p"], []], [])
+    server = Server(None, *[NOT_FOUND] * 100_000)
+    assert collect_reports(server, lambda events: len(events) == 2) == ([["p"], []], [])
 
 
 class NewerServer(Server):
@@ -101,18 +103,18 @@ class NewerServer(Server):
 
     async def items(self, path: str, selector: str = "") -> tuple[list[Json], str]:
         if "v1alpha" in path:
-            raise UNKNOWN
+            raise NOT_FOUND
         return await super().items(path)
 
 
 def test_unsupported_crd_version_keeps_replicated_policies_and_raises_an_alarm() -> None:
     async def run() -> None:
-        told = asyncio.Queue[PoliciesListed]()
-        watch = PolicyWatch(NewerServer(), told.put_nowait, lambda *_: None, lambda key: f"copy of {key}")
-        following = asyncio.create_task(watch.run())
-        assert (await asyncio.wait_for(told.get(), UNIT_TIMEOUT_S)).documents == ("copy of policy//p",)
+        events = asyncio.Queue[PoliciesListed]()
+        watch = PolicyWatch(NewerServer(), events.put_nowait, lambda *_: None, lambda key: f"copy of {key}")
+        task = asyncio.create_task(watch.run())
+        assert (await asyncio.wait_for(events.get(), UNIT_TIMEOUT_S)).documents == ("copy of policy//p",)
         assert "ClusterNetworkPolicy as v2" in watch.alarm()
-        following.cancel()
+        task.cancel()
 
     asyncio.run(run())
 
@@ -125,18 +127,18 @@ class BetaServer(Server):
 
     async def items(self, path: str, selector: str = "") -> tuple[list[Json], str]:
         if "v1alpha" in path:
-            raise UNKNOWN
+            raise NOT_FOUND
         return await super().items(path)
 
 
 def test_v1beta1_cluster_policies_are_watched_without_an_alarm() -> None:
     async def run() -> None:
-        told = asyncio.Queue[PoliciesListed]()
-        watch = PolicyWatch(BetaServer(), told.put_nowait, lambda *_: None, lambda _key: "a copy")
-        following = asyncio.create_task(watch.run())
-        assert names(await asyncio.wait_for(told.get(), UNIT_TIMEOUT_S)) == ["p"]
+        events = asyncio.Queue[PoliciesListed]()
+        watch = PolicyWatch(BetaServer(), events.put_nowait, lambda *_: None, lambda _key: "a copy")
+        task = asyncio.create_task(watch.run())
+        assert names(await asyncio.wait_for(events.get(), UNIT_TIMEOUT_S)) == ["p"]
         assert watch.alarm() == ""
-        following.cancel()
+        task.cancel()
 
     asyncio.run(run())
 
@@ -146,22 +148,22 @@ def test_large_cluster_node_polls_for_the_crd_only_as_writer_or_if_a_copy_appear
     hint: ClusterPolicyHints,
 ) -> None:
     async def run() -> None:
-        server, told, checks = Server(UNKNOWN, UNKNOWN), asyncio.Queue[PoliciesListed](), asyncio.Queue[None]()
+        server, events, checks = Server(NOT_FOUND, NOT_FOUND), asyncio.Queue[PoliciesListed](), asyncio.Queue[None]()
         current = ClusterPolicyHints()
 
         def hints() -> ClusterPolicyHints:
             checks.put_nowait(None)
             return current
 
-        watch = PolicyWatch(server, told.put_nowait, lambda *_: None, node_count=lambda: 1000, hints=hints)
-        following = asyncio.create_task(watch.run())
+        watch = PolicyWatch(server, events.put_nowait, lambda *_: None, node_count=lambda: 1000, hints=hints)
+        task = asyncio.create_task(watch.run())
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            assert names(await told.get()) == []
+            assert names(await events.get()) == []
             for _ in range(100):
                 await checks.get()
             assert len(server.errors) == 1, "a hundred of the shortest intervals have passed without a poll"
             server.errors, current = [], hint
-            assert names(await told.get()) == ["p"]
-        following.cancel()
+            assert names(await events.get()) == ["p"]
+        task.cancel()
 
     asyncio.run(run())

@@ -10,32 +10,32 @@ import pytest
 from adapters.agent.kubernetes import uninstall
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.uninstall import MARK, VARIABLE, Removal, empty, is_final_deletion, is_removed
-from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
+from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer, fixed_response
 
-THERE = {"name": "weave-net", "uid": "1"}
+DAEMON_SET = {"name": "weave-net", "uid": "1"}
 
 
 @pytest.mark.parametrize(
-    ("kind", "about", "expected"),
+    ("kind", "metadata", "expected"),
     [
-        ("ADDED", THERE, False),
-        ("MODIFIED", THERE, False),
-        ("DELETED", THERE, True),
+        ("ADDED", DAEMON_SET, False),
+        ("MODIFIED", DAEMON_SET, False),
+        ("DELETED", DAEMON_SET, True),
         # `kubectl delete --cascade=foreground` deletes the pods first.
         (
             "MODIFIED",
-            {**THERE, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["foregroundDeletion"]},
+            {**DAEMON_SET, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["foregroundDeletion"]},
             True,
         ),
         # `--cascade=orphan` keeps the pods.
-        ("MODIFIED", {**THERE, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["orphan"]}, False),
-        ("DELETED", {**THERE, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["orphan"]}, False),
+        ("MODIFIED", {**DAEMON_SET, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["orphan"]}, False),
+        ("DELETED", {**DAEMON_SET, "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["orphan"]}, False),
     ],
 )
 def test_daemon_set_deletion_is_final_unless_its_pods_are_orphaned(
-    kind: str, about: dict[str, object], expected: bool
+    kind: str, metadata: dict[str, object], expected: bool
 ) -> None:
-    assert is_final_deletion(kind, {"metadata": about}) == expected
+    assert is_final_deletion(kind, {"metadata": metadata}) == expected
 
 
 def test_an_agent_without_a_daemon_set_never_cleans_its_host(tmp_path: Path) -> None:
@@ -57,27 +57,27 @@ def test_emptying_a_directory_does_not_follow_symlinks(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("status", "comes_back", "is_cleaned"),
+    ("status", "reappears", "is_cleaned"),
     [(401, False, True), (403, False, True), (200, False, False), (503, False, False), (401, True, False)],
 )
 def test_node_is_cleaned_only_if_access_is_revoked_and_no_daemon_set_reappears(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, comes_back: bool, is_cleaned: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, reappears: bool, is_cleaned: bool
 ) -> None:
-    monkeypatch.setattr(uninstall, "ASK_S", 20.0 if comes_back else 0.2)
+    monkeypatch.setattr(uninstall, "ASK_S", 20.0 if reappears else 0.2)
     monkeypatch.setattr(uninstall, "PAUSE_S", 0.05)
     env = {"WEAVE_RUNTIME_DIR": str(tmp_path), VARIABLE: "kube-system/weave-net"}
 
     async def run() -> None:
-        async with SmallApiServer() as server:
-            ending = {**THERE, "deletionTimestamp": "2026-01-01T00:00:00Z"}
-            server.lists["daemonsets"]["items"] = [{"metadata": ending}]
+        async with FakeApiServer() as server:
+            terminating = {**DAEMON_SET, "deletionTimestamp": "2026-01-01T00:00:00Z"}
+            server.lists["daemonsets"]["items"] = [{"metadata": terminating}]
             removal = Removal(ApiClient(server.access), env, lambda *_: None)
             running = asyncio.create_task(removal.run())
-            await server.watched("daemonsets")
+            await server.wait_for_watch("daemonsets")
             running.cancel()
-            server.odd.extend([says(b"{}", status)] * 1_000)
-            if comes_back:
-                await server.tell("daemonsets", {"type": "ADDED", "object": {"metadata": THERE}})
+            server.overrides.extend([fixed_response(b"{}", status)] * 1_000)
+            if reappears:
+                await server.send_events("daemonsets", {"type": "ADDED", "object": {"metadata": DAEMON_SET}})
             await removal.close()
 
     asyncio.run(run())

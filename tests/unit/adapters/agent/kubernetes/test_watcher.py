@@ -14,16 +14,16 @@ from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
 class SlowServer(ApiClient):
-    """Responds to a list request only once `may_answer` is set."""
+    """Responds to a list request only once `may_respond` is set."""
 
     def __init__(self) -> None:
         super().__init__(ApiAccess("http://127.0.0.1"))
         self.lists = 0
-        self.may_answer = asyncio.Event()
+        self.may_respond = asyncio.Event()
 
     async def items(self, path: str, selector: str = "") -> tuple[list[Json], str]:
         self.lists += 1
-        await self.may_answer.wait()
+        await self.may_respond.wait()
         return [], "1"
 
     async def watch(self, path: str, version: str, selector: str = "") -> AsyncIterator[tuple[str, Json]]:
@@ -54,21 +54,21 @@ def test_backoff_is_reset_after_a_watch_delivers_an_event(monkeypatch: pytest.Mo
 
     async def run() -> None:
         ignore = lambda *_: None  # noqa: E731  # short
-        following = asyncio.create_task(
+        task = asyncio.create_task(
             watcher.Watcher(FlakyServer(), "/nodes", "", listed=ignore, changed=ignore, on_error=ignore).run()
         )
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             while len(waits) < 4:
                 await asyncio.sleep(0)
-        following.cancel()
-        await asyncio.wait([following])
+        task.cancel()
+        await asyncio.wait([task])
 
     monkeypatch.setattr(watcher, "pause", pause)
     asyncio.run(run())
     assert len(set(waits)) == 1
 
 
-class BriefServer(FlakyServer):
+class ShortWatchServer(FlakyServer):
     """Closes each watch immediately and without an error, except for the fourth, which stays open."""
 
     def __init__(self) -> None:
@@ -92,15 +92,15 @@ def test_watch_restarts_without_delay_only_if_it_was_long_lived(
         waits.append(least_s)
 
     async def run() -> None:
-        server, ignore = BriefServer(), lambda *_: None
-        following = asyncio.create_task(
+        server, ignore = ShortWatchServer(), lambda *_: None
+        task = asyncio.create_task(
             watcher.Watcher(server, "/nodes", "", listed=ignore, changed=ignore, on_error=ignore).run()
         )
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             while server.watches < 4:
                 await asyncio.sleep(0)
-        following.cancel()
-        await asyncio.wait([following])
+        task.cancel()
+        await asyncio.wait([task])
 
     monkeypatch.setattr(watcher, "pause", pause)
     if is_long:
@@ -115,19 +115,19 @@ def test_relist_request_does_not_restart_a_list_in_progress() -> None:
         nodes = watcher.Watcher(
             server, "/nodes", "", listed=lambda *_: listed.set(), changed=lambda *_: None, on_error=lambda _: None
         )
-        following = asyncio.create_task(nodes.run())
+        task = asyncio.create_task(nodes.run())
         for number in (1, 2):
             for _ in range(3):
                 nodes.relist()
                 for _ in range(10):
                     await asyncio.sleep(0)
             assert server.lists == number
-            server.may_answer.set()
+            server.may_respond.set()
             await asyncio.wait_for(listed.wait(), UNIT_TIMEOUT_S)
             await asyncio.sleep(0)
-            server.may_answer.clear()
+            server.may_respond.clear()
             listed.clear()
-        following.cancel()
-        await asyncio.wait([following])
+        task.cancel()
+        await asyncio.wait([task])
 
     asyncio.run(run())

@@ -15,8 +15,8 @@ from core.events import Command, HandBack
 def stop(reply: Ok | Refusal) -> tuple[list[Command], list[str]]:
     commands, log = list[Command](), list[str]()
 
-    async def command(one: Command) -> Ok | Refusal:
-        commands.append(one)
+    async def command(request: Command) -> Ok | Refusal:
+        commands.append(request)
         return reply
 
     asyncio.run(hand_back_at_shutdown(command, lambda level, text: log.append(f"{level} {text}")))

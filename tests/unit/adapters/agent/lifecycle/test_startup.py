@@ -42,8 +42,8 @@ def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     }
 
 
-def launch_of(words: list[str], env: dict[str, str]) -> Launch:
-    return describe(settings_of(words, env), words, env)
+def launch_of(args: list[str], env: dict[str, str]) -> Launch:
+    return describe(settings_of(args, env), args, env)
 
 
 def test_the_unit_gets_options_and_variables_but_no_password(env: dict[str, str], tmp_path: Path) -> None:
@@ -63,7 +63,9 @@ def test_the_unit_gets_options_and_variables_but_no_password(env: dict[str, str]
     with pytest.raises(PasswordError, match="launch again with the password"):
         startup.resolve([], {}, env, is_awaited=False)
     del env["NOTIFY_SOCKET"]
-    assert startup.resolve([], {}, env, is_awaited=False).args == [], "another unit of this name has launched it"
+    assert startup.resolve([], {}, env, is_awaited=False).args == [], (
+        "the agent was launched by another unit of this name"
+    )
 
 
 def test_only_the_first_agent_after_a_launch_reports_readiness_and_does_not_resume(env: dict[str, str]) -> None:
@@ -124,8 +126,8 @@ def test_skipped_password_line_is_fatal_unless_the_host_already_runs_unencrypted
 
 
 def test_the_status_shows_options_but_no_secret(env: dict[str, str]) -> None:
-    words = ["--nickname", TOKEN, "--password=hunter2", "--mtu", "1300", "host1", f"“{TOKEN}”", "#", "comment"]
-    start = startup.resolve(words, {}, env, is_awaited=False)
+    args = ["--nickname", TOKEN, "--password=hunter2", "--mtu", "1300", "host1", f"“{TOKEN}”", "#", "comment"]
+    start = startup.resolve(args, {}, env, is_awaited=False)
     assert start.settings.config.targets == ("host1",)
     entry = Configuration(start, lambda: True, lambda *_: None).entry()
     assert dict(entry.lines)["Options"] == "--nickname '<redacted>' --mtu 1300"

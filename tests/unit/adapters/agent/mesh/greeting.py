@@ -10,15 +10,17 @@ from adapters.agent.mesh.handshake import HandshakeSucceeded, Refused
 LOOPBACK = "127.0.0.1"
 
 
-async def greeted(port: int, key: bytes | None = None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def connect_and_handshake(
+    port: int, key: bytes | None = None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect and perform the handshake."""
     reader, writer = await asyncio.open_connection(LOOPBACK, port)
-    outcome = await greet(reader, writer, key)
+    outcome = await perform_handshake(reader, writer, key)
     assert isinstance(outcome, HandshakeSucceeded), outcome
     return reader, writer
 
 
-async def greet(
+async def perform_handshake(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, key: bytes | None = None, *, is_dialler: bool = True
 ) -> HandshakeSucceeded | Refused:
     """Perform the handshake on an open connection."""

@@ -13,16 +13,16 @@ from adapters.agent.mesh import dial as module
 from adapters.agent.mesh.dial import call
 
 IPV4, IPV6 = "127.0.0.1", "::1"
-PATIENCE_S = 10
+TIMEOUT_S = 10
 
 
 @pytest.fixture(autouse=True)
-def both(monkeypatch: pytest.MonkeyPatch) -> None:
+def dual_stack_resolver(monkeypatch: pytest.MonkeyPatch) -> None:
     """Resolve every name to both loopback addresses, with IPv6 first as resolvers order them."""
 
     def resolve(_: object, port: int, *__: object, **___: object) -> list[object]:
-        found = ((socket.AF_INET6, (IPV6, port, 0, 0)), (socket.AF_INET, (IPV4, port)))
-        return [(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", address) for family, address in found]
+        addresses = ((socket.AF_INET6, (IPV6, port, 0, 0)), (socket.AF_INET, (IPV4, port)))
+        return [(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", address) for family, address in addresses]
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
 
@@ -33,47 +33,47 @@ def listening(port: int, *hosts: str) -> Iterator[int]:
     with contextlib.ExitStack() as stack:
         for host in hosts:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
-            made = stack.enter_context(socket.create_server((host, port), family=family))
-            port = made.getsockname()[1]
+            sock = stack.enter_context(socket.create_server((host, port), family=family))
+            port = sock.getsockname()[1]
         yield port
 
 
-def called(port: int) -> str:
+def dialled_address(port: int) -> str:
     """Dial the dual-stack name and return the address that accepted the connection."""
 
     async def test() -> str:
-        with await asyncio.wait_for(call("both", port), PATIENCE_S) as made:
-            return str(made.getpeername()[0])
+        with await asyncio.wait_for(call("both", port), TIMEOUT_S) as sock:
+            return str(sock.getpeername()[0])
 
     return asyncio.run(test())
 
 
 def test_ipv4_is_preferred_if_both_families_accept() -> None:
     with listening(0, IPV4, IPV6) as port:
-        assert called(port) == IPV4
+        assert dialled_address(port) == IPV4
 
 
 def test_dial_falls_back_to_ipv6_if_ipv4_is_refused() -> None:
     with listening(0, IPV6) as port:
-        assert called(port) == IPV6
+        assert dialled_address(port) == IPV6
 
 
 def test_ipv6_is_used_if_ipv4_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "HEAD_START_S", 0.05)
-    with socket.socket() as full, contextlib.ExitStack() as callers:
+    with socket.socket() as full, contextlib.ExitStack() as stack:
         # One connection fills the backlog, because the socket never accepts.
         full.bind((IPV4, 0))
         full.listen(0)
         for _ in range(2):
-            caller = callers.enter_context(socket.socket())
-            caller.setblocking(False)
-            caller.connect_ex(full.getsockname())
+            client = stack.enter_context(socket.socket())
+            client.setblocking(False)
+            client.connect_ex(full.getsockname())
         with listening(full.getsockname()[1], IPV6) as port:
-            assert called(port) == IPV6
+            assert dialled_address(port) == IPV6
 
 
 def test_dial_error_includes_the_cause_for_both_families() -> None:
     with listening(0, IPV4) as port:
         pass
     with pytest.raises(OSError, match="connection refused over IPv4, connection refused over IPv6"):
-        called(port)
+        dialled_address(port)

@@ -22,7 +22,7 @@ MESSAGES: tuple[Message, ...] = (
 STREAM = b"".join(packed(encode(message)) for message in MESSAGES)
 
 
-class Reversing:
+class ReversingCipher:
     """A fake cipher that reverses the bytes and requires a trailing marker."""
 
     overhead = 1
@@ -30,22 +30,22 @@ class Reversing:
     def seal(self, frame: bytes) -> bytes:
         return frame[::-1] + b"!"
 
-    def open(self, sealed: bytes) -> bytes:
-        if not sealed.endswith(b"!"):
+    def open(self, ciphertext: bytes) -> bytes:
+        if not ciphertext.endswith(b"!"):
             raise PeerFault("no mark")
-        return sealed[:-1][::-1]
+        return ciphertext[:-1][::-1]
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_messages_are_reassembled_from_arbitrary_segments(seed: int) -> None:
-    entropy = random.Random(seed)
+    rng = random.Random(seed)
     frames = FrameReader(PlaintextChannel())
     read: list[Message] = []
-    at = 0
-    while at < len(STREAM):
-        size = entropy.choice((1, 2, 3, 7, 100, 5_000))
-        read += frames.feed(STREAM[at : at + size])
-        at += size
+    offset = 0
+    while offset < len(STREAM):
+        size = rng.choice((1, 2, 3, 7, 100, 5_000))
+        read += frames.feed(STREAM[offset : offset + size])
+        offset += size
     assert tuple(read) == MESSAGES
 
 
@@ -92,7 +92,7 @@ def test_truncated_frame_yields_no_message() -> None:
 
 
 def test_every_frame_is_decrypted_by_the_channel() -> None:
-    channel = Reversing()
+    channel = ReversingCipher()
     stream = b"".join(packed(channel.seal(encode(message))) for message in MESSAGES)
     assert tuple(FrameReader(channel).feed(stream)) == MESSAGES
     with pytest.raises(PeerFault, match="no mark"):

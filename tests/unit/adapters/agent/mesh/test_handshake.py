@@ -31,7 +31,7 @@ from core.health.problems import Problem
 
 KEY = b"k" * 32
 OTHER = b"o" * 32
-SAID_MAX = PREAMBLE_SIZE + SHARE_SIZE + PROOF_SIZE
+SENT_SIZE_MAX = PREAMBLE_SIZE + SHARE_SIZE + PROOF_SIZE
 FLIGHTS = ("preamble and share of the dialler", "preamble and share of the acceptor", "first proof", "second proof")
 
 
@@ -42,55 +42,55 @@ class Side:
     machine: Handshake
     waiting: bytes = b""
 
-    def hear(self, data: bytes) -> bytes:
+    def feed(self, data: bytes) -> bytes:
         self.waiting += data
-        said = b""
+        output = b""
         while self.machine.outcome is None and len(self.waiting) >= self.machine.wants:
-            taken, self.waiting = self.waiting[: self.machine.wants], self.waiting[self.machine.wants :]
-            said += self.machine.receive(taken)
-        return said
+            chunk, self.waiting = self.waiting[: self.machine.wants], self.waiting[self.machine.wants :]
+            output += self.machine.receive(chunk)
+        return output
 
     def end(self) -> HandshakeSucceeded | Refused | StreamRequested:
         return self.machine.outcome or self.machine.ended("EOF")
 
 
-def sides(ours: bytes | None, theirs: bytes | None) -> tuple[Side, Side]:
+def sides(dialler_key: bytes | None, acceptor_key: bytes | None) -> tuple[Side, Side]:
     """Return a dialler and an acceptor."""
-    return Side(Handshake(is_dialler=True, key=ours)), Side(Handshake(is_dialler=False, key=theirs))
+    return Side(Handshake(is_dialler=True, key=dialler_key)), Side(Handshake(is_dialler=False, key=acceptor_key))
 
 
-def talk(dialler: Side, acceptor: Side, change: tuple[int, int, int] | None = None) -> list[bytes]:
+def run_handshake(dialler: Side, acceptor: Side, change: tuple[int, int, int] | None = None) -> list[bytes]:
     """Run the handshake and return the flights as sent. `change` corrupts one byte: (flight, offset, XOR mask)."""
     flights: list[bytes] = []
-    said, to = dialler.machine.begin(), acceptor
-    while said:
-        flights.append(said)
+    output, receiver = dialler.machine.begin(), acceptor
+    while output:
+        flights.append(output)
         if change is not None and change[0] == len(flights) - 1:
-            place = change[1]
-            said = said[:place] + bytes((said[place] ^ change[2],)) + said[place + 1 :]
-        said, to = to.hear(said), dialler if to is acceptor else acceptor
+            offset = change[1]
+            output = output[:offset] + bytes((output[offset] ^ change[2],)) + output[offset + 1 :]
+        output, receiver = receiver.feed(output), dialler if receiver is acceptor else acceptor
     return flights
 
 
 @pytest.mark.parametrize("key", [None, KEY])
 def test_matching_passwords_or_none_yield_fresh_shared_secrets(key: bytes | None) -> None:
-    agreements = []
+    secrets = []
     for _ in range(2):
         dialler, acceptor = sides(key, key)
-        flights = talk(dialler, acceptor)
-        one, other = dialler.end(), acceptor.end()
-        assert isinstance(one, HandshakeSucceeded)
-        assert one == other
-        assert one.is_encrypted == (key is not None)
-        assert not any(one.secret in said or one.control in said for said in flights)
-        assert all(sum(map(len, flights[side::2])) <= SAID_MAX for side in (0, 1))
-        agreements += [one.secret, one.control]
-    assert len(dict.fromkeys(agreements)) == 4
+        flights = run_handshake(dialler, acceptor)
+        dialler_result, acceptor_result = dialler.end(), acceptor.end()
+        assert isinstance(dialler_result, HandshakeSucceeded)
+        assert dialler_result == acceptor_result
+        assert dialler_result.is_encrypted == (key is not None)
+        assert not any(dialler_result.secret in flight or dialler_result.control in flight for flight in flights)
+        assert all(sum(map(len, flights[side::2])) <= SENT_SIZE_MAX for side in (0, 1))
+        secrets += [dialler_result.secret, dialler_result.control]
+    assert len(dict.fromkeys(secrets)) == 4
 
 
 def test_wrong_password_fails_on_both_sides_before_the_acceptor_sends_its_proof() -> None:
     dialler, acceptor = sides(KEY, OTHER)
-    flights = talk(dialler, acceptor)
+    flights = run_handshake(dialler, acceptor)
     assert acceptor.end() == Refused(WRONG)
     assert dialler.end() == Refused(f"{NOT_ACCEPTED} (EOF)")
     assert dialler.machine.is_guess
@@ -99,18 +99,18 @@ def test_wrong_password_fails_on_both_sides_before_the_acceptor_sends_its_proof(
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs", "words"),
+    ("dialler_key", "acceptor_key", "reasons"),
     [
         (KEY, None, (ONLY_LOCAL_PASSWORD, ONLY_REMOTE_PASSWORD)),
         (None, KEY, (ONLY_REMOTE_PASSWORD, ONLY_LOCAL_PASSWORD)),
     ],
 )
 def test_password_on_only_one_side_is_refused_with_the_reason_on_both(
-    ours: bytes | None, theirs: bytes | None, words: tuple[str, str]
+    dialler_key: bytes | None, acceptor_key: bytes | None, reasons: tuple[str, str]
 ) -> None:
-    dialler, acceptor = sides(ours, theirs)
-    talk(dialler, acceptor)
-    assert (dialler.end(), acceptor.end()) == (Refused(words[0]), Refused(words[1]))
+    dialler, acceptor = sides(dialler_key, acceptor_key)
+    run_handshake(dialler, acceptor)
+    assert (dialler.end(), acceptor.end()) == (Refused(reasons[0]), Refused(reasons[1]))
     assert not dialler.machine.is_guess
     assert not acceptor.machine.is_guess
 
@@ -118,27 +118,27 @@ def test_password_on_only_one_side_is_refused_with_the_reason_on_both(
 @pytest.mark.parametrize("flight", range(4), ids=FLIGHTS)
 def test_any_byte_modified_in_transit_fails_the_handshake(flight: int) -> None:
     size = (PREAMBLE_SIZE + SHARE_SIZE, PREAMBLE_SIZE + SHARE_SIZE, PROOF_SIZE, PROOF_SIZE)[flight]
-    for place in range(size):
+    for offset in range(size):
         for bits in (0x01, 0x80):
             dialler, acceptor = sides(KEY, KEY)
-            talk(dialler, acceptor, (flight, place, bits))
-            assert isinstance(dialler.end(), Refused), (place, bits)
+            run_handshake(dialler, acceptor, (flight, offset, bits))
+            assert isinstance(dialler.end(), Refused), (offset, bits)
             # The acceptor sends the last flight, so modifying that flight cannot change the acceptor's outcome.
-            assert isinstance(acceptor.end(), HandshakeSucceeded if flight == 3 else Refused), (place, bits)
+            assert isinstance(acceptor.end(), HandshakeSucceeded if flight == 3 else Refused), (offset, bits)
 
 
 def test_an_attacker_cannot_downgrade_two_ends_with_a_password() -> None:
     for flights in ((0,), (1,), (0, 1)):
         dialler, acceptor = sides(KEY, KEY)
-        said = bytearray(dialler.machine.begin())
+        output = bytearray(dialler.machine.begin())
         if 0 in flights:
-            said[7] &= ~HAS_PASSWORD
-            del said[PREAMBLE_SIZE:]
-        answer = bytearray(acceptor.hear(bytes(said)))
+            output[7] &= ~HAS_PASSWORD
+            del output[PREAMBLE_SIZE:]
+        response = bytearray(acceptor.feed(bytes(output)))
         if 1 in flights:
-            answer[7] &= ~HAS_PASSWORD
-            del answer[PREAMBLE_SIZE:]
-        dialler.hear(bytes(answer))
+            response[7] &= ~HAS_PASSWORD
+            del response[PREAMBLE_SIZE:]
+        dialler.feed(bytes(response))
         assert isinstance(dialler.end(), Refused)
         assert isinstance(acceptor.end(), Refused)
 
@@ -146,13 +146,13 @@ def test_an_attacker_cannot_downgrade_two_ends_with_a_password() -> None:
 def test_protocol_version_downgrade_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "VERSION_MAX", 5)
     dialler, acceptor = sides(KEY, KEY)
-    talk(dialler, acceptor)
-    agreed = dialler.end()
-    assert isinstance(agreed, HandshakeSucceeded)
-    assert agreed.version == 5
+    run_handshake(dialler, acceptor)
+    result = dialler.end()
+    assert isinstance(result, HandshakeSucceeded)
+    assert result.version == 5
     for flight in (0, 1):
         dialler, acceptor = sides(KEY, KEY)
-        talk(dialler, acceptor, (flight, 6, 5 ^ 4))
+        run_handshake(dialler, acceptor, (flight, 6, 5 ^ 4))
         assert isinstance(dialler.end(), Refused)
         assert isinstance(acceptor.end(), Refused)
 
@@ -161,21 +161,21 @@ def test_peers_with_different_maximum_versions_negotiate_a_common_one(monkeypatc
     dialler = Side(Handshake(is_dialler=True, key=KEY))
     monkeypatch.setattr(module, "VERSION_MAX", 5)
     acceptor = Side(Handshake(is_dialler=False, key=KEY))
-    said = acceptor.hear(dialler.machine.begin())
+    output = acceptor.feed(dialler.machine.begin())
     monkeypatch.setattr(module, "VERSION_MAX", 3)
-    said = dialler.hear(said)
+    output = dialler.feed(output)
     monkeypatch.setattr(module, "VERSION_MAX", 5)
-    dialler.hear(acceptor.hear(said))
+    dialler.feed(acceptor.feed(output))
     assert dialler.end() == acceptor.end()
     assert isinstance(dialler.end(), HandshakeSucceeded)
 
 
 def test_weave_net_peer_is_recognised_and_refused_in_either_role() -> None:
     acceptor = Side(Handshake(is_dialler=False, key=None))
-    assert acceptor.hear(b"weave\1\2").startswith(b"weave\3\3")
+    assert acceptor.feed(b"weave\1\2").startswith(b"weave\3\3")
     dialler = Side(Handshake(is_dialler=True, key=KEY))
     dialler.machine.begin()
-    assert dialler.hear(b"weave\1\2") == b""
+    assert dialler.feed(b"weave\1\2") == b""
     for side in (acceptor, dialler):
         assert isinstance(side.machine.outcome, Refused)
         assert side.machine.outcome.code is Problem.WEAVE_NET_PEER
@@ -184,26 +184,26 @@ def test_weave_net_peer_is_recognised_and_refused_in_either_role() -> None:
 
 def test_replayed_handshake_is_refused_in_either_role() -> None:
     dialler, acceptor = sides(KEY, KEY)
-    first, second, third, fourth = talk(dialler, acceptor)
+    first, second, third, fourth = run_handshake(dialler, acceptor)
     victim = Side(Handshake(is_dialler=False, key=KEY))
-    victim.hear(first)
-    assert victim.hear(third) == b""
+    victim.feed(first)
+    assert victim.feed(third) == b""
     assert victim.end() == Refused(WRONG)
-    caller = Side(Handshake(is_dialler=True, key=KEY))
-    caller.machine.begin()
-    caller.hear(second + fourth)
-    assert caller.end() == Refused(WRONG)
+    new_dialler = Side(Handshake(is_dialler=True, key=KEY))
+    new_dialler.machine.begin()
+    new_dialler.feed(second + fourth)
+    assert new_dialler.end() == Refused(WRONG)
 
 
 def test_reflected_handshake_messages_are_refused() -> None:
     for key in (None, KEY):
-        caller = Side(Handshake(is_dialler=True, key=key))
-        caller.hear(caller.machine.begin())
-        assert caller.end() == Refused("handshake failed: the peer reflected our own message")
-    caller = Side(Handshake(is_dialler=True, key=KEY))
-    begun = caller.machine.begin()
-    caller.hear(begun[:8] + bytes(32) + begun[PREAMBLE_SIZE:])
-    refused = caller.end()
+        dialler = Side(Handshake(is_dialler=True, key=key))
+        dialler.feed(dialler.machine.begin())
+        assert dialler.end() == Refused("handshake failed: the peer reflected our own message")
+    dialler = Side(Handshake(is_dialler=True, key=KEY))
+    first_flight = dialler.machine.begin()
+    dialler.feed(first_flight[:8] + bytes(32) + first_flight[PREAMBLE_SIZE:])
+    refused = dialler.end()
     assert isinstance(refused, Refused)
     assert "invalid SPAKE2 share" in refused.reason
 
@@ -213,7 +213,7 @@ def test_share_that_unblinds_to_the_identity_is_refused_and_counts_as_a_guess() 
     scalar = PARAMETERS.group.password_to_scalar(KEY)
     acceptor = Side(Handshake(is_dialler=False, key=KEY))
     share = PARAMETERS.M.scalarmult(scalar).to_bytes()
-    assert acceptor.hear(b"weave\3\3\1" + bytes(32) + share) == b""
+    assert acceptor.feed(b"weave\3\3\1" + bytes(32) + share) == b""
     assert isinstance(acceptor.end(), Refused)
     assert acceptor.machine.is_guess
 
@@ -233,18 +233,18 @@ def test_share_that_unblinds_to_the_identity_is_refused_and_counts_as_a_guess() 
 def test_small_order_and_non_canonical_points_are_refused_without_a_reply(share: bytes) -> None:
     assert not is_element(share)
     acceptor = Side(Handshake(is_dialler=False, key=KEY))
-    assert acceptor.hear(b"weave\3\3\1" + bytes(32) + share) == b""
+    assert acceptor.feed(b"weave\3\3\1" + bytes(32) + share) == b""
     assert isinstance(acceptor.end(), Refused)
 
 
 def test_dialler_gets_only_one_password_guess_per_connection() -> None:
     """An attacker has a list that contains the right password, but derived its share from another one."""
     acceptor = Side(Handshake(is_dialler=False, key=KEY))
-    stranger = Side(Handshake(is_dialler=True, key=OTHER))
-    proof = stranger.hear(acceptor.hear(stranger.machine.begin()))
-    heard = acceptor.hear(proof)
+    attacker = Side(Handshake(is_dialler=True, key=OTHER))
+    proof = attacker.feed(acceptor.feed(attacker.machine.begin()))
+    reply = acceptor.feed(proof)
     # The handshake is over, and the share was the only message that depended on the password.
-    assert heard == b""
+    assert reply == b""
     assert acceptor.end() == Refused(WRONG)
     with pytest.raises(AssertionError):
         acceptor.machine.receive(proof)
@@ -259,21 +259,21 @@ def test_shares_for_the_same_password_are_distinct_valid_points() -> None:
 def test_fast_group_arithmetic_interoperates_with_the_spake2_package() -> None:
     fast = SPAKE2_A(KEY, idA=DIALLER, idB=ACCEPTOR, params=PARAMETERS)
     plain = SPAKE2_B(KEY, idA=DIALLER, idB=ACCEPTOR)
-    one, other = fast.start(), plain.start()
-    assert fast.finish(other) == plain.finish(one)
+    share_a, share_b = fast.start(), plain.start()
+    assert fast.finish(share_b) == plain.finish(share_a)
     backwards = SPAKE2_A(KEY, idA=DIALLER, idB=ACCEPTOR)
     fast = SPAKE2_B(KEY, idA=DIALLER, idB=ACCEPTOR, params=PARAMETERS)
-    one, other = backwards.start(), fast.start()
-    assert backwards.finish(other) == fast.finish(one)
+    share_a, share_b = backwards.start(), fast.start()
+    assert backwards.finish(share_b) == fast.finish(share_a)
 
 
 def test_secrets_do_not_appear_in_repr_or_str() -> None:
     dialler, acceptor = sides(KEY, KEY)
-    talk(dialler, acceptor)
-    agreed = dialler.end()
-    assert isinstance(agreed, HandshakeSucceeded)
-    for text in (repr(agreed), str(agreed), repr(dialler.machine)):
-        for secret in (agreed.secret, agreed.control, KEY):
+    run_handshake(dialler, acceptor)
+    result = dialler.end()
+    assert isinstance(result, HandshakeSucceeded)
+    for text in (repr(result), str(result), repr(dialler.machine)):
+        for secret in (result.secret, result.control, KEY):
             assert secret.hex() not in text
             assert repr(secret) not in text
 
@@ -294,13 +294,13 @@ def test_secrets_do_not_appear_in_repr_or_str() -> None:
 )
 def test_arbitrary_input_never_crashes_or_authenticates(is_dialler: bool, has_password: bool, data: bytes) -> None:
     side = Side(Handshake(is_dialler=is_dialler, key=KEY if has_password else None))
-    said = len(side.machine.begin()) + len(side.hear(data))
+    sent_size = len(side.machine.begin()) + len(side.feed(data))
     outcome = side.end()
-    assert said <= SAID_MAX
+    assert sent_size <= SENT_SIZE_MAX
     if isinstance(outcome, StreamRequested):
-        assert not is_dialler, "whom we have called has no wishes"
-        assert (data[:5], outcome.tag, said) == (b"frame", data[5:13], 0)
+        assert not is_dialler, "only the acceptor receives stream requests"
+        assert (data[:5], outcome.tag, sent_size) == (b"frame", data[5:13], 0)
     elif isinstance(outcome, HandshakeSucceeded):
-        assert not outcome.is_encrypted, "nobody proves by chance what it does not know"
+        assert not outcome.is_encrypted, "random input cannot prove knowledge of the password"
     else:
         assert outcome.reason

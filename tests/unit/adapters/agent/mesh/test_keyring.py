@@ -27,7 +27,7 @@ def test_secret_expires_a_minute_after_its_last_connection_closes() -> None:
     assert keyring.secret_of("0" * 16) is None
     keyring.discard(session)
     clock.now += 10 * GRACE_S
-    assert keyring.secret_of(session) == secret(1), "one connection still has it"
+    assert keyring.secret_of(session) == secret(1), "one connection still uses the secret"
     keyring.discard(session)
     clock.now += GRACE_S - 1
     assert keyring.secret_of(session) == secret(1)

@@ -22,13 +22,13 @@ from core.types import HostPort, LinkId
 from crdt.fact import FACT_BODY_SIZE_MAX, Change, Origin
 from crdt.store import Store
 from tests.support.timeouts import UNIT_TIMEOUT_S
-from tests.unit.adapters.agent.mesh.greeting import greeted
+from tests.unit.adapters.agent.mesh.greeting import connect_and_handshake
 from tests.unit.adapters.agent.watching import Watcher
 
 LOOPBACK = "127.0.0.1"
 
 
-def whole_stream() -> Message:
+def large_message() -> Message:
     """Return a message of nearly 1 MiB."""
     body = bytes(FACT_BODY_SIZE_MAX)
     return Deltas((Store().write(Origin("peer", 1), [Change(f"key-{index}", "k", body) for index in range(60)]),))
@@ -48,17 +48,17 @@ async def listening() -> AsyncIterator[tuple[Transport, Watcher]]:
 @contextlib.asynccontextmanager
 async def connected() -> AsyncIterator[tuple[tuple[Transport, Watcher, LinkId], tuple[Transport, Watcher, LinkId]]]:
     """Yield two transports, the first of which has dialled the second."""
-    async with listening() as (one, one_saw), listening() as (two, two_saw):
-        one.dial(f"{LOOPBACK}:{two.port}")
-        out, into = await one_saw.next(LinkUp), await two_saw.next(LinkUp)
-        yield (one, one_saw, out.link), (two, two_saw, into.link)
+    async with listening() as (peer_a, watcher_a), listening() as (peer_b, watcher_b):
+        peer_a.dial(f"{LOOPBACK}:{peer_b.port}")
+        out_link, in_link = await watcher_a.next(LinkUp), await watcher_b.next(LinkUp)
+        yield (peer_a, watcher_a, out_link.link), (peer_b, watcher_b, in_link.link)
 
 
 @contextlib.asynccontextmanager
-async def stranger() -> AsyncIterator[tuple[Transport, Watcher, asyncio.StreamReader, asyncio.StreamWriter]]:
+async def raw_client() -> AsyncIterator[tuple[Transport, Watcher, asyncio.StreamReader, asyncio.StreamWriter]]:
     """Yield a transport and a raw client connection to it that has completed the handshake."""
     async with listening() as (transport, watcher):
-        reader, writer = await greeted(transport.port)
+        reader, writer = await connect_and_handshake(transport.port)
         await watcher.next(LinkUp)
         yield transport, watcher, reader, writer
         writer.transport.abort()
@@ -70,60 +70,62 @@ def run(test: Callable[[], Awaitable[None]]) -> None:
 
 def test_both_ends_report_a_connection_with_the_remote_address() -> None:
     async def test() -> None:
-        async with listening() as (one, one_saw), listening() as (two, two_saw):
-            target = f"{LOOPBACK}:{two.port}"
-            one.dial(target)
-            out, into = await one_saw.next(LinkUp), await two_saw.next(LinkUp)
-            assert out == LinkUp(out.link, True, HostPort(LOOPBACK, two.port), target, into.session, local=LOOPBACK)
-            assert (into.outbound, into.remote.host, into.target) == (False, LOOPBACK, None)
+        async with listening() as (peer_a, watcher_a), listening() as (peer_b, watcher_b):
+            target = f"{LOOPBACK}:{peer_b.port}"
+            peer_a.dial(target)
+            out_link, in_link = await watcher_a.next(LinkUp), await watcher_b.next(LinkUp)
+            assert out_link == LinkUp(
+                out_link.link, True, HostPort(LOOPBACK, peer_b.port), target, in_link.session, local=LOOPBACK
+            )
+            assert (in_link.outbound, in_link.remote.host, in_link.target) == (False, LOOPBACK, None)
 
     run(test)
 
 
 def test_messages_arrive_in_order_both_ways() -> None:
     async def test() -> None:
-        async with connected() as ((one, one_saw, out), (two, two_saw, into)):
-            said = [Have(((Origin("peer", 1), seq),)) for seq in range(500)]
-            for message in said:
-                one.send(out, message)
-            two.send(into, Heartbeat())
-            await two_saw.next(Received, len(said))
-            assert two_saw.all(Received) == [Received(into, message) for message in said]
-            assert await one_saw.next(Received) == Received(out, Heartbeat())
+        async with connected() as ((peer_a, watcher_a, out_link), (peer_b, watcher_b, in_link)):
+            messages = [Have(((Origin("peer", 1), seq),)) for seq in range(500)]
+            for message in messages:
+                peer_a.send(out_link, message)
+            peer_b.send(in_link, Heartbeat())
+            await watcher_b.next(Received, len(messages))
+            assert watcher_b.all(Received) == [Received(in_link, message) for message in messages]
+            assert await watcher_a.next(Received) == Received(out_link, Heartbeat())
 
     run(test)
 
 
 def test_message_of_nearly_1_mib_is_delivered() -> None:
     async def test() -> None:
-        async with connected() as ((one, _, out), (_, two_saw, into)):
-            one.send(out, whole_stream())
-            assert await two_saw.next(Received) == Received(into, whole_stream())
+        async with connected() as ((peer_a, _, out_link), (_, watcher_b, in_link)):
+            peer_a.send(out_link, large_message())
+            assert await watcher_b.next(Received) == Received(in_link, large_message())
 
     run(test)
 
 
 def test_hostname_is_resolved_and_each_dial_gets_its_own_link() -> None:
     async def test() -> None:
-        async with listening() as (one, one_saw), listening() as (two, _):
+        async with listening() as (peer_a, watcher_a), listening() as (peer_b, _):
             for count in (1, 2):
-                one.dial(f"localhost:{two.port}")
-                second = await one_saw.next(LinkUp, count)
-            assert second.target == f"localhost:{two.port}"
-            assert second.remote == HostPort(LOOPBACK, two.port)
-            assert len({event.link for event in one_saw.all(LinkUp)}) == 2
+                peer_a.dial(f"localhost:{peer_b.port}")
+                second = await watcher_a.next(LinkUp, count)
+            assert second.target == f"localhost:{peer_b.port}"
+            assert second.remote == HostPort(LOOPBACK, peer_b.port)
+            assert len({event.link for event in watcher_a.all(LinkUp)}) == 2
 
     run(test)
 
 
 def test_dial_to_a_closed_port_fails_with_connection_refused() -> None:
     async def test() -> None:
-        async with listening() as (one, saw):
+        async with listening() as (peer_a, watcher):
             with socket.socket() as unused:
                 unused.bind((LOOPBACK, 0))
                 target = f"{LOOPBACK}:{unused.getsockname()[1]}"
-                one.dial(target)
-                assert await saw.next(DialFailed) == DialFailed(target, f"dial tcp {target}: connection refused")
+                peer_a.dial(target)
+                assert await watcher.next(DialFailed) == DialFailed(target, f"dial tcp {target}: connection refused")
 
     run(test)
 
@@ -141,9 +143,9 @@ def test_dial_to_a_closed_port_fails_with_connection_refused() -> None:
 )
 def test_dial_to_a_malformed_target_fails_with_a_reason(target: str, reason: str) -> None:
     async def test() -> None:
-        async with listening() as (one, saw):
-            one.dial(target)
-            failed = await saw.next(DialFailed)
+        async with listening() as (peer_a, watcher):
+            peer_a.dial(target)
+            failed = await watcher.next(DialFailed)
             assert failed.target == target
             assert reason in failed.reason
 
@@ -152,35 +154,35 @@ def test_dial_to_a_malformed_target_fails_with_a_reason(target: str, reason: str
 
 def test_unresolvable_host_fails_the_dial_and_is_looked_up_on_every_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
-        asked: list[object] = []
+        lookups: list[object] = []
 
         def resolve(host: object, *_: object, **__: object) -> object:
-            asked.append(host)
+            lookups.append(host)
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
         monkeypatch.setattr(socket, "getaddrinfo", resolve)
-        saw = Watcher()
-        transport = Transport(saw.report, port=0, host=LOOPBACK)
+        watcher = Watcher()
+        transport = Transport(watcher.report, port=0, host=LOOPBACK)
         for count in (1, 2):
             transport.dial("no-such-host")
-            failed = await saw.next(DialFailed, count)
+            failed = await watcher.next(DialFailed, count)
             assert failed.reason == "dial tcp no-such-host: lookup failed: Name or service not known"
-        assert asked == ["no-such-host"] * 2
+        assert lookups == ["no-such-host"] * 2
         await transport.close()
 
     run(test)
 
 
 @contextlib.contextmanager
-def silent_place() -> Iterator[str]:
+def unresponsive_address() -> Iterator[str]:
     """Yield an address that drops SYNs: one connection fills the backlog of a socket that never accepts."""
-    with socket.socket() as full, contextlib.ExitStack() as callers:
+    with socket.socket() as full, contextlib.ExitStack() as stack:
         full.bind((LOOPBACK, 0))
         full.listen(0)
         for _ in range(2):
-            caller = callers.enter_context(socket.socket())
-            caller.setblocking(False)
-            caller.connect_ex(full.getsockname())
+            client = stack.enter_context(socket.socket())
+            client.setblocking(False)
+            client.connect_ex(full.getsockname())
         yield f"{LOOPBACK}:{full.getsockname()[1]}"
 
 
@@ -188,10 +190,10 @@ def test_unanswered_dial_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "DIAL_TIMEOUT_S", 0.05)
         monkeypatch.setattr(module, "CLOSE_TIMEOUT_S", 0.05)
-        with silent_place() as target:
-            async with listening() as (one, saw):
-                one.dial(target)
-                failed = await saw.next(DialFailed)
+        with unresponsive_address() as target:
+            async with listening() as (peer_a, watcher):
+                peer_a.dial(target)
+                failed = await watcher.next(DialFailed)
                 assert failed == DialFailed(target, f"dial tcp {target}: i/o timeout")
 
     run(test)
@@ -200,14 +202,14 @@ def test_unanswered_dial_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_new_dial_supersedes_a_pending_dial_to_the_same_target(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "DIAL_TIMEOUT_S", 0.2)
-        with silent_place() as target:
-            async with listening() as (one, saw):
+        with unresponsive_address() as target:
+            async with listening() as (peer_a, watcher):
                 for _ in range(3):
-                    one.dial(target)
+                    peer_a.dial(target)
                     await asyncio.sleep(0.05)
-                await saw.next(DialFailed)
+                await watcher.next(DialFailed)
                 await asyncio.sleep(0.3)
-                assert len(saw.all(DialFailed)) == 1, "nothing is reported of those that were given up"
+                assert len(watcher.all(DialFailed)) == 1, "superseded dials are not reported"
 
     run(test)
 
@@ -226,39 +228,39 @@ async def listening_everywhere() -> AsyncIterator[tuple[Transport, Watcher]]:
 @pytest.mark.parametrize("loopback", [LOOPBACK, "::1"])
 def test_dual_stack_listener_reports_ipv4_and_ipv6_client_addresses(loopback: str) -> None:
     async def test() -> None:
-        async with listening_everywhere() as (one, one_saw), listening_everywhere() as (two, two_saw):
-            one.dial(str(HostPort(loopback, two.port)))
-            out, into = await one_saw.next(LinkUp), await two_saw.next(LinkUp)
-            assert (out.remote, into.remote.host) == (HostPort(loopback, two.port), loopback)
+        async with listening_everywhere() as (peer_a, watcher_a), listening_everywhere() as (peer_b, watcher_b):
+            peer_a.dial(str(HostPort(loopback, peer_b.port)))
+            out_link, in_link = await watcher_a.next(LinkUp), await watcher_b.next(LinkUp)
+            assert (out_link.remote, in_link.remote.host) == (HostPort(loopback, peer_b.port), loopback)
 
     run(test)
 
 
 def test_ipv4_mapped_ipv6_address_is_reported_as_ipv4() -> None:
     async def test() -> None:
-        async with listening() as (one, one_saw), listening() as (two, _):
-            one.dial(f"[::ffff:{LOOPBACK}]:{two.port}")
-            assert (await one_saw.next(LinkUp)).remote == HostPort(LOOPBACK, two.port)
+        async with listening() as (peer_a, watcher_a), listening() as (peer_b, _):
+            peer_a.dial(f"[::ffff:{LOOPBACK}]:{peer_b.port}")
+            assert (await watcher_a.next(LinkUp)).remote == HostPort(LOOPBACK, peer_b.port)
 
     run(test)
 
 
 def test_listen_and_dial_use_ipv4_if_the_kernel_has_no_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
-    make = socket.socket
+    socket_class = socket.socket
 
-    class Old(make):  # type: ignore[misc, valid-type]  # sockets of a kernel that was started with ipv6.disable=1
+    class Ipv4OnlySocket(socket_class):  # type: ignore[misc, valid-type]  # sockets of a kernel that was started with ipv6.disable=1
         def __init__(self, family: int = -1, *rest: object, **more: object) -> None:
             if family == socket.AF_INET6:
                 raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
             super().__init__(family, *rest, **more)
 
     async def test() -> None:
-        monkeypatch.setattr(socket, "socket", Old)
-        async with listening_everywhere() as (one, one_saw), listening_everywhere() as (two, _):
-            one.dial(f"localhost:{two.port}")
-            assert (await one_saw.next(LinkUp)).remote == HostPort(LOOPBACK, two.port)
-            one.dial("[::1]:9")
-            failed = await one_saw.next(DialFailed)
+        monkeypatch.setattr(socket, "socket", Ipv4OnlySocket)
+        async with listening_everywhere() as (peer_a, watcher_a), listening_everywhere() as (peer_b, _):
+            peer_a.dial(f"localhost:{peer_b.port}")
+            assert (await watcher_a.next(LinkUp)).remote == HostPort(LOOPBACK, peer_b.port)
+            peer_a.dial("[::1]:9")
+            failed = await watcher_a.next(DialFailed)
             assert failed.reason == "dial tcp [::1]:9: address family not supported by protocol"
 
     run(test)
@@ -266,18 +268,18 @@ def test_listen_and_dial_use_ipv4_if_the_kernel_has_no_ipv6(monkeypatch: pytest.
 
 def test_target_port_defaults_to_6783_or_the_local_port() -> None:
     assert parse_target("host") == ("host", 6783)
-    assert parse_target("host", 7000) == ("host", 7000), "peers listen where we do, unless it is said"
+    assert parse_target("host", 7000) == ("host", 7000), "the default port is our own"
     assert parse_target("10.0.0.1:99") == ("10.0.0.1", 99)
 
 
 def test_port_in_use_error_includes_advice() -> None:
     async def test() -> None:
-        async with listening() as (one, _):
-            second = Transport(Watcher().report, port=one.port, host=LOOPBACK)
+        async with listening() as (peer_a, _):
+            second = Transport(Watcher().report, port=peer_a.port, host=LOOPBACK)
             with pytest.raises(TransportError) as caught:
                 await second.start()
             text = str(caught.value)
-            assert f"cannot listen on TCP {LOOPBACK}:{one.port}: address already in use" in text
+            assert f"cannot listen on TCP {LOOPBACK}:{peer_a.port}: address already in use" in text
             assert "ss -ltnp" in text
 
     run(test)
@@ -295,53 +297,53 @@ def test_port_in_use_error_includes_advice() -> None:
 )
 def test_malformed_frame_stops_reading_and_reports_the_violation(sent: bytes, rule: str) -> None:
     async def test() -> None:
-        async with stranger() as (transport, saw, reader, writer):
+        async with raw_client() as (transport, watcher, reader, writer):
             writer.write(packed(encode(Heartbeat())) + sent + packed(encode(Heartbeat())))
-            fault = await saw.next(ProtocolViolated)
+            fault = await watcher.next(ProtocolViolated)
             assert rule in fault.reason
             transport.hangup(fault.link)
             assert await reader.read() == b""
             # Only the message before the violation is delivered, and a local hang-up reports no LinkDown.
-            assert [type(event) for event in saw.events] == [LinkUp, Received, ProtocolViolated]
+            assert [type(event) for event in watcher.events] == [LinkUp, Received, ProtocolViolated]
 
     run(test)
 
 
 def test_protocol_violation_does_not_affect_other_connections() -> None:
     async def test() -> None:
-        async with stranger() as (transport, saw, _, writer), listening() as (other, _):
+        async with raw_client() as (transport, watcher, _, writer), listening() as (other, _):
             other.dial(f"{LOOPBACK}:{transport.port}")
-            good = (await saw.next(LinkUp, 2)).link
+            good = (await watcher.next(LinkUp, 2)).link
             writer.write(bytes(100))
-            await saw.next(ProtocolViolated)
+            await watcher.next(ProtocolViolated)
             for count in range(1, 4):
                 # The peer may send more data before it is disconnected; that data is not read.
                 writer.write(bytes(100))
                 other.send(LinkId(1), Heartbeat())
-                assert await saw.next(Received, count) == Received(good, Heartbeat())
-            assert len(saw.all(ProtocolViolated)) == 1
+                assert await watcher.next(Received, count) == Received(good, Heartbeat())
+            assert len(watcher.all(ProtocolViolated)) == 1
 
     run(test)
 
 
 def test_eof_in_the_middle_of_a_frame_reports_link_down() -> None:
     async def test() -> None:
-        async with stranger() as (_, saw, _, writer):
+        async with raw_client() as (_, watcher, _, writer):
             writer.write(packed(encode(Heartbeat()))[:-1])
             writer.close()
-            assert (await saw.next(LinkDown)).reason == "EOF"
-            assert not saw.all(Received)
+            assert (await watcher.next(LinkDown)).reason == "EOF"
+            assert not watcher.all(Received)
 
     run(test)
 
 
 def test_connection_reset_reports_link_down_and_later_sends_are_ignored() -> None:
     async def test() -> None:
-        async with stranger() as (transport, saw, _, writer):
+        async with raw_client() as (transport, watcher, _, writer):
             connection: socket.socket = writer.get_extra_info("socket")
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             writer.transport.abort()
-            down = await saw.next(LinkDown)
+            down = await watcher.next(LinkDown)
             assert down.reason == "connection reset by peer"
             transport.send(down.link, Heartbeat())
             transport.hangup(down.link)
@@ -351,16 +353,16 @@ def test_connection_reset_reports_link_down_and_later_sends_are_ignored() -> Non
 
 def test_hangup_delivers_pending_messages_despite_unread_input() -> None:
     async def test() -> None:
-        async with connected() as ((one, one_saw, out), (two, two_saw, into)):
+        async with connected() as ((peer_a, watcher_a, out_link), (peer_b, watcher_b, in_link)):
             # Unread data in our socket would make a plain close reset the connection.
             for _ in range(20):
-                two.send(into, whole_stream())
+                peer_b.send(in_link, large_message())
             for _ in range(5):
-                one.send(out, whole_stream())
-            one.hangup(out)
-            assert (await two_saw.next(LinkDown)).reason == "EOF"
-            assert len(two_saw.all(Received)) == 5
-            assert not one_saw.all(LinkDown)
+                peer_a.send(out_link, large_message())
+            peer_a.hangup(out_link)
+            assert (await watcher_b.next(LinkDown)).reason == "EOF"
+            assert len(watcher_b.all(Received)) == 5
+            assert not watcher_a.all(LinkDown)
 
     run(test)
 
@@ -370,10 +372,10 @@ def test_hangup_on_a_peer_that_does_not_read_aborts_after_the_close_timeout(
 ) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "CLOSE_TIMEOUT_S", 0.05)
-        async with stranger() as (transport, saw, reader, _):
-            link = saw.all(LinkUp)[0].link
+        async with raw_client() as (transport, watcher, reader, _):
+            link = watcher.all(LinkUp)[0].link
             for _ in range(20):
-                transport.send(link, whole_stream())
+                transport.send(link, large_message())
             transport.hangup(link)
             await transport.close()
             # The connection was aborted, so data that did not fit into the kernel's buffers never arrives.
@@ -381,25 +383,25 @@ def test_hangup_on_a_peer_that_does_not_read_aborts_after_the_close_timeout(
             with contextlib.suppress(ConnectionResetError):
                 while data := await reader.read(1 << 20):
                     read += len(data)
-            assert read < 20 * len(encode(whole_stream()))
+            assert read < 20 * len(encode(large_message()))
 
     run(test)
 
 
 def test_closing_the_transport_flushes_pending_messages() -> None:
     async def test() -> None:
-        async with listening() as (two, two_saw):
-            one_saw = Watcher()
-            one = Transport(one_saw.report, port=0, host=LOOPBACK)
-            await one.start()
-            one.dial(f"{LOOPBACK}:{two.port}")
-            link = (await one_saw.next(LinkUp)).link
+        async with listening() as (peer_b, watcher_b):
+            watcher_a = Watcher()
+            peer_a = Transport(watcher_a.report, port=0, host=LOOPBACK)
+            await peer_a.start()
+            peer_a.dial(f"{LOOPBACK}:{peer_b.port}")
+            link = (await watcher_a.next(LinkUp)).link
             for _ in range(10):
-                one.send(link, whole_stream())
-            await one.close()
-            await two_saw.next(LinkDown)
-            assert len(two_saw.all(Received)) == 10
-            assert not one_saw.all(LinkDown)
+                peer_a.send(link, large_message())
+            await peer_a.close()
+            await watcher_b.next(LinkDown)
+            assert len(watcher_b.all(Received)) == 10
+            assert not watcher_a.all(LinkDown)
 
     run(test)
 
@@ -408,22 +410,22 @@ def test_slow_reader_is_disconnected_without_affecting_other_peers(monkeypatch: 
     async def test() -> None:
         limit = 3 * 1024 * 1024
         monkeypatch.setattr(module, "UNSENT_SIZE_MAX", limit)
-        async with stranger() as (transport, saw, _, writer), listening() as (other, other_saw):
+        async with raw_client() as (transport, watcher, _, writer), listening() as (other, other_watcher):
             other.dial(f"{LOOPBACK}:{transport.port}")
-            good = (await saw.next(LinkUp, 2)).link
-            slow = saw.all(LinkUp)[0].link
+            good = (await watcher.next(LinkUp, 2)).link
+            slow = watcher.all(LinkUp)[0].link
             writer.transport.pause_reading()  # type: ignore[attr-defined]  # every socket's transport has it
             sent = 0
-            while not saw.all(LinkDown):
-                transport.send(slow, whole_stream())
+            while not watcher.all(LinkDown):
+                transport.send(slow, large_message())
                 sent += 1
-                assert sent < 100, "the limit bites"
-            down = saw.all(LinkDown)[0]
+                assert sent < 100, "the limit was never enforced"
+            down = watcher.all(LinkDown)[0]
             assert down.link == slow
             assert "peer reads too slowly" in down.reason
             assert str(limit) in down.reason
             transport.send(good, Heartbeat())
-            assert (await other_saw.next(Received)).message == Heartbeat()
+            assert (await other_watcher.next(Received)).message == Heartbeat()
 
     run(test)
 
@@ -431,16 +433,16 @@ def test_slow_reader_is_disconnected_without_affecting_other_peers(monkeypatch: 
 def test_unauthenticated_connection_holds_its_slot_until_its_first_message(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "UNAUTHENTICATED_MAX", 2)
-        async with listening() as (transport, saw):
-            first, second = [await greeted(transport.port) for _ in range(2)]
+        async with listening() as (transport, watcher):
+            first, second = [await connect_and_handshake(transport.port) for _ in range(2)]
             third = await asyncio.open_connection(LOOPBACK, transport.port)
             with contextlib.suppress(ConnectionResetError):
                 assert await third[0].read() == b""
-            assert len(saw.all(LinkUp)) == 2
+            assert len(watcher.all(LinkUp)) == 2
             first[1].write(packed(encode(Heartbeat())))
-            await saw.next(Received)
-            fourth = await greeted(transport.port)
-            await saw.next(LinkUp, 3)
+            await watcher.next(Received)
+            fourth = await connect_and_handshake(transport.port)
+            await watcher.next(LinkUp, 3)
             for _, writer in (first, second, third, fourth):
                 writer.transport.abort()
 
@@ -450,12 +452,12 @@ def test_unauthenticated_connection_holds_its_slot_until_its_first_message(monke
 def test_closed_unauthenticated_connection_frees_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(module, "UNAUTHENTICATED_MAX", 1)
-        async with listening() as (transport, saw):
+        async with listening() as (transport, watcher):
             for count in range(1, 4):
-                _, writer = await greeted(transport.port)
-                await saw.next(LinkUp, count)
+                _, writer = await connect_and_handshake(transport.port)
+                await watcher.next(LinkUp, count)
                 writer.close()
-                await saw.next(LinkDown, count)
+                await watcher.next(LinkDown, count)
 
     run(test)
 
@@ -464,24 +466,24 @@ def test_receive_buffer_stays_bounded_while_messages_are_handled() -> None:
     async def test() -> None:
         handled: list[int] = []
         waiting: list[int] = []
-        saw = Watcher()
+        watcher = Watcher()
 
         def report(event: object) -> None:
             # Record the reader's buffer size at each delivery. It must be bounded, however much the peer sends.
             if isinstance(event, Received):
                 handled.append(1)
-                waiting.append(sum(len(connection.reader._buffer) for connection in transport._connections.values()))  # type: ignore[attr-defined]  # what the test is about
-            saw.report(event)  # type: ignore[arg-type]
+                waiting.append(sum(len(connection.reader._buffer) for connection in transport._connections.values()))  # type: ignore[attr-defined]  # the subject of this test
+            watcher.report(event)  # type: ignore[arg-type]
 
         transport = Transport(report, port=0, host=LOOPBACK)
         await transport.start()
-        _, writer = await greeted(transport.port)
+        _, writer = await connect_and_handshake(transport.port)
         count = 20_000
         writer.write(packed(encode(Have(((Origin("p" * 60, 1), 1),)))) * count)
-        await saw.until(lambda: len(handled) == count)
+        await watcher.until(lambda: len(handled) == count)
         assert max(waiting) <= 4 * module.READ_SIZE
         writer.close()
-        await saw.next(LinkDown)
+        await watcher.next(LinkDown)
         await transport.close()
 
     run(test)
@@ -489,8 +491,8 @@ def test_receive_buffer_stays_bounded_while_messages_are_handled() -> None:
 
 def test_connections_set_tcp_nodelay_keepalive_and_user_timeout() -> None:
     async def test() -> None:
-        async with connected() as ((one, _, out), (two, _, into)):
-            for transport, link in ((one, out), (two, into)):
+        async with connected() as ((peer_a, _, out_link), (peer_b, _, in_link)):
+            for transport, link in ((peer_a, out_link), (peer_b, in_link)):
                 connection: socket.socket = transport._connections[link].writer.get_extra_info("socket")
                 assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
                 assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)

@@ -14,14 +14,14 @@ from core.types import subnet_of
 DEFAULT = (subnet_of("10.32.0.0/12"), subnet_of("fd00::/64"))
 
 
-def asked(config: dict[str, Any] | None = None, arguments: str = "") -> RequestedInterface:
+def requested(config: dict[str, Any] | None = None, arguments: str = "") -> RequestedInterface:
     """Return the interface that a network configuration and `CNI_ARGS` request."""
     text = json.dumps({"cniVersion": "1.0.0", "name": "pods", **(config or {})})
     return wanted(parse(f"CNI_COMMAND=ADD\nCNI_ARGS={arguments}\n\n{text}".encode()), "weave", DEFAULT)
 
 
 def test_default_weave_net_config_requests_no_specific_settings() -> None:
-    assert asked({"type": "weave-net", "hairpinMode": True}) == RequestedInterface((), "", None, "", 0, (), {})
+    assert requested({"type": "weave-net", "hairpinMode": True}) == RequestedInterface((), "", None, "", 0, (), {})
 
 
 @pytest.mark.parametrize(
@@ -38,24 +38,26 @@ def test_default_weave_net_config_requests_no_specific_settings() -> None:
 def test_addresses_are_read_from_ipam_args_runtime_config_and_cni_args(
     config: dict[str, Any], arguments: str, addresses: tuple[str, ...]
 ) -> None:
-    assert asked(config, arguments).addresses == addresses
+    assert requested(config, arguments).addresses == addresses
 
 
 def test_route_gateway_is_optional() -> None:
     routes = [{"dst": "10.0.0.0/8"}, {"dst": "0.0.0.0/0", "gw": "10.32.0.254"}]
-    assert asked({"ipam": {"routes": routes}}).routes == (("10.0.0.0/8", ""), ("0.0.0.0/0", "10.32.0.254"))
-    assert asked({"ipam": {"routes": []}}).routes == ()
+    assert requested({"ipam": {"routes": routes}}).routes == (("10.0.0.0/8", ""), ("0.0.0.0/0", "10.32.0.254"))
+    assert requested({"ipam": {"routes": []}}).routes == ()
 
 
 def test_runtime_config_takes_precedence_for_mac_and_dns() -> None:
     runtime = {"mac": "02:AA:00:00:00:01", "dns": {"servers": ["1.1.1.1"], "searches": ["x"]}}
-    found = asked({"runtimeConfig": runtime, "dns": {"nameservers": ["9.9.9.9"]}, "mtu": 1300}, "MAC=02:00:00:00:00:02")
-    assert (found.mac, found.mtu) == ("02:aa:00:00:00:01", 1300)
-    assert found.dns == {"nameservers": ["1.1.1.1"], "search": ["x"]}
+    interface = requested(
+        {"runtimeConfig": runtime, "dns": {"nameservers": ["9.9.9.9"]}, "mtu": 1300}, "MAC=02:00:00:00:00:02"
+    )
+    assert (interface.mac, interface.mtu) == ("02:aa:00:00:00:01", 1300)
+    assert interface.dns == {"nameservers": ["1.1.1.1"], "search": ["x"]}
 
 
 @pytest.mark.parametrize(
-    ("config", "code", "why"),
+    ("config", "code", "message"),
     [
         ({"isGateway": True}, UNSUPPORTED, "isGateway"),
         ({"ipMasq": True}, UNSUPPORTED, "ipMasq"),
@@ -72,10 +74,10 @@ def test_runtime_config_takes_precedence_for_mac_and_dns() -> None:
     ],
 )
 def test_unsupported_or_invalid_config_is_rejected_with_a_cni_error_code(
-    config: dict[str, Any], code: int, why: str
+    config: dict[str, Any], code: int, message: str
 ) -> None:
-    with pytest.raises(CniError, match=why) as caught:
-        asked(config)
+    with pytest.raises(CniError, match=message) as caught:
+        requested(config)
     assert caught.value.code == code
 
 
@@ -90,9 +92,9 @@ def test_unsupported_or_invalid_config_is_rejected_with_a_cni_error_code(
     ],
 )
 def test_bandwidth_burst_is_clamped_to_a_usable_size(bandwidth: dict[str, int], limits: tuple[int, ...]) -> None:
-    assert asked({"runtimeConfig": {"bandwidth": bandwidth}}).limits == limits
+    assert requested({"runtimeConfig": {"bandwidth": bandwidth}}).limits == limits
 
 
 def test_non_numeric_bandwidth_is_rejected() -> None:
     with pytest.raises(CniError, match="ingressRate and ingressBurst must be numbers"):
-        asked({"runtimeConfig": {"bandwidth": {"ingressRate": "8M"}}})
+        requested({"runtimeConfig": {"bandwidth": {"ingressRate": "8M"}}})

@@ -22,16 +22,16 @@ from adapters.agent.runtimes.cni.versions import SUPPORTED
 
 
 def test_plugin_is_replaced_by_a_new_inode_so_that_it_may_be_running(tmp_path: Path) -> None:
-    place = tmp_path / "new" / "bin"
-    old = install_plugin(place)
+    directory = tmp_path / "new" / "bin"
+    old = install_plugin(directory)
     before = old.stat().st_ino
-    assert install_plugin(place) == old
-    assert old.stat().st_ino != before, "a program that runs cannot be written to"
-    assert [item.name for item in place.iterdir()] == ["weave-net"]
-    done = subprocess.run(
+    assert install_plugin(directory) == old
+    assert old.stat().st_ino != before, "a running executable cannot be overwritten"
+    assert [item.name for item in directory.iterdir()] == ["weave-net"]
+    process = subprocess.run(
         (str(old),), input="", env={"CNI_COMMAND": "VERSION"}, capture_output=True, text=True, check=True
     )
-    assert json.loads(done.stdout)["supportedVersions"] == list(SUPPORTED)
+    assert json.loads(process.stdout)["supportedVersions"] == list(SUPPORTED)
 
 
 def test_unsupported_architecture_error_lists_the_supported_ones(
@@ -46,10 +46,10 @@ def test_a_network_configuration_is_written_once_and_removed(tmp_path: Path) -> 
     (tmp_path / "10-weave.conf").write_text("{}")
     path = write_network(tmp_path, tmp_path)
     assert [item.name for item in tmp_path.iterdir()] == ["10-weave.conflist"]
-    found = json.loads(path.read_text())
-    assert found["plugins"][0]["type"] == "weave-net"
-    assert found["cniVersion"] in found["cniVersions"]
-    assert set(found["cniVersions"]) <= set(SUPPORTED)
+    conflist = json.loads(path.read_text())
+    assert conflist["plugins"][0]["type"] == "weave-net"
+    assert conflist["cniVersion"] in conflist["cniVersions"]
+    assert set(conflist["cniVersions"]) <= set(SUPPORTED)
     path.write_text("changed by people")
     write_network(tmp_path, tmp_path)
     assert path.read_text() == "changed by people"
@@ -87,9 +87,9 @@ def test_cni_versions_are_limited_to_those_that_portmap_supports(tmp_path: Path,
     program = tmp_path / "portmap"
     program.write_text(f"#!/bin/sh\n[ $CNI_COMMAND = VERSION ] || exit 2\n{portmap}\n")
     program.chmod(0o755)
-    found = json.loads(write_network(tmp_path / "networks", tmp_path).read_text())
-    assert found["cniVersion"] == "0.4.0", "containerd 1.4 knows no later one"
-    assert found["cniVersions"][-1] == newest
+    conflist = json.loads(write_network(tmp_path / "networks", tmp_path).read_text())
+    assert conflist["cniVersion"] == "0.4.0", "containerd 1.4 supports no later version"
+    assert conflist["cniVersions"][-1] == newest
 
 
 def test_install_and_remove_errors_name_the_file(tmp_path: Path) -> None:

@@ -36,8 +36,8 @@ class Agent:
         self.connector = connector.Connector(self, self.ask, self.events.append)  # type: ignore[arg-type]  # a fake
         self.plugin = CniPlugin(self, self.ask, self.connector, self if knows_pods else None)  # type: ignore[arg-type]
 
-    async def ask(self, make: Callable[[RequestId], Event]) -> Ok | Refusal:
-        event = make(RequestId(1))
+    async def ask(self, make_event: Callable[[RequestId], Event]) -> Ok | Refusal:
+        event = make_event(RequestId(1))
         self.events.append(event)
         await asyncio.sleep(3600 if self.is_stuck else 0)
         if type(event) in self.refusals:
@@ -80,7 +80,7 @@ class Agent:
             raise LookupError(f"{name} is not known here")
         return POD
 
-    def call(
+    def invoke(
         self, command: str = "ADD", netns: str = "/run/netns/c1", arguments: str = ARGUMENTS, **config: object
     ) -> dict[str, Any]:
         """Return the plugin's output for the container `c1`, or an empty dict if it prints nothing."""
@@ -100,7 +100,7 @@ class Agent:
 
 def test_a_pod_is_attached_with_its_labels() -> None:
     agent = Agent(knows_pods=True)
-    assert agent.call()["ips"] == [{"address": "10.32.0.2/12", "interface": 1, "gateway": "10.32.0.1"}]
+    assert agent.invoke()["ips"] == [{"address": "10.32.0.2/12", "interface": 1, "gateway": "10.32.0.1"}]
     assert agent.kinds() == ["AttachRequested weave:expose", "AttachRequested c1"]
     assert [event.workload for event in agent.events if isinstance(event, AttachRequested)] == [None, POD]
 
@@ -109,20 +109,20 @@ def test_host_is_exposed_once_and_before_the_first_pod() -> None:
     agent = Agent()
     for _ in range(2):
         asyncio.run(agent.connector.expose())
-    agent.call()
+    agent.invoke()
     assert agent.kinds() == ["AttachRequested weave:expose", "AttachRequested c1"]
 
 
 def test_add_for_an_unknown_pod_fails_with_try_again() -> None:
     agent = Agent(knows_pods=True)
-    said = agent.call(arguments=ARGUMENTS.replace("web-0", "other"))
-    assert (said["code"], said["msg"]) == (11, "weave: other is not known here")
+    error = agent.invoke(arguments=ARGUMENTS.replace("web-0", "other"))
+    assert (error["code"], error["msg"]) == (11, "weave: other is not known here")
     assert "AttachRequested c1" not in agent.kinds()
 
 
 def test_pod_arguments_are_ignored_outside_kubernetes() -> None:
     agent = Agent()
-    agent.call()
+    agent.invoke()
     assert agent.kinds() == ["AttachRequested weave:expose", "AttachRequested c1"]
 
 
@@ -130,23 +130,23 @@ def test_add_timeout_fails_with_try_again(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(connector, "ADD_TIMEOUT_S", 0.0)
     agent = Agent()
     agent.is_stuck = True
-    assert agent.call()["code"] == 11
+    assert agent.invoke()["code"] == 11
 
 
 def test_failed_add_releases_the_container_unless_it_has_other_interfaces() -> None:
     agent = Agent()
     agent.refusals[AttachRequested] = "no"
-    assert (agent.call()["code"], agent.events[-1]) == (100, ContainerGone("c1"))
+    assert (agent.invoke()["code"], agent.events[-1]) == (100, ContainerGone("c1"))
     agent.interfaces["c1", "eth1"] = AttachmentRecord("", (), "/run/netns/c1", False, "attach", 0)
     agent.interfaces.pop(("c1", "eth0"), None)
-    agent.call()
+    agent.invoke()
     assert not isinstance(agent.events[-1], ContainerGone)
 
 
-@pytest.mark.parametrize("before", ["text", {"dns": "text"}])
-def test_invalid_prev_result_is_rejected_before_attaching(before: object) -> None:
+@pytest.mark.parametrize("prev_result", ["text", {"dns": "text"}])
+def test_invalid_prev_result_is_rejected_before_attaching(prev_result: object) -> None:
     agent = Agent()
-    assert agent.call(prevResult=before)["code"] == 7
+    assert agent.invoke(prevResult=prev_result)["code"] == 7
     assert agent.events == []
 
 
@@ -154,7 +154,7 @@ def test_gc_continues_after_a_failed_detach() -> None:
     agent = Agent()
     record = AttachmentRecord("", (), "/run/netns/c1", False, "attach", 0)
     agent.interfaces = {("stuck", "eth0"): record, ("c2", "eth0"): record}
-    assert agent.call("GC")["msg"] == "weave: it is busy"
+    assert agent.invoke("GC")["msg"] == "weave: it is busy"
     assert list(agent.interfaces) == [("stuck", "eth0")]
 
 
@@ -162,42 +162,42 @@ def test_gc_on_a_kubernetes_node_detaches_only_pods() -> None:
     agent = Agent(knows_pods=True)
     record = AttachmentRecord("", (), "/run/netns/c1", False, "attach", 0)
     agent.interfaces = {("c1", "eth0"): record, ("of-podman", "eth0"): record}
-    agent.call("GC")
+    agent.invoke("GC")
     assert list(agent.interfaces) == [("of-podman", "eth0")]
 
 
 def test_podman_container_on_a_node_is_attached_without_a_pod_lookup() -> None:
-    assert "ips" in Agent(knows_pods=True).call(arguments="IgnoreUnknown=1;K8S_POD_NAME=mine")
+    assert "ips" in Agent(knows_pods=True).invoke(arguments="IgnoreUnknown=1;K8S_POD_NAME=mine")
 
 
 def test_add_with_a_new_netns_detaches_the_stale_interface_first() -> None:
     agent = Agent()
-    agent.call()
+    agent.invoke()
     agent.events.clear()
-    assert "ips" in agent.call(netns="/run/netns/new")
+    assert "ips" in agent.invoke(netns="/run/netns/new")
     assert agent.kinds() == ["DetachRequested", "AttachRequested c1"]
 
 
 def test_del_of_the_last_interface_reports_the_container_as_gone() -> None:
     agent = Agent()
-    agent.call()
+    agent.invoke()
     agent.interfaces["c1", "eth1"] = agent.interfaces["c1", "eth0"]
-    agent.call("DEL")
+    agent.invoke("DEL")
     assert not isinstance(agent.events[-1], ContainerGone)
     del agent.interfaces["c1", "eth1"]
-    agent.call("DEL")
+    agent.invoke("DEL")
     assert agent.events[-1] == ContainerGone("c1")
 
 
 def test_second_network_adds_no_default_route_if_one_exists() -> None:
     agent = Agent()
     agent.routed = ("0.0.0.0/0",)
-    assert agent.call()["routes"] == []
+    assert agent.invoke()["routes"] == []
 
 
-@pytest.mark.parametrize(("arguments", "rests"), [("IP=10.32.0.2", False), ("", True), ("IP=", True)])
-def test_del_skips_the_delayed_release_only_for_a_static_address(arguments: str, rests: bool) -> None:
+@pytest.mark.parametrize(("arguments", "is_delayed"), [("IP=10.32.0.2", False), ("", True), ("IP=", True)])
+def test_del_skips_the_delayed_release_only_for_a_static_address(arguments: str, is_delayed: bool) -> None:
     agent = Agent()
-    agent.call(arguments=arguments)
-    agent.call("DEL", arguments=arguments)
-    assert [event.is_ended for event in agent.events if isinstance(event, DetachRequested)] == [rests]
+    agent.invoke(arguments=arguments)
+    agent.invoke("DEL", arguments=arguments)
+    assert [event.is_ended for event in agent.events if isinstance(event, DetachRequested)] == [is_delayed]

@@ -28,13 +28,13 @@ def test_result_before_0_3_has_ip4_and_ip6_fields(version: str) -> None:
 @pytest.mark.parametrize("version", ["0.3.0", "0.3.1", "0.4.0"])
 def test_result_in_0_3_and_0_4_lists_ips_with_their_version(version: str) -> None:
     ips = [IPV4 | {"version": "4"}, IPV6 | {"version": "6"}]
-    whole = {"cniVersion": version, "interfaces": [{"name": "veth1"}, INNER], "ips": ips, **REST}
-    assert result_text(RESULT, version) == whole
+    expected = {"cniVersion": version, "interfaces": [{"name": "veth1"}, INNER], "ips": ips, **REST}
+    assert result_text(RESULT, version) == expected
 
 
 def test_result_in_1_0_omits_the_ip_version() -> None:
-    whole = {"cniVersion": "1.0.0", "interfaces": [{"name": "veth1"}, INNER], "ips": [IPV4, IPV6], **REST}
-    assert result_text(RESULT, "1.0.0") == whole
+    expected = {"cniVersion": "1.0.0", "interfaces": [{"name": "veth1"}, INNER], "ips": [IPV4, IPV6], **REST}
+    assert result_text(RESULT, "1.0.0") == expected
 
 
 def test_version_1_1_adds_the_mtu() -> None:

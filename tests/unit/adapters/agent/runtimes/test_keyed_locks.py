@@ -9,22 +9,22 @@ from adapters.agent.runtimes.keyed_locks import KeyedLocks
 
 def test_same_key_is_serialized_and_different_keys_run_concurrently() -> None:
     async def test() -> list[str]:
-        turns, said, is_over = KeyedLocks(), list[str](), asyncio.Event()
+        locks, log, release = KeyedLocks(), list[str](), asyncio.Event()
 
-        async def work(thing: str, number: int) -> None:
-            async with turns.at("web", thing):
-                said.append(f"{thing}{number} begins")
-                await is_over.wait()
-                said.append(f"{thing}{number} ends")
+        async def work(key: str, number: int) -> None:
+            async with locks.at("web", key):
+                log.append(f"{key}{number} begins")
+                await release.wait()
+                log.append(f"{key}{number} ends")
 
-        tasks = [asyncio.ensure_future(work(thing, number)) for number in (1, 2, 3) for thing in "ab"]
+        tasks = [asyncio.ensure_future(work(key, number)) for number in (1, 2, 3) for key in "ab"]
         await asyncio.sleep(0)
-        assert said == ["a1 begins", "b1 begins"]
+        assert log == ["a1 begins", "b1 begins"]
         # A cancelled waiter must not block the waiters behind it.
         tasks[2].cancel()
-        is_over.set()
+        release.set()
         await asyncio.wait(tasks)
-        assert not turns._turns, "nothing is remembered"
-        return [text for text in said if text.startswith("a")]
+        assert not locks._turns, "unused locks are discarded"
+        return [text for text in log if text.startswith("a")]
 
     assert asyncio.run(test()) == ["a1 begins", "a1 ends", "a3 begins", "a3 ends"]

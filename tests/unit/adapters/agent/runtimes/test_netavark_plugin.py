@@ -45,32 +45,38 @@ class Agent:
     def __init__(self) -> None:
         self.config = replace(config(datapath=True), universe=universe_of("10.32.0.0/12"))
         self.turns = KeyedLocks()
-        self.did: list[str] = []
-        self.asked: list[RequestedInterface] = []
+        self.calls: list[str] = []
+        self.requested: list[RequestedInterface] = []
         self.refusal = ""
         self.kernel: tuple[Listener, ...] = ()
         self.is_broken = False
-        self.here = frozenset({"10.32.0.2"})
+        self.local_addresses = frozenset({"10.32.0.2"})
         self.runtime = "/run/other"
         ports = PublishedPorts(self, self)  # type: ignore[arg-type]  # a fake
         self.plugin = NetavarkPlugin(self, self, self, ports)  # type: ignore[arg-type]  # a fake
 
-    async def connect(self, attachment: AttachmentId, netns: str, network: str, asked: RequestedInterface) -> Result:
-        self.did.append(f"connect {attachment[0][:4]} {attachment[1]} {netns} {network}")
-        self.asked.append(asked)
+    async def connect(
+        self, attachment: AttachmentId, netns: str, network: str, interface: RequestedInterface
+    ) -> Result:
+        self.calls.append(f"connect {attachment[0][:4]} {attachment[1]} {netns} {network}")
+        self.requested.append(interface)
         if self.refusal:
             raise CniError(REFUSED, self.refusal)
         interfaces = Interface("vethwepl1"), Interface("eth0", "02:00:00:00:00:01", 1376, netns)
-        return Result(interfaces, (("10.32.0.2/12", GATEWAY),), tuple((to, GATEWAY) for to, _ in asked.routes or ()))
+        return Result(
+            interfaces,
+            (("10.32.0.2/12", GATEWAY),),
+            tuple((destination, GATEWAY) for destination, _ in interface.routes or ()),
+        )
 
     async def remove(self, attachment: AttachmentId, *, is_chosen: bool) -> None:
-        self.did.append(f"remove {attachment[1]}{' chosen' if is_chosen else ''}")
+        self.calls.append(f"remove {attachment[1]}{' chosen' if is_chosen else ''}")
 
     async def undo(self, attachment: AttachmentId) -> None:
-        self.did.append(f"undo {attachment[1]}")
+        self.calls.append(f"undo {attachment[1]}")
 
     async def gateways(self, addresses: tuple[str, ...]) -> dict[bool, str]:
-        self.did.append(f"gateways {' '.join(addresses)}")
+        self.calls.append(f"gateways {' '.join(addresses)}")
         return {}
 
     async def run_on_kernel_thread(self, work: Callable[[], object]) -> object:
@@ -85,40 +91,40 @@ class Agent:
         self.kernel = wanted
 
     def addresses(self) -> frozenset[str]:
-        return self.here
+        return self.local_addresses
 
     def exposed(self) -> tuple[str, ...]:
         return (f"{GATEWAY}/12", "10.40.0.9/16")
 
-    def answer(self, command: str, given: object, netns: str = "") -> tuple[bool, Any]:
+    def answer(self, command: str, payload: object, netns: str = "") -> tuple[bool, Any]:
         """Return the plugin's response."""
-        text = given if isinstance(given, str) else json.dumps(given)
+        text = payload if isinstance(payload, str) else json.dumps(payload)
         return asyncio.run(self.plugin.answer(f"COMMAND={command}\nNETNS={netns}\n\n{text}".encode()))
 
     def container(
         self, command: str = "setup", network: object = None, ports: object = None, **options: object
     ) -> tuple[bool, Any]:
         """Return the plugin's response for the container `web`."""
-        given = {
+        payload = {
             "container_id": ID,
             "container_name": "web",
             "port_mappings": ports,
             "network": {**NETWORK, **(network if isinstance(network, dict) else {})},
             "network_options": {**OPTIONS, **options},
         }
-        return self.answer(command, given, NETNS)
+        return self.answer(command, payload, NETNS)
 
-    def created(self, **network: object) -> Any:
+    def create_network(self, **network: object) -> Any:
         """Return the network that the plugin creates, or its error."""
-        is_good, printed = self.answer("create", {**NETWORK, **network})
-        return printed if is_good else printed["error"]
+        is_ok, output = self.answer("create", {**NETWORK, **network})
+        return output if is_ok else output["error"]
 
 
 def test_setup_returns_the_interface_gateway_and_dns_server() -> None:
     agent = Agent()
-    is_good, printed = agent.container()
-    assert is_good
-    assert printed == {
+    is_ok, output = agent.container()
+    assert is_ok
+    assert output == {
         "interfaces": {
             "eth0": {
                 "mac_address": "02:00:00:00:00:01",
@@ -128,10 +134,10 @@ def test_setup_returns_the_interface_gateway_and_dns_server() -> None:
         "dns_server_ips": ["169.254.53.53"],
         "dns_search_domains": ["weave.local"],
     }
-    assert agent.did == [f"connect e3e3 eth0 {NETNS} netavark/weave"]
-    (asked,) = agent.asked
-    assert (asked.addresses, asked.routes) == ((), (("0.0.0.0/0", ""),))
-    assert asked.names == ("web.weave.local.", WWW), "and no short identity"
+    assert agent.calls == [f"connect e3e3 eth0 {NETNS} netavark/weave"]
+    (interface,) = agent.requested
+    assert (interface.addresses, interface.routes) == ((), (("0.0.0.0/0", ""),))
+    assert interface.names == ("web.weave.local.", WWW), "the short container ID is not registered"
 
 
 @pytest.mark.parametrize(
@@ -140,26 +146,26 @@ def test_setup_returns_the_interface_gateway_and_dns_server() -> None:
 )
 def test_container_name_and_aliases_are_registered_in_the_weave_domain(name: str, names: tuple[str, ...]) -> None:
     agent = Agent()
-    given = {"container_id": ID, "container_name": name, "network": NETWORK, "network_options": OPTIONS}
-    agent.answer("setup", given, NETNS)
-    assert agent.asked[0].names == names
+    payload = {"container_id": ID, "container_name": name, "network": NETWORK, "network_options": OPTIONS}
+    agent.answer("setup", payload, NETNS)
+    assert agent.requested[0].names == names
 
 
 def test_static_ip_mac_and_mtu_are_applied() -> None:
     agent = Agent()
     options = {"static_ips": ["10.32.7.7"], "static_mac": "02:00:00:00:00:AA", "options": {"mtu": "1300"}}
     assert agent.container(network={"options": {"mtu": "1200"}}, **options)[0]
-    (asked,) = agent.asked
-    assert (asked.addresses, asked.mac, asked.mtu) == (("10.32.7.7/12",), "02:00:00:00:00:aa", 1300)
+    (interface,) = agent.requested
+    assert (interface.addresses, interface.mac, interface.mtu) == (("10.32.7.7/12",), "02:00:00:00:00:aa", 1300)
 
 
 def test_a_container_gets_an_address_of_each_subnet() -> None:
     agent = Agent()
     subnets = [{"subnet": "10.40.0.0/16", "gateway": "10.40.0.1"}, {"subnet": "10.41.0.0/16"}]
     assert agent.container(network={"subnets": subnets}, static_ips=["10.41.0.5"])[0]
-    assert agent.asked[0].addresses == ("10.41.0.5/16", "net:10.40.0.0/16")
-    is_good, printed = agent.container(network={"subnets": subnets}, static_ips=["10.32.7.7"])
-    assert (is_good, printed) == (
+    assert agent.requested[0].addresses == ("10.41.0.5/16", "net:10.40.0.0/16")
+    is_ok, output = agent.container(network={"subnets": subnets}, static_ips=["10.32.7.7"])
+    assert (is_ok, output) == (
         False,
         {
             "error": "weave: --ip 10.32.7.7 is not in any subnet of the network; "
@@ -173,38 +179,38 @@ def test_network_without_a_default_route_gets_only_its_configured_routes(network
     agent = Agent()
     routes = [{"destination": "10.9.0.0/16", "gateway": "10.32.0.9", "metric": None}]
     agent.container(network={**network, "routes": routes})
-    assert agent.asked[0].routes == (("10.9.0.0/16", "10.32.0.9"),)
+    assert agent.requested[0].routes == (("10.9.0.0/16", "10.32.0.9"),)
 
 
 def test_internal_network_has_no_dns_server() -> None:
-    printed = Agent().container(network={"internal": True})[1]
-    assert (printed["dns_server_ips"], printed["dns_search_domains"]) == ([], [])
+    output = Agent().container(network={"internal": True})[1]
+    assert (output["dns_server_ips"], output["dns_search_domains"]) == ([], [])
 
 
 def test_disabled_dns_yields_no_dns_server_and_no_records() -> None:
     agent = Agent()
     assert agent.container(network={"options": {"dns": "false"}})[1]["dns_server_ips"] == []
-    assert agent.asked[0].names == ()
+    assert agent.requested[0].names == ()
 
 
 def test_failed_setup_is_undone_and_reported_in_the_netavark_format() -> None:
     agent = Agent()
     agent.refusal = f"address 10.32.7.7 is already owned by {ID}"
-    said = f"weave: address 10.32.7.7 is already owned by {ID[:12]}"
-    assert agent.container() == (False, {"error": said}), "as 'podman ps' shows it"
-    assert agent.did[-1] == "undo eth0"
+    message = f"weave: address 10.32.7.7 is already owned by {ID[:12]}"
+    assert agent.container() == (False, {"error": message}), "as 'podman ps' shows it"
+    assert agent.calls[-1] == "undo eth0"
 
 
 def test_teardown_prints_nothing_and_releases_a_static_address_immediately() -> None:
     agent = Agent()
     assert agent.container("teardown") == (True, None)
     agent.container("teardown", static_ips=["10.32.7.7"])
-    assert agent.did == ["remove eth0", "remove eth0 chosen"]
+    assert agent.calls == ["remove eth0", "remove eth0 chosen"]
 
 
 WEB = {"container_port": 80, "host_ip": "", "host_port": 8080, "protocol": "tcp", "range": 1}
 """As Podman writes `-p 8080:80`."""
-LEADS = Listener("tcp", "", 8080, (("10.32.0.2", 80),))
+WEB_LISTENER = Listener("tcp", "", 8080, (("10.32.0.2", 80),))
 
 
 def test_published_ports_are_forwarded_to_the_container_until_teardown() -> None:
@@ -212,9 +218,9 @@ def test_published_ports_are_forwarded_to_the_container_until_teardown() -> None
     other = Listener("tcp", "", 9000, (("10.32.0.2", 90),))
     agent.kernel = (other,)
     assert agent.container(ports=[WEB])[0]
-    assert agent.kernel == (LEADS, other), "those of an earlier agent stay"
-    assert agent.did[-1] == "gateways 10.32.0.2/12", "the host must reach the container"
-    agent.here = frozenset()
+    assert agent.kernel == (WEB_LISTENER, other), "the listeners of an earlier agent are kept"
+    assert agent.calls[-1] == "gateways 10.32.0.2/12", "the host must reach the container"
+    agent.local_addresses = frozenset()
     agent.container("teardown", ports=[WEB])
     assert agent.kernel == ()
 
@@ -223,13 +229,13 @@ def test_ports_of_a_container_that_has_vanished_are_withdrawn() -> None:
     agent = Agent()
     agent.container(ports=[WEB])
     asyncio.run(agent.plugin.unpublish_stale())
-    assert agent.kernel == (LEADS,)
-    agent.here = frozenset()
+    assert agent.kernel == (WEB_LISTENER,)
+    agent.local_addresses = frozenset()
     agent.is_broken = True
     asyncio.run(agent.plugin.unpublish_stale())
     agent.is_broken = False
     asyncio.run(agent.plugin.unpublish_stale())
-    assert agent.kernel == (), "the next call has tried again"
+    assert agent.kernel == (), "the next call retried the removal"
 
 
 def test_an_internal_network_publishes_nothing() -> None:
@@ -242,11 +248,11 @@ def test_a_container_whose_ports_cannot_be_published_does_not_start() -> None:
     agent = Agent()
     agent.is_broken = True
     assert agent.container(ports=[WEB]) == (False, {"error": "weave: cannot publish ports: nft is not installed"})
-    assert agent.did[-1] == "undo eth0"
+    assert agent.calls[-1] == "undo eth0"
 
 
 @pytest.mark.parametrize(
-    ("mapping", "found"),
+    ("mapping", "expected"),
     [
         ({}, [("tcp", "", 8080, ("10.32.0.2", 80), ("fd00::2", 80))]),
         ({"host_ip": "0.0.0.0"}, [("tcp", "", 8080, ("10.32.0.2", 80))]),
@@ -262,11 +268,11 @@ def test_a_container_whose_ports_cannot_be_published_does_not_start() -> None:
     ],
 )
 def test_podman_port_mappings_are_parsed_into_listeners(
-    mapping: dict[str, object], found: list[tuple[Any, ...]]
+    mapping: dict[str, object], expected: list[tuple[Any, ...]]
 ) -> None:
-    given = {"port_mappings": [{**WEB, **mapping}]}
-    listeners = listeners_of(given, ("10.32.0.2", "10.40.0.2", "fd00::2"))
-    assert [(*listener.place, *listener.targets) for listener in listeners] == found
+    payload = {"port_mappings": [{**WEB, **mapping}]}
+    listeners = listeners_of(payload, ("10.32.0.2", "10.40.0.2", "fd00::2"))
+    assert [(*listener.place, *listener.targets) for listener in listeners] == expected
 
 
 @pytest.mark.parametrize(
@@ -286,32 +292,36 @@ def test_invalid_port_mapping_is_rejected(mapping: dict[str, object]) -> None:
 
 
 def test_create_disables_the_ipam_of_podman() -> None:
-    made = Agent().created()
-    assert made["ipam_options"] == {"driver": "none"}
-    assert {name: made[name] for name in ("name", "id", "driver")} == {
+    network_config = Agent().create_network()
+    assert network_config["ipam_options"] == {"driver": "none"}
+    assert {name: network_config[name] for name in ("name", "id", "driver")} == {
         name: NETWORK[name] for name in ("name", "id", "driver")
     }
-    assert made["options"] == {"weaveRuntimeDir": "/run/other"}
+    assert network_config["options"] == {"weaveRuntimeDir": "/run/other"}
 
 
 def test_create_sets_the_exposed_host_address_as_gateway_unless_internal() -> None:
     agent = Agent()
-    assert agent.created(subnets=[{"subnet": "10.40.0.0/16"}])["subnets"] == [
+    assert agent.create_network(subnets=[{"subnet": "10.40.0.0/16"}])["subnets"] == [
         {"subnet": "10.40.0.0/16", "gateway": "10.40.0.9"}
     ]
-    assert agent.did == ["gateways net:10.40.0.0/16"]
-    assert agent.created(subnets=[{"subnet": "10.41.0.0/16"}], internal=True)["subnets"] == [{"subnet": "10.41.0.0/16"}]
+    assert agent.calls == ["gateways net:10.40.0.0/16"]
+    assert agent.create_network(subnets=[{"subnet": "10.41.0.0/16"}], internal=True)["subnets"] == [
+        {"subnet": "10.41.0.0/16"}
+    ]
 
 
 def test_create_records_disabled_dns_except_for_compose_networks() -> None:
     agent = Agent()
-    assert agent.created(dns_enabled=False)["options"]["dns"] == "false"
+    assert agent.create_network(dns_enabled=False)["options"]["dns"] == "false"
     labels = {"com.docker.compose.network": "default"}
-    assert "dns" not in agent.created(dns_enabled=False, labels=labels)["options"], "Compose does not ask for that"
+    assert "dns" not in agent.create_network(dns_enabled=False, labels=labels)["options"], (
+        "Compose does not mean to disable DNS"
+    )
 
 
 @pytest.mark.parametrize(
-    ("network", "said"),
+    ("network", "message"),
     [
         ({"subnets": [{"subnet": "10.90.0.0/16"}]}, "out of bounds"),
         ({"subnets": [{"subnet": "10.40.0.0/16", "gateway": "10.40.0.9"}]}, "--gateway is not supported"),
@@ -329,12 +339,12 @@ def test_create_records_disabled_dns_except_for_compose_networks() -> None:
         ({"routes": [{"destination": "there", "gateway": "10.32.0.9"}]}, "--route: "),
     ],
 )
-def test_create_rejects_unsupported_or_invalid_network_options(network: dict[str, object], said: str) -> None:
-    assert said in Agent().created(**network)
+def test_create_rejects_unsupported_or_invalid_network_options(network: dict[str, object], message: str) -> None:
+    assert message in Agent().create_network(**network)
 
 
 @pytest.mark.parametrize(
-    "given",
+    "payload",
     [
         *("", "[]", "{", "{}", '{"container_id": "c1"}', '{"network": 1}'),
         '{"container_id": "c1", "network_options": {"interface_name": "eth0"}}',
@@ -342,6 +352,6 @@ def test_create_rejects_unsupported_or_invalid_network_options(network: dict[str
     ],
 )
 @pytest.mark.parametrize("command", ["setup", "teardown", "create", "jump", ""])
-def test_malformed_input_never_crashes_the_plugin(command: str, given: str) -> None:
-    is_good, printed = Agent().answer(command, given)
-    assert is_good or printed["error"].startswith("weave: ")
+def test_malformed_input_never_crashes_the_plugin(command: str, payload: str) -> None:
+    is_ok, output = Agent().answer(command, payload)
+    assert is_ok or output["error"].startswith("weave: ")

@@ -15,9 +15,11 @@ def test_plugin_and_network_are_installed_and_removed(tmp_path: Path) -> None:
     plugins, networks = tmp_path / "plugins", tmp_path / "networks"
     plugin, network = install(plugins, networks, "")
     assert plugin.stat().st_mode & 0o111
-    found = json.loads(network.read_text())
-    assert (found["name"], found["driver"]) == (network.stem, plugin.name) == ("weave", "weave-net")
-    assert len(found["id"]) == len(bytes.fromhex(found["id"])) * 2 == 64, "Podman skips others"
+    config = json.loads(network.read_text())
+    assert (config["name"], config["driver"]) == (network.stem, plugin.name) == ("weave", "weave-net")
+    assert len(config["id"]) == len(bytes.fromhex(config["id"])) * 2 == 64, (
+        "Podman skips networks with other ID formats"
+    )
     remove(plugins, networks)
     remove(plugins, networks)
     assert not any((*plugins.iterdir(), *networks.iterdir()))
@@ -33,19 +35,19 @@ def test_reinstall_keeps_a_network_that_the_user_has_edited(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ('{"driver": "bridge"}', "already has a network weave with the driver bridge"),
         ("{", "is not a valid Podman network"),
     ],
 )
-def test_install_does_not_overwrite_a_foreign_or_invalid_network(text: str, said: str, tmp_path: Path) -> None:
+def test_install_does_not_overwrite_a_foreign_or_invalid_network(text: str, message: str, tmp_path: Path) -> None:
     (tmp_path / "weave.json").write_text(text)
-    with pytest.raises(InstallError, match=said):
+    with pytest.raises(InstallError, match=message):
         install(tmp_path / "plugins", tmp_path, "")
     assert (tmp_path / "weave.json").read_text() == text
     assert not (tmp_path / "plugins").exists()
-    if said.startswith("already has"):
+    if message.startswith("already has"):
         remove(tmp_path / "plugins", tmp_path)
         assert (tmp_path / "weave.json").read_text() == text
 

@@ -48,7 +48,7 @@ class Host:
         self.history.close()
         self.open(at_ms)
 
-    def say(self, at_ms: int, key: str, body: bytes | None = b"body", origin: Origin = OTHER) -> None:
+    def write_fact(self, at_ms: int, key: str, body: bytes | None = b"body", origin: Origin = OTHER) -> None:
         self.commit(at_ms, self.store.write(origin, [Change(key, "kind.1", body)]))
 
     def commit(self, at_ms: int, *deltas: Delta, dropped: tuple[Origin, ...] = ()) -> None:
@@ -69,11 +69,11 @@ def host(tmp_path: Path) -> Host:
 
 def test_history_reproduces_the_store_at_any_past_time(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history_module, "SEGMENTS", 64)
-    entropy = random.Random(5)
-    seen = []
+    rng = random.Random(5)
+    snapshots = []
     origins = [OTHER, Origin(ME, 1), Origin(ME, 2)]
     for number in range(1, 900):
-        origin = entropy.choice(origins)
+        origin = rng.choice(origins)
         if number % 97 == 0 and host.store.drop(origin):
             host.commit(number, dropped=(origin,))
         elif number % 31 == 0:
@@ -82,19 +82,19 @@ def test_history_reproduces_the_store_at_any_past_time(host: Host, monkeypatch: 
             host.store.write(origin, [*gone, Change("k1", "kind.1", b"again")])
             host.commit(number, host.store.delta_for(origin, 0))
         else:
-            host.say(number, f"k{entropy.randrange(90)}", entropy.choice((None, bytes(entropy.randrange(200)))), origin)
+            host.write_fact(number, f"k{rng.randrange(90)}", rng.choice((None, bytes(rng.randrange(200)))), origin)
         if number % 211 == 0:
             host.restart(number)
-        seen.append((number, host.store.copy()))
+        snapshots.append((number, host.store.copy()))
     assert host.history.problem == ""
     with sqlite3.connect(host.path) as database:
-        assert database.execute("SELECT count(*) FROM segments").fetchone()[0] > 2, "more than one was read"
-    for number, store in entropy.sample(seen, 40):
+        assert database.execute("SELECT count(*) FROM segments").fetchone()[0] > 2, "the history spans several segments"
+    for number, store in rng.sample(snapshots, 40):
         assert host.at(number) == store, number
 
 
 def test_restart_without_changes_starts_no_new_segment(host: Host) -> None:
-    host.say(10, "a")
+    host.write_fact(10, "a")
     for at_ms in range(20, 30):
         host.restart(at_ms)
     with sqlite3.connect(host.path) as database:
@@ -102,9 +102,9 @@ def test_restart_without_changes_starts_no_new_segment(host: Host) -> None:
 
 
 def test_stream_dropped_and_received_again_in_one_batch_is_kept(host: Host) -> None:
-    host.say(10, "a")
-    whole = host.store.delta_for(OTHER, 0)
-    commits = (Persist(Ticket(1), (), (OTHER,), sync=True), Persist(Ticket(2), (whole,), (), sync=True))
+    host.write_fact(10, "a")
+    full_stream = host.store.delta_for(OTHER, 0)
+    commits = (Persist(Ticket(1), (), (OTHER,), sync=True), Persist(Ticket(2), (full_stream,), (), sync=True))
     host.history.append([(20, commit) for commit in commits])
     assert host.at(25) == host.store
     host.restart(30)
@@ -115,7 +115,7 @@ def test_stream_dropped_and_received_again_in_one_batch_is_kept(host: Host) -> N
 
 def test_query_before_the_first_entry_or_without_a_file_fails(host: Host) -> None:
     host.restart(5)
-    host.say(10, "a")
+    host.write_fact(10, "a")
     with pytest.raises(HistoryError, match="begins at 1970-01-01 00:00:00"):
         past(host.path, -1)
     with pytest.raises(HistoryError, match="there is no history"):
@@ -123,20 +123,20 @@ def test_query_before_the_first_entry_or_without_a_file_fails(host: Host) -> Non
 
 
 def test_backward_clock_step_is_flagged_in_the_result(host: Host) -> None:
-    host.say(1_000, "a")
-    host.say(2_000, "b")
-    host.say(1_500, "c")
-    found = past(host.path, 1_600)
-    assert (found.entry_ms, found.is_stepped) == (1_500, True)
+    host.write_fact(1_000, "a")
+    host.write_fact(2_000, "b")
+    host.write_fact(1_500, "c")
+    result = past(host.path, 1_600)
+    assert (result.entry_ms, result.is_stepped) == (1_500, True)
     assert host.at(1_600) == host.store
-    found = past(host.path, 1_200)
-    assert (found.entry_ms, found.is_stepped) == (1_000, False)
+    result = past(host.path, 1_200)
+    assert (result.entry_ms, result.is_stepped) == (1_000, False)
 
 
 def test_journal_restored_from_a_backup_is_reported_as_a_gap(host: Host) -> None:
-    host.say(10, "a")
+    host.write_fact(10, "a")
     old = host.store.copy()
-    host.say(20, "b")
+    host.write_fact(20, "b")
     newer = host.store.copy()
     host.store = old
     host.restart(30)
@@ -148,7 +148,7 @@ def test_journal_restored_from_a_backup_is_reported_as_a_gap(host: Host) -> None
 def test_oldest_entries_are_pruned_at_the_size_limit(tmp_path: Path) -> None:
     host = Host(tmp_path / "history.db", size_max=64 * 1024)
     for number in range(1, 2_000):
-        host.say(number, f"k{number % 10}", bytes(200))
+        host.write_fact(number, f"k{number % 10}", bytes(200))
     with sqlite3.connect(host.path) as database:
         total = database.execute("SELECT sum(length(body)) FROM entries").fetchone()[0]
         oldest = database.execute("SELECT min(at_ms) FROM segments").fetchone()[0]
@@ -163,7 +163,7 @@ def test_oldest_entries_are_pruned_at_the_size_limit(tmp_path: Path) -> None:
 def test_entries_older_than_seven_days_are_pruned(host: Host) -> None:
     day_ms = 86_400_000
     for day in range(20):
-        host.say(day * day_ms, f"k{day}")
+        host.write_fact(day * day_ms, f"k{day}")
     with sqlite3.connect(host.path) as database:
         oldest = database.execute("SELECT min(at_ms) FROM segments").fetchone()[0]
     assert oldest == (19 - 7) * day_ms
@@ -171,7 +171,7 @@ def test_entries_older_than_seven_days_are_pruned(host: Host) -> None:
 
 def test_store_larger_than_the_history_size_is_reported_as_a_problem(tmp_path: Path) -> None:
     host = Host(tmp_path / "history.db", size_max=4 * 1024)
-    host.say(1, "a", bytes(3_000))
+    host.write_fact(1, "a", bytes(3_000))
     host.restart(2)
     host.store.write(OTHER, [Change("b", "kind.1", b"")])
     host.restart(3)
@@ -189,26 +189,26 @@ def make_foreign(path: Path) -> None:
         database.execute("CREATE TABLE theirs (x)")
 
 
-def cut_off(path: Path) -> None:
+def truncate(path: Path) -> None:
     path.write_bytes(path.read_bytes()[:6_000])
 
 
-@pytest.mark.parametrize("spoil", [damage, make_foreign, cut_off])
-def test_corrupt_or_foreign_history_file_is_recreated(host: Host, spoil: Callable[[Path], None]) -> None:
-    host.say(10, "a")
+@pytest.mark.parametrize("corrupt", [damage, make_foreign, truncate])
+def test_corrupt_or_foreign_history_file_is_recreated(host: Host, corrupt: Callable[[Path], None]) -> None:
+    host.write_fact(10, "a")
     host.history.close()
-    spoil(host.path)
+    corrupt(host.path)
     with pytest.raises(HistoryError):
         past(host.path, 10)
     host.open(20)
-    host.say(30, "b")
+    host.write_fact(30, "b")
     assert host.at(30) == host.store
     with pytest.raises(HistoryError, match="begins"):
         past(host.path, 19)
 
 
 def test_modified_entry_is_detected_as_damage(host: Host) -> None:
-    host.say(10, "a", b"harmless")
+    host.write_fact(10, "a", b"harmless")
     host.history.close()
     host.path.write_bytes(host.path.read_bytes().replace(b"harmless", b"harmful!"))
     with pytest.raises(HistoryError, match="damaged"):
@@ -216,18 +216,18 @@ def test_modified_entry_is_detected_as_damage(host: Host) -> None:
 
 
 def test_full_disk_leaves_a_gap_and_recording_resumes(host: Host) -> None:
-    host.say(10, "a")
+    host.write_fact(10, "a")
     before = host.store.copy()
     other = sqlite3.connect(host.path, isolation_level=None)
     pages = other.execute("PRAGMA page_count").fetchone()[0]
     other.close()
     assert host.history._database is not None
     host.history._database.execute(f"PRAGMA max_page_count = {pages}")
-    host.say(20, "b", bytes(16_000))
-    host.say(25, "c", bytes(16_000))
+    host.write_fact(20, "b", bytes(16_000))
+    host.write_fact(25, "c", bytes(16_000))
     assert "full" in host.history.problem
     host.history._database.execute("PRAGMA max_page_count = 100000")
-    host.say(30, "d")
+    host.write_fact(30, "d")
     assert host.history.problem == ""
     assert host.at(29) == before
     assert "full" in past(host.path, 29).gap
@@ -235,18 +235,18 @@ def test_full_disk_leaves_a_gap_and_recording_resumes(host: Host) -> None:
 
 
 def test_key_search_returns_every_past_version_exactly_once(host: Host) -> None:
-    host.say(10, "ip/c1/a200001", b"1")
+    host.write_fact(10, "ip/c1/a200001", b"1")
     host.restart(15)
-    host.say(20, "ip/c1/a200001", None)
-    host.say(30, "ip/c2/a200001", b"2")
-    host.say(40, "ip/c2/a200002", b"3")
-    found = learnt(host.path, ["/a200001"])
-    assert [(one.at_ms, one.fact.key, one.fact.body) for one in found] == [
+    host.write_fact(20, "ip/c1/a200001", None)
+    host.write_fact(30, "ip/c2/a200001", b"2")
+    host.write_fact(40, "ip/c2/a200002", b"3")
+    versions = learnt(host.path, ["/a200001"])
+    assert [(version.at_ms, version.fact.key, version.fact.body) for version in versions] == [
         (10, "ip/c1/a200001", b"1"),
         (20, "ip/c1/a200001", None),
         (30, "ip/c2/a200001", b"2"),
     ]
-    assert len(learnt(host.path, ["/a200001"], until=found[1].number)) == 2
+    assert len(learnt(host.path, ["/a200001"], until=versions[1].number)) == 2
 
 
 def test_journal_commits_are_also_written_to_the_history(tmp_path: Path) -> None:
@@ -274,25 +274,25 @@ def test_unwritable_history_is_reported_without_failing_the_journal(tmp_path: Pa
 
 @pytest.mark.parametrize("seed", range(8))
 def test_random_bit_flips_raise_only_history_errors(host: Host, seed: int) -> None:
-    entropy = random.Random(seed)
+    rng = random.Random(seed)
     for number in range(1, 40):
-        host.say(number * 10, f"key-{number % 9}", b"body" * number)
+        host.write_fact(number * 10, f"key-{number % 9}", b"body" * number)
     host.history.close()
     intact = host.path.read_bytes()
     for _ in range(40):
         content = bytearray(intact)
-        for _ in range(entropy.choice((1, 2, 20))):
-            content[entropy.randrange(len(content))] ^= 1 << entropy.randrange(8)
+        for _ in range(rng.choice((1, 2, 20))):
+            content[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
         host.path.write_bytes(content)
-        for look in (
+        for query in (
             lambda: past(host.path, 300),
             lambda: learnt(host.path, ["key"]),
             lambda: timeline(host.path, 9, 9),
         ):
             with contextlib.suppress(HistoryError):
-                look()
+                query()
         host.restart(500)
-        host.say(510, "after")
+        host.write_fact(510, "after")
         host.history.close()
 
 
@@ -300,7 +300,7 @@ def test_a_history_of_strict_tables_is_read_and_continued(tmp_path: Path) -> Non
     # Version 0.1.0 created STRICT tables.
     path = tmp_path / "history.db"
     if sqlite3.sqlite_version_info < STRICT_SINCE:
-        pytest.skip("this SQLite cannot make them")
+        pytest.skip("this SQLite does not support STRICT tables")
     with sqlite3.connect(path) as database:
         for statement in history_module._SCHEMA:
             database.execute(with_strict(statement))
@@ -308,6 +308,6 @@ def test_a_history_of_strict_tables_is_read_and_continued(tmp_path: Path) -> Non
         database.execute("PRAGMA user_version = 1")
     database.close()
     host = Host(path)
-    host.say(10, "a")
+    host.write_fact(10, "a")
     assert host.history.problem == ""
     assert host.at(10) == host.store

@@ -10,9 +10,9 @@ import pytest
 from adapters.agent.storage import sqlite_tables as tables
 from adapters.agent.storage.journal_file import _SCHEMA
 from adapters.agent.storage.sqlite_tables import STRICT_SINCE, ignore_strict, with_strict, without_strict
-from tests.unit.adapters.agent.journals import Desk
+from tests.unit.adapters.agent.journals import JournalHarness
 
-OF_0_1_0 = (
+SCHEMA_0_1_0 = (
     "CREATE TABLE self (peer TEXT NOT NULL, incarnation INTEGER NOT NULL, checksum BLOB NOT NULL) STRICT",
     "CREATE TABLE streams (id INTEGER PRIMARY KEY, peer TEXT NOT NULL, incarnation INTEGER NOT NULL, "
     "seq INTEGER NOT NULL, floor INTEGER NOT NULL, fingerprint BLOB NOT NULL, checksum BLOB NOT NULL, "
@@ -22,56 +22,56 @@ OF_0_1_0 = (
     "CREATE INDEX deletions ON facts (stream, seq) WHERE body IS NULL",
 )
 """The exact schema that version 0.1.0 requires."""
-knows_strict = pytest.mark.skipif(
-    sqlite3.sqlite_version_info < STRICT_SINCE, reason="this SQLite does not know strict tables"
+requires_strict = pytest.mark.skipif(
+    sqlite3.sqlite_version_info < STRICT_SINCE, reason="this SQLite does not support STRICT tables"
 )
 
 
 def statements(path: Path) -> list[str]:
     with sqlite3.connect(path) as database:
-        found = [sql for (sql,) in database.execute("SELECT sql FROM sqlite_master WHERE sql IS NOT NULL")]
+        schema = [sql for (sql,) in database.execute("SELECT sql FROM sqlite_master WHERE sql IS NOT NULL")]
     database.close()
-    return sorted(found)
+    return sorted(schema)
 
 
 def test_schema_equals_that_of_0_1_0_without_strict() -> None:
-    assert tuple(map(without_strict, OF_0_1_0)) == _SCHEMA
+    assert tuple(map(without_strict, SCHEMA_0_1_0)) == _SCHEMA
     assert tuple(map(without_strict, _SCHEMA)) == _SCHEMA
 
 
-@knows_strict
+@requires_strict
 def test_new_journal_has_the_exact_schema_that_0_1_0_requires(tmp_path: Path) -> None:
-    assert tuple(map(with_strict, _SCHEMA)) == OF_0_1_0
-    Desk(tmp_path / "journal.db").close()
-    assert statements(tmp_path / "journal.db") == sorted(OF_0_1_0)
+    assert tuple(map(with_strict, _SCHEMA)) == SCHEMA_0_1_0
+    JournalHarness(tmp_path / "journal.db").close()
+    assert statements(tmp_path / "journal.db") == sorted(SCHEMA_0_1_0)
 
 
 def test_journal_survives_an_sqlite_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "journal.db"
     with monkeypatch.context() as older:
         older.setattr(tables, "STRICT_SINCE", (99, 0))
-        desk = Desk(path)
-        assert desk.commit(desk.say("a")) is None
-        desk.close()
+        harness = JournalHarness(path)
+        assert harness.commit(harness.write_fact("a")) is None
+        harness.close()
     assert statements(path) == sorted(_SCHEMA)
-    again = Desk(path)
-    assert again.journal.recovered_notes == ()
-    assert again.store == desk.store
-    again.close()
+    reopened = JournalHarness(path)
+    assert reopened.journal.recovered_notes == ()
+    assert reopened.store == harness.store
+    reopened.close()
 
 
-@knows_strict
+@requires_strict
 def test_journal_survives_an_sqlite_downgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "journal.db"
-    desk = Desk(path)
-    assert desk.commit(desk.say("a")) is None
-    desk.close()
+    harness = JournalHarness(path)
+    assert harness.commit(harness.write_fact("a")) is None
+    harness.close()
     monkeypatch.setattr(tables, "STRICT_SINCE", (99, 0))
-    again = Desk(path)
-    assert again.journal.recovered_notes == ()
-    assert again.store == desk.store
-    assert again.commit(again.say("b")) is None
-    again.close()
+    reopened = JournalHarness(path)
+    assert reopened.journal.recovered_notes == ()
+    assert reopened.store == harness.store
+    assert reopened.commit(reopened.write_fact("b")) is None
+    reopened.close()
     assert statements(path) == sorted(_SCHEMA)
 
 
@@ -95,13 +95,13 @@ def test_wrong_column_types_are_detected_without_strict_tables(
 ) -> None:
     monkeypatch.setattr(tables, "STRICT_SINCE", (99, 0))
     path = tmp_path / "journal.db"
-    desk = Desk(path)
-    assert desk.commit(desk.say("a")) is None
-    desk.close()
+    harness = JournalHarness(path)
+    assert harness.commit(harness.write_fact("a")) is None
+    harness.close()
     with sqlite3.connect(path) as database:
         database.execute(f"UPDATE facts SET {change}")
     database.close()
-    again = Desk(path)
-    assert "checksum mismatch" in again.journal.recovered_notes[0]
-    assert again.store.origins() == ()
-    again.close()
+    reopened = JournalHarness(path)
+    assert "checksum mismatch" in reopened.journal.recovered_notes[0]
+    assert reopened.store.origins() == ()
+    reopened.close()

@@ -30,8 +30,8 @@ from core.version import VERSION
 from core.views.topology_map.build_snapshot import link_id
 from core.views.topology_map.snapshot import Item, Picture, Section
 
-PLACES = ("ams", "fra", "lon", "nyc", "sin")
-SMALL = ("ann", "bob", "cat", "dan", "eve")
+SITES = ("ams", "fra", "lon", "nyc", "sin")
+SHORT_NAMES = ("ann", "bob", "cat", "dan", "eve")
 APPS = (
     ("shop", "web", 8080), ("shop", "db", 5432), ("shop", "cache", 6379), ("billing", "api", 8000),
     ("billing", "worker", 0), ("monitoring", "prometheus", 9090), ("kube-system", "coredns", 53),
@@ -72,28 +72,32 @@ class Sample:
 
 def sample(hosts: int, containers: int, name: str = "") -> Picture:
     """Return the topology map of a synthetic network."""
-    dice = random.Random(7)
-    each = max(40, math.ceil(hosts / len(PLACES)))
+    rng = random.Random(7)
+    hosts_per_site = max(40, math.ceil(hosts / len(SITES)))
     names = [
-        f"{PLACES[i * len(PLACES) // hosts]}-{i % each + 1:02}" if hosts > len(SMALL) else SMALL[i]
+        f"{SITES[i * len(SITES) // hosts]}-{i % hosts_per_site + 1:02}" if hosts > len(SHORT_NAMES) else SHORT_NAMES[i]
         for i in range(hosts)
     ]
     peers = {_peer(index): _host(index, name, hosts) for index, name in enumerate(names)}
-    made = [_container(number, dice.randrange(hosts) if number >= hosts else number) for number in range(containers)]
+    all_containers = [
+        _container(number, rng.randrange(hosts) if number >= hosts else number) for number in range(containers)
+    ]
     if name:
-        made[-1] = {**made[-1], "name": name}
-    apps = [(app, [item for item in made if item["service"] == app[1]]) for app in APPS]
+        all_containers[-1] = {**all_containers[-1], "name": name}
+    apps = [(app, [item for item in all_containers if item["service"] == app[1]]) for app in APPS]
     return {
         "host": {"me": _me(names[0])},
         "peers": peers,
-        "links": dict(_links(hosts, dice)),
+        "links": dict(_links(hosts, rng)),
         "containers": {
-            **{f"{item['peer']}\t{item['container']}\tethwe": item for item in made},
+            **{f"{item['peer']}\t{item['container']}\tethwe": item for item in all_containers},
             f"{_peer(0)}\tweave:expose\tweave": _exposed(),
         },
-        "names": dict(_names(made)),
+        "names": dict(_names(all_containers)),
         "services": {app[1]: _service(app, items) for app, items in apps if app[2] and items},
-        "policies": {f"{app[0]}/only-{app[1]}": _policy(app, items, made) for app, items in apps[1:3] if items},
+        "policies": {
+            f"{app[0]}/only-{app[1]}": _policy(app, items, all_containers) for app, items in apps[1:3] if items
+        },
         "ranges": dict(_ranges(hosts)),
         "alarms": {},
         "tries": {},
@@ -112,42 +116,42 @@ def _me(nickname: str) -> Item:
 
 
 def _host(index: int, nickname: str, hosts: int) -> Item:
-    is_lost = hosts > len(SMALL) and index % 37 == 17
+    is_down = hosts > len(SHORT_NAMES) and index % 37 == 17
     return {
-        "nickname": nickname, "version": VERSION, "short_id": index + 1, "is_reachable": not is_lost,
-        "is_me": index == 0, "via": "" if is_lost or index == 0 else _peer(index), "born_ms": 1_795_000_000_000,
+        "nickname": nickname, "version": VERSION, "short_id": index + 1, "is_reachable": not is_down,
+        "is_me": index == 0, "via": "" if is_down or index == 0 else _peer(index), "born_ms": 1_795_000_000_000,
         "facts": 200 + index, "addresses": 2**20 // hosts, "active": 30, "parts": [2**20 // hosts],
     }  # fmt: skip
 
 
-def _links(hosts: int, dice: random.Random) -> Iterator[tuple[str, Item]]:
-    pairs = [(one, two) for two in range(hosts) for one in range(two)]
+def _links(hosts: int, rng: random.Random) -> Iterator[tuple[str, Item]]:
+    pairs = [(low, high) for high in range(hosts) for low in range(high)]
     if hosts > MESH_MAX:
         pairs = [
-            (one, two) for one, two in pairs if two - one == 1 or dice.random() < (0.25 if two - one < 10 else 0.006)
+            (low, high) for low, high in pairs if high - low == 1 or rng.random() < (0.25 if high - low < 10 else 0.006)
         ]
-    for one, two in pairs:
-        is_lost = hosts > len(SMALL) and 17 in (one % 37, two % 37)
-        transport = "" if is_lost else dice.choice(("fastdp",) * 18 + ("sleeve", "stream"))
+    for low, high in pairs:
+        is_down = hosts > len(SHORT_NAMES) and 17 in (low % 37, high % 37)
+        transport = "" if is_down else rng.choice(("fastdp",) * 18 + ("sleeve", "stream"))
         yield (
-            link_id(_peer(one), _peer(two)),
+            link_id(_peer(low), _peer(high)),
             {
-                "one": _peer(one), "two": _peer(two), "state": "pending" if is_lost else "established",
-                "transport": transport, "encrypted": True if one == 0 else None, "mtu": 1376 if one == 0 else None,
+                "one": _peer(low), "two": _peer(high), "state": "pending" if is_down else "established",
+                "transport": transport, "encrypted": True if low == 0 else None, "mtu": 1376 if low == 0 else None,
                 "why": "", "ends": {},
             },
         )  # fmt: skip
 
 
 def _container(number: int, host: int) -> Item:
-    space, service, _port = APPS[number % len(APPS)]
-    identity = hashlib.sha256(str(number).encode()).hexdigest()
-    is_pod = space in ("kube-system", "monitoring", "search")
-    suffix = identity.translate(SAFE)
-    name = f"{service}-{suffix[:9]}-{suffix[9:14]}" if is_pod else f"{space}-{service}-{number // len(APPS) + 1}"
+    namespace, service, _port = APPS[number % len(APPS)]
+    digest = hashlib.sha256(str(number).encode()).hexdigest()
+    is_pod = namespace in ("kube-system", "monitoring", "search")
+    suffix = digest.translate(SAFE)
+    name = f"{service}-{suffix[:9]}-{suffix[9:14]}" if is_pod else f"{namespace}-{service}-{number // len(APPS) + 1}"
     return {
-        "peer": _peer(host), "container": identity, "workload": f"{space}/{name}" if is_pod else "", "name": name,
-        "namespace": space, "service": service, "ifname": "ethwe",
+        "peer": _peer(host), "container": digest, "workload": f"{namespace}/{name}" if is_pod else "", "name": name,
+        "namespace": namespace, "service": service, "ifname": "ethwe",
         "mac": f"02:00:00:00:{number >> 8:02x}:{number & 255:02x}",
         "addresses": [f"10.{32 + host % 16}.{number // 250}.{number % 250 + 1}/12"],
         "netns": f"/proc/{1000 + number}/ns/net",
@@ -164,8 +168,8 @@ def _exposed() -> Item:
     }  # fmt: skip
 
 
-def _names(made: list[Item]) -> Iterator[tuple[str, Item]]:
-    for item in made:
+def _names(all_containers: list[Item]) -> Iterator[tuple[str, Item]]:
+    for item in all_containers:
         if not item["workload"]:
             name, address = f"{item['name']}.weave.local.", _address(item)
             yield (
@@ -179,7 +183,7 @@ def _names(made: list[Item]) -> Iterator[tuple[str, Item]]:
 
 def _address(item: Item) -> str:
     addresses = item["addresses"]
-    assert isinstance(addresses, list), "made so above"
+    assert isinstance(addresses, list), "_container() builds a list"
     return str(addresses[0]).partition("/")[0]
 
 
@@ -201,11 +205,11 @@ def _service(app: tuple[str, str, int], items: list[Item]) -> Item:
     }  # fmt: skip
 
 
-def _policy(app: tuple[str, str, int], items: list[Item], made: list[Item]) -> Item:
-    inside = [item for item in made if item["namespace"] == app[0] and item["service"] != app[1]]
+def _policy(app: tuple[str, str, int], items: list[Item], all_containers: list[Item]) -> Item:
+    siblings = [item for item in all_containers if item["namespace"] == app[0] and item["service"] != app[1]]
     return {
         "name": f"{app[0]}/only-{app[1]}", "kind": "NetworkPolicy", "selects": _keys(items),
-        "receives_from": _keys(inside), "sends_to": None, "problem": "", "author": "ann", "at_ms": 1_798_000_000_000,
+        "receives_from": _keys(siblings), "sends_to": None, "problem": "", "author": "ann", "at_ms": 1_798_000_000_000,
     }  # fmt: skip
 
 
@@ -239,12 +243,12 @@ class SampleHistory(TopologyHistory):
             raise QueryError(f"{at!r} is no time")
         network: Sample = object.__getattribute__(self, "network")
         share = 1 - (now().wall_ms - int(at)) / HISTORY_MS
-        about = {
+        response = {
             "at_ms": int(at), "learnt_ms": int(at), "since_ms": int(since or at), "entry": 1, "is_stepped": False,
             "gap": "", "news": [],
             "picture": sample(max(1, math.ceil(share * network.hosts)), max(1, int(share * network.containers))),
         }  # fmt: skip
-        return json.dumps(about)
+        return json.dumps(response)
 
     def columns(self, now_ms: int) -> str:
         """Return the histogram of changes over time."""
@@ -252,17 +256,17 @@ class SampleHistory(TopologyHistory):
         return json.dumps({"begin_ms": now_ms - HISTORY_MS, "end_ms": now_ms, "columns": counts, "gaps": []})
 
 
-async def answer(look: Callable[[], str]) -> web.Response:
+async def respond(render: Callable[[], str]) -> web.Response:
     """Respond with the result of a function, or with status 400 if it raises a QueryError."""
     try:
-        return web.Response(text=look())
+        return web.Response(text=render())
     except QueryError as error:
         return web.Response(status=400, text=f"{error}\n")
 
 
 async def serve(port: int, network: Sample, is_served: Callable[[int], Awaitable[None]]) -> None:
     """Serve a network on a loopback port (0 for any); call `is_served` with the port, and stop when it returns."""
-    page = WebUiRoutes(EventStream(network), SampleHistory(network), answer)
+    page = WebUiRoutes(EventStream(network), SampleHistory(network), respond)
     app = web.Application()
     for method, path, handler, _ in page.routes():
         app.router.add_route(method, path, guarded(handler, "127.0.0.1"))

@@ -87,8 +87,8 @@ def test_content_security_policy_allows_only_own_resources() -> None:
 
 
 @pytest.mark.parametrize(
-    ("listens_on", "is_so"),
+    ("listens_on", "expected"),
     [("127.0.0.1", True), ("[::1]", True), ("localhost", True), ("0.0.0.0", False), ("h7", False)],
 )
-def test_loopback_listen_addresses_are_recognised(listens_on: str, is_so: bool) -> None:
-    assert is_loopback(listens_on) == is_so
+def test_loopback_listen_addresses_are_recognised(listens_on: str, expected: bool) -> None:
+    assert is_loopback(listens_on) == expected

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.skipif(
 ROOT = Path(__file__).parents[5]
 SVG = "{http://www.w3.org/2000/svg}"
 EVIL = "<img src=x onerror=alert(1)>&amp;"
-SAVED = """
+EXPORT_SCRIPT = """
 (async () => {
   const made = URL.createObjectURL;
   let file;
@@ -43,7 +43,7 @@ def url() -> Iterator[str]:
     program = str(Path(__file__).with_name("sample_network.py"))
     command = (sys.executable, program, "0", "20", "200", EVIL)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"PYTHONPATH": str(ROOT)}) as process:
-        assert process.stdout is not None, "it is a pipe"
+        assert process.stdout is not None, "stdout is a pipe"
         yield process.stdout.readline().strip()
         process.terminate()
 
@@ -57,7 +57,7 @@ def browser(url: str) -> Iterator[Browser]:
 
 @pytest.fixture
 def page(browser: Browser) -> Browser:
-    return go(browser, "")
+    return navigate(browser, "")
 
 
 def show(browser: Browser, address: str) -> Browser:
@@ -68,9 +68,9 @@ def show(browser: Browser, address: str) -> Browser:
     return browser
 
 
-def go(page: Browser, place: str) -> Browser:
+def navigate(page: Browser, fragment: str) -> Browser:
     """Navigate to a URL fragment within the page."""
-    page.evaluate(f"location.hash = {place!r}; document.getElementById('fit').click()")
+    page.evaluate(f"location.hash = {fragment!r}; document.getElementById('fit').click()")
     # The navigation takes effect before the second animation frame.
     page.evaluate("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
     return page
@@ -78,7 +78,7 @@ def go(page: Browser, place: str) -> Browser:
 
 def texts_of(page: Browser) -> list[str]:
     """Return all text labels of the topology map, taken from its SVG export."""
-    root = ElementTree.fromstring(page.evaluate(SAVED))
+    root = ElementTree.fromstring(page.evaluate(EXPORT_SCRIPT))
     assert {element.tag.removeprefix(SVG) for element in root.iter()} <= {"svg", "title", "rect", "path", "text"}
     return [element.text or "" for element in root.iter(f"{SVG}text")]
 
@@ -98,12 +98,14 @@ def test_map_labels_hosts_containers_services_and_policies_by_name_not_id(page: 
     for expected in ("ams-01", "web-1", "coredns", "shop", "web :8080", "shop/only-db"):
         assert expected in texts
     assert "weave:expose" not in texts
-    with urlopen(f"{url}picture") as answer:
-        containers = json.load(answer)["containers"].values()
+    with urlopen(f"{url}picture") as response:
+        containers = json.load(response)["containers"].values()
     assert len(containers) == 201
-    assert page.evaluate("document.getElementById('counts').innerText").count("200"), "the host itself is no container"
+    assert page.evaluate("document.getElementById('counts').innerText").count("200"), (
+        "the host is not counted as a container"
+    )
     hashes = [item["container"][:8] for item in containers if item["container"] != "weave:expose"]
-    assert not [text for text in texts if any(one in text for one in hashes)]
+    assert not [text for text in texts if any(prefix in text for prefix in hashes)]
 
 
 def test_zooming_in_shows_container_addresses_and_ports(page: Browser) -> None:
@@ -118,17 +120,17 @@ def test_zooming_in_shows_container_addresses_and_ports(page: Browser) -> None:
 
 
 def test_arrow_keys_move_between_containers_in_layout_order(page: Browser) -> None:
-    go(page, "#host=ams-02")
+    navigate(page, "#host=ams-02")
     page.evaluate("document.getElementById('canvas').focus()")
-    found = []
+    selected = []
     for key in ("Enter", "ArrowDown", "ArrowRight", "ArrowUp"):
         page.press(key)
-        found.append(page.evaluate("new URLSearchParams(location.hash.slice(1)).get('container')"))
-    assert found == ["billing-worker-7", "coredns-54kg2j92c-8kg84", "shop-cache-16", "shop-cache-14"]
+        selected.append(page.evaluate("new URLSearchParams(location.hash.slice(1)).get('container')"))
+    assert selected == ["billing-worker-7", "coredns-54kg2j92c-8kg84", "shop-cache-16", "shop-cache-14"]
 
 
 def test_markup_in_names_is_escaped_in_the_page_url_and_svg_export(page: Browser) -> None:
-    go(page, f"#container={EVIL.replace('&', '%26')}")
+    navigate(page, f"#container={EVIL.replace('&', '%26')}")
     assert EVIL in details(page)
     assert page.evaluate("location.hash").startswith("#container=%3Cimg")
     page.evaluate("document.getElementById('closer').click(); document.getElementById('closer').click()")
@@ -145,12 +147,12 @@ def test_url_restores_the_selection_and_the_time(page: Browser) -> None:
     page.wait_for("location.hash.includes('&at=')")
     page.wait_for("document.getElementById('when').textContent.includes('UTC')")
     address, when = page.evaluate("[location.href, document.getElementById('when').textContent]")
-    again = show(page, address)
-    again.wait_for("document.body.dataset.mode === 'past'")
-    again.wait_for(f"document.getElementById('when').textContent === {when!r}")
-    again.wait_for("document.getElementById('details').innerText.includes('ams-02')")
-    again.evaluate("location.hash = '#service=web'")
-    again.wait_for("!document.body.dataset.mode && document.getElementById('details').innerText.includes('SERVICE')")
+    reopened = show(page, address)
+    reopened.wait_for("document.body.dataset.mode === 'past'")
+    reopened.wait_for(f"document.getElementById('when').textContent === {when!r}")
+    reopened.wait_for("document.getElementById('details').innerText.includes('ams-02')")
+    reopened.evaluate("location.hash = '#service=web'")
+    reopened.wait_for("!document.body.dataset.mode && document.getElementById('details').innerText.includes('SERVICE')")
 
 
 def test_url_can_select_a_past_host_and_invalid_parameters_are_ignored(browser: Browser, url: str) -> None:
@@ -158,14 +160,14 @@ def test_url_can_select_a_past_host_and_invalid_parameters_are_ignored(browser: 
     page = show(browser, f"{url}#host=ann&at={day_ago:%Y-%m-%dT%H:%M:%SZ}")
     page.wait_for("document.getElementById('details').innerText.includes('ann')")
     assert "HOST" in details(page)
-    go(page, "#container=gone&at=nonsense&list=nothing&sort=-x")
+    navigate(page, "#container=gone&at=nonsense&list=nothing&sort=-x")
     page.wait_for("!document.body.dataset.mode")
     assert "NETWORK" in details(page)
     assert page.console == []
 
 
 def test_list_sorting_and_filtering_are_linked_to_the_url(page: Browser) -> None:
-    go(page, "#list=peers")
+    navigate(page, "#list=peers")
     sort = "document.querySelectorAll('#table thead button')[3].click()"
     page.evaluate(sort)
     numbers = [int(text) for text in column(page, 3)]
@@ -174,7 +176,7 @@ def test_list_sorting_and_filtering_are_linked_to_the_url(page: Browser) -> None
     assert [int(text) for text in column(page, 3)] == numbers[::-1]
     assert page.evaluate("document.querySelector('th[aria-sort]').getAttribute('aria-sort')") == "descending"
     assert page.evaluate("location.hash") == "#list=peers&sort=-containers"
-    go(page, "#list=containers&sort=-host&find=namespace:shop+web")
+    navigate(page, "#list=containers&sort=-host&find=namespace:shop+web")
     hosts, names = column(page, 2), column(page, 0)
     assert len(names) == 25
     assert all("web" in name for name in names)
@@ -186,7 +188,7 @@ def test_no_list_overflows_horizontally(page: Browser) -> None:
     for width in (390, 1366, 1440):
         page.device(width, 900)
         for name in ("peers", "links", "containers", "names", "services", "policies", "ranges"):
-            assert go(page, f"#list={name}").evaluate(hidden) == [0, 0], (width, name)
+            assert navigate(page, f"#list={name}").evaluate(hidden) == [0, 0], (width, name)
 
 
 def test_unreachable_host_count_links_to_the_filtered_list(page: Browser) -> None:

@@ -49,24 +49,28 @@ def test_past_map_shows_the_state_at_that_time(history: TopologyHistory) -> None
 
 
 def test_past_map_lists_the_changes_since_an_earlier_time(history: TopologyHistory) -> None:
-    def told(since_ms: int) -> list[str]:
+    def changes_since(since_ms: int) -> list[str]:
         return [line["text"] for line in json.loads(history.then(str(BEGIN_MS + 30_000), str(since_ms)))["news"]]
 
-    assert told(BEGIN_MS + 15_000) == ["web on ann is attached with 10.32.0.7/12"]
-    assert told(BEGIN_MS + 25_000) == []
-    assert told(BEGIN_MS - 1) == [], "before the history begins nothing is known"
+    assert changes_since(BEGIN_MS + 15_000) == ["web on ann is attached with 10.32.0.7/12"]
+    assert changes_since(BEGIN_MS + 25_000) == []
+    assert changes_since(BEGIN_MS - 1) == [], "nothing is known before the history begins"
 
 
 def test_histogram_counts_changes_but_not_the_initial_snapshot(history: TopologyHistory) -> None:
-    found = json.loads(history.columns(BEGIN_MS + 40_000))
-    assert (found["begin_ms"], found["end_ms"], len(found["columns"])) == (BEGIN_MS, BEGIN_MS + 40_000, COLUMNS)
-    assert [index for index, count in enumerate(found["columns"]) if count] == [COLUMNS // 4 - 1, COLUMNS // 2 - 1]
+    histogram = json.loads(history.columns(BEGIN_MS + 40_000))
+    assert (histogram["begin_ms"], histogram["end_ms"], len(histogram["columns"])) == (
+        BEGIN_MS,
+        BEGIN_MS + 40_000,
+        COLUMNS,
+    )
+    assert [index for index, count in enumerate(histogram["columns"]) if count] == [COLUMNS // 4 - 1, COLUMNS // 2 - 1]
 
 
 def test_histogram_loses_no_changes_after_a_backward_clock_step(history: TopologyHistory) -> None:
-    found = json.loads(history.columns(BEGIN_MS + 1))
-    assert found["end_ms"] == BEGIN_MS + 20_000
-    assert sum(found["columns"]) == 2
+    histogram = json.loads(history.columns(BEGIN_MS + 1))
+    assert histogram["end_ms"] == BEGIN_MS + 20_000
+    assert sum(histogram["columns"]) == 2
 
 
 @pytest.mark.parametrize("at", ["", "x", "-1", "1e9", "²", "9" * 16, "١٢٣", str(sys.maxsize)])

@@ -19,10 +19,10 @@ from core.config import Config
 from core.types import PeerName
 from core.views.topology_map.snapshot import Section
 
-Test = Callable[[ClientSession, "Scene", WebUiRoutes], Awaitable[None]]
+Test = Callable[[ClientSession, "FakeTopology", WebUiRoutes], Awaitable[None]]
 
 
-class Scene:
+class FakeTopology:
     """A topology map with an adjustable number of entries."""
 
     def __init__(self) -> None:
@@ -41,18 +41,18 @@ class Scene:
         return {}
 
 
-async def answer(look: Callable[[], str]) -> web.Response:
+async def respond(render: Callable[[], str]) -> web.Response:
     try:
-        return web.Response(text=look())
+        return web.Response(text=render())
     except QueryError as error:
         return web.Response(status=400, text=f"{error}\n")
 
 
 def run(test: Test) -> None:
     async def body() -> None:
-        scene = Scene()
-        hub = EventStream(scene, spent_s=lambda: 0.0)
-        page = WebUiRoutes(hub, TopologyHistory(Config(PeerName("p"), "p"), None), answer)
+        topology = FakeTopology()
+        hub = EventStream(topology, spent_s=lambda: 0.0)
+        page = WebUiRoutes(hub, TopologyHistory(Config(PeerName("p"), "p"), None), respond)
         app = web.Application()
         for method, path, handler, _ in page.routes():
             app.router.add_route(method, path, guarded(handler, "127.0.0.1"))
@@ -63,7 +63,7 @@ def run(test: Test) -> None:
         port = runner.addresses[0][1]
         try:
             async with ClientSession(f"http://127.0.0.1:{port}", timeout=ClientTimeout(20)) as session:
-                await test(session, scene, page)
+                await test(session, topology, page)
         finally:
             await page.close()
             await runner.cleanup()
@@ -72,54 +72,54 @@ def run(test: Test) -> None:
 
 
 def test_static_files_are_served_with_security_headers_and_etags() -> None:
-    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
-        async with session.get("/") as found:
-            assert (found.status, found.content_type) == (200, "text/html")
-            assert {name: found.headers[name] for name in HEADERS} == HEADERS
-            tag = found.headers["ETag"]
-        async with session.get("/", headers={"If-None-Match": tag}) as found:
-            assert found.status == 304
-        async with session.get("/page/main.mjs") as found:
-            assert (found.status, found.content_type) == (200, "text/javascript")
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
+        async with session.get("/") as response:
+            assert (response.status, response.content_type) == (200, "text/html")
+            assert {name: response.headers[name] for name in HEADERS} == HEADERS
+            tag = response.headers["ETag"]
+        async with session.get("/", headers={"If-None-Match": tag}) as response:
+            assert response.status == 304
+        async with session.get("/page/main.mjs") as response:
+            assert (response.status, response.content_type) == (200, "text/javascript")
 
     run(test)
 
 
 @pytest.mark.parametrize("path", ["nothing", "../routes.py", "%2e%2e/routes.py", "main.mjs/", "%00", "/etc/passwd"])
 def test_unknown_paths_and_path_traversal_return_404(path: str) -> None:
-    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
-        async with session.get(f"/page/{path}") as found:
-            assert found.status == 404
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
+        async with session.get(f"/page/{path}") as response:
+            assert response.status == 404
 
     run(test)
 
 
 @pytest.mark.parametrize("path", ["/", "/page/main.mjs", "/picture", "/picture/live", "/picture/then", "/picture/past"])
 def test_foreign_host_or_origin_header_returns_403(path: str) -> None:
-    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
-        async with session.get(path, headers={"Host": "evil.example"}) as found:
-            assert (found.status, "evil.example" in await found.text()) == (403, True)
-        async with session.get(path, headers={"Origin": "http://evil.example"}) as found:
-            assert found.status == 403
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
+        async with session.get(path, headers={"Host": "evil.example"}) as response:
+            assert (response.status, "evil.example" in await response.text()) == (403, True)
+        async with session.get(path, headers={"Origin": "http://evil.example"}) as response:
+            assert response.status == 403
 
     run(test)
 
 
 def test_event_stream_sends_a_snapshot_and_then_diffs() -> None:
-    async def test(session: ClientSession, scene: Scene, _page: WebUiRoutes) -> None:
+    async def test(session: ClientSession, topology: FakeTopology, _page: WebUiRoutes) -> None:
         async with session.get("/picture/live") as stream:
             assert stream.content_type == "text/event-stream"
             assert stream.headers["Content-Security-Policy"] == HEADERS["Content-Security-Policy"]
             assert await stream.content.readline() == b"event: picture\n"
-            whole = json.loads((await stream.content.readline()).removeprefix(b"data: "))
-            assert list(whole["picture"]["things"]) == ["0"]
+            snapshot = json.loads((await stream.content.readline()).removeprefix(b"data: "))
+            assert list(snapshot["picture"]["things"]) == ["0"]
             assert await stream.content.readline() == b"\n"
-            scene.count = 2
+            topology.count = 2
             assert await stream.content.readline() == b"event: change\n"
             change = json.loads((await stream.content.readline()).removeprefix(b"data: "))
             assert list(change["changes"]["things"]["put"]) == ["1"]
-        async with session.get("/picture") as found:
-            assert len((await found.json())["things"]) == 2
+        async with session.get("/picture") as response:
+            assert len((await response.json())["things"]) == 2
 
     run(test)
 
@@ -127,7 +127,7 @@ def test_event_stream_sends_a_snapshot_and_then_diffs() -> None:
 def test_idle_event_stream_sends_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paths, "HEARTBEAT_S", 0.05)
 
-    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
         async with session.get("/picture/live") as stream:
             lines = [await stream.content.readline() for _ in range(4)]
             assert lines[3] == b": still here\n"
@@ -138,8 +138,8 @@ def test_idle_event_stream_sends_heartbeats(monkeypatch: pytest.MonkeyPatch) -> 
 def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paths, "STUCK_S", 0.2)
 
-    async def test(session: ClientSession, scene: Scene, page: WebUiRoutes) -> None:
-        scene.count = 20_000  # 18 MB, more than all buffers between the server and the client hold
+    async def test(session: ClientSession, topology: FakeTopology, page: WebUiRoutes) -> None:
+        topology.count = 20_000  # 18 MB, more than all buffers between the server and the client hold
         async with session.get("/picture/live"):
             deadline = asyncio.get_running_loop().time() + 10
             while page.looking:
@@ -150,7 +150,7 @@ def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPat
 
 
 def test_event_streams_are_closed_on_shutdown() -> None:
-    async def test(session: ClientSession, _scene: Scene, page: WebUiRoutes) -> None:
+    async def test(session: ClientSession, _topology: FakeTopology, page: WebUiRoutes) -> None:
         async with session.get("/picture/live") as stream:
             await stream.content.readline()
             await page.close()
@@ -162,8 +162,8 @@ def test_event_streams_are_closed_on_shutdown() -> None:
 
 
 def test_history_request_returns_400_if_the_history_is_disabled() -> None:
-    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
-        async with session.get("/picture/past") as found:
-            assert (found.status, "--history-size 0" in await found.text()) == (400, True)
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
+        async with session.get("/picture/past") as response:
+            assert (response.status, "--history-size 0" in await response.text()) == (400, True)
 
     run(test)

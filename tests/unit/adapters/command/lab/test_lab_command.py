@@ -54,21 +54,21 @@ def test_status_and_down_act_only_on_the_selected_lab(
 
 
 @pytest.mark.usefixtures("two_labs")
-@pytest.mark.parametrize("words", [["--", "ls", "-l", "--", "x"], ["ls", "-l", "--", "x"]])
-def test_double_dash_before_the_exec_command_is_optional(words: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    run: list[tuple[str, ...]] = []
-    monkeypatch.setattr(lab_command.os, "execvpe", lambda _program, words, _environment: run.append(words))
-    lab_command.main(["--lab", "one", "exec", "A.a1", *words])
-    assert [words[-4:] for words in run] == [("ls", "-l", "--", "x")]
+@pytest.mark.parametrize("args", [["--", "ls", "-l", "--", "x"], ["ls", "-l", "--", "x"]])
+def test_double_dash_before_the_exec_command_is_optional(args: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    executed: list[tuple[str, ...]] = []
+    monkeypatch.setattr(lab_command.os, "execvpe", lambda _program, args, _environment: executed.append(args))
+    lab_command.main(["--lab", "one", "exec", "A.a1", *args])
+    assert [args[-4:] for args in executed] == [("ls", "-l", "--", "x")]
 
 
 @pytest.mark.usefixtures("two_labs")
 def test_lab_option_overrides_the_name_in_the_lab_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    made: list[str] = []
-    monkeypatch.setattr("adapters.command.lab.command.Lab.up", lambda self: made.append(self.file.name))
-    monkeypatch.setattr(lab_command, "remove", made.append)
+    lab_names: list[str] = []
+    monkeypatch.setattr("adapters.command.lab.command.Lab.up", lambda self: lab_names.append(self.file.name))
+    monkeypatch.setattr(lab_command, "remove", lab_names.append)
     file = tmp_path / "lab.toml"
     file.write_text('[lab]\nname = "one"\n[[host]]\nname = "A"\n')
     # WEAVE_LAB is set inside a lab; a lab that is started from there still keeps its own name.
@@ -76,6 +76,6 @@ def test_lab_option_overrides_the_name_in_the_lab_file(
     assert lab_command.main(["--lab", "three", "up", str(file)]) == 0
     assert lab_command.main(["up", str(file)]) == 0
     assert lab_command.main(["--lab", "three", "down", str(file)]) == 0
-    assert made == ["three", "one", "three"]
+    assert lab_names == ["three", "one", "three"]
     assert lab_command.main(["--lab", "a b", "up", str(file)]) == 1
     assert "--lab: name is 'a b'; it must be letters" in capsys.readouterr().err

@@ -27,9 +27,9 @@ def test_agent_container_is_found_only_through_its_marker_file(tmp_path: Path) -
     assert not container.end(tmp_path)
     service_managers.remember(tmp_path, {})
     assert container.find(tmp_path) is None
-    found = container.AgentContainer("/run/docker.sock", "weave", "/var/lib/weave/key")
-    service_managers.remember(tmp_path, {container.MARKER_VARIABLE: json.dumps(found._asdict())})
-    assert container.find(tmp_path) == found
+    agent_container = container.AgentContainer("/run/docker.sock", "weave", "/var/lib/weave/key")
+    service_managers.remember(tmp_path, {container.MARKER_VARIABLE: json.dumps(agent_container._asdict())})
+    assert container.find(tmp_path) == agent_container
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"docker": 1}', "null"])
@@ -40,85 +40,85 @@ def test_invalid_marker_file_is_reported_with_advice(tmp_path: Path, text: str) 
 
 
 def test_stop_fails_and_keeps_the_marker_if_docker_is_unreachable(tmp_path: Path) -> None:
-    found = container.AgentContainer(str(tmp_path / "docker.sock"), "weave", str(tmp_path / "key"))
-    (tmp_path / container.MARKER).write_text(json.dumps(found._asdict()))
+    agent_container = container.AgentContainer(str(tmp_path / "docker.sock"), "weave", str(tmp_path / "key"))
+    (tmp_path / container.MARKER).write_text(json.dumps(agent_container._asdict()))
     with pytest.raises(Failure, match="cannot connect to Docker"):
         container.end(tmp_path)
-    assert container.find(tmp_path) == found
+    assert container.find(tmp_path) == agent_container
 
 
 class Daemon:
     """A fake Docker daemon whose container is restarting: it rejects the first requests of each kind."""
 
     def __init__(self, refusals: int, status: int = 500) -> None:
-        self.refusals, self.status, self.asked = refusals, status, list[str]()
-        self.is_there = True
+        self.refusals, self.status, self.requests = refusals, status, list[str]()
+        self.exists = True
 
-    def ask(self, _where: str, method: str, path: str, _body: object = None) -> object:
-        if not self.is_there:
+    def ask(self, _address: str, method: str, path: str, _body: object = None) -> object:
+        if not self.exists:
             raise Missing(404, "no such container")
-        what = f"{method} {path.partition('?')[0].rpartition('/')[2]}"
+        request = f"{method} {path.partition('?')[0].rpartition('/')[2]}"
         if method == "GET":
             return {"State": {"Status": "restarting"}, "Config": {"Labels": {container.LABEL: ""}}}
-        self.asked.append(what)
-        if self.asked.count(what) <= self.refusals:
+        self.requests.append(request)
+        if self.requests.count(request) <= self.refusals:
             raise DockerError(self.status, "cannot update a stopped container")
-        self.is_there = method != "DELETE"
+        self.exists = method != "DELETE"
         return None
 
 
 @pytest.fixture
-def launched(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def runtime_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The runtime directory of an agent in a container."""
-    found = container.AgentContainer("/run/docker.sock", "weave", str(tmp_path / "key"))
-    (tmp_path / container.MARKER).write_text(json.dumps(found._asdict()))
+    agent_container = container.AgentContainer("/run/docker.sock", "weave", str(tmp_path / "key"))
+    (tmp_path / container.MARKER).write_text(json.dumps(agent_container._asdict()))
     monkeypatch.setattr(container, "POLL_S", 0.0)
     return tmp_path
 
 
 def test_stopping_a_restarting_container_retries_until_docker_accepts(
-    launched: Path, monkeypatch: pytest.MonkeyPatch
+    runtime_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     docker = Daemon(refusals=2)
     monkeypatch.setattr(container, "ask", docker.ask)
-    assert container.end(launched)
-    assert docker.asked == [what for what in ("POST update", "POST stop", "DELETE weave") for _ in range(3)]
-    assert container.find(launched) is None
+    assert container.end(runtime_dir)
+    assert docker.requests == [request for request in ("POST update", "POST stop", "DELETE weave") for _ in range(3)]
+    assert container.find(runtime_dir) is None
 
 
-def test_permanent_docker_error_is_reported_and_not_retried(launched: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_permanent_docker_error_is_reported_and_not_retried(runtime_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     docker = Daemon(refusals=1, status=400)
     monkeypatch.setattr(container, "ask", docker.ask)
     with pytest.raises(Failure, match="stopped container"):
-        container.end(launched)
-    assert docker.asked == ["POST update", "POST stop"], "an agent that cannot be changed is removed all the same"
-    assert container.find(launched) is not None
+        container.end(runtime_dir)
+    assert docker.requests == ["POST update", "POST stop"], "a failed update does not prevent the stop"
+    assert container.find(runtime_dir) is not None
 
 
 def test_concurrent_removal_of_the_agent_container_is_not_an_error(
-    launched: Path, monkeypatch: pytest.MonkeyPatch
+    runtime_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     docker = Daemon(refusals=0)
 
-    def ask(*what: object) -> object:
-        docker.is_there = what[1] == "GET"
-        return docker.ask(*what)  # type: ignore[arg-type]
+    def ask(*request: object) -> object:
+        docker.exists = request[1] == "GET"
+        return docker.ask(*request)  # type: ignore[arg-type]
 
     monkeypatch.setattr(container, "ask", ask)
-    assert container.end(launched)
-    assert container.find(launched) is None
+    assert container.end(runtime_dir)
+    assert container.find(runtime_dir) is None
 
 
 def test_container_spec_has_variables_options_and_mounts_but_no_password(tmp_path: Path) -> None:
     env = {**ENV, "WEAVE_RUNTIME_DIR": str(tmp_path / "run"), "WEAVE_DATA_DIR": str(tmp_path / "data")}
     settings = parse(["--proxy=false", "--plugin=false"], env)
-    found = container.AgentContainer("/run/docker.sock", "weave", str(tmp_path / "data" / "key"))
-    body = container.description(settings, ["--proxy=false"], env, found, "/var/lib/docker", has_key=True)
+    agent_container = container.AgentContainer("/run/docker.sock", "weave", str(tmp_path / "data" / "key"))
+    body = container.description(settings, ["--proxy=false"], env, agent_container, "/var/lib/docker", has_key=True)
     assert "horse" not in json.dumps(body)
     assert "WEAVE_MTU=1400" in body["Env"]
     assert "DOCKER_BRIDGE=br0" in body["Env"]
     assert not any(item.startswith("HOME=") for item in body["Env"])
-    assert body["Cmd"][-1] == "--proxy=false", "what was asked for comes last and counts"
+    assert body["Cmd"][-1] == "--proxy=false", "the user's options come last and take precedence"
     mounts = {mount["Target"]: mount for mount in body["HostConfig"]["Mounts"]}
     assert {"/run", "/var/lib/docker/containers", env["WEAVE_RUNTIME_DIR"], env["WEAVE_DATA_DIR"]} <= mounts.keys()
     assert all(
@@ -137,30 +137,30 @@ def test_a_key_file_that_does_not_hold_a_key_is_refused(tmp_path: Path, data: by
 
 
 @pytest.mark.skipif(
-    shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed: the unit is unread"
+    shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed: the unit file is not checked"
 )
 def test_systemd_analyze_accepts_the_unit_file(tmp_path: Path) -> None:
     # systemd-analyze checks that the executable exists, and `weave` may not be installed here.
     text = (ROOT / "packaging" / "weave.service").read_text().replace("ExecStart=weave ", "ExecStart=/bin/true ")
     (tmp_path / "weave.service").write_text(text)
-    done = subprocess.run(
+    result = subprocess.run(
         ("systemd-analyze", "verify", tmp_path / "weave.service"),
         capture_output=True,
         text=True,
         check=False,
         env=os.environ,
     )
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "")
 
 
 def test_waiting_for_the_container_prints_one_progress_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    ready, asked = tmp_path / "ready", list[str]()
+    ready, methods = tmp_path / "ready", list[str]()
 
     def ask(_docker: str, method: str, _path: str) -> dict[str, dict[str, str]]:
-        asked.append(method)
-        if len(asked) == 3:
+        methods.append(method)
+        if len(methods) == 3:
             ready.write_text("ok\n")
         return {"State": {"Status": "running"}}
 
@@ -172,9 +172,9 @@ def test_waiting_for_the_container_prints_one_progress_message(
 
 def test_the_unit_has_the_capabilities_of_the_container() -> None:
     lines = (ROOT / "packaging" / "weave.service").read_text().splitlines()
-    named = " ".join(line.partition("=")[2] for line in lines if line.startswith("CapabilityBoundingSet="))
+    capabilities = " ".join(line.partition("=")[2] for line in lines if line.startswith("CapabilityBoundingSet="))
     # Docker 20.10 may not know BPF, which is a part of SYS_ADMIN.
-    assert named.replace("CAP_", "").split() == [*container.CAPABILITIES, "BPF"]
+    assert capabilities.replace("CAP_", "").split() == [*container.CAPABILITIES, "BPF"]
 
 
 def test_memlock_is_unlimited_on_kernels_that_charge_bpf_maps_to_it() -> None:

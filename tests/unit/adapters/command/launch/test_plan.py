@@ -27,10 +27,10 @@ def launch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Launcher:
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
-    places = {"WEAVE_RUNTIME_DIR": str(tmp_path), "WEAVE_DATA_DIR": str(tmp_path)}
+    directories = {"WEAVE_RUNTIME_DIR": str(tmp_path), "WEAVE_DATA_DIR": str(tmp_path)}
 
-    def run(*words: str, password: str = "", **variables: str) -> Plan:
-        plan = plan_launch(list(words), password, {**places, "DOCKER_HOST": f"unix://{tmp_path}/none", **variables})
+    def run(*args: str, password: str = "", **variables: str) -> Plan:
+        plan = plan_launch(list(args), password, {**directories, "DOCKER_HOST": f"unix://{tmp_path}/none", **variables})
         plans.save(plan, encode(plan.token_password, "here") if plan.token_password else "")
         return plan
 
@@ -58,8 +58,8 @@ def test_a_host_with_a_token_stays_encrypted_until_an_explicit_change(
     launch: Launcher, tmp_path: Path, option: str, password: str
 ) -> None:
     first = launch(option, password=password)
-    for words in ((), ("host1",), (SECURE, "host1"), ("--resume", "--no-dns")):
-        plan = launch(*words)
+    for args in ((), ("host1",), (SECURE, "host1"), ("--resume", "--no-dns")):
+        plan = launch(*args)
         assert (plan.key, plan.token_password) == (first.key, first.token_password)
     assert (tmp_path / "token").stat().st_mode & 0o777 == 0o600
 

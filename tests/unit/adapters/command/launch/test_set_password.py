@@ -15,11 +15,11 @@ TOKEN = token.encode("old", "host1")
 
 
 @pytest.mark.parametrize(
-    ("words", "variable"), [([], TOKEN), (["--old-password", TOKEN], ""), ([f"--old-password={TOKEN}"], "")]
+    ("args", "variable"), [([], TOKEN), (["--old-password", TOKEN], ""), ([f"--old-password={TOKEN}"], "")]
 )
-def test_token_is_accepted_as_the_old_password(words: list[str], variable: str) -> None:
+def test_token_is_accepted_as_the_old_password(args: list[str], variable: str) -> None:
     env = {"WEAVE_PASSWORD": "new", "WEAVE_OLD_PASSWORD": variable}
-    assert split(token.expanded(words, env, with_peer=True), env) == ("new\0old", [])
+    assert split(token.expanded(args, env, with_peer=True), env) == ("new\0old", [])
 
 
 def test_unset_password_variable_does_not_remove_the_password(tmp_path: Path) -> None:

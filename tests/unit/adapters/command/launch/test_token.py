@@ -19,10 +19,10 @@ PASSWORD = "w." + "Ab3-" * 5 + "xy"
 GENERATED = token.encode(PASSWORD, "192.0.2.1")
 
 
-@pytest.mark.parametrize("words", [["--join", TOKEN], [f"-join={TOKEN}\r\n"], [TOKEN], []])
-def test_a_token_becomes_a_password_and_a_peer(words: list[str]) -> None:
-    env = {} if words else {"WEAVE_JOIN": TOKEN}
-    assert token.expanded([*words, "h3"], env, with_peer=True) == ["--password", "pä ss\n", "[fd00::1]:7000", "h3"]
+@pytest.mark.parametrize("args", [["--join", TOKEN], [f"-join={TOKEN}\r\n"], [TOKEN], []])
+def test_a_token_becomes_a_password_and_a_peer(args: list[str]) -> None:
+    env = {} if args else {"WEAVE_JOIN": TOKEN}
+    assert token.expanded([*args, "h3"], env, with_peer=True) == ["--password", "pä ss\n", "[fd00::1]:7000", "h3"]
     assert env == {}, "the agent does not inherit it"
 
 
@@ -31,8 +31,8 @@ def test_resume_with_a_token_uses_its_password_but_not_its_peer() -> None:
 
 
 def test_truncated_token_is_refused() -> None:
-    for at in range(TOKEN.index("@") + 1):
-        for broken in (TOKEN[:at], TOKEN[:at] + TOKEN[at + 1 :]):
+    for offset in range(TOKEN.index("@") + 1):
+        for broken in (TOKEN[:offset], TOKEN[:offset] + TOKEN[offset + 1 :]):
             with pytest.raises(Failure, match="incomplete"):
                 token.expanded(["--join", broken], {}, with_peer=True)
 
@@ -50,10 +50,10 @@ def test_a_damaged_token_is_refused_without_being_quoted(damage: str, option: li
     assert GENERATED[7:20] not in str(refusal.value)
 
 
-@pytest.mark.parametrize("word", [GENERATED[:20], GENERATED.capitalize(), GENERATED.replace("-", "\u2013", 1)])
-def test_part_of_a_token_does_not_become_a_peer(word: str) -> None:
+@pytest.mark.parametrize("arg", [GENERATED[:20], GENERATED.capitalize(), GENERATED.replace("-", "\u2013", 1)])
+def test_part_of_a_token_does_not_become_a_peer(arg: str) -> None:
     with pytest.raises(Failure, match="incomplete or mistyped"):
-        token.expanded([word], {}, with_peer=True)
+        token.expanded([arg], {}, with_peer=True)
 
 
 def test_the_second_half_of_a_token_does_not_become_a_peer() -> None:
@@ -71,10 +71,10 @@ def test_a_carriage_return_after_a_token_is_ignored() -> None:
 
 
 @pytest.mark.parametrize(
-    "words", [["weave1-node3"], ["--password", GENERATED], [f"-password=“{GENERATED}”"], ["--nickname", "me@home"]]
+    "args", [["weave1-node3"], ["--password", GENERATED], [f"-password=“{GENERATED}”"], ["--nickname", "me@home"]]
 )
-def test_names_and_passwords_that_resemble_a_token_keep_their_meaning(words: list[str]) -> None:
-    assert token.expanded(words, {}, with_peer=True) == words
+def test_names_and_passwords_that_resemble_a_token_keep_their_meaning(args: list[str]) -> None:
+    assert token.expanded(args, {}, with_peer=True) == args
 
 
 def test_a_token_as_the_password_gets_a_warning_that_names_the_option() -> None:
@@ -103,8 +103,8 @@ def test_token_address_can_be_overridden_and_includes_the_port(
     tmp_path: Path, port: str, address: str, expected: str
 ) -> None:
     settings = parse(["--name=::1", f"--data-dir={tmp_path}", "--host=127.0.0.1", "--port", port], {})
-    words = token.expanded([token.token_for(settings, "secret", address)], {}, with_peer=True)
-    assert words == ["--password", "secret", expected]
+    args = token.expanded([token.token_for(settings, "secret", address)], {}, with_peer=True)
+    assert args == ["--password", "secret", expected]
 
 
 @pytest.mark.parametrize("option", ["--secure", f"--join={TOKEN}"])

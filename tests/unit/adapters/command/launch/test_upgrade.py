@@ -31,7 +31,7 @@ class Host:
         monkeypatch.setattr(running_agent, "key_fingerprints", self._fingerprints)
         monkeypatch.setattr(upgrade, "fetch_agent_state", lambda: upgrade.Running("0.6.0", bool(self.password), 1, {}))
         monkeypatch.setattr(upgrade, "_replace", lambda _runtime, _pid, key, _before: self.started_with.append(key))
-        monkeypatch.setattr(upgrade, "wait_for_reconnect", self._until_back)
+        monkeypatch.setattr(upgrade, "wait_for_reconnect", self._wait_for_reconnect)
 
     def upgrade(self, password: str) -> int:
         return upgrade.upgrade(self.directory, password, force=False)
@@ -39,7 +39,7 @@ class Host:
     def _fingerprints(self) -> list[str] | None:
         return fingerprints(key_of(self.password)) if self.can_check else None
 
-    def _until_back(self, before: upgrade.Running) -> upgrade.Running:
+    def _wait_for_reconnect(self, before: upgrade.Running) -> upgrade.Running:
         return replace(before, established=int(self.started_with == [key_of(self.password)]))
 
 
@@ -53,16 +53,16 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
 
 
 @pytest.mark.parametrize(
-    ("actual", "saved", "given"),
+    ("actual", "saved", "supplied"),
     [("right", "right", ""), ("right", "", "right"), ("right", "stale", "right"), ("new\0old", "new\0old", "new")],
 )
-def test_the_new_agent_gets_the_key_of_the_old_one(host: Host, actual: str, saved: str, given: str) -> None:
+def test_the_new_agent_gets_the_key_of_the_old_one(host: Host, actual: str, saved: str, supplied: str) -> None:
     host.password, host.saved_password = actual, saved
-    assert host.upgrade(given) == 0
+    assert host.upgrade(supplied) == 0
 
 
 @pytest.mark.parametrize(
-    ("actual", "saved", "given", "cause"),
+    ("actual", "saved", "supplied", "cause"),
     [
         ("right", "right", "rihgt", "not its password"),
         ("right", "", "rihgt", "not its password"),
@@ -72,11 +72,11 @@ def test_the_new_agent_gets_the_key_of_the_old_one(host: Host, actual: str, save
     ],
 )
 def test_upgrade_is_refused_without_the_key_of_the_running_agent(
-    host: Host, actual: str, saved: str, given: str, cause: str
+    host: Host, actual: str, saved: str, supplied: str, cause: str
 ) -> None:
     host.password, host.saved_password = actual, saved
     with pytest.raises(Failure, match=cause):
-        host.upgrade(given)
+        host.upgrade(supplied)
     assert host.started_with == []
 
 

@@ -65,9 +65,9 @@ def test_deleted_file_keeps_its_servers_and_an_empty_list_means_localhost(tmp_pa
     file.unlink()
     assert conf.servers(CHECK_MS, ()) == (("192.0.2.3", 53),)
     file.write_text("search example.com\n")
-    assert conf.servers(2 * CHECK_MS, ()) == (("192.0.2.3", 53),), "it may be written just now"
+    assert conf.servers(2 * CHECK_MS, ()) == (("192.0.2.3", 53),), "the file may be only partly written"
     assert conf.servers(3 * CHECK_MS, ()) == LOCAL
-    assert conf.servers(3 * CHECK_MS, LOCAL) == (), "that is us"
+    assert conf.servers(3 * CHECK_MS, LOCAL) == (), "our own address is excluded"
 
 
 def test_dev_null_as_resolv_conf_yields_no_upstream_servers() -> None:

@@ -17,7 +17,7 @@ def test_new_file_in_the_socket_directory_triggers_an_immediate_retry(
 ) -> None:
     monkeypatch.setattr(daemon_wait, "FIRST_S", 1000.0)
 
-    async def play() -> None:
+    async def scenario() -> None:
         waiting = DaemonWait(f"unix://{tmp_path}/docker.sock")
         for _ in range(2):
             attempt = asyncio.ensure_future(waiting.next_attempt())
@@ -28,7 +28,7 @@ def test_new_file_in_the_socket_directory_triggers_an_immediate_retry(
             (tmp_path / name).unlink()
         waiting.close()
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("address", ["unix:///no/such/folder/docker.sock", "tcp://127.0.0.1:2375"])
@@ -38,7 +38,7 @@ def test_retries_back_off_exponentially_without_a_directory_to_watch(
     monkeypatch.setattr(daemon_wait, "FIRST_S", 0.001)
     monkeypatch.setattr(daemon_wait, "MAX_S", 0.003)
 
-    async def play() -> list[float]:
+    async def scenario() -> list[float]:
         waiting, pauses = DaemonWait(address), []
         for _ in range(4):
             pauses.append(waiting._pause_s)
@@ -46,4 +46,4 @@ def test_retries_back_off_exponentially_without_a_directory_to_watch(
         waiting.close()
         return [*pauses, waiting._pause_s]
 
-    assert asyncio.run(play()) == [0.001, 0.002, 0.003, 0.003, 0.001]
+    assert asyncio.run(scenario()) == [0.001, 0.002, 0.003, 0.003, 0.001]

@@ -22,10 +22,10 @@ class Daemon:
     address = "tcp://127.0.0.1:2375"
 
     def __init__(self) -> None:
-        self.asked: list[tuple[tuple[str, ...], tuple[str, ...]]] = []
+        self.subscriptions: list[tuple[tuple[str, ...], tuple[str, ...]]] = []
 
     async def events(self, kinds: tuple[str, ...], actions: tuple[str, ...]) -> AsyncIterator[DockerEvent]:
-        self.asked.append((kinds, actions))
+        self.subscriptions.append((kinds, actions))
         yield DockerEvent("container", "start", ID, {})
 
 
@@ -54,26 +54,26 @@ class Watcher(EventWatcher):
 def test_watcher_reconnects_and_resyncs_when_the_event_stream_closes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(daemon_wait, "FIRST_S", 0.0)
 
-    async def play() -> None:
+    async def scenario() -> None:
         daemon = Daemon()
         watcher = Watcher(daemon)
         running = asyncio.ensure_future(watcher.run())
         async with asyncio.timeout(10):
-            while len(daemon.asked) < 3:
+            while len(daemon.subscriptions) < 3:
                 await asyncio.sleep(0)
         running.cancel()
         await asyncio.wait([running])
         assert watcher.seen[:4] == ["look", "start", "look", "start"]
-        assert daemon.asked[0] == (("container",), ("start",))
+        assert daemon.subscriptions[0] == (("container",), ("start",))
         assert watcher.notes[0] == "Docker is unreachable, will retry: event stream closed"
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_new_event_retries_failed_work_without_waiting_for_the_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "RETRY_FIRST_S", 1000.0)
 
-    async def play() -> None:
+    async def scenario() -> None:
         watcher = Watcher(Daemon())
         watcher.failures = 1
         watcher.begin(watcher.work, ID)
@@ -84,4 +84,4 @@ def test_new_event_retries_failed_work_without_waiting_for_the_backoff(monkeypat
             await watcher.settle()
         assert watcher.seen == [ID]
 
-    asyncio.run(play())
+    asyncio.run(scenario())

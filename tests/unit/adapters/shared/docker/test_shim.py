@@ -35,7 +35,7 @@ def test_committed_shim_is_reproducible_from_its_source(machine: str, tmp_path: 
         pytest.skip(f"there is no compiler for {machine}")
     version = subprocess.run((f"{machine}-linux-gnu-gcc", "-dumpversion"), capture_output=True, text=True, check=True)
     if version.stdout.strip() != "12":
-        pytest.skip("another compiler than that of Debian 12 makes other bytes")
+        pytest.skip("only the compiler of Debian 12 reproduces the same bytes")
     subprocess.run((str(SHIM / "build.sh"), str(tmp_path)), check=True, capture_output=True)
     for kind in KINDS:
         assert (tmp_path / f"{kind}-{machine}").read_bytes() == (SHIM / f"{kind}-{machine}").read_bytes()

@@ -14,40 +14,40 @@ SYSTEMD, DOCKERD = "/usr/lib/systemd/systemd", "/usr/bin/dockerd"
 class Proc:
     """A /proc with a few processes."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        (folder / "net").mkdir()
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        (root / "net").mkdir()
         self.listen()
 
     def listen(self, *sockets: tuple[str, int], flags: str = "00010000") -> None:
         lines = [f"0000000000000000: 00000002 00000000 {flags} 0001 01 {inode} {path}" for path, inode in sockets]
         text = "\n".join(("Num       RefCount Protocol Flags    Type St Inode Path", *lines, "short: 1 2 3"))
-        (self.folder / "net" / "unix").write_text(text)
+        (self.root / "net" / "unix").write_text(text)
 
     def run(self, pid: int, program: str, *sockets: int) -> None:
         self.end(pid)
-        folder = self.folder / str(pid)
-        (folder / "fd").mkdir(parents=True)
-        (folder / "exe").symlink_to(program)
+        pid_dir = self.root / str(pid)
+        (pid_dir / "fd").mkdir(parents=True)
+        (pid_dir / "exe").symlink_to(program)
         for number, inode in enumerate((1, *sockets)):
-            (folder / "fd" / str(number)).symlink_to(f"socket:[{inode}]")
+            (pid_dir / "fd" / str(number)).symlink_to(f"socket:[{inode}]")
 
     def end(self, pid: int) -> None:
-        folder = self.folder / str(pid)
-        if folder.exists():
-            folder.rename(self.folder / f"ended-{pid}-{len(list(self.folder.iterdir()))}")
+        root = self.root / str(pid)
+        if root.exists():
+            root.rename(self.root / f"ended-{pid}-{len(list(self.root.iterdir()))}")
 
 
 @pytest.fixture
 def proc(tmp_path: Path) -> Proc:
-    made = Proc(tmp_path)
-    made.run(2, "gone", 5)
-    made.run(300, "/usr/bin/bash")
-    return made
+    fake_proc = Proc(tmp_path)
+    fake_proc.run(2, "gone", 5)
+    fake_proc.run(300, "/usr/bin/bash")
+    return fake_proc
 
 
 def test_socket_activated_daemon_is_stopped_until_dockerd_holds_the_socket(proc: Proc) -> None:
-    holders = SocketHolders("/run/docker.sock", proc.folder)
+    holders = SocketHolders("/run/docker.sock", proc.root)
     proc.listen(("/run/dbus", 8), ("/run/docker.sock", 77))
     proc.run(1, SYSTEMD, 8, 77)
     for pid in (400, 401):
@@ -58,16 +58,16 @@ def test_socket_activated_daemon_is_stopped_until_dockerd_holds_the_socket(proc:
         proc.run(pid, DOCKERD, 77)
         assert not holders.is_daemon_stopped()
         assert holders.is_holder_unchanged()
-        (proc.folder / str(pid) / "fd" / "1").unlink()
+        (proc.root / str(pid) / "fd" / "1").unlink()
         assert not holders.is_holder_unchanged(), "it is shutting down"
 
 
 def test_daemon_without_socket_activation_is_never_reported_as_stopped(proc: Proc) -> None:
-    holders = SocketHolders("/run/docker.sock", proc.folder)
-    assert not holders.is_daemon_stopped(), "nobody listens, and nobody is started"
+    holders = SocketHolders("/run/docker.sock", proc.root)
+    assert not holders.is_daemon_stopped(), "nothing listens, so nothing can be activated"
     proc.run(1, SYSTEMD, 8)
     proc.listen(("/run/docker.sock", 77))
-    assert not holders.is_daemon_stopped(), "who has it cannot be seen"
+    assert not holders.is_daemon_stopped(), "the socket's holder is not visible"
     proc.run(400, DOCKERD, 77)
     assert not holders.is_daemon_stopped()
     assert holders.is_holder_unchanged()
@@ -77,7 +77,7 @@ def test_daemon_that_rebinds_systemds_socket_path_is_detected_as_running(proc: P
     proc.run(1, SYSTEMD, 77)
     proc.run(400, DOCKERD, 78)
     proc.listen(("/run/docker.sock", 77), ("/run/docker.sock", 78))
-    assert not SocketHolders("/run/docker.sock", proc.folder).is_daemon_stopped()
+    assert not SocketHolders("/run/docker.sock", proc.root).is_daemon_stopped()
 
 
 @pytest.mark.parametrize(
@@ -94,6 +94,6 @@ def test_listening_socket_is_matched_by_path_including_host_mounts(
 ) -> None:
     proc.run(1, SYSTEMD, 77)
     proc.listen((bound, 77))
-    assert SocketHolders(path, proc.folder).is_daemon_stopped() == is_same
+    assert SocketHolders(path, proc.root).is_daemon_stopped() == is_same
     proc.listen((bound, 77), flags="00000000")
-    assert not SocketHolders(path, proc.folder).is_daemon_stopped(), "a connection is no listener"
+    assert not SocketHolders(path, proc.root).is_daemon_stopped(), "a connected socket is not a listener"

@@ -10,11 +10,11 @@ import pytest
 from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts
 from adapters.shared.docker import stuck_allocations
 from core.ipam.pending_reasons import Obstacle
-from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
+from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_poll_interval(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stuck_allocations, "POLL_INTERVAL_S", 0.001)
 
 
@@ -40,9 +40,9 @@ def test_failed_or_hung_status_query_does_not_abort_the_allocation(error: AgentE
 
 
 def test_agent_answers_twenty_concurrent_allocation_status_queries(tmp_path: Path) -> None:
-    async def look(_around: Surroundings, _get: Get) -> None:
+    async def scenario(_backend: FakeBackend, _get: Get) -> None:
         agent = Agent(str(tmp_path / "control.sock"), AgentTimeouts(0, 30, None))
         reasons = await asyncio.gather(*(agent.why_waiting(f"c{number}") for number in range(20)))
-        assert [why for _, why in reasons] == [""] * 20
+        assert [reason for _, reason in reasons] == [""] * 20
 
-    with_server(tmp_path, (), look)
+    with_server(tmp_path, (), scenario)

@@ -20,25 +20,25 @@ CONTAINERS: dict[str, tuple[str, dict[str, Any]]] = {
 }
 
 
-def described(name: str) -> dict[str, Any]:
+def inspected(name: str) -> dict[str, Any]:
     mode, config = CONTAINERS[name]
     networks = {"NetworkSettings": {"Networks": {mode: {"EndpointID": name}}}, "HostConfig": {"NetworkMode": mode}}
     return {"Id": name, "Name": f"/{name}", "State": {"Pid": 7}, "Config": config, **networks}
 
 
-def look(path: str) -> Any:
+def docker_get(path: str) -> Any:
     name = path.split("/")[2]
     if name == "removed":
         raise Missing(404, "No such container")
-    return [described(name) for name in CONTAINERS] if name == "json" else described(name)
+    return [inspected(name) for name in CONTAINERS] if name == "json" else inspected(name)
 
 
 def test_each_unattached_container_is_reported_with_a_reason_and_a_remedy() -> None:
-    found = {one.name: one for one in off_network(look, ("attached", "endpoint-plugged"))}
-    intended = {name: one.is_intended for name, one in found.items()}
+    unattached = {container.name: container for container in off_network(docker_get, ("attached", "endpoint-plugged"))}
+    intended = {name: container.is_intended for name, container in unattached.items()}
     assert intended == {"declined": True, "detached": False, "lost": False, "monitor": True, "shop": True}
-    assert "without the proxy" in found["lost"].why
-    assert "'weave attach lost'" in found["lost"].remedy
-    assert "without the proxy" not in found["detached"].why
-    assert "network_mode: bridge" in found["shop"].remedy
-    assert "weave expose" in found["monitor"].remedy
+    assert "without the proxy" in unattached["lost"].why
+    assert "'weave attach lost'" in unattached["lost"].remedy
+    assert "without the proxy" not in unattached["detached"].why
+    assert "network_mode: bridge" in unattached["shop"].remedy
+    assert "weave expose" in unattached["monitor"].remedy

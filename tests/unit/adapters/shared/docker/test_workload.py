@@ -6,10 +6,10 @@ from core.policy.workloads import problem_of
 
 
 def form(labels: dict[str, str] | None) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
+    fields: dict[str, list[str]] = {}
     for field, text in workload_form({"Id": "c0ffee" * 10, "Name": "/web", "Config": {"Labels": labels}}):
-        found.setdefault(field, []).append(text)
-    return found
+        fields.setdefault(field, []).append(text)
+    return fields
 
 
 def test_workload_has_the_name_and_labels_of_the_container():
@@ -31,8 +31,8 @@ def test_namespace_comes_from_the_weave_label_or_the_compose_project():
 def test_invalid_and_oversized_labels_are_dropped_from_the_workload():
     many = {f"key{index}": "x" * 60 for index in range(500)}
     labels = {**many, "app": "web", "description": "long" * 1_000, "odd": "a\nb", "a=b": "c"}
-    found = form(labels)["label"]
-    assert "app=web" in found
-    assert not [text for text in found if text.startswith(("description", "odd", "a=b"))]
-    assert sum(map(len, found)) <= SIZE_MAX
-    assert problem_of(SetWorkload("c", "default", "web", "c", tuple(found))) == ""
+    kept = form(labels)["label"]
+    assert "app=web" in kept
+    assert not [text for text in kept if text.startswith(("description", "odd", "a=b"))]
+    assert sum(map(len, kept)) <= SIZE_MAX
+    assert problem_of(SetWorkload("c", "default", "web", "c", tuple(kept))) == ""

@@ -21,10 +21,10 @@ def certificates(tmp_path: Path) -> dict[str, str]:
     return {"DOCKER_HOST": REMOTE, "DOCKER_TLS_VERIFY": "1", "DOCKER_CERT_PATH": str(tmp_path)}
 
 
-def made(*words: str, env: dict[str, str] | None = None) -> ProxyOptions:
-    found = options("--proxy", "--no-detect-tls", *words, env=env)
-    assert found is not None
-    return found
+def proxy_options(*args: str, env: dict[str, str] | None = None) -> ProxyOptions:
+    parsed = options("--proxy", "--no-detect-tls", *args, env=env)
+    assert parsed is not None
+    return parsed
 
 
 @pytest.mark.parametrize(
@@ -43,36 +43,36 @@ def made(*words: str, env: dict[str, str] | None = None) -> ProxyOptions:
     ],
 )
 def test_non_loopback_listen_address_is_accepted_but_raises_an_alarm(address: str, is_open: bool) -> None:
-    found = made("-H", "unix:///y.sock", "-H", address)
-    assert found.listen == ("unix:///y.sock", address)
-    assert (address in alarm_of(found)) == bool(alarm_of(found)) == is_open
+    parsed = proxy_options("-H", "unix:///y.sock", "-H", address)
+    assert parsed.listen == ("unix:///y.sock", address)
+    assert (address in alarm_of(parsed)) == bool(alarm_of(parsed)) == is_open
 
 
 def test_public_listener_raises_no_alarm_only_with_tlsverify(certificates: dict[str, str]) -> None:
-    folder = certificates["DOCKER_CERT_PATH"]
-    own = (f"--tlscert={folder}/server.pem", f"--tlskey={folder}/server-key.pem")
-    everywhere = ("-H", "tcp://0.0.0.0:12375")
-    assert not alarm_of(made(*everywhere, "--tlsverify", f"--tlscacert={folder}/ca.pem", *own))
-    assert alarm_of(made(*everywhere, "--tls", *own)), "TLS alone lets in everybody"
+    directory = certificates["DOCKER_CERT_PATH"]
+    server_cert = (f"--tlscert={directory}/server.pem", f"--tlskey={directory}/server-key.pem")
+    wildcard = ("-H", "tcp://0.0.0.0:12375")
+    assert not alarm_of(proxy_options(*wildcard, "--tlsverify", f"--tlscacert={directory}/ca.pem", *server_cert))
+    assert alarm_of(proxy_options(*wildcard, "--tls", *server_cert)), "TLS without verification admits any client"
 
 
 def test_proxy_requires_client_certificates_if_the_daemon_does(certificates: dict[str, str]) -> None:
-    folder = certificates["DOCKER_CERT_PATH"]
-    own = (f"{folder}/server.pem", f"{folder}/server-key.pem")
-    found = made("--tls", f"--tlscert={own[0]}", f"--tlskey={own[1]}", env=certificates)
-    assert found.listen == ("tcp://127.0.0.1:12375",)
-    assert (found.tls, found.tls_verify) == ((f"{folder}/ca.pem", *own), True)
-    assert not alarm_of(found)
-    assert not notice_of(found)
+    directory = certificates["DOCKER_CERT_PATH"]
+    server_cert = (f"{directory}/server.pem", f"{directory}/server-key.pem")
+    parsed = proxy_options("--tls", f"--tlscert={server_cert[0]}", f"--tlskey={server_cert[1]}", env=certificates)
+    assert parsed.listen == ("tcp://127.0.0.1:12375",)
+    assert (parsed.tls, parsed.tls_verify) == ((f"{directory}/ca.pem", *server_cert), True)
+    assert not alarm_of(parsed)
+    assert not notice_of(parsed)
 
 
 def test_proxy_for_a_tls_daemon_defaults_to_a_unix_socket_without_a_certificate(certificates: dict[str, str]) -> None:
-    found = made(env=certificates)
-    assert found.listen == ("unix:///run/w/weave.sock",)
-    assert "--tlscert" in notice_of(found)
-    assert not alarm_of(found)
-    typed = made("-H", "tcp://127.0.0.1:12375", env=certificates)
-    assert typed.listen == ("tcp://127.0.0.1:12375",)
-    assert REMOTE in alarm_of(typed), "local users need no certificate, and the daemon wants one"
-    assert not notice_of(made(env={"DOCKER_HOST": "tcp://h:2375"}))
-    assert not notice_of(made())
+    parsed = proxy_options(env=certificates)
+    assert parsed.listen == ("unix:///run/w/weave.sock",)
+    assert "--tlscert" in notice_of(parsed)
+    assert not alarm_of(parsed)
+    explicit = proxy_options("-H", "tcp://127.0.0.1:12375", env=certificates)
+    assert explicit.listen == ("tcp://127.0.0.1:12375",)
+    assert REMOTE in alarm_of(explicit), "local users need no certificate, although the daemon requires one"
+    assert not notice_of(proxy_options(env={"DOCKER_HOST": "tcp://h:2375"}))
+    assert not notice_of(proxy_options())

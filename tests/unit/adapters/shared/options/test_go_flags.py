@@ -26,22 +26,22 @@ WORKING = (
 """The options of Weave Net's router and of its `weave` script, with non-default values."""
 
 
-@pytest.mark.parametrize("word", WORKING)
-def test_supported_weave_net_option_is_accepted(word: str) -> None:
-    parse((*NAME, word), {})
+@pytest.mark.parametrize("arg", WORKING)
+def test_supported_weave_net_option_is_accepted(arg: str) -> None:
+    parse((*NAME, arg), {})
 
 
 @pytest.mark.parametrize(("name", "advice"), sorted({**REFUSED_FLAGS, **REFUSED_VALUES}.items()))
 def test_unsupported_option_is_rejected_with_advice_unless_disabled(name: str, advice: str) -> None:
-    word, off = (f"--{name}", f"--{name}=false") if name in REFUSED_FLAGS else (f"--{name}=x", f"--{name}=")
+    arg, off = (f"--{name}", f"--{name}=false") if name in REFUSED_FLAGS else (f"--{name}=x", f"--{name}=")
     with pytest.raises(SettingsError) as caught:
-        parse((*NAME, word, "peer"), {})
+        parse((*NAME, arg, "peer"), {})
     assert str(caught.value) == f"--{name}: {advice}"
     assert parse((*NAME, off, "peer"), {}).config.targets == ("peer",)
 
 
 @pytest.mark.parametrize(
-    ("typed", "meant"),
+    ("command_line", "expected"),
     [
         ("--no-dns=true peer", "--no-dns peer"),
         ("--no-dns=f peer", "peer"),
@@ -54,8 +54,8 @@ def test_unsupported_option_is_rejected_with_advice_unless_disabled(name: str, a
         ("--unknown -x", "--unknown -x"),
     ],
 )
-def test_go_style_flags_are_normalised_for_argparse(typed: str, meant: str) -> None:
-    assert normalised(typed.split(), FLAGS, VALUES) == meant.split()
+def test_go_style_flags_are_normalised_for_argparse(command_line: str, expected: str) -> None:
+    assert normalised(command_line.split(), FLAGS, VALUES) == expected.split()
 
 
 def test_boolean_flag_rejects_a_non_boolean_value() -> None:

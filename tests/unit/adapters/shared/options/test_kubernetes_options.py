@@ -22,8 +22,8 @@ ENV = {
 
 
 def test_kubernetes_agent_reads_its_settings_from_the_environment(tmp_path: Path) -> None:
-    words = with_environment(["--kubernetes", "--name=::1"], ENV)
-    settings = parse(words, {**ENV, "WEAVE_DATA_DIR": str(tmp_path)})
+    args = with_environment(["--kubernetes", "--name=::1"], ENV)
+    settings = parse(args, {**ENV, "WEAVE_DATA_DIR": str(tmp_path)})
     config = settings.config
     assert (config.nickname, config.is_node, config.mtu, config.connection_limit) == ("node-1", True, 8000, 100)
     assert (str(config.universe), config.seed.count) == ("10.40.0.0/16", 7)

@@ -76,7 +76,7 @@ def test_flags_that_disable_optional_components_are_accepted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("args", "message"),
     [
         (("--resume", "peer"), "initial peer list in conjunction with --resume"),
         (("peer", "a:b:c"), 'invalid peer name "a:b:c", should be host'),
@@ -120,9 +120,9 @@ def test_flags_that_disable_optional_components_are_accepted() -> None:
         (("--trusted-subnets", "10.0.0.0/8,"), "invalid CIDR address: "),
     ],
 )
-def test_invalid_option_is_rejected_with_a_specific_message(words: tuple[str, ...], message: str) -> None:
+def test_invalid_option_is_rejected_with_a_specific_message(args: tuple[str, ...], message: str) -> None:
     with pytest.raises(SettingsError) as error:
-        parse((*NAME, *words), {})
+        parse((*NAME, *args), {})
     assert message in str(error.value)
 
 
@@ -141,8 +141,8 @@ def test_settings_do_not_hold_the_password() -> None:
 
 def test_trusted_subnets_are_masked_and_deduplicated() -> None:
     assert parse(NAME, {}).config.trusted == ()
-    words = (*NAME, "--trusted-subnets", "10.1.2.3/8,192.168.0.0/24,10.0.0.0/8,fd00:1::7/48")
-    assert parse(words, {}).config.trusted == ("10.0.0.0/8", "192.168.0.0/24", "fd00:1::/48")
+    args = (*NAME, "--trusted-subnets", "10.1.2.3/8,192.168.0.0/24,10.0.0.0/8,fd00:1::7/48")
+    assert parse(args, {}).config.trusted == ("10.0.0.0/8", "192.168.0.0/24", "fd00:1::/48")
 
 
 def test_peer_names_are_parsed_as_full_or_abbreviated_mac_addresses() -> None:
@@ -163,12 +163,12 @@ def test_derived_peer_name_is_a_stable_locally_administered_unicast_mac(tmp_path
     name = derived_peer_name(tmp_path)
     assert name == derived_peer_name(tmp_path)
     first = int(name[:2], 16)
-    assert first & 0b11 == 0b10, "locally administered, one receiver"
+    assert first & 0b11 == 0b10, "locally administered and unicast"
 
 
 def test_dual_stack_ipalloc_range_may_list_ipv6_first() -> None:
-    words = ("--ipalloc-range", "fd00:10:32::/64,10.32.0.0/12", "--ipalloc-default-subnet", "10.32.5.0/24")
-    config = parse((*NAME, *words), {}).config
+    args = ("--ipalloc-range", "fd00:10:32::/64,10.32.0.0/12", "--ipalloc-default-subnet", "10.32.5.0/24")
+    config = parse((*NAME, *args), {}).config
     assert str(config.universe) == "10.32.0.0/12,fd00:10:32::/64"
     assert [str(subnet) for subnet in config.subnets] == ["10.32.5.0/24", "fd00:10:32::/64"]
 
@@ -178,8 +178,8 @@ def test_dns_options_accept_weave_nets_syntax_and_have_its_defaults() -> None:
     server = settings.name_server
     assert (settings.config.dns, settings.config.domain, settings.config.dns_ttl_s) == (True, "weave.local.", 1)
     assert (server.host, server.port, server.timeout_ms, server.resolv_conf) == ("", 53, 5_000, "/etc/resolv.conf")
-    words = ("--dns-domain", "Foo.bar", "--dns-ttl", "30", "--dns-listen-address", "10.1.2.3:5300")
-    settings = parse((*NAME, *words, "--dns-fallback-timeout", "1.5s", "--resolv-conf", "/r"), {})
+    args = ("--dns-domain", "Foo.bar", "--dns-ttl", "30", "--dns-listen-address", "10.1.2.3:5300")
+    settings = parse((*NAME, *args, "--dns-fallback-timeout", "1.5s", "--resolv-conf", "/r"), {})
     server = settings.name_server
     assert (settings.config.domain, settings.config.dns_ttl_s) == ("foo.bar.", 30)
     assert (server.domain, server.ttl_s) == ("foo.bar.", 30)
@@ -188,14 +188,15 @@ def test_dns_options_accept_weave_nets_syntax_and_have_its_defaults() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "place"), [("10.0.0.1", ("10.0.0.1", 53)), ("fd00::1", ("fd00::1", 53)), ("[fd00::1]:5", ("fd00::1", 5))]
+    ("text", "expected"),
+    [("10.0.0.1", ("10.0.0.1", 53)), ("fd00::1", ("fd00::1", 53)), ("[fd00::1]:5", ("fd00::1", 5))],
 )
-def test_dns_listen_address_may_be_ipv4_or_ipv6_with_an_optional_port(text: str, place: tuple[str, int]) -> None:
-    assert listen_address(text) == place
+def test_dns_listen_address_may_be_ipv4_or_ipv6_with_an_optional_port(text: str, expected: tuple[str, int]) -> None:
+    assert listen_address(text) == expected
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ("--dns-domain", "a..b"),
         ("--dns-domain", "x." * 100),
@@ -207,16 +208,16 @@ def test_dns_listen_address_may_be_ipv4_or_ipv6_with_an_optional_port(text: str,
         ("--dns-fallback-timeout", "999999m"),
     ],
 )
-def test_invalid_dns_option_is_rejected_by_name(words: tuple[str, str]) -> None:
-    with pytest.raises(SettingsError, match=words[0]):
-        parse((*NAME, *words), {})
+def test_invalid_dns_option_is_rejected_by_name(args: tuple[str, str]) -> None:
+    with pytest.raises(SettingsError, match=args[0]):
+        parse((*NAME, *args), {})
 
 
 def test_plugin_uses_the_docker_unix_socket_even_if_docker_host_is_tcp(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    where = f"unix://{tmp_path}/docker.sock"
-    monkeypatch.setattr("adapters.shared.options.docker_plugin.DOCKER_ADDRESS", where)
+    docker_host = f"unix://{tmp_path}/docker.sock"
+    monkeypatch.setattr("adapters.shared.options.docker_plugin.DOCKER_ADDRESS", docker_host)
     env = {"DOCKER_HOST": "tcp://127.0.0.1:2375"}
     assert parse(NAME, env).of(PluginOptions) is None
     with socket.socket(socket.AF_UNIX) as listener:
@@ -225,5 +226,5 @@ def test_plugin_uses_the_docker_unix_socket_even_if_docker_host_is_tcp(
     plugin = settings.of(PluginOptions)
     assert plugin is not None
     assert settings.proxy is not None
-    assert (plugin.docker, settings.proxy.docker) == (where, env["DOCKER_HOST"])
+    assert (plugin.docker, settings.proxy.docker) == (docker_host, env["DOCKER_HOST"])
     assert settings.proxy.listen == ("tcp://127.0.0.1:12375",)
