@@ -63,7 +63,7 @@ class Host:
     timers: dict[str, int] = field(default_factory=dict)
     answers: dict[int, Ok | Refusal] = field(default_factory=dict)
     probes: dict[int, tuple[Address, ...]] = field(default_factory=dict)
-    strangers: dict[Address, str] = field(default_factory=dict)
+    foreign_devices: dict[Address, str] = field(default_factory=dict)
     is_network_slow: bool = False
 
     def __post_init__(self) -> None:
@@ -118,12 +118,14 @@ class Host:
         for probe in probes:
             self.probes[probe.probe] = probe.addresses
             if not self.is_network_slow:
-                self.network_answers(probe.probe)
+                self.complete_probe(probe.probe)
 
-    def network_answers(self, number: int) -> None:
+    def complete_probe(self, number: int) -> None:
         """Complete an address probe with the replies of foreign devices, if there are any."""
         addresses = self.probes.pop(number)
-        answers = tuple((address, self.strangers[address]) for address in addresses if address in self.strangers)
+        answers = tuple(
+            (address, self.foreign_devices[address]) for address in addresses if address in self.foreign_devices
+        )
         self.do(lambda: self.allocator.probed(AddressesProbed(number, answers)))
 
     def commit(self, count: int | None = None) -> None:
@@ -218,12 +220,12 @@ class Host:
             return None
         return reply.text if isinstance(reply, Ok) else f"! {reply.why}"
 
-    def holds(self) -> dict[Address, str]:
+    def leases_by_address(self) -> dict[Address, str]:
         status = self.allocator.describe()
         assert status is not None
         return {cidr.address: ident for ident, cidrs in status.held for cidr in cidrs}
 
-    def owns(self) -> list[tuple[int, int]]:
+    def owned_blocks(self) -> list[tuple[int, int]]:
         """Return the ranges from which this host can currently allocate."""
         parts = self.allocator._ready()
         return [] if parts is None or not self.is_up else [(run.lo, run.hi) for run in parts.space.ranges()]
@@ -241,10 +243,10 @@ class Cluster:
         self.cut: dict[tuple[PeerName, PeerName], bool] = {}
         self._requests = 0
         names = tuple(PeerName(f"{index:02x}:00:00:00:00:00") for index in range(1, count + 1))
-        chosen = mode or SeedMode("seed", names)
+        seed_mode = mode or SeedMode("seed", names)
         self.universe = universe_of(universe)
         self.hosts = [
-            Host(self, Config(name, f"h{index}", universe=self.universe, seed=chosen, is_node=are_nodes))
+            Host(self, Config(name, f"h{index}", universe=self.universe, seed=seed_mode, is_node=are_nodes))
             for index, name in enumerate(names, 1)
         ]
 
@@ -258,17 +260,17 @@ class Cluster:
         self._requests += 1
         return RequestId(self._requests)
 
-    def can_reach(self, one: PeerName, other: PeerName) -> bool:
-        known = [host for host in getattr(self, "hosts", []) if host.name in (one, other) and host.is_up]
-        return len(known) == 2 and not self.cut.get((min(one, other), max(one, other)))
+    def can_reach(self, source: PeerName, destination: PeerName) -> bool:
+        running = [host for host in getattr(self, "hosts", []) if host.name in (source, destination) and host.is_up]
+        return len(running) == 2 and not self.cut.get((min(source, destination), max(source, destination)))
 
     def partition(self, *group: Host) -> None:
         """Partition these hosts from all others."""
         inside = [host.name for host in group]
-        for one in self.hosts:
-            for other in self.hosts:
-                if one.name < other.name and (one.name in inside) != (other.name in inside):
-                    self.cut[one.name, other.name] = True
+        for first in self.hosts:
+            for second in self.hosts:
+                if first.name < second.name and (first.name in inside) != (second.name in inside):
+                    self.cut[first.name, second.name] = True
 
     def heal(self) -> None:
         self.cut.clear()
@@ -299,8 +301,12 @@ class Cluster:
                 if source is destination or not (source.is_up and destination.is_up):
                     continue
                 for origin in source.context.store.origins():
-                    head, held = source.context.store.head(origin), destination.context.store.head(origin)
-                    if head is not None and (held is None or head.seq > held.seq) and origin != destination.origin:
+                    head, known_head = source.context.store.head(origin), destination.context.store.head(origin)
+                    if (
+                        head is not None
+                        and (known_head is None or head.seq > known_head.seq)
+                        and origin != destination.origin
+                    ):
                         self.share(source, destination, origin)
         had_packets = bool(self.packets)
         while self.packets:
@@ -317,7 +323,7 @@ class Cluster:
                 if not self.exchange():
                     break
             else:
-                raise AssertionError("the hosts never stop talking")
+                raise AssertionError("gossip does not converge")
             due = [(at, host.name, name) for host in self.hosts if host.is_up for name, at in host.timers.items()]
             if not due or min(due)[0] > end:
                 self.now_ms = end
@@ -328,16 +334,16 @@ class Cluster:
 
     def check_safety(self) -> None:
         """Assert that no two hosts own the same block, and that no address is leased twice."""
-        spans = sorted((lo, hi, host.name) for host in self.hosts for lo, hi in host.owns())
-        for (_, hi, one), (lo, _, other) in itertools.pairwise(spans):
-            assert hi <= lo, f"{one} and {other} both own {lo:x}"
+        spans = sorted((lo, hi, host.name) for host in self.hosts for lo, hi in host.owned_blocks())
+        for (_, hi, first), (lo, _, second) in itertools.pairwise(spans):
+            assert hi <= lo, f"{first} and {second} both own {lo:x}"
         self.check_holders()
 
     def check_holders(self) -> None:
         """Assert that no address is leased twice."""
         holders: dict[Address, str] = {}
         for host in self.hosts:
-            for address, ident in host.holds().items():
+            for address, ident in host.leases_by_address().items():
                 assert address not in holders, f"{address:x}: {holders[address]} and {ident} on {host.name}"
                 holders[address] = f"{ident} on {host.name}"
 

@@ -146,7 +146,7 @@ TEXTS = (
     POLICY.replace('{"app": "web"}', '"web"'),
     POLICY.replace("networking.k8s.io/v1", "policy.networking.k8s.io/v1alpha2").replace('"N', '"ClusterN'),
 )
-WRONG: dict[str, tuple[object, ...]] = {
+EDGE_VALUES: dict[str, tuple[object, ...]] = {
     "int": (-(1 << 63), -1, 0, 33, 129, 65_536, 1 << 62, 1 << 63, (1 << 128) - 1, 1 << 128, (1 << 136) - 1),
     "str": TEXTS,
     "bool": (True, False),
@@ -154,20 +154,20 @@ WRONG: dict[str, tuple[object, ...]] = {
     "tuple[str, ...]": ((), *((text,) for text in TEXTS), TEXTS),
     "tuple[int, ...]": ((), (-1,), (1 << 63, 1, 1)),
 }
-READ_AS = {"Cidrs": "tuple[str, ...]", "Reason": "str"}
-"""For each other field type, the entry of `WRONG` that supplies its values."""
-ODD_KEYS = ("x", "att/", "att/x", "ring/", "link/", "dns/", "ip/", "svc/", "peer/self", "id/self", "a/b/c/d/e")
+TYPE_ALIASES = {"Cidrs": "tuple[str, ...]", "Reason": "str"}
+"""For each other field type, the entry of `EDGE_VALUES` that supplies its values."""
+UNEXPECTED_KEYS = ("x", "att/", "att/x", "ring/", "link/", "dns/", "ip/", "svc/", "peer/self", "id/self", "a/b/c/d/e")
 
 
 def variants(kind: type[Body]) -> Iterator[Change]:
     """Yield the valid fact, then variants with an unexpected key or one invalid field."""
-    key, sound = SOUND[kind]
-    values = {field.name: getattr(sound, field.name) for field in fields(kind)}
+    key, valid_body = SOUND[kind]
+    values = {field.name: getattr(valid_body, field.name) for field in fields(kind)}
     yield change_of(key, kind, values)
-    for odd in ODD_KEYS:
-        yield change_of(odd, kind, values)
+    for unexpected_key in UNEXPECTED_KEYS:
+        yield change_of(unexpected_key, kind, values)
     for field in fields(kind):
-        for value in WRONG[READ_AS.get(str(field.type), str(field.type))]:
+        for value in EDGE_VALUES[TYPE_ALIASES.get(str(field.type), str(field.type))]:
             yield change_of(key, kind, {**values, field.name: value})
 
 
@@ -179,7 +179,7 @@ def change_of(key: str, kind: type[Body], values: dict[str, object]) -> Change:
 
 
 KINDS_OF_FACTS = pytest.mark.parametrize("kind", KINDS.values(), ids=NAMES.get)
-ANY = st.sampled_from([change for kind in KINDS.values() for change in variants(kind)])
+ANY_FACT = st.sampled_from([change for kind in KINDS.values() for change in variants(kind)])
 
 
 @KINDS_OF_FACTS
@@ -187,24 +187,24 @@ def test_malformed_fact_from_a_peer_does_not_crash_the_agent(kind: type[Body]) -
     host = BusyHost()
     for change in variants(kind):
         host.hears(Origin(LOW, 1), [change])
-        host.tells()
-        host.works()
+        host.render_reports()
+        host.send_typical_requests()
 
 
 @KINDS_OF_FACTS
 def test_malformed_fact_of_an_own_previous_incarnation_does_not_crash_the_agent(kind: type[Body]) -> None:
     host = BusyHost()
-    for life, change in enumerate(variants(kind), 1):
-        host.hears(Origin(ME, life), [change])
-    host.tells()
-    host.works()
+    for incarnation, change in enumerate(variants(kind), 1):
+        host.hears(Origin(ME, incarnation), [change])
+    host.render_reports()
+    host.send_typical_requests()
 
 
 @settings(max_examples=40)
-@given(st.lists(st.tuples(st.sampled_from((Origin(LOW, 1), Origin(HIGH, 1), Origin(ME, 1))), ANY), max_size=8))
-def test_combinations_of_malformed_facts_do_not_crash_the_agent(said: list[tuple[Origin, Change]]) -> None:
+@given(st.lists(st.tuples(st.sampled_from((Origin(LOW, 1), Origin(HIGH, 1), Origin(ME, 1))), ANY_FACT), max_size=8))
+def test_combinations_of_malformed_facts_do_not_crash_the_agent(facts: list[tuple[Origin, Change]]) -> None:
     host = BusyHost()
-    for origin, change in said:
+    for origin, change in facts:
         host.hears(origin, [change])
-    host.tells()
-    host.works()
+    host.render_reports()
+    host.send_typical_requests()

@@ -21,10 +21,10 @@ def small_floor() -> object:
     """Keep only two tombstones, so that the floor advances even in short histories."""
     from crdt import stream
 
-    kept = stream.DELETIONS_KEPT_MAX
+    original = stream.DELETIONS_KEPT_MAX
     stream.DELETIONS_KEPT_MAX = 2
     yield
-    stream.DELETIONS_KEPT_MAX = kept
+    stream.DELETIONS_KEPT_MAX = original
 
 
 @st.composite
@@ -49,8 +49,8 @@ def histories(draw: st.DrawFn) -> dict[Origin, list[Store]]:
 def stores(draw: st.DrawFn, versions: dict[Origin, list[Store]]) -> Store:
     """Return a store that has seen some version of each origin."""
     store = Store()
-    for origin, kept in versions.items():
-        source = draw(st.sampled_from(kept))
+    for origin, snapshots in versions.items():
+        source = draw(st.sampled_from(snapshots))
         if source.stream(origin):
             store.join(source.delta_for(origin, 0))
     return store
@@ -83,10 +83,10 @@ def test_delta_join_equals_full_join_and_sequence_numbers_never_decrease(data: s
     after = merged(a, b)
     for origin in a.origins():
         assert after.have()[origin] >= a.have()[origin]
-    whole = a.copy()
+    full_join = a.copy()
     for origin in b.origins():
-        whole.join(b.delta_for(origin, 0))
-    assert after == whole
+        full_join.join(b.delta_for(origin, 0))
+    assert after == full_join
 
 
 @given(st.data())
@@ -94,15 +94,15 @@ def test_delta_join_equals_full_join_and_sequence_numbers_never_decrease(data: s
 def test_store_converges_after_reordered_lost_and_duplicated_deltas(data: st.DataObject) -> None:
     versions = data.draw(histories())
     final, pool = Store(), []
-    for origin, kept in versions.items():
-        for step in range(1, len(kept)):
+    for origin, snapshots in versions.items():
+        for step in range(1, len(snapshots)):
             known = data.draw(st.integers(0, step))
-            pool.append(kept[step].delta_for(origin, known))
-        if len(kept) > 1:
-            final.join(kept[-1].delta_for(origin, 0))
+            pool.append(snapshots[step].delta_for(origin, known))
+        if len(snapshots) > 1:
+            final.join(snapshots[-1].delta_for(origin, 0))
     replica = Store()
-    chosen: list[Delta] = data.draw(st.lists(st.sampled_from(pool), max_size=20)) if pool else []
-    for delta in chosen:
+    delivered: list[Delta] = data.draw(st.lists(st.sampled_from(pool), max_size=20)) if pool else []
+    for delta in delivered:
         replica.join(delta)
     assert merged(replica, final) == final
 
@@ -124,13 +124,13 @@ def test_incremental_digest_equals_recomputed_digest(data: st.DataObject) -> Non
 @settings(max_examples=200, deadline=None)
 def test_stream_content_is_determined_by_origin_and_sequence_number(data: st.DataObject) -> None:
     versions = data.draw(histories())
-    for origin, kept in versions.items():
+    for origin, snapshots in versions.items():
         folded = Store()
-        for step in range(1, len(kept)):
+        for step in range(1, len(snapshots)):
             known = folded.head(origin)
-            outcome = folded.join(kept[step].delta_for(origin, known.seq if known else 0))
+            outcome = folded.join(snapshots[step].delta_for(origin, known.seq if known else 0))
             assert isinstance(outcome, Joined)
-            assert folded.stream(origin) == kept[step].stream(origin)
+            assert folded.stream(origin) == snapshots[step].stream(origin)
 
 
 @given(st.lists(st.tuples(st.integers(0, 30), st.integers(1, 10), st.integers(0, 3)), max_size=15))

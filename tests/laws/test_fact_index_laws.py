@@ -34,11 +34,11 @@ changes = st.one_of(
 writes = st.lists(st.tuples(st.sampled_from((*PEERS[::2],)), st.lists(changes, min_size=1, max_size=4)), max_size=15)
 
 
-def shown(facts: FactIndex) -> dict[str, tuple[object, ...]]:
+def contents(facts: FactIndex) -> dict[str, tuple[object, ...]]:
     return {name: tuple(facts.all(kind)) for name, kind in KINDS.items()}
 
 
-def tell(store: Store, facts: FactIndex, source: Store, origin: Origin) -> None:
+def sync(store: Store, facts: FactIndex, source: Store, origin: Origin) -> None:
     """Bring one reader up to date with one stream."""
     head = store.head(origin)
     outcome = store.join(source.delta_for(origin, head.seq if head else 0))
@@ -54,22 +54,24 @@ def test_incremental_index_equals_rebuilt_index_for_any_sync_schedule(
 ) -> None:
     writer, pool = Store(), Pool()
     readers = [(Store(), FactIndex(ME)), (Store(pool), FactIndex(ME)), (Store(pool), FactIndex(ME))]
-    for peer, said in history:
-        writer.write(Origin(peer, 1), said)
+    for peer, batch in history:
+        writer.write(Origin(peer, 1), batch)
         for store, facts in readers:
             if data.draw(st.booleans()):
-                before = facts.version(*KINDS.values()), shown(facts)
-                tell(store, facts, writer, Origin(peer, 1))
-                after = facts.version(*KINDS.values()), shown(facts)
-                assert before[0] != after[0] or before[1] == after[1], "what is shown changes with its version"
-    scratch = FactIndex(ME)
+                before = facts.version(*KINDS.values()), contents(facts)
+                sync(store, facts, writer, Origin(peer, 1))
+                after = facts.version(*KINDS.values()), contents(facts)
+                assert before[0] != after[0] or before[1] == after[1], (
+                    "the version changes whenever the contents change"
+                )
+    rebuilt = FactIndex(ME)
     for origin in writer.origins():
-        scratch.absorb(origin, writer.delta_for(origin, 0).facts)
+        rebuilt.absorb(origin, writer.delta_for(origin, 0).facts)
         for store, facts in readers:
-            tell(store, facts, writer, origin)
+            sync(store, facts, writer, origin)
     for _, facts in readers:
-        assert shown(facts) == shown(scratch)
-        assert facts.peers() == scratch.peers()
+        assert contents(facts) == contents(rebuilt)
+        assert facts.peers() == rebuilt.peers()
 
 
 @given(st.lists(st.tuples(st.sampled_from(PEERS), st.integers(0, 3)), max_size=12))

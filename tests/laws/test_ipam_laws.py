@@ -24,12 +24,12 @@ STEPS = 400
 UNIVERSE = "10.32.0.0/27"
 """A small range, so that hosts run out of addresses and request blocks from each other."""
 LAST = 31
-SIX = "fd00::/123"
+IPV6_UNIVERSE = "fd00::/123"
 """An IPv6 range of the same size."""
 
 
 @pytest.fixture(autouse=True)
-def early_tidying(monkeypatch: pytest.MonkeyPatch) -> None:
+def early_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lower the compaction threshold, so that grants are merged even in short histories."""
     monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 4)
 
@@ -89,7 +89,7 @@ def test_no_address_is_owned_by_two_hosts_or_leased_twice(seed: int) -> None:
     run(seed)
 
 
-@pytest.mark.parametrize("universe", [SIX, f"{UNIVERSE},{SIX}"])
+@pytest.mark.parametrize("universe", [IPV6_UNIVERSE, f"{UNIVERSE},{IPV6_UNIVERSE}"])
 @pytest.mark.parametrize("seed", range(8))
 def test_ipv6_and_dual_stack_ranges_stay_conflict_free_and_fully_owned(seed: int, universe: str) -> None:
     cluster = run(seed, universe)
@@ -117,7 +117,7 @@ def test_hosts_converge_after_a_partition_and_serve_requests_while_space_remains
     statuses = [host.allocator.describe() for host in cluster.hosts]
     assert len({status.entries for status in statuses if status}) == 1
     assert all(not status.conflicts for status in statuses if status)
-    hosts_used = sum(1 for host in cluster.hosts for address in host.holds() if 0 < address % 32 < LAST)
+    hosts_used = sum(1 for host in cluster.hosts for address in host.leases_by_address() if 0 < address % 32 < LAST)
     if hosts_used < LAST - 1:
         assert [status.pending for status in statuses if status] == [()] * len(statuses)
 
@@ -127,15 +127,15 @@ def test_one_host_can_allocate_the_whole_range_after_all_leases_are_released(see
     cluster = run(seed)
     cluster.heal()
     cluster.settle()
-    while any(host.holds() for host in cluster.hosts):
+    while any(host.leases_by_address() for host in cluster.hosts):
         for host in cluster.hosts:
-            for ident in list(host.holds().values()):
+            for ident in list(host.leases_by_address().values()):
                 host.do(lambda host=host, ident=ident: host.allocator.release(ident, host.allocator.held(ident)))
         cluster.settle()
-    greedy = cluster.hosts[seed % len(cluster.hosts)]
-    requests = [greedy.allocate(f"all{index}") for index in range(LAST - 1)]
+    sole_allocator = cluster.hosts[seed % len(cluster.hosts)]
+    requests = [sole_allocator.allocate(f"all{index}") for index in range(LAST - 1)]
     cluster.settle(600_000)
-    assert sorted({greedy.reply(request) for request in requests}, key=str) == sorted(
+    assert sorted({sole_allocator.reply(request) for request in requests}, key=str) == sorted(
         f"10.32.0.{index}/27" for index in range(1, LAST)
     )
 
@@ -145,19 +145,19 @@ def test_takeover_is_safe_whichever_final_updates_of_the_dead_peer_arrived(seed:
     rng = random.Random(seed)
     cluster = Cluster(rng.randrange(3, 6), UNIVERSE)
     churn(cluster, rng, 150)
-    dead, taker, *_ = rng.sample(cluster.hosts, 2)
+    dead, remover, *_ = rng.sample(cluster.hosts, 2)
     dead.is_up = False
     cluster.hosts.remove(dead)
     request = cluster.new_request()
-    taker.do(lambda: taker.allocator.remove_peers(request, RemovePeers((dead.name,))))
+    remover.do(lambda: remover.allocator.remove_peers(request, RemovePeers((dead.name,))))
     churn(cluster, rng, 200)
     cluster.check_safety()
     cluster.heal()
     cluster.settle()
     cluster.check_safety()
-    if (taker.reply(request) or "!").startswith("!"):
+    if (remover.reply(request) or "!").startswith("!"):
         # A voter or the removing host was unreachable for too long. Retry now that all are connected.
-        taker.do(lambda: taker.allocator.remove_peers(request, RemovePeers((dead.name,))))
+        remover.do(lambda: remover.allocator.remove_peers(request, RemovePeers((dead.name,))))
         cluster.settle()
     for host in cluster.hosts:
         status = host.allocator.describe()
@@ -189,25 +189,25 @@ class ApiServer:
     """A model API server that stores the initial division of the range. Messages are delayed, and some are lost."""
 
     def __init__(self, cluster: Cluster, rng: random.Random) -> None:
-        self.kept: tuple[str, ...] = ()
+        self.division: tuple[str, ...] = ()
         self._cluster = cluster
         self._rng = rng
-        self._waiting: list[Callable[[], None]] = []
+        self._in_flight: list[Callable[[], None]] = []
 
     def step(self) -> None:
         """Have a random node propose a division among random nodes, or deliver or drop a message in flight."""
         host = self._rng.choice(self._cluster.hosts)
         if host.allocator.ring is None and self._rng.random() < 0.5:
-            names = sorted(self._rng.sample([one.name for one in self._cluster.hosts], self._rng.randrange(1, 3)))
-            self._waiting.append(lambda: self._arrive(host, tuple(names)))
-        elif self._waiting:
-            arrives = self._waiting.pop(self._rng.randrange(len(self._waiting)))
+            names = sorted(self._rng.sample([node.name for node in self._cluster.hosts], self._rng.randrange(1, 3)))
+            self._in_flight.append(lambda: self._arrive(host, tuple(names)))
+        elif self._in_flight:
+            delivery = self._in_flight.pop(self._rng.randrange(len(self._in_flight)))
             if self._rng.random() < 0.8:
-                arrives()
+                delivery()
 
     def _arrive(self, host: Host, names: tuple[str, ...]) -> None:
-        self.kept = kept = self.kept or names
-        self._waiting.append(lambda: host.do(lambda: host.allocator.bootstrap.decided(kept)))
+        self.division = division = self.division or names
+        self._in_flight.append(lambda: host.do(lambda: host.allocator.bootstrap.decided(division)))
 
 
 def run_nodes(seed: int) -> None:
@@ -222,7 +222,7 @@ def run_nodes(seed: int) -> None:
         assert len(rings) <= 1, "there are two rings"
     cluster.heal()
     for host in cluster.hosts:
-        host.do(lambda host=host: host.allocator.bootstrap.decided(server.kept or (host.name,)))
+        host.do(lambda host=host: host.allocator.bootstrap.decided(server.division or (host.name,)))
         host.allocate("last")
         cluster.settle()
     assert len({host.allocator.describe().ring_id for host in cluster.hosts}) == 1
@@ -236,15 +236,15 @@ def test_kubernetes_nodes_never_create_two_rings(seed: int) -> None:
 def test_mutant_api_server_that_overwrites_the_division_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Mutant: a node writes its division without checking for an existing one."""
 
-    def careless(self: ApiServer, host: Host, names: tuple[str, ...]) -> None:
-        self.kept = names
-        self._waiting.append(lambda: host.do(lambda: host.allocator.bootstrap.decided(names)))
+    def overwrite_division(self: ApiServer, host: Host, names: tuple[str, ...]) -> None:
+        self.division = names
+        self._in_flight.append(lambda: host.do(lambda: host.allocator.bootstrap.decided(names)))
 
     def run_all() -> None:
         for seed in range(30):
             run_nodes(seed)
 
-    monkeypatch.setattr(ApiServer, "_arrive", careless)
+    monkeypatch.setattr(ApiServer, "_arrive", overwrite_division)
     with pytest.raises(AssertionError, match="there are two rings"):
         run_all()
 
@@ -264,21 +264,21 @@ def finds_a_double_owner(monkeypatch: pytest.MonkeyPatch, first: int) -> bool:
     return False
 
 
-def three_in_a_row() -> None:
+def chain_two_grants() -> None:
     """Grant a block from the first host to the second, and on to the third without the first seeing its facts."""
     cluster = Cluster(3, mode=SeedMode("seed", (PeerName("01:00:00:00:00:00"),)))
-    one, two, three = cluster.hosts
-    two.allocate("a")
+    h1, h2, h3 = cluster.hosts
+    h2.allocate("a")
     cluster.settle()
-    two.free("a")
+    h2.free("a")
     cluster.settle()
-    cluster.partition(one)
-    three.allocate("b")
+    cluster.partition(h1)
+    h3.allocate("b")
     cluster.settle()
-    assert len(three.holds()) == 1
+    assert len(h3.leases_by_address()) == 1
     cluster.check_safety()
     cluster.heal()
-    cluster.share(two, one, two.origin)
+    cluster.share(h2, h1, h2.origin)
     cluster.deliver(0)
     cluster.check_safety()
 
@@ -286,20 +286,20 @@ def three_in_a_row() -> None:
 def test_mutant_that_deletes_confirmed_grants_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Mutant: delete a grant once its receiver has claimed the block. Delivering streams one by one exposes it."""
     settle = Space.settle
-    three_in_a_row()
+    chain_two_grants()
 
-    def forgetful(self: Space) -> bool:
-        is_given = settle(self)
+    def settle_and_delete_grants(self: Space) -> bool:
+        has_granted = settle(self)
         view = self._ring.view()
         for key, claim in list(self._context.facts.of(self._context.me, RingClaim)):
             runs = view.between(claim.lo, claim.hi)
             if claim.owner != self._context.me and all(run.rank[:2] > (claim.generation, claim.epoch) for run in runs):
                 self._context.write(gone(key, RingClaim))
-        return is_given
+        return has_granted
 
-    monkeypatch.setattr(Space, "settle", forgetful)
+    monkeypatch.setattr(Space, "settle", settle_and_delete_grants)
     with pytest.raises(AssertionError, match="both own"):
-        three_in_a_row()
+        chain_two_grants()
 
 
 def test_mutant_that_extends_claims_to_the_next_known_claim_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -307,18 +307,18 @@ def test_mutant_that_extends_claims_to_the_next_known_claim_is_detected(monkeypa
     from core.ipam import ring
 
     view = ring.Ring.view
-    made: weakref.WeakKeyDictionary = weakref.WeakKeyDictionary()
+    cache: weakref.WeakKeyDictionary = weakref.WeakKeyDictionary()
     """Caches the last view of each ring with its inputs, since it is read much more often than it changes."""
 
     def tokens(self):
-        parts, said = self._division, view(self).claims
-        state = view(self).version, tuple(parts), tuple(said)
-        if self not in made or made[self][0] != state:
-            made[self] = state, stretched(self, parts, said)
-        return made[self][1]
+        parts, ring_claims = self._division, view(self).claims
+        state = view(self).version, tuple(parts), tuple(ring_claims)
+        if self not in cache or cache[self][0] != state:
+            cache[self] = state, stretched(self, parts, ring_claims)
+        return cache[self][1]
 
-    def stretched(self, parts, said):
-        starts = sorted({claim.lo for _, claim in said} | {lo for lo, _, _ in parts} | {parts[-1][1]})
+    def stretched(self, parts, ring_claims):
+        starts = sorted({claim.lo for _, claim in ring_claims} | {lo for lo, _, _ in parts} | {parts[-1][1]})
         tokens = [
             (
                 writer,
@@ -333,7 +333,7 @@ def test_mutant_that_extends_claims_to_the_next_known_claim_is_detected(monkeypa
                     claim.at_ms,
                 ),
             )
-            for writer, claim in said
+            for writer, claim in ring_claims
         ]
         stretched_view = ring.RingView(parts, tokens)
         stretched_view.version = view(self).version
@@ -346,18 +346,20 @@ def test_mutant_that_extends_claims_to_the_next_known_claim_is_detected(monkeypa
 def test_mutant_that_grants_leased_addresses_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Mutant: grant from all owned addresses instead of only the free ones."""
 
-    def careless(self: Space, lo: int, hi: int):
+    def owned_runs(self: Space, lo: int, hi: int):
         for run in self.ranges():
             if max(lo, run.lo) < min(hi, run.hi):
                 yield max(lo, run.lo), min(hi, run.hi)
 
-    answer = SpaceGrants.answer
+    original_answer = SpaceGrants.answer
 
-    def giving(self, asker, ask, **options) -> str:
+    def grant_leased_addresses(self, requester, ask, **options) -> str:
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Space, "free_runs", careless)
-            patch.setattr(Space, "free_count", lambda self, lo, hi: sum(end - at for at, end in careless(self, lo, hi)))
-            return answer(self, asker, ask, **options)
+            patch.setattr(Space, "free_runs", owned_runs)
+            patch.setattr(
+                Space, "free_count", lambda self, lo, hi: sum(end - at for at, end in owned_runs(self, lo, hi))
+            )
+            return original_answer(self, requester, ask, **options)
 
-    monkeypatch.setattr(SpaceGrants, "answer", giving)
+    monkeypatch.setattr(SpaceGrants, "answer", grant_leased_addresses)
     assert finds_a_double_owner(monkeypatch, first=10)

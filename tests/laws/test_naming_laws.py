@@ -21,20 +21,20 @@ from core.facts.types import NameRecord, gone, put
 from core.types import Address, Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
-from tests.unit.core.playbook import reads
+from tests.unit.core.playbook import update_zone
 
 PEERS = tuple(PeerName(f"02:00:00:00:00:0{number}") for number in range(1, 5))
 ME = PEERS[0]
 NAMES = ("web.weave.local.", "Web.weave.local.", "api.weave.local.", "x.example.com.")
 BASE = address_of("10.32.0.0")
 
-said = st.tuples(
+write_steps = st.tuples(
     st.just("say"), st.sampled_from(PEERS), st.integers(1, 2), st.sampled_from(NAMES), st.integers(0, 2), st.booleans()
 )
-some = st.frozensets(st.sampled_from(PEERS[1:]))
-reached = st.tuples(st.just("reach"), some.map(sorted), some)
-expired = st.tuples(st.just("expire"), st.sampled_from(PEERS[1:]))
-asked = st.tuples(st.just("ask"))
+peer_sets = st.frozensets(st.sampled_from(PEERS[1:]))
+reach_steps = st.tuples(st.just("reach"), peer_sets.map(sorted), peer_sets)
+expiry_steps = st.tuples(st.just("expire"), st.sampled_from(PEERS[1:]))
+full_sync_steps = st.tuples(st.just("ask"))
 
 
 def zone_on(facts: FactIndex) -> tuple[Zone, Context]:
@@ -42,7 +42,7 @@ def zone_on(facts: FactIndex) -> tuple[Zone, Context]:
     return Zone(context), context
 
 
-@given(st.lists(st.one_of(said, said, reached, expired, asked), max_size=40))
+@given(st.lists(st.one_of(write_steps, write_steps, reach_steps, expiry_steps, full_sync_steps), max_size=40))
 def test_incremental_dns_updates_equal_a_full_sync(steps: list[tuple[object, ...]]) -> None:
     facts = FactIndex(Origin(ME, 1))
     zone, context = zone_on(facts)
@@ -50,10 +50,10 @@ def test_incremental_dns_updates_equal_a_full_sync(steps: list[tuple[object, ...
     seqs: dict[Origin, int] = {}
     for step in steps:
         match step:
-            case ("say", str() as peer, int() as life, str() as name, int() as last, bool() as is_gone):
-                origin = Origin(peer, life if peer != ME else 1)
+            case ("say", str() as peer, int() as incarnation, str() as name, int() as offset, bool() as is_gone):
+                origin = Origin(peer, incarnation if peer != ME else 1)
                 seqs[origin] = seqs.get(origin, 0) + 1
-                address = Address(BASE + last)
+                address = Address(BASE + offset)
                 key = name_key("c", name, address)
                 change = (
                     gone(key, NameRecord) if is_gone else put(key, NameRecord("c", name, address, -1, reason_of(""), 0))
@@ -61,7 +61,7 @@ def test_incremental_dns_updates_equal_a_full_sync(steps: list[tuple[object, ...
                 facts.absorb(origin, (Fact(seqs[origin], change.key, change.kind, change.body),))
                 zone.facts_changed()
             case ("reach", list() as peers, frozenset() as connected):
-                reads(zone, peers, connected)
+                update_zone(zone, peers, connected)
             case ("expire", str() as peer):
                 zone.timer(TIMER + peer)
             case _:
@@ -72,14 +72,16 @@ def test_incremental_dns_updates_equal_a_full_sync(steps: list[tuple[object, ...
                 served.update((name.key, name) for name in effect.names)
         context.effects.clear()
     zone.asked(DnsServerStarted())
-    (whole,) = context.effects
-    assert isinstance(whole, ServeNames)
-    told = {key: name for key, name in served.items() if name != NameAnswers(key)}
-    assert told == {name.key: name for name in whole.names}
-    anew, other = zone_on(facts)
-    reads(anew, zone.reached, frozenset())
-    anew.asked(DnsServerStarted())
-    fresh = {name.key: name for effect in other.effects if isinstance(effect, ServeNames) for name in effect.names}
+    (full_sync,) = context.effects
+    assert isinstance(full_sync, ServeNames)
+    incremental = {key: name for key, name in served.items() if name != NameAnswers(key)}
+    assert incremental == {name.key: name for name in full_sync.names}
+    rebuilt, rebuilt_context = zone_on(facts)
+    update_zone(rebuilt, zone.reached, frozenset())
+    rebuilt.asked(DnsServerStarted())
+    fresh = {
+        name.key: name for effect in rebuilt_context.effects if isinstance(effect, ServeNames) for name in effect.names
+    }
     present = {entry.peer for entry in zone.describe() if entry.is_present}
     if present <= {ME, *zone.reached}:
-        assert fresh == told, "nobody is held on to, so it is a matter of the facts alone"
+        assert fresh == incremental, "no host is in its hold-down period, so the records depend only on the facts"

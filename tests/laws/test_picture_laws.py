@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from core.views.topology_map.snapshot import Differences, Item, Picture, differences
 
 items: st.SearchStrategy[Item] = st.dictionaries(st.sampled_from("ab"), st.integers(0, 2) | st.none(), max_size=2)
-pictures = st.dictionaries(
+topology_maps = st.dictionaries(
     st.sampled_from(("peers", "links")), st.dictionaries(st.sampled_from("xyz"), items, max_size=3), max_size=2
 )
 
@@ -24,17 +24,17 @@ def patched(before: Picture, changes: Differences) -> dict[str, dict[str, Item]]
     return after
 
 
-def full(picture: Picture) -> dict[str, dict[str, Item]]:
+def without_empty_sections(topology_map: Picture) -> dict[str, dict[str, Item]]:
     """Return the map without its empty sections, which look the same as missing ones."""
-    return {name: dict(section) for name, section in picture.items() if section}
+    return {name: dict(section) for name, section in topology_map.items() if section}
 
 
-@given(pictures, pictures)
+@given(topology_maps, topology_maps)
 def test_topology_map_diff_is_minimal_and_reproduces_the_new_map(before: Picture, after: Picture) -> None:
     changes = differences(before, after)
-    assert full(patched(before, changes)) == full(after)
+    assert without_empty_sections(patched(before, changes)) == without_empty_sections(after)
     for name, change in changes.items():
         old, new = before.get(name, {}), after.get(name, {})
         assert all(old.get(key) != item for key, item in change["put"].items())
         assert all(key in old and key not in new for key in change["gone"])
-    assert (changes == {}) == (full(before) == full(after))
+    assert (changes == {}) == (without_empty_sections(before) == without_empty_sections(after))

@@ -49,17 +49,17 @@ neighbours = st.sets(st.sampled_from(PEERS), max_size=3)
 
 
 @st.composite
-def desires(draw: st.DrawFn) -> tuple[KernelObject, ...]:
+def desired_states(draw: st.DrawFn) -> tuple[KernelObject, ...]:
     """Generate a desired kernel state with direct and relayed peers, and containers."""
-    near = sorted(draw(neighbours))
+    direct = sorted(draw(neighbours))
     ids = {peer: ShortId(index + 2) for index, peer in enumerate(PEERS)}
-    hops = {peer: draw(st.sampled_from(near)) for peer in PEERS} if near else {}
-    hops.update({peer: peer for peer in near})
-    places = {peer: HostPort(f"10.0.0.{ids[peer]}", 6784) for peer in near}
-    trees = {ME: (None, tuple(near)), **{peer: (peer, ()) for peer in near}}
-    wanted = [(name, "ethwe", record) for name, record in sorted(draw(attachments).items())]
-    overlay = overlay_objects(CONFIG, ShortId(1), ids, hops, places, trees)
-    interfaces = (item for one in wanted for item in attachment_objects(CONFIG, *one))
+    hops = {peer: draw(st.sampled_from(direct)) for peer in PEERS} if direct else {}
+    hops.update({peer: peer for peer in direct})
+    endpoints = {peer: HostPort(f"10.0.0.{ids[peer]}", 6784) for peer in direct}
+    trees = {ME: (None, tuple(direct)), **{peer: (peer, ()) for peer in direct}}
+    attached = [(name, "ethwe", record) for name, record in sorted(draw(attachments).items())]
+    overlay = overlay_objects(CONFIG, ShortId(1), ids, hops, endpoints, trees)
+    interfaces = (item for attachment in attached for item in attachment_objects(CONFIG, *attachment))
     return in_order((*overlay, *interfaces))
 
 
@@ -74,10 +74,10 @@ def run(kernel: FakeKernel, ops: tuple[Op, ...]) -> None:
     done: list[tuple[Op, OpResult]] = []
     for op in ops:
         done.append((op, blocked_by_failure(op, done) or kernel.execute(op)))
-        check_closed(kernel)
+        check_fails_closed(kernel)
 
 
-def check_closed(kernel: FakeKernel) -> None:
+def check_fails_closed(kernel: FakeKernel) -> None:
     """Assert fail-closed state: a VXLAN port has a bridge; an interface that is up has a veth and an address."""
     objects = kernel.observe()
     has_bridge = any(isinstance(item, Bridge) for item in objects)
@@ -85,17 +85,17 @@ def check_closed(kernel: FakeKernel) -> None:
         if isinstance(item, VxlanPort):
             assert has_bridge
         if isinstance(item, ContainerLinkUp):
-            mine = [
+            related = [
                 other
                 for other in objects
                 if isinstance(other, ContainerVeth | ContainerAddress)
                 and (other.container, other.ifname) == (item.container, item.ifname)
             ]
-            assert any(isinstance(other, ContainerVeth) for other in mine), f"{item} without its pair"
-            assert any(isinstance(other, ContainerAddress) for other in mine), f"{item} without an address"
+            assert any(isinstance(other, ContainerVeth) for other in related), f"{item} without its veth pair"
+            assert any(isinstance(other, ContainerAddress) for other in related), f"{item} without an address"
 
 
-@given(desires(), desires())
+@given(desired_states(), desired_states())
 def test_plan_reaches_the_desired_state_and_fails_closed_at_every_step(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...]
 ) -> None:
@@ -104,28 +104,28 @@ def test_plan_reaches_the_desired_state_and_fails_closed_at_every_step(
     assert set(kernel.observe()) == set(after)
 
 
-@given(desires())
+@given(desired_states())
 def test_plan_is_empty_when_the_kernel_is_in_the_desired_state(objects: tuple[KernelObject, ...]) -> None:
     assert plan(objects, objects, may_remove=True) == ()
     assert plan(objects, objects, may_remove=False) == ()
 
 
-@given(desires(), desires())
+@given(desired_states(), desired_states())
 def test_plan_without_may_remove_keeps_unwanted_objects_unless_replaced(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...]
 ) -> None:
     kernel = kernel_with(before)
-    strangers = {item.key for item in before} - {item.key for item in after}
+    unwanted = {item.key for item in before} - {item.key for item in after}
     wanted_containers = {item.container for item in after if isinstance(item, ContainerVeth)}
     run(kernel, plan(after, kernel.observe(), may_remove=False))
-    left = {item.key for item in kernel.observe()}
-    for key in strangers:
+    remaining = {item.key for item in kernel.observe()}
+    for key in unwanted:
         # Objects of an attachment that is being reconfigured may have to be removed with it.
-        assert key in left or key[1] in wanted_containers
+        assert key in remaining or key[1] in wanted_containers
 
 
 @settings(max_examples=60)
-@given(desires(), desires(), st.integers(0, 1 << 32))
+@given(desired_states(), desired_states(), st.integers(0, 1 << 32))
 def test_replanning_converges_after_failed_operations(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...], seed: int
 ) -> None:
@@ -144,7 +144,7 @@ def test_replanning_converges_after_failed_operations(
     assert set(kernel.observe()) == set(after)
 
 
-@given(desires(), desires())
+@given(desired_states(), desired_states())
 def test_replanning_converges_after_a_crash_at_any_operation(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...]
 ) -> None:
@@ -155,7 +155,7 @@ def test_replanning_converges_after_a_crash_at_any_operation(
         assert set(kernel.observe()) == set(after)
 
 
-@given(desires(), desires(), st.data())
+@given(desired_states(), desired_states(), st.data())
 def test_plan_repairs_externally_deleted_or_unplugged_objects(
     before: tuple[KernelObject, ...], after: tuple[KernelObject, ...], data: st.DataObject
 ) -> None:
@@ -171,7 +171,7 @@ def test_plan_repairs_externally_deleted_or_unplugged_objects(
 
 
 @pytest.mark.parametrize("may_remove", [True, False])
-@given(objects=desires())
+@given(objects=desired_states())
 def test_plan_never_modifies_or_uses_a_foreign_bridge(may_remove: bool, objects: tuple[KernelObject, ...]) -> None:
     foreign = Bridge("weave", "02:ff:ff:ff:ff:ff", 1500)
     kernel = FakeKernel(foreign=(foreign,))

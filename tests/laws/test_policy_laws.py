@@ -38,7 +38,7 @@ from core.policy.strict_reader import PolicyError
 from core.types import Subnet, address_of, address_text, is_v4, subnet_of
 
 NETWORK = (subnet_of("10.32.0.0/16"), subnet_of("fd00::/64"))
-SPACES, KEYS, VALUES = ("shop", "test"), ("app", "tier"), ("web", "db")
+NAMESPACES, KEYS, VALUES = ("shop", "test"), ("app", "tier"), ("web", "db")
 ADDRESSES = tuple(map(address_of, ("10.32.0.1", "10.32.0.2", "10.32.1.1", "fd00::1", "fd00::2")))
 OUTSIDE = tuple(map(address_of, ("192.0.2.1", "192.0.2.200", "2001:db8::1")))
 CONTAINERS = tuple(("host", name) for name in "abc")
@@ -47,11 +47,15 @@ requirements = st.builds(
     Requirement,
     key=st.sampled_from(KEYS),
     operator=st.sampled_from((Operator.IN.value, Operator.NOT_IN.value)),
-    values=st.lists(st.sampled_from(VALUES), min_size=1, max_size=2, unique=True).map(lambda some: tuple(sorted(some))),
+    values=st.lists(st.sampled_from(VALUES), min_size=1, max_size=2, unique=True).map(
+        lambda items: tuple(sorted(items))
+    ),
 ) | st.builds(Requirement, st.sampled_from(KEYS), st.sampled_from((Operator.EXISTS.value, Operator.ABSENT.value)))
-selectors = st.builds(Selector, st.lists(requirements, max_size=2, unique=True).map(lambda some: tuple(sorted(some))))
-named_spaces = st.sampled_from(SPACES).map(lambda name: Selector((Requirement(NAMESPACE_LABEL, "In", (name,)),)))
-workloads = st.builds(Workloads, named_spaces | selectors, selectors)
+selectors = st.builds(Selector, st.lists(requirements, max_size=2, unique=True).map(lambda items: tuple(sorted(items))))
+named_namespaces = st.sampled_from(NAMESPACES).map(
+    lambda name: Selector((Requirement(NAMESPACE_LABEL, "In", (name,)),))
+)
+workloads = st.builds(Workloads, named_namespaces | selectors, selectors)
 blocks = st.builds(
     Block,
     st.sampled_from(tuple(map(subnet_of, ("10.32.0.0/16", "0.0.0.0/0", "192.0.2.0/24", "fd00::/64", "10.32.0.1/32")))),
@@ -67,21 +71,21 @@ ports = st.sampled_from(
 
 
 def rules(actions: tuple[Action, ...]) -> st.SearchStrategy[tuple[Rule, ...] | None]:
-    one = st.builds(
+    single_rule = st.builds(
         Rule,
         action=st.sampled_from(actions),
         peers=st.none() | st.lists(workloads | blocks, min_size=1, max_size=2).map(tuple),
         ports=st.lists(ports, max_size=2).map(tuple),
     )
-    return st.none() | st.lists(one, max_size=3).map(tuple)
+    return st.none() | st.lists(single_rule, max_size=3).map(tuple)
 
 
 network_policies = st.builds(
     Policy,
     tier=st.just(Tier.NAMESPACE),
-    namespace=st.sampled_from(SPACES),
+    namespace=st.sampled_from(NAMESPACES),
     name=st.sampled_from("pq"),
-    subject=st.builds(Workloads, named_spaces, selectors),
+    subject=st.builds(Workloads, named_namespaces, selectors),
     ingress=rules((Action.ACCEPT,)),
     egress=rules((Action.ACCEPT,)),
 )
@@ -95,26 +99,26 @@ cluster_policies = st.builds(
     egress=rules(tuple(Action)),
     priority=st.integers(0, 1),
 )
-labels = st.dictionaries(st.sampled_from(KEYS), st.sampled_from(VALUES)).map(lambda some: tuple(sorted(some.items())))
+labels = st.dictionaries(st.sampled_from(KEYS), st.sampled_from(VALUES)).map(lambda items: tuple(sorted(items.items())))
 containers = st.builds(
     Workload,
-    namespace=st.sampled_from((*SPACES, None)),
+    namespace=st.sampled_from((*NAMESPACES, None)),
     labels=labels,
     ports=st.sampled_from(((), (("http", TCP, 80),), (("http", TCP, 8080), ("http", UDP, 80)))),
-    addresses=st.lists(st.sampled_from(ADDRESSES), max_size=2, unique=True).map(lambda some: tuple(sorted(some))),
+    addresses=st.lists(st.sampled_from(ADDRESSES), max_size=2, unique=True).map(lambda items: tuple(sorted(items))),
 )
 policies_in_force = st.lists(cluster_policies, min_size=1, max_size=3)
 changes = st.lists(
     st.tuples(st.just("policy"), st.sampled_from("12345"), st.none() | network_policies | cluster_policies)
     | st.tuples(st.just("container"), st.sampled_from(CONTAINERS), st.none() | containers)
-    | st.tuples(st.just("namespace"), st.sampled_from(SPACES), labels.map(dict))
+    | st.tuples(st.just("namespace"), st.sampled_from(NAMESPACES), labels.map(dict))
     | st.just(("refresh", "", None)),
     min_size=1,
     max_size=12,
 )
 
 
-def carry_out(tables: Tables, what: str, key: object, value: object) -> None:
+def apply_change(tables: Tables, what: str, key: object, value: object) -> None:
     match what:
         case "policy":
             tables.set_policy(key, value)
@@ -128,41 +132,43 @@ def carry_out(tables: Tables, what: str, key: object, value: object) -> None:
             tables.refresh()
 
 
-def grown(some: list) -> Tables:
+def build_tables(updates: list) -> Tables:
     tables = Tables(NETWORK)
-    for change in some:
-        carry_out(tables, *change)
+    for change in updates:
+        apply_change(tables, *change)
     tables.refresh()
     return tables
 
 
 def class_at(tables: Tables, address: int) -> int:
     """Look up the class of an address as the eBPF programs do."""
-    found = [item for item in tables.entries.values() if isinstance(item, AddressClass)]
-    exact = next((item.class_id for item in found if address_of(item.address) == address), None)
+    address_classes = [item for item in tables.entries.values() if isinstance(item, AddressClass)]
+    exact = next((item.class_id for item in address_classes if address_of(item.address) == address), None)
     if exact is not None:
         return exact
-    around = [(subnet_of(item.cidr), item.class_id) for item in tables.entries.values() if isinstance(item, BlockClass)]
+    block_classes = [
+        (subnet_of(item.cidr), item.class_id) for item in tables.entries.values() if isinstance(item, BlockClass)
+    ]
     # 0.0.0.0/0 is contained in ::/0 but has the same prefix length, so blocks are compared by size.
-    matching = [(subnet.size, class_id) for subnet, class_id in around if address in subnet]
+    matching = [(subnet.size, class_id) for subnet, class_id in block_classes if address in subnet]
     return min(matching)[1] if matching else 0
 
 
 @given(changes)
-def test_incrementally_updated_tables_equal_rebuilt_tables(some):
-    followed = grown(some)
-    last = {(what, key): value for what, key, value in some if what != "refresh"}
-    anew = grown([(what, key, value) for (what, key), value in last.items() if value])
-    assert followed.entries == anew.entries
-    assert all(followed.sets_of(one) == anew.sets_of(one) for one in CONTAINERS)
+def test_incrementally_updated_tables_equal_rebuilt_tables(updates):
+    incremental = build_tables(updates)
+    last = {(what, key): value for what, key, value in updates if what != "refresh"}
+    rebuilt = build_tables([(what, key, value) for (what, key), value in last.items() if value])
+    assert incremental.entries == rebuilt.entries
+    assert all(incremental.sets_of(container) == rebuilt.sets_of(container) for container in CONTAINERS)
 
 
 @given(changes, changes)
 def test_applying_a_table_diff_yields_the_new_tables(first, second):
-    tables = grown(first)
+    tables = build_tables(first)
     kernel = {item.key: item for item in tables.take_change().written}
     for change in second:
-        carry_out(tables, *change)
+        apply_change(tables, *change)
     tables.refresh()
     change = tables.take_change()
     kernel.update((item.key, item) for item in change.written)
@@ -171,38 +177,55 @@ def test_applying_a_table_diff_yields_the_new_tables(first, second):
 
 
 @given(changes)
-def test_table_verdicts_match_direct_policy_evaluation(some):
-    tables = grown(some)
+def test_table_verdicts_match_direct_policy_evaluation(updates):
+    tables = build_tables(updates)
     known = tables.classes.workloads
-    taken = [address for one in known.values() for address in one.addresses]
-    ends = [(address, one) for one in known.values() for address in one.addresses if taken.count(address) == 1]
-    ends += [(address, Workload(None)) for address in OUTSIDE]
-    for me, own in known.items():
-        sets = tables.sets_of(me)
-        for address, other in ends:
+    assigned = [address for workload in known.values() for address in workload.addresses]
+    remotes = [
+        (address, workload)
+        for workload in known.values()
+        for address in workload.addresses
+        if assigned.count(address) == 1
+    ]
+    remotes += [(address, Workload(None)) for address in OUTSIDE]
+    for container, own in known.items():
+        sets = tables.sets_of(container)
+        for address, other in remotes:
             for protocol, port in ((TCP, 80), (TCP, 8080), (UDP, 53), (UDP, 80), (1, 0)):
                 for is_into, set_id in ((True, sets.into), (False, sets.out_of)):
-                    found = verdict(tables.entries, set_id, class_at(tables, address), protocol, port)
-                    called = own if is_into else other
-                    wanted = reads(tables, own, (address, other), (protocol, port, called.ports), is_into=is_into)
-                    assert found == wanted, (me, address, protocol, port, is_into)
+                    actual = verdict(tables.entries, set_id, class_at(tables, address), protocol, port)
+                    destination = own if is_into else other
+                    expected = evaluate_directly(
+                        tables, own, (address, other), (protocol, port, destination.ports), is_into=is_into
+                    )
+                    assert actual == expected, (container, address, protocol, port, is_into)
 
 
 @given(changes)
-def test_egress_firewall_rules_match_table_verdicts_for_external_addresses(some):
-    tables = grown(some)
-    for me in CONTAINERS:
-        set_id = tables.sets_of(me).out_of
+def test_egress_firewall_rules_match_table_verdicts_for_external_addresses(updates):
+    tables = build_tables(updates)
+    for container in CONTAINERS:
+        set_id = tables.sets_of(container).out_of
         for address in OUTSIDE if set_id != NO_SET else ():
             for protocol, port in ((TCP, 80), (TCP, 8080), (UDP, 53), (1, 0)):
-                found = next(
-                    (one for one in outside_rules(tables, set_id).rules if is_for(one, address, protocol, port)), None
+                matching_rule = next(
+                    (
+                        rule
+                        for rule in outside_rules(tables, set_id).rules
+                        if rule_matches(rule, address, protocol, port)
+                    ),
+                    None,
                 )
-                wanted = verdict(tables.entries, set_id, class_at(tables, address), protocol, port)
-                assert (found is not None and found.is_allowed) == wanted, (me, address, protocol, port)
+                expected = verdict(tables.entries, set_id, class_at(tables, address), protocol, port)
+                assert (matching_rule is not None and matching_rule.is_allowed) == expected, (
+                    container,
+                    address,
+                    protocol,
+                    port,
+                )
 
 
-def is_for(rule, address: int, protocol: int, port: int) -> bool:
+def rule_matches(rule, address: int, protocol: int, port: int) -> bool:
     """Return whether an nftables rule matches a packet."""
     has_port = rule.protocol == ANY_PROTOCOL or (
         rule.protocol == protocol and rule.first_port <= port <= rule.last_port
@@ -215,12 +238,12 @@ def is_in(address: int, block: Block) -> bool:
     return block.has(Subnet(address, 32 if is_v4(address) else 128))
 
 
-def reads(tables, own, end, to, *, is_into) -> bool:
+def evaluate_directly(tables, own, remote, destination, *, is_into) -> bool:
     """Evaluate the policies directly, without class or set IDs."""
-    address, other = end
-    protocol, port, named = to
+    address, other = remote
+    protocol, port, named_ports = destination
 
-    def is_meant(peer) -> bool:
+    def matches_peer(peer) -> bool:
         if isinstance(peer, Block):
             return is_in(address, peer)
         return other.namespace is not None and peer.selects(
@@ -228,25 +251,29 @@ def reads(tables, own, end, to, *, is_into) -> bool:
         )
 
     def matches(rule) -> bool:
-        has_peer = rule.peers is None or any(map(is_meant, rule.peers))
-        return has_peer and (not rule.ports or any(names_port(one, protocol, port, named) for one in rule.ports))
+        has_peer = rule.peers is None or any(map(matches_peer, rule.peers))
+        return has_peer and (
+            not rule.ports or any(names_port(entry, protocol, port, named_ports) for entry in rule.ports)
+        )
 
     if own.namespace is None:
         return True
-    around = tables.classes.labels_of(own.namespace)
-    selecting = [one for one in tables.policies.values() if one.subject.selects(around, dict(own.labels))]
+    namespace_labels = tables.classes.labels_of(own.namespace)
+    selecting = [
+        policy for policy in tables.policies.values() if policy.subject.selects(namespace_labels, dict(own.labels))
+    ]
     return evaluate(sorted(selecting, key=order), is_into=is_into, matches=matches).is_allowed
 
 
 @given(
     changes, st.lists(st.tuples(st.sampled_from("12345"), st.none() | network_policies | cluster_policies), max_size=4)
 )
-def test_old_policy_stays_enforced_at_every_step_of_an_update(some, policies):
+def test_old_policy_stays_enforced_at_every_step_of_an_update(updates, policies):
     """While the kernel still has the old set of a container, the old policy holds after every write."""
-    tables = grown(some)
+    tables = build_tables(updates)
     kernel = {item.key: item for item in tables.take_change().written}
-    held = [set_id for one in CONTAINERS for set_id in (tables.sets_of(one).into, tables.sets_of(one).out_of)]
-    addresses = [address for one in tables.classes.workloads.values() for address in one.addresses]
+    held = [set_id for key in CONTAINERS for set_id in (tables.sets_of(key).into, tables.sets_of(key).out_of)]
+    addresses = [address for workload in tables.classes.workloads.values() for address in workload.addresses]
     before = decisions(kernel, held, addresses)
     tables.hold(held)
     for key, policy in policies:
@@ -300,26 +327,32 @@ def test_any_document_parses_or_is_rejected_with_a_fail_closed_fallback(kind, sp
     versions = {"NetworkPolicy": "networking.k8s.io/v1", "ClusterNetworkPolicy": "policy.networking.k8s.io/v1alpha2"}
     document = {"kind": kind, "apiVersion": versions[kind], "metadata": {"name": "p"}, "spec": spec}
     try:
-        found = policy_of(document)
+        policy = policy_of(document)
     except PolicyError:
         assert fail_closed_policy_of(document).problem
     else:
-        assert fail_closed_policy_of(document) == found
-        assert not found.problem
+        assert fail_closed_policy_of(document) == policy
+        assert not policy.problem
 
 
 @given(changes, containers, policies_in_force)
-def test_unknown_container_is_allowed_no_more_than_with_any_known_identity(some, container, policies):
+def test_unknown_container_is_allowed_no_more_than_with_any_known_identity(updates, container, policies):
     """The address is in the overlay, but this host has not yet learned which container has it."""
     address = address_of("10.32.2.2")
-    some = [*some, *(("policy", str(number), policy) for number, policy in enumerate(policies))]
-    unknown = grown(some)
-    known = grown([*some, ("elsewhere", ("far", "d"), replace(container, addresses=(address,)))])
-    for me in CONTAINERS:
+    updates = [*updates, *(("policy", str(number), policy) for number, policy in enumerate(policies))]
+    unknown = build_tables(updates)
+    known = build_tables([*updates, ("elsewhere", ("far", "d"), replace(container, addresses=(address,)))])
+    for local in CONTAINERS:
         for protocol, port in ((TCP, 80), (TCP, 8080), (UDP, 53), (UDP, 80), (1, 0)):
-            for way in ("into", "out_of"):
+            for direction in ("into", "out_of"):
                 before, after = (
-                    verdict(one.entries, getattr(one.sets_of(me), way), class_at(one, address), protocol, port)
-                    for one in (unknown, known)
+                    verdict(
+                        tables.entries,
+                        getattr(tables.sets_of(local), direction),
+                        class_at(tables, address),
+                        protocol,
+                        port,
+                    )
+                    for tables in (unknown, known)
                 )
-                assert after or not before, (me, way, protocol, port)
+                assert after or not before, (local, direction, protocol, port)

@@ -139,9 +139,9 @@ def test_every_event_class_is_in_the_event_or_command_union() -> None:
 @given(st.data())
 @settings(max_examples=40, deadline=None)
 def test_every_event_survives_a_recording_round_trip(kind: Any, data: st.DataObject) -> None:
-    told = data.draw(st.builds(Told, event=values_of(kind)))
-    entries, _, error = read(head_of() + encode(told))
-    assert (entries, error) == ([Entry(2, told, None)], "")
+    record = data.draw(st.builds(Told, event=values_of(kind)))
+    entries, _, error = read(head_of() + encode(record))
+    assert (entries, error) == ([Entry(2, record, None)], "")
     assert type(entries[0].told.event) is kind
 
 
@@ -149,13 +149,13 @@ def test_every_event_survives_a_recording_round_trip(kind: Any, data: st.DataObj
 @given(st.data())
 @settings(max_examples=30, deadline=None)
 def test_effect_digests_are_equal_only_for_equal_effects(kind: Any, data: st.DataObject) -> None:
-    one, other = data.draw(values_of(kind)), data.draw(values_of(kind))
-    (effect, *more) = effect_digests([one]).decisions or (None,)
+    first, second = data.draw(values_of(kind)), data.draw(values_of(kind))
+    (effect, *more) = effect_digests([first]).decisions or (None,)
     assert not more
     assert effect is None if kind is Note else effect is not None
     if kind is not Note:
-        assert (effect_digests([one]) == effect_digests([other])) == (all_fields(one) == all_fields(other))
-        assert effect_digests([one, other]) == Decided((effect, *effect_digests([other]).decisions))
+        assert (effect_digests([first]) == effect_digests([second])) == (all_fields(first) == all_fields(second))
+        assert effect_digests([first, second]) == Decided((effect, *effect_digests([second]).decisions))
 
 
 @given(values_of(Config), STREAMS, st.integers(0, (1 << 128) - 1), STEPS, st.none() | values_of(Ended | Failed))
@@ -165,13 +165,13 @@ def test_complete_recording_survives_a_round_trip(
 ) -> None:
     begun = Begun(config, Origin("p", 7), len(streams), entropy, "3.11")
     head = b"".join((MAGIC, encode(begun), *(encode(Found(stream)) for stream in streams)))
-    told = encode(steps[0][0]) if isinstance(end, Failed) else b""
-    entries, recording, error = read(head + body_of(steps) + told + (b"" if end is None else encode(end)))
+    failing_event = encode(steps[0][0]) if isinstance(end, Failed) else b""
+    entries, recording, error = read(head + body_of(steps) + failing_event + (b"" if end is None else encode(end)))
     assert error == ""
     assert recording is not None
     assert recording.begun == begun
     assert recording.recovered.streams == streams
-    assert pairs(entries) == [*steps, *([(steps[0][0], end)] if told else [])]
+    assert pairs(entries) == [*steps, *([(steps[0][0], end)] if failing_event else [])]
     assert recording.torn_size == 0
     if isinstance(end, Failed):
         assert recording.ended == f"the replica failed: {end.error}"
@@ -189,15 +189,15 @@ def test_truncated_recording_is_read_up_to_the_last_complete_record(
     entries, recording, error = read((head + body)[:cut])
     if cut < len(head):
         assert (entries, recording) == ([], None)
-        assert error != "", "without its beginning it cannot be replayed"
+        assert error != "", "a recording without its header cannot be replayed"
         return
     assert error == ""
     assert recording is not None
     ends = list(accumulate((len(encode(record)) for step in steps for record in step), initial=len(head)))
     count = sum(end <= cut for end in ends) - 1
-    whole = steps[: count // 2]
-    half = [(steps[len(whole)][0], None)] if count % 2 else []
-    assert pairs(entries) == [*whole, *half]
+    complete = steps[: count // 2]
+    partial = [(steps[len(complete)][0], None)] if count % 2 else []
+    assert pairs(entries) == [*complete, *partial]
     assert recording.torn_size == cut - ends[count]
 
 
@@ -209,10 +209,10 @@ def test_flipped_bit_in_a_recording_is_detected(steps: list[tuple[Told, Decided]
     body[bit // 8] ^= 1 << bit % 8
     entries, recording, error = read(head + bytes(body))
     assert recording is not None
-    assert error.startswith("record ") or recording.torn_size, "damaged, or longer than what is there"
-    whole = [entry for entry in entries if entry.decided is not None]
-    assert pairs(whole) == steps[: len(whole)]
-    assert len(whole) < len(steps)
+    assert error.startswith("record ") or recording.torn_size, "the record is corrupt, or its length exceeds the file"
+    complete = [entry for entry in entries if entry.decided is not None]
+    assert pairs(complete) == steps[: len(complete)]
+    assert len(complete) < len(steps)
 
 
 @given(st.binary(max_size=80) | (VALUES | st.dictionaries(TEXTS, VALUES)).map(pack))
@@ -238,4 +238,4 @@ def test_mutated_event_field_is_rejected_or_decodes_to_a_valid_event(kind: Any, 
         event = codec.typed(plain)
     except PlainError:
         return
-    assert codec.typed(codec.plain(event)) == event, "what is accepted is an event"
+    assert codec.typed(codec.plain(event)) == event, "an accepted value is a valid event"

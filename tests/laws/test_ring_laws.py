@@ -31,27 +31,27 @@ STEPS = st.lists(st.tuples(st.sampled_from(NAMES), st.lists(CLAIMS, max_size=4))
 
 @given(STEPS)
 def test_incrementally_updated_ring_view_equals_a_rebuilt_view(steps: list[tuple[PeerName, list[RingClaim]]]) -> None:
-    view, said = RingView(DIVISION), {}
+    view, by_writer = RingView(DIVISION), {}
     for writer, claims in steps:
         before = (view.version, view.claims)
         view.replace(writer, claims)
-        said[writer] = claims
+        by_writer[writer] = claims
         assert view.version > before[0] or view.claims == before[1]
     # Rebuild in a different order, with every claim duplicated.
-    anew = RingView(DIVISION, [(writer, claim) for writer in sorted(said) for claim in said[writer] * 2])
-    assert view.runs == anew.runs
-    assert dict.fromkeys(view.claims) == dict.fromkeys(anew.claims)
-    assert dict.fromkeys(view.conflicts) == dict.fromkeys(anew.conflicts)
-    assert view.shares() == anew.shares()
-    every = [(writer, claim) for writer in said for claim in said[writer]]
+    rebuilt = RingView(DIVISION, [(writer, claim) for writer in sorted(by_writer) for claim in by_writer[writer] * 2])
+    assert view.runs == rebuilt.runs
+    assert dict.fromkeys(view.claims) == dict.fromkeys(rebuilt.claims)
+    assert dict.fromkeys(view.conflicts) == dict.fromkeys(rebuilt.conflicts)
+    assert view.shares() == rebuilt.shares()
+    all_claims = [(writer, claim) for writer in by_writer for claim in by_writer[writer]]
     for at in range(SIZE):
         address = Address(at)
-        ranks = [rank_of(claim) for _, claim in every if claim.lo <= at < claim.hi]
+        ranks = [rank_of(claim) for _, claim in all_claims if claim.lo <= at < claim.hi]
         ranks += [(0, 0, owner) for lo, hi, owner in DIVISION if lo <= at < hi]
         assert view.owner_at(address) == max(ranks)[2]
-        for writer, claims in said.items():
+        for writer, claims in by_writer.items():
             greatest = max((rank_of(claim) for claim in claims if claim.lo <= at < claim.hi), default=None)
-            assert [rank_of(claim) for one, claim in view.claims_at(address) if one == writer] == [
+            assert [rank_of(claim) for author, claim in view.claims_at(address) if author == writer] == [
                 rank for rank in (greatest,) if rank is not None
             ]
 
@@ -68,19 +68,21 @@ def test_ownership_queries_agree_with_the_runs_of_the_ring_view(
     for peer in (*NAMES, NOBODY):
         assert view.runs_of(peer, lo, hi) == tuple(run for run in runs if run.owner == peer)
     assert view.owners(lo, hi) == tuple(sorted({run.owner for run in runs} - {NOBODY}))
-    whole = {peer: sum(run.hi - run.lo for run in view.runs if run.owner == peer) for peer in (*NAMES, NOBODY)}
-    assert view.shares() == {peer: whole[peer] for peer in sorted(whole) if whole[peer]}
-    assert all(one.hi < two.lo or one.rank != two.rank for one, two in zip(view.runs, view.runs[1:], strict=False))
+    sizes = {peer: sum(run.hi - run.lo for run in view.runs if run.owner == peer) for peer in (*NAMES, NOBODY)}
+    assert view.shares() == {peer: sizes[peer] for peer in sorted(sizes) if sizes[peer]}
+    assert all(
+        left.hi < right.lo or left.rank != right.rank for left, right in zip(view.runs, view.runs[1:], strict=False)
+    )
 
 
 @given(st.lists(CLAIMS, max_size=8), st.randoms())
 def test_removing_all_layers_in_any_order_leaves_no_state(claims: list[RingClaim], entropy) -> None:
     layers: Layers[RingClaim] = Layers()
-    laid = [(claim.lo, claim.hi, Layer(rank_of(claim), (claim.free,), claim)) for claim in claims]
-    for part in laid:
+    added = [(claim.lo, claim.hi, Layer(rank_of(claim), (claim.free,), claim)) for claim in claims]
+    for part in added:
         layers.add(*part)
-    entropy.shuffle(laid)
-    for part in laid:
+    entropy.shuffle(added)
+    for part in added:
         layers.remove(*part)
     assert list(layers.between(0, SIZE)) == []
     assert (list(layers.groups()), layers.shares()) == ([], {})
@@ -91,7 +93,7 @@ def test_gaps_are_the_maximal_runs_of_unused_addresses(bounds: list[int], used: 
     lo, hi = bounds
     gaps = list(_gaps(Address(lo), Address(hi), [Address(at) for at in sorted(used) if lo <= at < hi]))
     assert [at for start, stop in gaps for at in range(start, stop)] == [at for at in range(lo, hi) if at not in used]
-    assert all(one[1] < two[0] for one, two in pairwise(gaps)), "as few as there can be"
+    assert all(left[1] < right[0] for left, right in pairwise(gaps)), "adjacent gaps are merged"
 
 
 def test_overlapping_claims_of_one_writer_leave_one_claim_per_address() -> None:

@@ -31,14 +31,14 @@ def graphs(draw: st.DrawFn, connected: bool = True) -> Graph:
 
 def distances(graph: Graph, start: PeerName) -> dict[PeerName, int]:
     """Return hop counts from a plain breadth-first search."""
-    found, queue = {start: 0}, deque([start])
+    hop_counts, queue = {start: 0}, deque([start])
     while queue:
-        here = queue.popleft()
-        for peer in graph.neighbours(here):
-            if peer not in found:
-                found[peer] = found[here] + 1
+        current = queue.popleft()
+        for peer in graph.neighbours(current):
+            if peer not in hop_counts:
+                hop_counts[peer] = hop_counts[current] + 1
                 queue.append(peer)
-    return found
+    return hop_counts
 
 
 @given(graphs())
@@ -46,18 +46,18 @@ def distances(graph: Graph, start: PeerName) -> dict[PeerName, int]:
 def test_broadcast_reaches_every_host_exactly_once(graph: Graph) -> None:
     roles = {name: trees(graph, name) for name in graph.names}
     for source in graph.names:
-        reach = distances(graph, source)
+        hops_from_source = distances(graph, source)
         copies: Counter[PeerName] = Counter()
         queue: deque[tuple[PeerName | None, PeerName]] = deque([(None, source)])
         while queue:
-            sender, here = queue.popleft()
-            copies[here] += 1
-            assert copies[here] == 1
-            parent, children = roles[here][source]
-            nearer = [peer for peer in graph.neighbours(here) if reach[peer] < reach[here]]
+            sender, current = queue.popleft()
+            copies[current] += 1
+            assert copies[current] == 1
+            parent, children = roles[current][source]
+            nearer = [peer for peer in graph.neighbours(current) if hops_from_source[peer] < hops_from_source[current]]
             assert parent == min(nearer, default=None), "all versions must agree on this rule"
             assert parent == sender
-            queue.extend((here, child) for child in children)
+            queue.extend((current, child) for child in children)
         assert set(copies) == set(graph.names)
 
 
@@ -66,14 +66,14 @@ def test_broadcast_reaches_every_host_exactly_once(graph: Graph) -> None:
 def test_unicast_routes_are_shortest_paths_to_exactly_the_reachable_hosts(graph: Graph) -> None:
     hops = {name: next_hops(graph, name) for name in graph.names}
     for source in graph.names:
-        reach = distances(graph, source)
-        assert set(hops[source]) == set(reach) - {source}
-        assert graph.reachable(source) == set(reach)
-        for destination, distance in reach.items():
-            here, steps = source, 0
-            while here != destination:
-                assert hops[here][destination] in graph.neighbours(here)
-                here, steps = hops[here][destination], steps + 1
+        hops_from_source = distances(graph, source)
+        assert set(hops[source]) == set(hops_from_source) - {source}
+        assert graph.reachable(source) == set(hops_from_source)
+        for destination, distance in hops_from_source.items():
+            current, steps = source, 0
+            while current != destination:
+                assert hops[current][destination] in graph.neighbours(current)
+                current, steps = hops[current][destination], steps + 1
                 assert steps <= distance
             assert steps == distance
 
@@ -93,29 +93,33 @@ def test_broadcast_trees_exist_exactly_for_reachable_sources(graph: Graph) -> No
 def test_routes_do_not_depend_on_the_order_of_peers_and_links(graph: Graph, random: object) -> None:
     links = [(b, a) for a in graph.names for b in graph.neighbours(a)]
     random.shuffle(links)  # type: ignore[attr-defined]
-    again = Graph.of(reversed(graph.names), links)
+    shuffled = Graph.of(reversed(graph.names), links)
     for me in graph.names:
-        assert trees(again, me) == trees(graph, me)
-        assert next_hops(again, me) == next_hops(graph, me)
+        assert trees(shuffled, me) == trees(graph, me)
+        assert next_hops(shuffled, me) == next_hops(graph, me)
 
 
-FEW = st.sampled_from("abcd")
+FEW_PEERS = st.sampled_from("abcd")
 
 
-@given(st.lists(st.lists(st.tuples(FEW, FEW, st.sampled_from([True, True, False, None])), max_size=8), max_size=12))
+@given(
+    st.lists(
+        st.lists(st.tuples(FEW_PEERS, FEW_PEERS, st.sampled_from([True, True, False, None])), max_size=8), max_size=12
+    )
+)
 @settings(max_examples=300, deadline=None)
 def test_graph_has_a_link_only_if_both_ends_report_it_for_any_update_batching(batches) -> None:
-    facts, said, read = FactIndex(Origin("a", 1)), {}, None
+    facts, reported, read = FactIndex(Origin("a", 1)), {}, None
     changed = facts.watch(LinkRecord)
     for batch in batches:
-        for one, other, is_established in batch:
-            said[one, other] = is_established
-            link = put(link_key(other), LinkRecord("", True, bool(is_established), ""))
+        for reporter, neighbour, is_established in batch:
+            reported[reporter, neighbour] = is_established
+            link = put(link_key(neighbour), LinkRecord("", True, bool(is_established), ""))
             link = gone(link.key, LinkRecord) if is_established is None else link
             for change in (put(peer_key(), PeerRecord("", "", 1, 0)), link):
-                facts.absorb(Origin(one, 1), (Fact(1, change.key, change.kind, change.body),))
+                facts.absorb(Origin(reporter, 1), (Fact(1, change.key, change.kind, change.body),))
         read = read_graphs(facts, read, changed)
         changed.clear()
-        for graph, counting in zip(read, ({True}, {True, False}), strict=True):
-            links = [pair for pair in said if {said[pair], said.get(pair[::-1])} <= counting]
-            assert graph == Graph.of({"a", *(one for one, _ in said)}, links)
+        for graph, accepted_states in zip(read, ({True}, {True, False}), strict=True):
+            links = [pair for pair in reported if {reported[pair], reported.get(pair[::-1])} <= accepted_states]
+            assert graph == Graph.of({"a", *(reporter for reporter, _ in reported)}, links)

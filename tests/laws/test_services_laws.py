@@ -61,43 +61,43 @@ def registry_on(facts: FactIndex) -> ServiceRegistry:
 
 @given(steps)
 def test_incrementally_updated_service_registry_equals_a_rebuilt_one(
-    said: list[tuple[PeerName, ServiceRecord | EndpointRecord, bool]],
+    writes: list[tuple[PeerName, ServiceRecord | EndpointRecord, bool]],
 ) -> None:
     facts = FactIndex(Origin(ME, 1))
-    followed = registry_on(facts)
-    selection = EndpointSelection(followed, ME)
-    for seq, (peer, record, is_gone) in enumerate(said, 1):
+    incremental = registry_on(facts)
+    selection = EndpointSelection(incremental, ME)
+    for seq, (peer, record, is_gone) in enumerate(writes, 1):
         if isinstance(record, ServiceRecord):
             key = service_key(record.name)
         else:
             key = endpoint_key(record.service, record.target, record.address, record.port)
         change = gone(key, type(record)) if is_gone else put(key, record)
         facts.absorb(Origin(peer, 1), (Fact(seq, change.key, change.kind, change.body),))
-        followed.refresh()
-        anew = registry_on(facts)
-        anew.refresh()
-        assert describe(followed, ME) == describe(anew, ME)
+        incremental.refresh()
+        rebuilt = registry_on(facts)
+        rebuilt.refresh()
+        assert describe(incremental, ME) == describe(rebuilt, ME)
         for name in NAMES:
-            assert selection.of(name, PEERS) == EndpointSelection(anew, ME).of(name, PEERS)
+            assert selection.of(name, PEERS) == EndpointSelection(rebuilt, ME).of(name, PEERS)
 
 
 @given(st.lists(st.tuples(st.sampled_from(PEERS), services), max_size=6), st.randoms(use_true_random=False))
 def test_winning_service_definition_does_not_depend_on_arrival_order(
-    said: list[tuple[PeerName, ServiceRecord]], entropy: random.Random
+    writes: list[tuple[PeerName, ServiceRecord]], entropy: random.Random
 ) -> None:
-    last = {(peer, record.name): record for peer, record in said}
-    seen = []
+    last = {(peer, record.name): record for peer, record in writes}
+    descriptions = []
     for _ in range(2):
         facts = FactIndex(Origin(ME, 1))
         registry = registry_on(facts)
-        words = list(last.items())
-        entropy.shuffle(words)
-        for (peer, name), record in words:
+        arrivals = list(last.items())
+        entropy.shuffle(arrivals)
+        for (peer, name), record in arrivals:
             change = put(service_key(name), record)
             facts.absorb(Origin(peer, 1), (Fact(1, change.key, change.kind, change.body),))
             registry.refresh()
-        seen.append(describe(registry, ME))
-    assert seen[0] == seen[1]
+        descriptions.append(describe(registry, ME))
+    assert descriptions[0] == descriptions[1]
 
 
 @given(st.text(max_size=300), st.integers(0, 70_000))
@@ -112,15 +112,15 @@ def test_any_service_target_text_round_trips_or_is_rejected(text: str, port: int
 def test_endpoint_selection_does_not_leak_memory_for_deleted_services() -> None:
     facts, sizes = FactIndex(Origin(ME, 1)), []
     context = Context(Config(ME, "me"), Store(), facts, random.Random(1), Instant(1_000, 0))
-    followed = ServiceRegistry(context)
-    selection, local_endpoints = EndpointSelection(followed, ME), LocalEndpoints(context, followed)
+    registry = ServiceRegistry(context)
+    selection, local_endpoints = EndpointSelection(registry, ME), LocalEndpoints(context, registry)
     for seq in range(1, 400, 2):
-        said = put(
+        definition = put(
             service_key(f"s{seq}"), ServiceRecord(f"s{seq}", 1, EXPORT, "tcp", 80, (), ("web:80",), (), "tcp", 0)
         )
-        for number, change in ((seq, said), (seq + 1, gone(said.key, ServiceRecord))):
+        for number, change in ((seq, definition), (seq + 1, gone(definition.key, ServiceRecord))):
             facts.absorb(Origin(PEERS[1], 1), (Fact(number, change.key, change.kind, change.body),))
-            followed.refresh()
-            compute_listeners(followed, selection, local_endpoints, HostState(ME, True, PEERS, {}, {}, {}))
+            registry.refresh()
+            compute_listeners(registry, selection, local_endpoints, HostState(ME, True, PEERS, {}, {}, {}))
         sizes.append(len(pickle.dumps(selection)))
     assert sizes[-1] < sizes[0] + 100

@@ -31,14 +31,14 @@ from core.protocol.messages import (
 from core.types import Address, PeerName
 from crdt.fact import SEQ_MAX, Delta, Fact, Origin, StreamHead
 
-WORDS = st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"]), min_size=1, max_size=8)
+IDENTIFIERS = st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"]), min_size=1, max_size=8)
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 NUMBERS = st.integers(0, SEQ_MAX)
-PEERS = WORDS.map(PeerName)
-ORIGINS = st.builds(Origin, WORDS, NUMBERS)
+PEERS = IDENTIFIERS.map(PeerName)
+ORIGINS = st.builds(Origin, IDENTIFIERS, NUMBERS)
 HEADS = st.lists(st.tuples(ORIGINS, NUMBERS), max_size=4).map(tuple)
 ADDRESSES = st.integers(0, 1 << 128).map(Address)
-FACTS = st.builds(Fact, st.integers(1, SEQ_MAX), WORDS, WORDS, st.none() | st.binary(max_size=20))
+FACTS = st.builds(Fact, st.integers(1, SEQ_MAX), IDENTIFIERS, IDENTIFIERS, st.none() | st.binary(max_size=20))
 STREAM_HEADS = st.builds(StreamHead, NUMBERS, NUMBERS, st.integers(0, (1 << 128) - 1))
 DELTAS = st.builds(Delta, ORIGINS, NUMBERS, STREAM_HEADS, st.lists(FACTS, max_size=4).map(tuple))
 U64 = st.integers(0, (1 << 64) - 1)
@@ -82,7 +82,7 @@ VALUES = st.recursive(
 )
 
 
-def assert_refused_or_sound(frame: bytes) -> None:
+def assert_rejected_or_valid(frame: bytes) -> None:
     try:
         message = wire.decode(frame)
     except PeerFault:
@@ -110,16 +110,16 @@ def test_frame_with_flipped_bits_is_rejected_or_decodes_to_a_valid_message(
     frame = bytearray(wire.encode(message))
     for bit in data.draw(st.lists(st.integers(0, len(frame) * 8 - 1), min_size=1, max_size=4)):
         frame[bit // 8] ^= 1 << bit % 8
-    assert_refused_or_sound(bytes(frame))
+    assert_rejected_or_valid(bytes(frame))
 
 
 @given(MESSAGES, st.data())
 @settings(max_examples=300, deadline=None)
 def test_truncated_frame_is_rejected_with_peer_fault(message: Message, data: st.DataObject) -> None:
     frame = wire.encode(message)
-    cut = frame[: data.draw(st.integers(0, len(frame) - 1))]
+    truncated = frame[: data.draw(st.integers(0, len(frame) - 1))]
     try:
-        wire.decode(cut)
+        wire.decode(truncated)
     except PeerFault:
         return
     raise AssertionError("a truncated frame was accepted")
@@ -128,13 +128,13 @@ def test_truncated_frame_is_rejected_with_peer_fault(message: Message, data: st.
 @given(st.binary(max_size=200) | st.lists(VALUES, max_size=9).map(msgpack.packb))
 @settings(max_examples=600, deadline=None)
 def test_garbage_frame_is_rejected_or_decodes_to_a_valid_message(frame: bytes) -> None:
-    assert_refused_or_sound(frame)
+    assert_rejected_or_valid(frame)
 
 
 @given(st.integers(0, 10), st.lists(VALUES, max_size=9))
 @settings(max_examples=600, deadline=None)
 def test_arbitrary_field_values_are_rejected_or_decode_to_a_valid_message(tag: int, values: list[object]) -> None:
-    assert_refused_or_sound(msgpack.packb([tag, *values]))
+    assert_rejected_or_valid(msgpack.packb([tag, *values]))
 
 
 @given(MESSAGES, st.lists(st.none() | st.integers(0, 9) | st.text(max_size=3), max_size=wire.EXTRAS_MAX))

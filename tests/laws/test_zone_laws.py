@@ -18,7 +18,7 @@ from core.facts.types import Body, NameRecord, PeerRecord, PortRecord, TextRecor
 from core.types import Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
-from tests.unit.core.playbook import reads
+from tests.unit.core.playbook import update_zone
 
 ME, ONE, TWO = (PeerName(f"02:00:00:00:00:0{digit}") for digit in (5, 7, 9))
 A, B = address_of("10.32.0.1"), address_of("10.32.0.2")
@@ -49,25 +49,25 @@ def test_incrementally_updated_zone_and_local_names_equal_rebuilt_ones(
     steps: list[tuple[PeerName, int, str, Body | None, bool]], reach: list[PeerName]
 ) -> None:
     facts = FactIndex(Origin(ME, 2))
-    zone, own = Zone(context_of(facts)), LocalNames(context_of(facts))
+    zone, local_names = Zone(context_of(facts)), LocalNames(context_of(facts))
     reached: tuple[PeerName, ...] = ()
-    for seq, (peer, life, key, body, looks) in enumerate(steps, start=1):
-        life = 2 if peer == ME else life
+    for seq, (peer, incarnation, key, body, refreshes) in enumerate(steps, start=1):
+        incarnation = 2 if peer == ME else incarnation
         change = gone(key, NameRecord) if body is None else put(key, body)
-        facts.absorb(Origin(peer, life), (Fact(seq, change.key, change.kind, change.body),))
-        if looks:
+        facts.absorb(Origin(peer, incarnation), (Fact(seq, change.key, change.kind, change.body),))
+        if refreshes:
             reached = tuple(dict.fromkeys((*reached, *reach[seq % 4 : seq % 4 + 1])))
-            reads(zone, reached, frozenset(reached))
-            own.refresh()
-    reads(zone, reached, frozenset(reached))
-    anew = Zone(context_of(facts))
-    reads(anew, reached, frozenset(reached))
-    assert zone.describe() == anew.describe()
+            update_zone(zone, reached, frozenset(reached))
+            local_names.refresh()
+    update_zone(zone, reached, frozenset(reached))
+    rebuilt = Zone(context_of(facts))
+    update_zone(rebuilt, reached, frozenset(reached))
+    assert zone.describe() == rebuilt.describe()
     names = (WEB.lower(), ALL, "_http._tcp.web.weave.local.")
-    assert [zone.answers(name) for name in names] == [anew.answers(name) for name in names]
-    ours = sorted((key, body) for kind in KINDS for key, body in facts.of(ME, kind))
-    assert list(own.find(Selection())) == ours
-    assert own.count == len(ours)
-    some = (Selection("c1"), Selection(name=ALL), Selection("c1", kinds=(TextRecord,)), Selection(addresses=(A,)))
-    for selection in some:
-        assert list(own.find(selection)) == [(key, body) for key, body in ours if selection.has(body)]
+    assert [zone.answers(name) for name in names] == [rebuilt.answers(name) for name in names]
+    local_facts = sorted((key, body) for kind in KINDS for key, body in facts.of(ME, kind))
+    assert list(local_names.find(Selection())) == local_facts
+    assert local_names.count == len(local_facts)
+    selections = (Selection("c1"), Selection(name=ALL), Selection("c1", kinds=(TextRecord,)), Selection(addresses=(A,)))
+    for selection in selections:
+        assert list(local_names.find(selection)) == [(key, body) for key, body in local_facts if selection.has(body)]

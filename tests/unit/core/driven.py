@@ -19,45 +19,45 @@ class Driven:
 
     def __init__(
         self,
-        wanted: Config,
+        host_config: Config,
         streams: tuple[Delta, ...] = (),
         kernel: FakeKernel | None = None,
         incarnation: int = 1,
     ) -> None:
-        self.book = Playbook(wanted, streams, incarnation)
+        self.book = Playbook(host_config, streams, incarnation)
         self.kernel = kernel or FakeKernel()
         self.answers: list[str] = []
         self._requests = 0
-        self._due: deque[Effect] = deque()
+        self._pending: deque[Effect] = deque()
         """Pending effects, in the order in which the kernel thread would execute them."""
-        self.take(self.book.start())
+        self.process(self.book.start())
         self.settle()
 
-    def take(self, effects: list[Effect]) -> None:
+    def process(self, effects: list[Effect]) -> None:
         for answer in of(effects, Answer):
             self.answers.append(answer.reply.text if isinstance(answer.reply, Ok) else f"no: {answer.reply.why}")
-        self._due.extend(effects)
-        if len(self._due) > len(effects):
+        self._pending.extend(effects)
+        if len(self._pending) > len(effects):
             return
-        while self._due:
-            self.carry_out(self._due[0])
-            self._due.popleft()
+        while self._pending:
+            self.run_effect(self._pending[0])
+            self._pending.popleft()
 
-    def carry_out(self, effect: Effect) -> None:
+    def run_effect(self, effect: Effect) -> None:
         if isinstance(effect, DumpKernel):
             part = effect.part if isinstance(effect, LookAtKernel) and effect.part.has_policy else None
-            found = self.kernel.observe() if part is None else self.kernel.observe_scope(part)
-            self.take(self.book.happens(KernelDumped(found, part)))
+            observed = self.kernel.observe() if part is None else self.kernel.observe_scope(part)
+            self.process(self.book.happens(KernelDumped(observed, part)))
         elif isinstance(effect, Execute):
-            self.take(self.book.happens(OpsDone(tuple((op, self.kernel.execute(op)) for op in effect.ops))))
+            self.process(self.book.happens(OpsDone(tuple((op, self.kernel.execute(op)) for op in effect.ops))))
 
     def settle(self) -> None:
-        self.book.passes(1_000)
-        self.take(self.book.fires("reconcile"))
+        self.book.advance(1_000)
+        self.process(self.book.fire_timer("reconcile"))
 
-    def asks(self, make: Callable[[RequestId], Event]) -> str:
+    def send_request(self, make_event: Callable[[RequestId], Event]) -> str:
         """Send a request, and return the latest response once the kernel operations have completed."""
         self._requests += 1
-        self.take(self.book.happens(make(RequestId(self._requests))))
+        self.process(self.book.happens(make_event(RequestId(self._requests))))
         self.settle()
         return self.answers[-1]

@@ -53,40 +53,42 @@ def hello(peer: PeerName, *, uid: int = 7, dial: int = 0, **changes: object) -> 
 class Playbook:
     """Applies events to a replica, keeps a simulated clock, and confirms disk commits."""
 
-    def __init__(self, wanted: Config | None = None, streams: tuple[Delta, ...] = (), incarnation: int = 1) -> None:
-        wanted = wanted or config()
+    def __init__(
+        self, host_config: Config | None = None, streams: tuple[Delta, ...] = (), incarnation: int = 1
+    ) -> None:
+        host_config = host_config or config()
         self.now_ms = 1_000
         self.wall_ms = 0
-        self.replica = Replica(wanted, Recovered(Origin(wanted.peer, incarnation), streams), random.Random(1))
-        self.is_disk_well = True
+        self.replica = Replica(host_config, Recovered(Origin(host_config.peer, incarnation), streams), random.Random(1))
+        self.is_disk_healthy = True
 
     def start(self) -> list[Effect]:
         return self.happens(Started())
 
     def happens(self, event: Event) -> list[Effect]:
         """Apply an event, confirm its disk commits, and complete its address probes with no replies."""
-        found: list[Effect] = []
-        following = deque([event])
-        while following:
-            effects = self.replica.apply(following.popleft(), Instant(self.now_ms, self.wall_ms))
-            found += effects
+        all_effects: list[Effect] = []
+        queue = deque([event])
+        while queue:
+            effects = self.replica.apply(queue.popleft(), Instant(self.now_ms, self.wall_ms))
+            all_effects += effects
             for effect in effects:
-                if isinstance(effect, Persist) and self.is_disk_well:
-                    following.append(Persisted(effect.ticket))
+                if isinstance(effect, Persist) and self.is_disk_healthy:
+                    queue.append(Persisted(effect.ticket))
                 elif isinstance(effect, ProbeAddresses):
-                    following.append(AddressesProbed(effect.probe, ()))
-        return found
+                    queue.append(AddressesProbed(effect.probe, ()))
+        return all_effects
 
-    def passes(self, ms: int) -> None:
+    def advance(self, ms: int) -> None:
         self.now_ms += ms
 
-    def fires(self, name: str) -> list[Effect]:
+    def fire_timer(self, name: str) -> list[Effect]:
         return self.happens(TimerFired(name))
 
     def link(self, number: int, *, target: str | None = None, host: str = "10.0.0.9") -> list[Effect]:
         return self.happens(LinkUp(LinkId(number), target is not None, HostPort(host, 6783), target))
 
-    def loses(self, number: int) -> list[Effect]:
+    def link_down(self, number: int) -> list[Effect]:
         return self.happens(LinkDown(LinkId(number), "connection reset by peer"))
 
     def hears(self, number: int, message: Message) -> list[Effect]:
@@ -98,7 +100,7 @@ class Playbook:
         return self.hears(number, hello(peer, **changes))  # type: ignore[arg-type]  # as above
 
 
-def reads(zone: Zone, reached: Collection[PeerName], connected: frozenset[PeerName] = frozenset()) -> None:
+def update_zone(zone: Zone, reached: Collection[PeerName], connected: frozenset[PeerName] = frozenset()) -> None:
     """Update a zone from changed facts, given the peers with a data path and those with a control path."""
     zone._context.network = FixedNetwork(next_hops=dict.fromkeys(reached, ME), reached=connected)
     zone.facts_changed()

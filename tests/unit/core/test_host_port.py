@@ -8,7 +8,7 @@ from core.types import HostPort, host_port_of
 
 
 @pytest.mark.parametrize(
-    ("text", "found"),
+    ("text", "expected"),
     [
         ("h1", HostPort("h1", 7)),
         ("h1:99", HostPort("h1", 99)),
@@ -22,9 +22,9 @@ from core.types import HostPort, host_port_of
         ("[::ffff:10.0.0.1]:99", HostPort("10.0.0.1", 99)),
     ],
 )
-def test_valid_host_port_is_parsed_and_survives_a_round_trip(text: str, found: HostPort) -> None:
-    assert host_port_of(text, 7) == found
-    assert host_port_of(str(found)) == found
+def test_valid_host_port_is_parsed_and_survives_a_round_trip(text: str, expected: HostPort) -> None:
+    assert host_port_of(text, 7) == expected
+    assert host_port_of(str(expected)) == expected
 
 
 @pytest.mark.parametrize(

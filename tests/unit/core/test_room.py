@@ -14,16 +14,16 @@ from tests.unit.core.playbook import HIGH, LOW, ME, config
 
 def size_of_stream(host: BusyHost) -> int:
     stream = host.book.replica.store.stream(host.book.replica.facts.me)
-    assert stream is not None, "it has said something"
+    assert stream is not None, "the host has written facts"
     return stream.size
 
 
 def test_adopting_oversized_previous_incarnations_stays_within_the_stream_limit() -> None:
     host = BusyHost()
-    for life in (1, 2):
-        names = [f"n{life}-{index}.{'long.' * 40}{DOMAIN}" for index in range(1_500)]
+    for incarnation in (1, 2):
+        names = [f"n{incarnation}-{index}.{'long.' * 40}{DOMAIN}" for index in range(1_500)]
         host.hears(
-            Origin(ME, life),
+            Origin(ME, incarnation),
             [put(name_key("c", name, 7), NameRecord("c", name, 7, -1, reason_of("x"), 1)) for name in names],
         )
     assert STREAM_SIZE_MAX * 3 // 4 < size_of_stream(host) < STREAM_SIZE_MAX
@@ -32,7 +32,7 @@ def test_adopting_oversized_previous_incarnations_stays_within_the_stream_limit(
 def test_endpoints_for_many_services_leave_stream_space_for_new_containers() -> None:
     host, container = BusyHost(), "a" * 64
     for number in range(100):
-        host.runs(f"{container}{number}", f"container-{number}.{DOMAIN}")
+        host.attach(f"{container}{number}", f"container-{number}.{DOMAIN}")
 
     def service(name: str, port: int) -> Change:
         record = ServiceRecord(name, 1, "export", "tcp", port, (), (f"{container}7:{port}",), (), "tcp", 1)
@@ -40,7 +40,7 @@ def test_endpoints_for_many_services_leave_stream_space_for_new_containers() -> 
 
     host.hears(Origin(LOW, 1), [service(f"{port}{'s' * 57}", port) for port in range(1_000, 2_100)])
     assert size_of_stream(host) > STREAM_SIZE_MAX // 2
-    assert host.runs("late").startswith("10.32.0."), "there is room for another container"
+    assert host.attach("late").startswith("10.32.0."), "there is room for another container"
 
 
 def test_heavily_fragmented_ring_does_not_crash_the_agent() -> None:

@@ -25,7 +25,7 @@ SAMPLES = [
 @pytest.mark.parametrize("sample", SAMPLES)
 def test_recorded_messages_of_every_release_decode_to_the_same_values(sample: dict[str, Any]) -> None:
     message = decode(bytes.fromhex(sample["bytes"]))
-    assert_holds(plain(message), sample["means"], type(message).__name__)
+    assert_preserved(plain(message), sample["means"], type(message).__name__)
     assert decode(encode(message)) == message
 
 
@@ -35,15 +35,15 @@ def test_every_current_message_and_fact_type_has_a_recorded_sample() -> None:
     assert {f"Deltas with {kind}" for kind in KINDS} <= recorded
 
 
-def assert_holds(today: Any, then: Any, place: str) -> None:
+def assert_preserved(current: Any, recorded_value: Any, location: str) -> None:
     """Assert that every recorded value is still present and unchanged. New fields are allowed."""
-    if isinstance(then, dict):
-        for name, value in then.items():
-            assert name in today, f"{place}.{name} is gone"
-            assert_holds(today[name], value, f"{place}.{name}")
-    elif isinstance(then, list):
-        assert len(today) == len(then), place
-        for index, pair in enumerate(zip(today, then, strict=True)):
-            assert_holds(*pair, f"{place}[{index}]")
+    if isinstance(recorded_value, dict):
+        for name, value in recorded_value.items():
+            assert name in current, f"{location}.{name} is missing"
+            assert_preserved(current[name], value, f"{location}.{name}")
+    elif isinstance(recorded_value, list):
+        assert len(current) == len(recorded_value), location
+        for index, pair in enumerate(zip(current, recorded_value, strict=True)):
+            assert_preserved(*pair, f"{location}[{index}]")
     else:
-        assert today == then, place
+        assert current == recorded_value, location

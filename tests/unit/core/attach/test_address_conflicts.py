@@ -43,7 +43,7 @@ class Host:
         self.context.write(gone(attachment_key(*WEB), AttachmentRecord))
         self.conflicts.facts_changed()
 
-    def hear(self, other: Host) -> None:
+    def receive_facts(self, other: Host) -> None:
         """Receive all facts that another host has written."""
         changes: dict[str, Change] = {change.key: change for change in other.context.changes}
         facts = tuple(Fact(1, change.key, change.kind, change.body) for change in changes.values())
@@ -51,98 +51,102 @@ class Host:
         self.conflicts.facts_changed()
 
     @property
-    def has_it(self) -> bool:
+    def has_address(self) -> bool:
         return not self.conflicts.rival(WEB, ADDRESS)
 
 
-def meet(one: Host, other: Host) -> None:
-    one.hear(other)
-    other.hear(one)
+def exchange_facts(host_a: Host, other: Host) -> None:
+    host_a.receive_facts(other)
+    other.receive_facts(host_a)
 
 
 @pytest.mark.parametrize(("first", "second"), [(A, B), (B, A)])
 def test_later_assignment_wins_while_the_first_host_is_unreachable(first: PeerName, second: PeerName) -> None:
     old, new = Host(first), Host(second)
     old.attach()
-    new.hear(old)
+    new.receive_facts(old)
     new.attach()
-    assert old.has_it, "it knows of nothing"
-    meet(old, new)
-    assert (old.has_it, new.has_it) == (False, True)
+    assert old.has_address, "the first host has not learned of the conflict"
+    exchange_facts(old, new)
+    assert (old.has_address, new.has_address) == (False, True)
     new.detach()
-    meet(old, new)
-    assert old.has_it
+    exchange_facts(old, new)
+    assert old.has_address
 
 
 def test_reachable_host_keeps_its_address_only_if_it_answers_probes() -> None:
     old, new = Host(B), Host(A)
     old.attach()
-    new.hear(old)
+    new.receive_facts(old)
     new.network.reached = frozenset((B,))
     new.attach()
     assert ProbeAddresses(PROBE, (ADDRESS,)) in new.context.effects
     new.conflicts.probed(AddressesProbed(PROBE, ((ADDRESS, "02:00:00:00:00:99"),)))
-    meet(old, new)
-    assert (old.has_it, new.has_it) == (True, False)
+    exchange_facts(old, new)
+    assert (old.has_address, new.has_address) == (True, False)
     new.conflicts.timer(TIMER)
     new.conflicts.probed(AddressesProbed(PROBE, ()))
-    meet(old, new)
-    assert (old.has_it, new.has_it) == (False, True)
+    exchange_facts(old, new)
+    assert (old.has_address, new.has_address) == (False, True)
     new.conflicts.probed(AddressesProbed(PROBE, ((ADDRESS, "02:00:00:00:00:99"),)))
-    meet(old, new)
-    assert (old.has_it, new.has_it) == (True, False), "he was only slow"
+    exchange_facts(old, new)
+    assert (old.has_address, new.has_address) == (True, False), (
+        "a late probe reply returns the address to the first host"
+    )
 
 
 def test_restarted_agent_resumes_probing_for_a_contested_address() -> None:
     old, new = Host(B), Host(A)
     old.attach()
-    new.hear(old)
+    new.receive_facts(old)
     new.network.reached = frozenset((B,))
     new.attach()
-    meet(old, new)
-    heir = Host(A)
-    heir.hear(old)
+    exchange_facts(old, new)
+    restarted = Host(A)
+    restarted.receive_facts(old)
     for change in new.context.changes:
-        heir.context.write(change)
-    heir.conflicts.facts_changed()
-    assert not heir.has_it
-    assert SetTimer(RESUME, RESUMED_MS) in heir.context.effects
-    assert ProbeAddresses(PROBE, (ADDRESS,)) not in heir.context.effects, "the other may not be within reach yet"
-    heir.conflicts.timer(RESUME)
-    assert ProbeAddresses(PROBE, (ADDRESS,)) in heir.context.effects
-    heir.conflicts.probed(AddressesProbed(PROBE, ()))
-    meet(old, heir)
-    assert (old.has_it, heir.has_it) == (False, True)
+        restarted.context.write(change)
+    restarted.conflicts.facts_changed()
+    assert not restarted.has_address
+    assert SetTimer(RESUME, RESUMED_MS) in restarted.context.effects
+    assert ProbeAddresses(PROBE, (ADDRESS,)) not in restarted.context.effects, "the other host may not be reachable yet"
+    restarted.conflicts.timer(RESUME)
+    assert ProbeAddresses(PROBE, (ADDRESS,)) in restarted.context.effects
+    restarted.conflicts.probed(AddressesProbed(PROBE, ()))
+    exchange_facts(old, restarted)
+    assert (old.has_address, restarted.has_address) == (False, True)
 
 
 def test_restarted_agent_does_not_probe_for_an_address_it_has_lost() -> None:
     old, new = Host(B), Host(A)
     old.attach()
-    new.hear(old)
+    new.receive_facts(old)
     new.network.reached = frozenset((B,))
     new.attach()
     old.detach()
-    meet(old, new)
-    assert new.has_it, "it was waiting for that"
-    old.hear(new)
+    exchange_facts(old, new)
+    assert new.has_address, "the waiting host gets the released address"
+    old.receive_facts(new)
     old.attach()
-    meet(old, new)
-    assert (old.has_it, new.has_it) == (True, False), "to the other, it was out of reach"
-    heir = Host(A)
-    heir.hear(old)
+    exchange_facts(old, new)
+    assert (old.has_address, new.has_address) == (True, False), (
+        "the later assignment wins, because its host could not reach the other"
+    )
+    restarted = Host(A)
+    restarted.receive_facts(old)
     for change in new.context.changes:
-        heir.context.write(change)
-    heir.conflicts.facts_changed()
-    assert not heir.has_it
-    assert not [effect for effect in heir.context.effects if isinstance(effect, SetTimer)]
+        restarted.context.write(change)
+    restarted.conflicts.facts_changed()
+    assert not restarted.has_address
+    assert not [effect for effect in restarted.context.effects if isinstance(effect, SetTimer)]
 
 
 def test_lowest_peer_name_wins_concurrent_assignments_of_an_address() -> None:
-    one, other = Host(A), Host(B)
-    one.attach()
+    host_a, other = Host(A), Host(B)
+    host_a.attach()
     other.attach()
-    meet(one, other)
-    assert (one.has_it, other.has_it) == (True, False)
+    exchange_facts(host_a, other)
+    assert (host_a.has_address, other.has_address) == (True, False)
 
 
 def test_last_attached_container_wins_a_conflict_on_one_host() -> None:
@@ -150,11 +154,11 @@ def test_last_attached_container_wins_a_conflict_on_one_host() -> None:
     host.attach("web")
     host.attach("blog")
     host.attach("blog")
-    assert not host.has_it
+    assert not host.has_address
     assert host.conflicts.rival(WEB, ADDRESS) == "blog"
     assert not host.conflicts.rival(("blog", "ethwe"), ADDRESS)
     host.attach("web")
-    assert host.has_it
+    assert host.has_address
 
 
 def test_invalid_facts_from_a_peer_do_not_win_an_address_conflict() -> None:
@@ -166,4 +170,4 @@ def test_invalid_facts_from_a_peer_do_not_win_an_address_conflict() -> None:
     facts = tuple(Fact(1, change.key, change.kind, change.body) for change in changes)
     host.context.facts.absorb(Origin(B, 1), facts)
     host.conflicts.facts_changed()
-    assert host.has_it
+    assert host.has_address

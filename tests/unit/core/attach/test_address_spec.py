@@ -7,13 +7,13 @@ import pytest
 from core.attach.requests import check_limits, parse_addresses
 from tests.unit.core.playbook import config
 
-PLACE = ("c1", "ethwe")
+ATTACHMENT_ID = ("c1", "ethwe")
 
 
-def refusal(text: str) -> str:
+def validation_error(text: str) -> str:
     """Return the validation error for an address, or an empty string if it is valid."""
     try:
-        check_limits(PLACE, (), *parse_addresses(config(), (text,)))
+        check_limits(ATTACHMENT_ID, (), *parse_addresses(config(), (text,)))
     except ValueError as error:
         return str(error)
     return ""
@@ -37,7 +37,7 @@ def refusal(text: str) -> str:
     ],
 )
 def test_valid_host_address_is_accepted_for_an_interface(text: str) -> None:
-    assert refusal(text) == ""
+    assert validation_error(text) == ""
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_valid_host_address_is_accepted_for_an_interface(text: str) -> None:
 )
 def test_unusable_or_malformed_address_is_rejected_with_the_reason(text: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
-        check_limits(PLACE, (), *parse_addresses(config(), (text,)))
+        check_limits(ATTACHMENT_ID, (), *parse_addresses(config(), (text,)))
 
 
 def test_network_address_still_parses_so_that_it_can_be_detached() -> None:

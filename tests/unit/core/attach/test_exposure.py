@@ -20,7 +20,7 @@ from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import LOW, ME, Playbook, config, of
 
 
-class Bench(Driven):
+class Host(Driven):
     """A host that can be exposed."""
 
     def __init__(self, streams: tuple[Delta, ...] = (), kernel: FakeKernel | None = None, **changes: object) -> None:
@@ -28,19 +28,19 @@ class Bench(Driven):
 
     def expose(self, *addresses: str, name: str = "", masquerade: bool = True) -> str:
         names = (name,) if name else ()
-        return self.asks(
+        return self.send_request(
             lambda request: AttachRequested(
                 request, *EXPOSED, HOST_NETNS, addresses, False, names, masquerade=masquerade
             )
         )
 
     def hide(self, *addresses: str) -> str:
-        return self.asks(lambda request: DetachRequested(request, *EXPOSED, addresses))
+        return self.send_request(lambda request: DetachRequested(request, *EXPOSED, addresses))
 
     def addresses(self) -> list[str]:
         return [item.cidr for item in self.kernel.observe() if isinstance(item, BridgeAddress)]
 
-    def edge(self) -> NatRules | None:
+    def nat_rules(self) -> NatRules | None:
         return next((item for item in self.kernel.observe() if isinstance(item, NatRules)), None)
 
     def names(self) -> list[tuple[str, str]]:
@@ -55,156 +55,156 @@ class Bench(Driven):
 
 
 def test_expose_adds_a_bridge_address_and_nat_rules_and_is_idempotent() -> None:
-    bench = Bench()
-    assert bench.expose() == "10.32.0.1/24"
-    assert bench.expose() == "10.32.0.1/24"
-    assert bench.addresses() == ["10.32.0.1/24"]
-    assert bench.edge() == NatRules("weave", ("10.32.0.0/24",), ("10.32.0.0/24",))
-    assert bench.held() == ["10.32.0.1/24"]
+    host = Host()
+    assert host.expose() == "10.32.0.1/24"
+    assert host.expose() == "10.32.0.1/24"
+    assert host.addresses() == ["10.32.0.1/24"]
+    assert host.nat_rules() == NatRules("weave", ("10.32.0.0/24",), ("10.32.0.0/24",))
+    assert host.held() == ["10.32.0.1/24"]
 
 
 def test_expose_does_not_complete_before_the_kernel_operations() -> None:
-    bench = Bench()
-    effects = bench.book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, (), False))
+    host = Host()
+    effects = host.book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, (), False))
     assert of(effects, Answer) == []
-    bench.take(effects)
-    assert bench.answers == ["10.32.0.1/24"]
+    host.process(effects)
+    assert host.answers == ["10.32.0.1/24"]
 
 
 def test_nat_rules_are_added_before_the_bridge_address_and_removed_after_it() -> None:
-    bench = Bench()
-    bench.expose()
-    wanted = bench.book.replica.desired()
-    kinds = [op.object for op in plan(wanted, (), may_remove=True) if isinstance(op.object, NatRules | BridgeAddress)]
+    host = Host()
+    host.expose()
+    desired = host.book.replica.desired()
+    kinds = [op.object for op in plan(desired, (), may_remove=True) if isinstance(op.object, NatRules | BridgeAddress)]
     assert [type(item) for item in kinds] == [NatRules, BridgeAddress]
-    ops = plan((), wanted, may_remove=True)
+    ops = plan((), desired, may_remove=True)
     kinds = [op.object for op in ops if isinstance(op.object, NatRules | BridgeAddress)]
     assert [type(item) for item in kinds] == [BridgeAddress, NatRules]
 
 
 def test_masquerading_is_set_per_subnet_by_the_latest_expose() -> None:
-    bench = Bench()
-    bench.expose("10.2.1.5/24", masquerade=False)
-    bench.expose("net:default", "192.168.7.7/24")
-    assert bench.edge() == NatRules(
+    host = Host()
+    host.expose("10.2.1.5/24", masquerade=False)
+    host.expose("net:default", "192.168.7.7/24")
+    assert host.nat_rules() == NatRules(
         "weave", ("10.2.1.0/24", "10.32.0.0/24", "192.168.7.0/24"), ("10.32.0.0/24", "192.168.7.0/24")
     )
-    assert bench.unmasked() == ["10.2.1.0/24"]
-    bench.expose("10.2.1.5/24")
-    assert bench.unmasked() == []
-    edge = bench.edge()
-    assert edge is not None
-    assert "10.2.1.0/24" in edge.masqueraded
+    assert host.unmasked() == ["10.2.1.0/24"]
+    host.expose("10.2.1.5/24")
+    assert host.unmasked() == []
+    rules = host.nat_rules()
+    assert rules is not None
+    assert "10.2.1.0/24" in rules.masqueraded
 
 
 def test_hide_removes_address_nat_rules_and_dns_name_and_is_idempotent() -> None:
-    bench = Bench()
-    bench.expose("10.2.1.5/24", masquerade=False)
-    bench.expose(name="gate.weave.local")
-    assert bench.names() == [("gate.weave.local.", "expose")]
-    assert bench.hide() == "10.32.0.1/24"
-    assert bench.names() == []
-    assert bench.addresses() == ["10.2.1.5/24"]
-    assert bench.hide() == ""
-    assert bench.hide("10.2.1.5/24") == "10.2.1.5/24"
-    assert bench.hide("10.2.1.5/24") == "10.2.1.5/24"
-    assert (bench.addresses(), bench.edge(), bench.unmasked(), bench.held()) == ([], None, [], [])
+    host = Host()
+    host.expose("10.2.1.5/24", masquerade=False)
+    host.expose(name="gate.weave.local")
+    assert host.names() == [("gate.weave.local.", "expose")]
+    assert host.hide() == "10.32.0.1/24"
+    assert host.names() == []
+    assert host.addresses() == ["10.2.1.5/24"]
+    assert host.hide() == ""
+    assert host.hide("10.2.1.5/24") == "10.2.1.5/24"
+    assert host.hide("10.2.1.5/24") == "10.2.1.5/24"
+    assert (host.addresses(), host.nat_rules(), host.unmasked(), host.held()) == ([], None, [], [])
 
 
 def test_repeated_expose_adds_another_dns_name() -> None:
-    bench = Bench()
-    bench.expose(name="gate.weave.local")
-    assert bench.expose(name="door.weave.local") == "10.32.0.1/24"
-    assert sorted(name for name, _ in bench.names()) == ["door.weave.local.", "gate.weave.local."]
+    host = Host()
+    host.expose(name="gate.weave.local")
+    assert host.expose(name="door.weave.local") == "10.32.0.1/24"
+    assert sorted(name for name, _ in host.names()) == ["door.weave.local.", "gate.weave.local."]
 
 
 def test_externally_deleted_bridge_address_or_nat_rules_are_restored() -> None:
-    bench = Bench()
-    bench.expose()
-    for item in (BridgeAddress("weave", "10.32.0.1/24"), bench.edge()):
+    host = Host()
+    host.expose()
+    for item in (BridgeAddress("weave", "10.32.0.1/24"), host.nat_rules()):
         assert item is not None
-        bench.kernel.lose(item)
-        bench.take(bench.book.happens(KernelChanged()))
-        bench.take(bench.book.happens(TimerFired("reconcile/dump")))
-        bench.settle()
-        assert bench.addresses() == ["10.32.0.1/24"]
-        assert bench.edge() is not None
+        host.kernel.lose(item)
+        host.process(host.book.happens(KernelChanged()))
+        host.process(host.book.happens(TimerFired("reconcile/dump")))
+        host.settle()
+        assert host.addresses() == ["10.32.0.1/24"]
+        assert host.nat_rules() is not None
 
 
 def test_agent_restart_does_not_touch_the_bridge_address_or_nat_rules() -> None:
-    bench = Bench()
-    bench.expose(masquerade=False)
-    stream = bench.book.replica.store.stream(bench.book.replica.facts.me)
+    host = Host()
+    host.expose(masquerade=False)
+    stream = host.book.replica.store.stream(host.book.replica.facts.me)
     assert stream is not None
     touched: list[Op] = []
 
-    def note(op: Op) -> OpResult | None:
+    def record_op(op: Op) -> OpResult | None:
         touched.append(op)
         return None
 
-    bench.kernel.fail = note
-    again = Bench((stream.delta(0),), bench.kernel)
+    host.kernel.fail = record_op
+    restarted = Host((stream.delta(0),), host.kernel)
     assert [op for op in touched if isinstance(op.object, NatRules | BridgeAddress)] == []
-    assert again.edge() == NatRules("weave", ("10.32.0.0/24",), ())
-    assert again.hide() == "10.32.0.1/24"
-    assert again.edge() is None
+    assert restarted.nat_rules() == NatRules("weave", ("10.32.0.0/24",), ())
+    assert restarted.hide() == "10.32.0.1/24"
+    assert restarted.nat_rules() is None
 
 
 def test_host_stays_exposed_after_losing_its_journal() -> None:
-    bench = Bench()
-    bench.expose("10.2.1.5/24", masquerade=False)
-    bench.expose()
-    addresses, rules = bench.addresses(), bench.edge()
-    again = Bench((), bench.kernel)
-    assert (again.addresses(), again.edge()) == (addresses, rules)
-    assert (again.held(), again.unmasked()) == (["10.32.0.1/24"], ["10.2.1.0/24"])
-    assert again.hide("net:default", "10.2.1.5/24") == "10.2.1.5/24 10.32.0.1/24"
+    host = Host()
+    host.expose("10.2.1.5/24", masquerade=False)
+    host.expose()
+    addresses, rules = host.addresses(), host.nat_rules()
+    restarted = Host((), host.kernel)
+    assert (restarted.addresses(), restarted.nat_rules()) == (addresses, rules)
+    assert (restarted.held(), restarted.unmasked()) == (["10.32.0.1/24"], ["10.2.1.0/24"])
+    assert restarted.hide("net:default", "10.2.1.5/24") == "10.2.1.5/24 10.32.0.1/24"
 
 
 def test_addresses_exposed_by_a_previous_incarnation_merge_with_new_ones() -> None:
-    before = Bench()
+    before = Host()
     before.expose()
     stream = before.book.replica.store.stream(before.book.replica.facts.me)
     assert stream is not None
-    book = Playbook(config(datapath=True, targets=("b",)), incarnation=2)
-    book.start()
-    book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, ("192.168.7.7/24",), False))
-    book.session(1, LOW)
-    book.hears(1, Buckets((0,) * 64, False))
-    book.hears(1, Have(((stream.origin, stream.head.seq),)))
-    book.hears(1, Deltas((stream.delta(0),)))
-    record = book.replica.facts.get(ME, attachment_key(*EXPOSED), AttachmentRecord)
+    host = Playbook(config(datapath=True, targets=("b",)), incarnation=2)
+    host.start()
+    host.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, ("192.168.7.7/24",), False))
+    host.session(1, LOW)
+    host.hears(1, Buckets((0,) * 64, False))
+    host.hears(1, Have(((stream.origin, stream.head.seq),)))
+    host.hears(1, Deltas((stream.delta(0),)))
+    record = host.replica.facts.get(ME, attachment_key(*EXPOSED), AttachmentRecord)
     assert record is not None
     assert record.addresses == ("10.32.0.1/24", "192.168.7.7/24")
 
 
 def test_expose_is_rolled_back_if_the_nat_rules_cannot_be_created() -> None:
-    bench = Bench()
+    host = Host()
     refusal = Refused("edge weave: nft is not installed", "install the package nftables")
-    bench.kernel.fail = lambda op: refusal if isinstance(op.object, NatRules) and op.verb is not Verb.REMOVE else None
-    assert bench.expose() == "no: edge weave: nft is not installed; install the package nftables"
-    assert (bench.addresses(), bench.held()) == ([], [])
-    assert bench.book.replica.facts.get(ME, attachment_key(*EXPOSED), AttachmentRecord) is None
+    host.kernel.fail = lambda op: refusal if isinstance(op.object, NatRules) and op.verb is not Verb.REMOVE else None
+    assert host.expose() == "no: edge weave: nft is not installed; install the package nftables"
+    assert (host.addresses(), host.held()) == ([], [])
+    assert host.book.replica.facts.get(ME, attachment_key(*EXPOSED), AttachmentRecord) is None
 
 
 def test_no_masq_local_adds_locally_owned_ranges_to_the_nat_rules() -> None:
-    bench = Bench(no_masq_local=True)
-    bench.expose()
-    edge = bench.edge()
-    assert edge is not None
-    assert edge.local == ("10.32.0.0-10.32.0.255",)
+    host = Host(no_masq_local=True)
+    host.expose()
+    rules = host.nat_rules()
+    assert rules is not None
+    assert rules.local == ("10.32.0.0-10.32.0.255",)
 
 
 def test_reset_removes_the_bridge_address_and_nat_rules() -> None:
-    bench = Bench()
-    bench.expose()
-    bench.take(bench.book.happens(CommandReceived(RequestId(99), Leave())))
-    bench.settle()
-    assert (bench.addresses(), bench.edge()) == ([], None)
+    host = Host()
+    host.expose()
+    host.process(host.book.happens(CommandReceived(RequestId(99), Leave())))
+    host.settle()
+    assert (host.addresses(), host.nat_rules()) == ([], None)
 
 
 @pytest.mark.parametrize(("ifname", "netns"), [("ethwe", HOST_NETNS), ("weave", "/run/netns/x")])
 def test_container_cannot_be_attached_under_the_reserved_expose_ident(ifname: str, netns: str) -> None:
-    bench = Bench()
-    bench.take(bench.book.happens(AttachRequested(RequestId(1), EXPOSED[0], ifname, netns, (), True)))
-    assert bench.answers == ["no: weave:expose refers to this host, not to a container; use 'weave expose'"]
+    host = Host()
+    host.process(host.book.happens(AttachRequested(RequestId(1), EXPOSED[0], ifname, netns, (), True)))
+    assert host.answers == ["no: weave:expose refers to this host, not to a container; use 'weave expose'"]

@@ -14,46 +14,46 @@ from core.facts.types import InterfaceRecord
 from core.ipam.delayed_release import RELEASE_DELAY_MS, TIMER
 from core.kernel.objects import ContainerRoute, ContainerVeth
 from core.types import RequestId
-from tests.unit.core.attach.test_attachments import NETNS, Bench
+from tests.unit.core.attach.test_attachments import NETNS, Host
 from tests.unit.core.playbook import ME
 
 ROUTE = "0.0.0.0/0 10.32.0.1"
 SETTINGS = InterfaceRecord("pods", (ROUTE,), 1300, (8_000_000, 64_000, 0, 0))
-ASKED = AttachRequested(RequestId(1), "c1", "eth0", NETNS, (), multicast_route=False, settings=SETTINGS)
+ATTACH = AttachRequested(RequestId(1), "c1", "eth0", NETNS, (), multicast_route=False, settings=SETTINGS)
 
 
-def asks(bench: Bench, event: AttachRequested | DetachRequested) -> Ok | Refusal:
+def send_request(host: Host, event: AttachRequested | DetachRequested) -> Ok | Refusal:
     """Send a request and return its response."""
-    bench.take(bench.book.happens(event))
-    bench.settle()
-    return bench.answers[-1].reply
+    host.process(host.book.happens(event))
+    host.settle()
+    return host.answers[-1].reply
 
 
-def fact(bench: Bench) -> InterfaceRecord | None:
-    return bench.book.replica.facts.get(ME, interface_key("c1", "eth0"), InterfaceRecord)
+def saved_settings(host: Host) -> InterfaceRecord | None:
+    return host.book.replica.facts.get(ME, interface_key("c1", "eth0"), InterfaceRecord)
 
 
 def test_attach_applies_the_requested_routes_and_mtu() -> None:
-    bench = Bench()
-    assert isinstance(asks(bench, ASKED), Ok)
-    there = [item for item in bench.kernel.observe() if isinstance(item, ContainerVeth | ContainerRoute)]
-    assert ContainerRoute("c1", "eth0", NETNS, "0.0.0.0/0", "10.32.0.1") in there
-    assert [item.mtu for item in there if isinstance(item, ContainerVeth)] == [1300]
-    assert fact(bench) == SETTINGS
+    host = Host()
+    assert isinstance(send_request(host, ATTACH), Ok)
+    objects = [item for item in host.kernel.observe() if isinstance(item, ContainerVeth | ContainerRoute)]
+    assert ContainerRoute("c1", "eth0", NETNS, "0.0.0.0/0", "10.32.0.1") in objects
+    assert [item.mtu for item in objects if isinstance(item, ContainerVeth)] == [1300]
+    assert saved_settings(host) == SETTINGS
 
 
 def test_requested_mtu_is_capped_at_the_network_mtu() -> None:
-    bench = Bench()
-    asks(bench, replace(ASKED, settings=replace(SETTINGS, mtu=9000)))
-    (mtu,) = (item.mtu for item in bench.kernel.observe() if isinstance(item, ContainerVeth))
-    assert mtu == bench.book.replica._context.config.mtu
+    host = Host()
+    send_request(host, replace(ATTACH, settings=replace(SETTINGS, mtu=9000)))
+    (mtu,) = (item.mtu for item in host.kernel.observe() if isinstance(item, ContainerVeth))
+    assert mtu == host.book.replica._context.config.mtu
 
 
 def test_detach_deletes_the_interface_settings() -> None:
-    bench = Bench()
-    asks(bench, ASKED)
-    assert isinstance(asks(bench, DetachRequested(RequestId(2), "c1", "eth0", ())), Ok)
-    assert fact(bench) is None
+    host = Host()
+    send_request(host, ATTACH)
+    assert isinstance(send_request(host, DetachRequested(RequestId(2), "c1", "eth0", ())), Ok)
+    assert saved_settings(host) is None
 
 
 @pytest.mark.parametrize(
@@ -66,27 +66,27 @@ def test_detach_deletes_the_interface_settings() -> None:
     ],
 )
 def test_invalid_routes_are_rejected_with_the_reason(routes: tuple[str, ...], why: str) -> None:
-    reply = asks(Bench(), replace(ASKED, settings=replace(SETTINGS, routes=routes)))
+    reply = send_request(Host(), replace(ATTACH, settings=replace(SETTINGS, routes=routes)))
     assert isinstance(reply, Refusal)
     assert why in reply.why
 
 
 def test_mtu_below_the_minimum_of_576_is_rejected() -> None:
-    reply = asks(Bench(), replace(ASKED, settings=replace(SETTINGS, mtu=300)))
+    reply = send_request(Host(), replace(ATTACH, settings=replace(SETTINGS, mtu=300)))
     assert isinstance(reply, Refusal)
     assert "the minimum is 576" in reply.why
 
 
 def test_address_of_an_exited_container_is_reused_only_after_the_release_delay() -> None:
-    bench = Bench()
-    first = asks(bench, ASKED)
-    assert isinstance(asks(bench, DetachRequested(RequestId(2), "c1", "eth0", (), is_ended=True)), Ok)
-    second = asks(bench, replace(ASKED, request=RequestId(3), container="c2", netns="/run/netns/c2"))
+    host = Host()
+    first = send_request(host, ATTACH)
+    assert isinstance(send_request(host, DetachRequested(RequestId(2), "c1", "eth0", (), is_ended=True)), Ok)
+    second = send_request(host, replace(ATTACH, request=RequestId(3), container="c2", netns="/run/netns/c2"))
     assert isinstance(first, Ok)
     assert isinstance(second, Ok)
     assert second.text != first.text
-    bench.book.passes(RELEASE_DELAY_MS)
-    bench.take(bench.book.fires(TIMER + "c1"))
-    third = asks(bench, replace(ASKED, request=RequestId(4), container="c3", netns="/run/netns/c3"))
+    host.book.advance(RELEASE_DELAY_MS)
+    host.process(host.book.fire_timer(TIMER + "c1"))
+    third = send_request(host, replace(ATTACH, request=RequestId(4), container="c3", netns="/run/netns/c3"))
     assert isinstance(third, Ok)
     assert third.text == first.text

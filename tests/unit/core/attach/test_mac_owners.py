@@ -16,7 +16,7 @@ from tests.unit.core.playbook import HIGH, config, of
 
 def test_mac_table_updates_are_batched_in_a_large_network() -> None:
     host = Driven(config(datapath=True, guards_macs=True), (), FakeKernel())
-    host.take(host.book.session(1, HIGH))
+    host.process(host.book.session(1, HIGH))
 
     def timers_after(*numbers: int) -> list[str]:
         record = put(peer_key(), PeerRecord("", "0", 6783, 0))
@@ -26,5 +26,5 @@ def test_mac_table_updates_are_batched_in_a_large_network() -> None:
     assert TIMER not in timers_after(0)
     assert TIMER in timers_after(*range(1, GATHER_FROM_PEERS))
     assert TIMER not in timers_after(200)
-    host.book.fires(TIMER)
+    host.book.fire_timer(TIMER)
     assert TIMER in timers_after(201)

@@ -20,7 +20,7 @@ from tests.unit.core.playbook import LOW, ME, config
 @pytest.mark.parametrize("has_rebooted", [True, False])
 def test_a_removed_host_stays_exposed_only_if_its_kernel_still_has_the_address(has_rebooted: bool) -> None:
     before = Driven(config(datapath=True))
-    before.asks(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (), False))
+    before.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (), False))
     stream = before.book.replica.store.stream(before.book.replica.facts.me)
     assert stream is not None
     removed = RetiredRecord(stream.origin.incarnation, stream.head.seq, 0, ())
@@ -28,7 +28,7 @@ def test_a_removed_host_stays_exposed_only_if_its_kernel_still_has_the_address(h
     kernel = FakeKernel() if has_rebooted else before.kernel
     after = Driven(config(datapath=True), (stream.delta(0), remover.delta(0)), kernel)
     record = after.book.replica.facts.get(ME, attachment_key(*EXPOSED), AttachmentRecord)
-    carried = [item.cidr for item in after.kernel.observe() if isinstance(item, BridgeAddress)]
-    assert (record is None, carried) == ((True, []) if has_rebooted else (False, ["10.32.0.1/24"]))
+    bridge_addresses = [item.cidr for item in after.kernel.observe() if isinstance(item, BridgeAddress)]
+    assert (record is None, bridge_addresses) == ((True, []) if has_rebooted else (False, ["10.32.0.1/24"]))
     if has_rebooted:
         assert after.book.replica.marks["returned.not-exposed"] == 1

@@ -34,7 +34,7 @@ class Kernel:
         self.changes += 1
 
 
-def follows(isolation: SubnetIsolation) -> bool:
+def needs_update(isolation: SubnetIsolation) -> bool:
     """Process changed facts, and return whether the kernel needs an update."""
     isolation._context.kernel = kernel = Kernel()
     isolation.facts_changed()
@@ -53,33 +53,33 @@ def attached(container: str, *addresses: str) -> Change:
     return put(attachment_key(container, "ethwe"), AttachmentRecord("", addresses, "/n", True, "attach", 0))
 
 
-def say(world: Context, origin: Origin, change: Change) -> None:
-    world.facts.absorb(origin, (Fact(1, change.key, change.kind, change.body),))
+def publish(ctx: Context, origin: Origin, change: Change) -> None:
+    ctx.facts.absorb(origin, (Fact(1, change.key, change.kind, change.body),))
 
 
 def test_subnet_is_isolated_while_any_container_on_any_host_uses_it() -> None:
-    world = context()
-    say(world, OTHER, attached("web", "10.2.1.1/24", "10.2.1.2/24"))
-    isolation = SubnetIsolation(world)
-    assert follows(isolation)
+    ctx = context()
+    publish(ctx, OTHER, attached("web", "10.2.1.1/24", "10.2.1.2/24"))
+    isolation = SubnetIsolation(ctx)
+    assert needs_update(isolation)
     assert subnets(isolation) == (RED,)
-    say(world, ME, attached("db", "10.2.1.3/24", "10.2.2.3/24"))
-    assert follows(isolation)
+    publish(ctx, ME, attached("db", "10.2.1.3/24", "10.2.2.3/24"))
+    assert needs_update(isolation)
     assert subnets(isolation) == (RED, GREEN)
-    say(world, OTHER, gone(attachment_key("web", "ethwe"), AttachmentRecord))
-    assert not follows(isolation), "another is in it"
-    say(world, ME, attached("db", "10.2.2.3/24"))
-    assert follows(isolation)
+    publish(ctx, OTHER, gone(attachment_key("web", "ethwe"), AttachmentRecord))
+    assert not needs_update(isolation), "another container still uses the subnet"
+    publish(ctx, ME, attached("db", "10.2.2.3/24"))
+    assert needs_update(isolation)
     assert subnets(isolation) == (GREEN,)
 
 
 def test_subnet_used_only_by_a_forgotten_peer_is_no_longer_isolated() -> None:
-    world = context()
-    isolation = SubnetIsolation(world)
-    say(world, OTHER, attached("web", "10.2.1.1/24"))
-    assert follows(isolation)
-    world.facts.forget(PeerName(OTHER.peer))
-    assert follows(isolation)
+    ctx = context()
+    isolation = SubnetIsolation(ctx)
+    publish(ctx, OTHER, attached("web", "10.2.1.1/24"))
+    assert needs_update(isolation)
+    ctx.facts.forget(PeerName(OTHER.peer))
+    assert needs_update(isolation)
     assert subnets(isolation) == ()
 
 
@@ -91,9 +91,11 @@ def test_only_membership_of_the_default_subnet_is_open_to_other_addresses() -> N
 
 def test_zero_length_prefix_is_rejected_locally_and_ignored_from_peers() -> None:
     host = BusyHost()
-    answer = host.asks(lambda request: AttachRequested(request, "c9", "ethwe", "/run/netns/c9", ("10.32.0.9/0",), True))
-    assert "matches every address" in answer
+    response = host.send_request(
+        lambda request: AttachRequested(request, "c9", "ethwe", "/run/netns/c9", ("10.32.0.9/0",), True)
+    )
+    assert "matches every address" in response
     record = AttachmentRecord("02:00:00:00:00:33", ("10.32.0.9/0", "fd00::9/0"), "/run/netns/c9", True, "attach", 1)
     host.hears(Origin(LOW, 1), [put(attachment_key("c9", "ethwe"), record)])
-    found = [item.subnet for item in host.kernel.observe() if isinstance(item, IsolatedSubnet)]
-    assert found == ["10.32.0.0/24"], "else no container of any host would reach the outside any more"
+    isolated = [item.subnet for item in host.kernel.observe() if isinstance(item, IsolatedSubnet)]
+    assert isolated == ["10.32.0.0/24"], "isolating /0 would block external traffic on every host"

@@ -18,15 +18,15 @@ from core.facts.types import NameRecord, gone, put
 from core.types import Address, Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
-from tests.unit.core.playbook import reads
+from tests.unit.core.playbook import update_zone
 
 ME, OTHER = PeerName("02:00:00:00:00:05"), PeerName("02:00:00:00:00:09")
 A, B = address_of("10.32.0.1"), address_of("10.32.0.2")
 WEB = "web.weave.local."
-LOST = TIMER + OTHER
+HOLD_DOWN_TIMER = TIMER + OTHER
 
 
-class Server:
+class ZoneHarness:
     """A zone, and the records that it has sent to the DNS server."""
 
     def __init__(self) -> None:
@@ -36,23 +36,25 @@ class Server:
         self.served: dict[str, list[tuple[Address, int]]] = {}
         self.timers: dict[str, int | None] = {}
         self._seqs: dict[tuple[PeerName, int], int] = {}
-        self.reaches()
+        self.set_reachable()
 
-    def says(self, peer: PeerName, name: str, address: Address, *, life: int = 1, taken_back: bool = False) -> None:
+    def publish(
+        self, peer: PeerName, name: str, address: Address, *, incarnation: int = 1, is_withdrawn: bool = False
+    ) -> None:
         key = name_key("c1", name, address)
         record = NameRecord("c1", name, address, -1, reason_of("dns-add"), 0)
-        change = gone(key, NameRecord) if taken_back else put(key, record)
-        seq = self._seqs[peer, life] = self._seqs.get((peer, life), 0) + 1
-        self.context.facts.absorb(Origin(peer, life), (Fact(seq, change.key, change.kind, change.body),))
+        change = gone(key, NameRecord) if is_withdrawn else put(key, record)
+        seq = self._seqs[peer, incarnation] = self._seqs.get((peer, incarnation), 0) + 1
+        self.context.facts.absorb(Origin(peer, incarnation), (Fact(seq, change.key, change.kind, change.body),))
         self._settle(self.zone.facts_changed)
 
-    def reaches(self, *peers: PeerName) -> None:
-        self._settle(lambda: reads(self.zone, peers, frozenset((ME, *peers))))
+    def set_reachable(self, *peers: PeerName) -> None:
+        self._settle(lambda: update_zone(self.zone, peers, frozenset((ME, *peers))))
 
-    def is_connected_to(self, *peers: PeerName) -> None:
-        self._settle(lambda: reads(self.zone, (), frozenset((ME, *peers))))
+    def set_connected(self, *peers: PeerName) -> None:
+        self._settle(lambda: update_zone(self.zone, (), frozenset((ME, *peers))))
 
-    def fires(self, name: str) -> None:
+    def fire_timer(self, name: str) -> None:
         self._settle(lambda: self.zone.timer(name))
 
     def answers(self, name: str = WEB) -> list[tuple[Address, int]]:
@@ -70,99 +72,99 @@ class Server:
 
 
 @pytest.fixture
-def server() -> Server:
-    return Server()
+def server() -> ZoneHarness:
+    return ZoneHarness()
 
 
-def test_local_records_rank_first_and_remote_ones_need_a_reachable_host(server: Server) -> None:
-    server.says(OTHER, WEB, A)
-    server.says(ME, WEB, B)
+def test_local_records_rank_first_and_remote_ones_need_a_reachable_host(server: ZoneHarness) -> None:
+    server.publish(OTHER, WEB, A)
+    server.publish(ME, WEB, B)
     assert server.answers() == [(B, 0)]
-    server.reaches(OTHER)
+    server.set_reachable(OTHER)
     assert server.answers() == [(B, 0), (A, 1)]
 
 
-def test_records_are_withheld_after_the_hold_down_and_restored_on_reconnect(server: Server) -> None:
-    server.says(OTHER, WEB, A)
-    server.reaches(OTHER)
-    server.reaches()
+def test_records_are_withheld_after_the_hold_down_and_restored_on_reconnect(server: ZoneHarness) -> None:
+    server.publish(OTHER, WEB, A)
+    server.set_reachable(OTHER)
+    server.set_reachable()
     assert server.answers() == [(A, 1)]
-    assert server.timers[LOST] == server.context.at.mono_ms + HOLD_DOWN_MS
-    server.fires(LOST)
+    assert server.timers[HOLD_DOWN_TIMER] == server.context.at.mono_ms + HOLD_DOWN_MS
+    server.fire_timer(HOLD_DOWN_TIMER)
     assert server.answers() == []
     assert [entry.is_present for entry in server.zone.describe()] == [False]
-    server.reaches(OTHER)
+    server.set_reachable(OTHER)
     assert server.answers() == [(A, 1)]
 
 
-def test_outage_shorter_than_the_hold_down_does_not_change_dns_answers(server: Server) -> None:
-    server.says(OTHER, WEB, A)
-    server.reaches(OTHER)
-    server.reaches()
-    server.reaches(OTHER)
-    assert server.timers[LOST] is None
+def test_outage_shorter_than_the_hold_down_does_not_change_dns_answers(server: ZoneHarness) -> None:
+    server.publish(OTHER, WEB, A)
+    server.set_reachable(OTHER)
+    server.set_reachable()
+    server.set_reachable(OTHER)
+    assert server.timers[HOLD_DOWN_TIMER] is None
     assert server.context.marks["names.back-in-time"] == 1
-    server.fires(LOST)
+    server.fire_timer(HOLD_DOWN_TIMER)
     assert server.answers() == [(A, 1)]
 
 
-def test_records_of_connected_hosts_are_served_during_the_startup_grace_period(server: Server) -> None:
-    server.says(OTHER, WEB, A)
-    server.is_connected_to(OTHER)
+def test_records_of_connected_hosts_are_served_during_the_startup_grace_period(server: ZoneHarness) -> None:
+    server.publish(OTHER, WEB, A)
+    server.set_connected(OTHER)
     for passed_ms in (HOLD_DOWN_MS, 2 * HOLD_DOWN_MS):
         server.context.at = Instant(passed_ms + 1_000, passed_ms)
-        server.fires(LOST)
+        server.fire_timer(HOLD_DOWN_TIMER)
         assert server.answers() == [(A, 1)]
     server.context.at = Instant(START_MS + 1_000, START_MS)
-    server.fires(LOST)
+    server.fire_timer(HOLD_DOWN_TIMER)
     assert server.answers() == []
 
 
-def test_records_of_a_reconnected_host_are_served_provisionally_without_a_route(server: Server) -> None:
-    server.says(OTHER, WEB, A)
-    server.reaches(OTHER)
-    server.reaches()
-    server.fires(LOST)
-    server.is_connected_to(OTHER)
+def test_records_of_a_reconnected_host_are_served_provisionally_without_a_route(server: ZoneHarness) -> None:
+    server.publish(OTHER, WEB, A)
+    server.set_reachable(OTHER)
+    server.set_reachable()
+    server.fire_timer(HOLD_DOWN_TIMER)
+    server.set_connected(OTHER)
     assert server.answers() == [(A, 1)]
-    server.fires(LOST)
+    server.fire_timer(HOLD_DOWN_TIMER)
     assert server.answers() == []
-    server.reaches(OTHER)
+    server.set_reachable(OTHER)
     assert server.answers() == [(A, 1)]
 
 
-def test_records_are_withheld_if_only_the_control_connection_remains(server: Server) -> None:
-    server.says(OTHER, WEB, A)
-    server.reaches(OTHER)
-    server.is_connected_to(OTHER)
-    server.fires(LOST)
+def test_records_are_withheld_if_only_the_control_connection_remains(server: ZoneHarness) -> None:
+    server.publish(OTHER, WEB, A)
+    server.set_reachable(OTHER)
+    server.set_connected(OTHER)
+    server.fire_timer(HOLD_DOWN_TIMER)
     assert server.answers() == []
-    server.is_connected_to(OTHER)
+    server.set_connected(OTHER)
     assert server.answers() == []
 
 
-def test_record_changes_during_a_partition_are_served_after_it_heals(server: Server) -> None:
-    server.says(OTHER, WEB, A)
-    server.reaches(OTHER)
-    server.reaches()
-    server.fires(LOST)
-    server.says(OTHER, WEB, A, taken_back=True)
-    server.says(OTHER, WEB, B)
-    server.reaches(OTHER)
+def test_record_changes_during_a_partition_are_served_after_it_heals(server: ZoneHarness) -> None:
+    server.publish(OTHER, WEB, A)
+    server.set_reachable(OTHER)
+    server.set_reachable()
+    server.fire_timer(HOLD_DOWN_TIMER)
+    server.publish(OTHER, WEB, A, is_withdrawn=True)
+    server.publish(OTHER, WEB, B)
+    server.set_reachable(OTHER)
     assert server.answers() == [(B, 1)]
 
 
-def test_records_of_a_previous_incarnation_are_never_served_again(server: Server) -> None:
-    server.reaches(OTHER)
-    server.says(OTHER, WEB, A)
-    server.says(OTHER, "api.weave.local.", B, life=2)
+def test_records_of_a_previous_incarnation_are_never_served_again(server: ZoneHarness) -> None:
+    server.set_reachable(OTHER)
+    server.publish(OTHER, WEB, A)
+    server.publish(OTHER, "api.weave.local.", B, incarnation=2)
     assert server.answers() == []
-    server.says(OTHER, WEB, B, life=1)
+    server.publish(OTHER, WEB, B, incarnation=1)
     assert server.answers() == []
 
 
 @pytest.mark.parametrize("name", ["web.example.com.", "web", "a b.weave.local.", "weave.local.", "."])
-def test_peer_records_with_invalid_or_out_of_domain_names_are_ignored(server: Server, name: str) -> None:
-    server.reaches(OTHER)
-    server.says(OTHER, name, A)
+def test_peer_records_with_invalid_or_out_of_domain_names_are_ignored(server: ZoneHarness, name: str) -> None:
+    server.set_reachable(OTHER)
+    server.publish(OTHER, name, A)
     assert server.served == {}

@@ -19,7 +19,7 @@ A = address_of("10.32.0.1")
 NAMES = (("c1", "web.weave.local."), ("c2", "web.weave.local."), ("c1", "api.weave.local."))
 
 
-class Reborn(Playbook):
+class RecoveringHost(Playbook):
     """A second incarnation that has not yet recovered the facts of the first from its neighbour."""
 
     def __init__(self) -> None:
@@ -28,8 +28,8 @@ class Reborn(Playbook):
             [
                 put(peer_key(), PeerRecord("me", "0", 6783, 0)),
                 *[
-                    put(name_key(who, name, A), NameRecord(who, name, A, -1, reason_of("dns-add"), 0))
-                    for who, name in NAMES
+                    put(name_key(container, name, A), NameRecord(container, name, A, -1, reason_of("dns-add"), 0))
+                    for container, name in NAMES
                 ],
                 put(text_key("c1", NAMES[0][1]), TextRecord("c1", NAMES[0][1], ("t",), -1, 0)),
             ]
@@ -38,10 +38,10 @@ class Reborn(Playbook):
         self.link(1, target="10.0.0.9")
         self.happens(Received(LinkId(1), hello(HIGH)))
 
-    def asks(self, number: int, command: NameRemove | NameAdd) -> list[Answer]:
+    def run_command(self, number: int, command: NameRemove | NameAdd) -> list[Answer]:
         return of(self.happens(CommandReceived(RequestId(number), command)), Answer)
 
-    def learns(self) -> list[Effect]:
+    def catch_up(self) -> list[Effect]:
         """Receive all facts of the first incarnation, and catch up."""
         origin, head = self.first.origin, self.first.head
         self.happens(Received(LinkId(1), Buckets((0,) * 64, False)))
@@ -53,41 +53,43 @@ class Reborn(Playbook):
 
 
 def test_names_of_the_previous_incarnation_are_recovered() -> None:
-    book = Reborn()
-    book.learns()
-    assert sorted(book.names()) == sorted(NAMES)
+    host = RecoveringHost()
+    host.catch_up()
+    assert sorted(host.names()) == sorted(NAMES)
 
 
 def test_dns_remove_during_recovery_completes_after_sync_and_stays_in_effect() -> None:
-    book = Reborn()
-    assert book.asks(1, NameRemove("c1", "WEB", ())) == []
-    assert of(book.learns(), Answer) == [Answer(RequestId(1), Ok(""))]
-    assert sorted(book.names()) == [("c1", "api.weave.local."), ("c2", "web.weave.local.")]
-    assert book.replica.facts.of(ME, TextRecord) == ()
-    assert book.asks(2, NameRemove("c2", "", ())) == [Answer(RequestId(2), Ok(""))], "now it is certain at once"
+    host = RecoveringHost()
+    assert host.run_command(1, NameRemove("c1", "WEB", ())) == []
+    assert of(host.catch_up(), Answer) == [Answer(RequestId(1), Ok(""))]
+    assert sorted(host.names()) == [("c1", "api.weave.local."), ("c2", "web.weave.local.")]
+    assert host.replica.facts.of(ME, TextRecord) == ()
+    assert host.run_command(2, NameRemove("c2", "", ())) == [Answer(RequestId(2), Ok(""))], (
+        "after the sync, a removal completes immediately"
+    )
 
 
 def test_names_of_an_exited_container_are_not_recovered() -> None:
-    book = Reborn()
-    book.happens(ContainerGone("c1"))
-    book.learns()
-    assert book.names() == [("c2", "web.weave.local.")]
+    host = RecoveringHost()
+    host.happens(ContainerGone("c1"))
+    host.catch_up()
+    assert host.names() == [("c2", "web.weave.local.")]
 
 
 def test_name_added_again_after_its_removal_survives_recovery() -> None:
-    book = Reborn()
-    book.asks(1, NameRemove("", "", ()))
-    book.asks(2, NameAdd("c1", "web", ("10.32.0.1",)))
-    assert sorted(answer.request for answer in of(book.learns(), Answer)) == [1, 2]
-    assert book.names() == [("c1", "web.weave.local.")]
+    host = RecoveringHost()
+    host.run_command(1, NameRemove("", "", ()))
+    host.run_command(2, NameAdd("c1", "web", ("10.32.0.1",)))
+    assert sorted(answer.request for answer in of(host.catch_up(), Answer)) == [1, 2]
+    assert host.names() == [("c1", "web.weave.local.")]
 
 
 def test_cancelled_dns_remove_gets_no_response_but_still_applies() -> None:
-    book = Reborn()
-    book.asks(1, NameRemove("c1", "web", ()))
-    book.happens(RequestCancelled(RequestId(1)))
-    assert of(book.learns(), Answer) == []
-    assert ("c1", "web.weave.local.") not in book.names()
+    host = RecoveringHost()
+    host.run_command(1, NameRemove("c1", "web", ()))
+    host.happens(RequestCancelled(RequestId(1)))
+    assert of(host.catch_up(), Answer) == []
+    assert ("c1", "web.weave.local.") not in host.names()
 
 
 def test_only_the_newest_removals_are_remembered() -> None:

@@ -15,7 +15,7 @@ from core.facts.types import NameRecord, PeerRecord, gone, put
 from core.types import Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
-from tests.unit.core.playbook import reads
+from tests.unit.core.playbook import update_zone
 
 ME, ONE, TWO = (PeerName(f"02:00:00:00:00:0{digit}") for digit in (5, 7, 9))
 A, B = address_of("10.32.0.1"), address_of("10.32.0.2")
@@ -31,10 +31,10 @@ def test_new_incarnation_of_a_peer_immediately_invalidates_its_old_records() -> 
     zone = Zone(context_of(facts))
     record = put("dns/1", NameRecord("c1", WEB, A, -1, reason_of("attach"), 0))
     facts.absorb(Origin(ONE, 1), (Fact(1, record.key, record.kind, record.body),))
-    reads(zone, (ONE,))
+    update_zone(zone, (ONE,))
     assert zone.answers(WEB.lower()) is not None
-    hello = put(peer_key(), PeerRecord("n", "0", 6783, 0))
-    facts.absorb(Origin(ONE, 2), (Fact(1, hello.key, hello.kind, hello.body),))
+    peer_record = put(peer_key(), PeerRecord("n", "0", 6783, 0))
+    facts.absorb(Origin(ONE, 2), (Fact(1, peer_record.key, peer_record.kind, peer_record.body),))
     zone.facts_changed()
     assert zone.answers(WEB.lower()) is None
 
@@ -47,17 +47,17 @@ def test_container_name_takes_precedence_over_an_imported_service() -> None:
         change = put(f"dns/{number}", record)
         facts.absorb(Origin(peer, 1), (Fact(1, change.key, change.kind, change.body),))
 
-    def answered() -> list[int]:
-        found = zone.answers(WEB.lower())
-        return [host.address for host in found.hosts] if found else []
+    def resolve() -> list[int]:
+        records = zone.answers(WEB.lower())
+        return [host.address for host in records.hosts] if records else []
 
-    reads(zone, (ONE, TWO))
-    assert answered() == [A]
+    update_zone(zone, (ONE, TWO))
+    assert resolve() == [A]
     assert [name.container for name in zone.describe()] == ["c1"]
     change = gone("dns/1", NameRecord)
     facts.absorb(Origin(TWO, 1), (Fact(2, change.key, change.kind, change.body),))
     zone.facts_changed()
-    assert answered() == [B]
+    assert resolve() == [B]
 
 
 def test_key_watcher_reports_only_the_dns_records_that_changed() -> None:
@@ -65,12 +65,12 @@ def test_key_watcher_reports_only_the_dns_records_that_changed() -> None:
     for number in range(300):
         change = put(f"dns/{number}", NameRecord("c", f"n{number}.weave.local.", A, -1, reason_of("attach"), 0))
         facts.absorb(Origin(ONE, 1), (Fact(number + 1, change.key, change.kind, change.body),))
-    news = facts.watch_keys(KINDS)
-    assert len(news[ONE]) == 300
-    news.clear()
+    changed_keys = facts.watch_keys(KINDS)
+    assert len(changed_keys[ONE]) == 300
+    changed_keys.clear()
     change = gone("dns/7", NameRecord)
     facts.absorb(Origin(ONE, 1), (Fact(301, change.key, change.kind, change.body),))
-    assert {peer: tuple(keys) for peer, keys in news.items()} == {ONE: ("dns/7",)}
+    assert {peer: tuple(keys) for peer, keys in changed_keys.items()} == {ONE: ("dns/7",)}
     change = put(peer_key(), PeerRecord("n", "0", 6783, 0))
     facts.absorb(Origin(TWO, 1), (Fact(1, change.key, change.kind, change.body),))
-    assert TWO not in news
+    assert TWO not in changed_keys

@@ -52,12 +52,12 @@ def test_grant_to_this_host_written_after_the_fence_has_no_owner() -> None:
     facts.absorb(FIRST, (fact(5, claim(owner=ME.peer)),))
     before = facts.version(RingClaim)
     facts.fence({PEER: {1: 4}})
-    assert facts.version(RingClaim) != before, "views are made anew"
+    assert facts.version(RingClaim) != before, "a fence invalidates cached views"
     assert owners(facts) == [NOBODY]
     facts.fence({PEER: {1: 5}})
     assert owners(facts) == [ME.peer]
     facts.fence({PEER: {}})
-    assert owners(facts) == [NOBODY], "a life that was not known then"
+    assert owners(facts) == [NOBODY], "the incarnation was unknown when the fence was written"
     facts.fence({})
     assert owners(facts) == [ME.peer]
 

@@ -11,7 +11,7 @@ from core.types import Address, PeerName, address_of
 
 WEB = address_of("10.32.0.7")
 PEER = PeerName("7e:00:00:00:00:02")
-READERS = (
+PARSERS = (
     keys.read_address_key,
     keys.read_attachment_key,
     keys.read_fence_key,
@@ -34,17 +34,17 @@ def test_fact_keys_survive_a_build_and_parse_round_trip() -> None:
     assert keys.ring_key("f00d", WEB).startswith(keys.ring_prefix("f00d"))
 
 
-@pytest.mark.parametrize("reader", READERS)
-def test_key_of_another_fact_type_parses_to_empty_fields(reader: object) -> None:
-    assert callable(reader)
+@pytest.mark.parametrize("parser", PARSERS)
+def test_key_of_another_fact_type_parses_to_empty_fields(parser: object) -> None:
+    assert callable(parser)
     for key in ("", "x", "/", "foo/web/7", "self", "peer/self"):
-        assert reader(key) in ("", ("", ""), ("", None))
+        assert parser(key) in ("", ("", ""), ("", None))
 
 
 @given(st.text() | st.sampled_from(["ip/", "att/", "dns/", "link/"]).flatmap(lambda kind: st.text().map(kind.__add__)))
 def test_key_parsers_do_not_raise_on_arbitrary_text(key: str) -> None:
-    for reader in READERS:
-        reader(key)
+    for parser in PARSERS:
+        parser(key)
 
 
 def test_address_in_a_key_must_be_canonical_hexadecimal() -> None:

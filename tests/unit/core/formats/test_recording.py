@@ -44,7 +44,7 @@ def file_of(*records: Record) -> bytes:
     return MAGIC + b"".join(map(encode, records))
 
 
-def fault_of(data: bytes) -> str:
+def error_of(data: bytes) -> str:
     with pytest.raises(RecordingError) as error:
         tuple(Recording(data).entries())
     return str(error.value)
@@ -73,7 +73,7 @@ def fault_of(data: bytes) -> str:
     ],
 )
 def test_invalid_recording_is_rejected_with_a_specific_error(data: bytes, message: str) -> None:
-    assert fault_of(data).startswith(message)
+    assert error_of(data).startswith(message)
 
 
 def test_corrupt_record_is_reported_after_the_preceding_records_are_read() -> None:
@@ -91,7 +91,7 @@ def test_field_type_error_names_the_record_and_the_field() -> None:
     plain = ["Told", {"at": {"mono_ms": 1, "wall_ms": 2}, "event": ["LinkDown", {"link": "one", "reason": ""}]}]
     body = msgpack.packb(plain)
     data = file_of(begun()) + len(body).to_bytes(4, "big") + zlib.crc32(body).to_bytes(4, "big") + body
-    assert fault_of(data) == 'record 2: Told.event.LinkDown.link: expected an integer, found "one"'
+    assert error_of(data) == 'record 2: Told.event.LinkDown.link: expected an integer, found "one"'
 
 
 def test_truncated_recording_ends_with_an_event_without_decisions() -> None:

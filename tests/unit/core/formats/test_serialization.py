@@ -28,7 +28,7 @@ class Older:
 class Newer:
     name: str
     colour: Colour | None = Colour.RED
-    places: tuple[tuple[str, int], ...] = ()
+    entries: tuple[tuple[str, int], ...] = ()
 
 
 class Pair(NamedTuple):
@@ -37,18 +37,18 @@ class Pair(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Guarded:
+class WithSecret:
     name: str
     password: str = field(default="", metadata={SECRET: True})
 
 
 @dataclass(frozen=True, slots=True)
-class Careless:
+class SecretWithoutDefault:
     password: str = field(metadata={SECRET: True})
 
 
 @dataclass(frozen=True, slots=True)
-class Vague:
+class Untyped:
     anything: object
 
 
@@ -78,23 +78,23 @@ def test_named_tuples_are_serialized_like_dataclasses() -> None:
 
 
 def test_secret_fields_are_omitted_and_deserialize_to_their_default() -> None:
-    plain = codec_of(Guarded).plain(Guarded("n", "hunter2"))
+    plain = codec_of(WithSecret).plain(WithSecret("n", "hunter2"))
     assert plain == {"name": "n"}
-    assert codec_of(Guarded).typed(plain) == Guarded("n", "")
+    assert codec_of(WithSecret).typed(plain) == WithSecret("n", "")
     with pytest.raises(PlainError, match="password"):
-        codec_of(Guarded).typed({"name": "n", "password": "hunter2"})
+        codec_of(WithSecret).typed({"name": "n", "password": "hunter2"})
 
 
 def test_config_fields_named_like_secrets_are_marked_secret() -> None:
-    sounding = [
+    secret_like = [
         item
         for item in fields(Config)
         if any(word in item.name for word in ("password", "secret", "key")) and str(item.type) != "bool"
     ]
-    assert all(item.metadata.get(SECRET) for item in sounding)
+    assert all(item.metadata.get(SECRET) for item in secret_like)
 
 
-@pytest.mark.parametrize("kind", [Careless, Vague, Either, list[int], float])
+@pytest.mark.parametrize("kind", [SecretWithoutDefault, Untyped, Either, list[int], float])
 def test_unserializable_type_is_rejected_when_the_codec_is_created(kind: Any) -> None:
     with pytest.raises(TypeError):
         codec_of(kind)

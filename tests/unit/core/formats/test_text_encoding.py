@@ -24,8 +24,10 @@ def test_empty_one_byte_and_bom_only_files_are_decoded(data: bytes) -> None:
     assert text_of(data) == data.decode("utf-8-sig")
 
 
-@pytest.mark.parametrize(("data", "at"), [("büro".encode("latin-1"), 1), (b"\xef\xbb\xbfab\xff", 5), (b"\xff\xfea", 2)])
-def test_undecodable_input_is_rejected_with_its_byte_offset(data: bytes, at: int) -> None:
-    with pytest.raises(UnicodeDecodeError) as caught:
+@pytest.mark.parametrize(
+    ("data", "offset"), [("büro".encode("latin-1"), 1), (b"\xef\xbb\xbfab\xff", 5), (b"\xff\xfea", 2)]
+)
+def test_undecodable_input_is_rejected_with_its_byte_offset(data: bytes, offset: int) -> None:
+    with pytest.raises(UnicodeDecodeError) as error:
         text_of(data)
-    assert caught.value.start == at
+    assert error.value.start == offset

@@ -56,7 +56,7 @@ from sim.generate import draw
 
 SEEDS = [(seed, profile) for profile in ("all", "edge", "services", "takeover") for seed in range(10)]
 """Pairs of a seed and its simulation profile."""
-EACH = 2
+SAMPLES_PER_TYPE = 2
 """The number of samples to keep of each type."""
 SIZE_MAX = 8000
 """The maximum size of a sample, in bytes."""
@@ -71,13 +71,13 @@ RARE = (EspOffer(7, 0xC0FFEE), EspTaken(7), NameTaken("a copy of host b has gone
 
 def main() -> None:
     """Print the recording as JSON."""
-    kept: dict[str, list[dict[str, Any]]] = {}
+    by_kind: dict[str, list[dict[str, Any]]] = {}
 
     def keep(message: Message) -> bytes:
         data = encode(message)
         for name in kinds_of(message):
-            samples = kept.setdefault(name, [])
-            if len(samples) < EACH and len(data) <= SIZE_MAX:
+            samples = by_kind.setdefault(name, [])
+            if len(samples) < SAMPLES_PER_TYPE and len(data) <= SIZE_MAX:
                 samples.append({"bytes": data.hex(), "means": plain(message)})
         return data
 
@@ -104,12 +104,14 @@ def main() -> None:
         keep(Deltas((store.delta_for(origin, before),)))
     for message in RARE:
         keep(message)
-    print(formatted(dict(sorted(kept.items()))))
+    print(formatted(dict(sorted(by_kind.items()))))
 
 
 def formatted(samples: dict[str, list[dict[str, Any]]]) -> str:
     """Return the recording as JSON with one line per sample."""
-    kinds = (f"{json.dumps(kind)}: [\n" + ",\n".join(map(json.dumps, each)) + "\n]" for kind, each in samples.items())
+    kinds = (
+        f"{json.dumps(kind)}: [\n" + ",\n".join(map(json.dumps, of_kind)) + "\n]" for kind, of_kind in samples.items()
+    )
     return "{\n" + ",\n".join(kinds) + "\n}"
 
 
@@ -133,9 +135,9 @@ def plain(value: object) -> Any:  # any JSON value
         return value.stored
     if not is_dataclass(value):
         return value
-    found = {field.name: plain(getattr(value, field.name)) for field in fields(value)}
-    says = parse(value.kind, value.body) if isinstance(value, Fact) and value.body is not None else None
-    return {"": type(value).__name__, **found, **({} if says is None else {"says": plain(says)})}
+    values = {field.name: plain(getattr(value, field.name)) for field in fields(value)}
+    decoded_body = parse(value.kind, value.body) if isinstance(value, Fact) and value.body is not None else None
+    return {"": type(value).__name__, **values, **({} if decoded_body is None else {"says": plain(decoded_body)})}
 
 
 if __name__ == "__main__":

@@ -21,12 +21,12 @@ from tests.laws.ipam_cluster import Cluster, Host
 def attach(host: Host, ident: str, *, is_recorded: bool) -> None:
     """Allocate an address as an attach does; without `is_recorded`, the agent dies before saving the attachment."""
 
-    def gone_on(result: tuple[Cidr, ...] | str) -> None:
+    def on_allocated(result: tuple[Cidr, ...] | str) -> None:
         if is_recorded:
             record = AttachmentRecord("02:00:00:00:00:01", tuple(map(str, result)), f"/n/{ident}", False, "attach", 0)
             host.context.write(put(attachment_key(ident, "ethwe"), record))
 
-    host.do(lambda: host.allocator.wait_for(f"attach/{ident}", ident, host.config.subnets, gone_on))
+    host.do(lambda: host.allocator.wait_for(f"attach/{ident}", ident, host.config.subnets, on_allocated))
     host.commit()
 
 
@@ -46,14 +46,14 @@ def lose_disk_and_adopt(host: Host) -> None:
     host.cluster.exchange()
 
 
-def end(host: Host, *idents: str) -> None:
+def exit_container(host: Host, *idents: str) -> None:
     """Report that these containers have exited."""
     for ident in idents:
         host.do(lambda ident=ident: host.allocator.container_gone(ContainerGone(ident)))  # type: ignore[misc]
     host.cluster.exchange()
 
 
-def live() -> tuple[Host, list[list[list[str]]]]:
+def run_incarnations() -> tuple[Host, list[list[list[str]]]]:
     """Return the host and its stored leases, key and body in hex, in each of its incarnations."""
     host = Cluster(2, "10.32.0.0/26").hosts[0]
     host.cluster.settle()
@@ -63,24 +63,24 @@ def live() -> tuple[Host, list[list[list[str]]]]:
         host.allocate(ident)
     for number, ident in enumerate(("claimed", "claimed-ended"), 10):
         host.claim(ident, f"10.32.0.{number}/26")
-    end(host, "asked-ended", "claimed-ended")
-    lives = [stored(host)]
+    exit_container(host, "asked-ended", "claimed-ended")
+    incarnations = [stored_leases(host)]
     for _ in range(2):
         lose_disk_and_adopt(host)
-        lives.append(stored(host))
-        end(host, "asked-ends-later")
-        lives.append(stored(host))
-    return host, lives
+        incarnations.append(stored_leases(host))
+        exit_container(host, "asked-ends-later")
+        incarnations.append(stored_leases(host))
+    return host, incarnations
 
 
-def stored(host: Host) -> list[list[str]]:
+def stored_leases(host: Host) -> list[list[str]]:
     """Return the leases on the disk."""
     host.commit()
     stream = host.disk.stream(host.origin)
-    assert stream is not None, "it has said something"
+    assert stream is not None, "the host has written facts"
     facts = (fact for fact in stream.live() if fact.kind == NAMES[AddressRecord] and fact.body is not None)
     return sorted([fact.key, (fact.body or b"").hex()] for fact in facts)
 
 
 if __name__ == "__main__":
-    print(json.dumps(live()[1], indent=0))
+    print(json.dumps(run_incarnations()[1], indent=0))

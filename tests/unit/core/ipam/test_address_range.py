@@ -12,8 +12,8 @@ DUAL = universe_of("10.32.0.0/12,fd00:10:32::/64")
 
 
 def clip(universe: Universe, subnet: str) -> list[str] | None:
-    found = universe.clip(subnet_of(subnet))
-    return None if found is None else [address_text(found[0]), address_text(Address(found[1] - 1))]
+    bounds = universe.clip(subnet_of(subnet))
+    return None if bounds is None else [address_text(bounds[0]), address_text(Address(bounds[1] - 1))]
 
 
 def test_order_of_the_ipv4_and_ipv6_cidrs_does_not_matter() -> None:
@@ -33,27 +33,31 @@ def test_address_lookup_finds_the_cidr_of_its_family_or_none() -> None:
 
 
 def test_block_cannot_span_both_address_families() -> None:
-    four, six = DUAL.parts
-    assert DUAL.within(four.lo, four.hi)
-    assert DUAL.within(six.hi - 1, six.hi)
-    assert not DUAL.within(four.hi - 1, six.lo + 1)
-    assert not DUAL.within(six.lo, six.lo)
+    ipv4, ipv6 = DUAL.parts
+    assert DUAL.within(ipv4.lo, ipv4.hi)
+    assert DUAL.within(ipv6.hi - 1, ipv6.hi)
+    assert not DUAL.within(ipv4.hi - 1, ipv6.lo + 1)
+    assert not DUAL.within(ipv6.lo, ipv6.lo)
 
 
 def test_assignable_addresses_are_clipped_to_the_range_and_exclude_reserved_ones() -> None:
     assert clip(DUAL, "10.32.5.0/24") == ["10.32.5.1", "10.32.5.254"]
-    assert clip(DUAL, "fd00:10:32::/64") == ["fd00:10:32::1", "fd00:10:32:0:ffff:ffff:ffff:ff7f"], "but for anycast"
+    assert clip(DUAL, "fd00:10:32::/64") == ["fd00:10:32::1", "fd00:10:32:0:ffff:ffff:ffff:ff7f"], (
+        "anycast addresses are excluded"
+    )
     assert clip(DUAL, "fd00:10:32::a00/120") == ["fd00:10:32::a01", "fd00:10:32::afe"]
     assert clip(DUAL, "10.0.0.0/8") == ["10.32.0.0", "10.47.255.255"]
     assert clip(DUAL, "192.168.0.0/24") is None
     assert clip(DUAL, "fd00:10:33::/64") is None
-    assert clip(universe_of("fd00::ffff:ffff:ffff:ff80/121"), "fd00::/64") is None, "nothing but anycast"
+    assert clip(universe_of("fd00::ffff:ffff:ffff:ff80/121"), "fd00::/64") is None, (
+        "the range has only anycast addresses"
+    )
     assert clip(universe_of("10.0.0.0/30"), "fd00::/8") is None
 
 
 def test_family_without_a_default_subnet_uses_its_whole_range() -> None:
-    chosen = subnets_of("fd00:10:32::a00/120")
-    assert [str(subnet) for subnet in DUAL.defaults(chosen)] == ["10.32.0.0/12", "fd00:10:32::a00/120"]
+    configured = subnets_of("fd00:10:32::a00/120")
+    assert [str(subnet) for subnet in DUAL.defaults(configured)] == ["10.32.0.0/12", "fd00:10:32::a00/120"]
 
 
 def test_addresses_are_counted_by_family() -> None:
@@ -77,9 +81,9 @@ def test_the_smallest_subnets_have_assignable_addresses() -> None:
 
 
 def test_ipv6_slash_8_range_does_not_overflow() -> None:
-    whole = Subnet(address_of("fd00::"), 8)
-    assert Universe((whole,)).within(whole.lo, whole.hi)
-    assert amount(whole.size) == "2^120"
+    slash_8 = Subnet(address_of("fd00::"), 8)
+    assert Universe((slash_8,)).within(slash_8.lo, slash_8.hi)
+    assert amount(slash_8.size) == "2^120"
 
 
 def test_out_of_range_address_is_formatted_as_hexadecimal() -> None:

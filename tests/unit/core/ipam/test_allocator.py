@@ -26,7 +26,7 @@ def one_host(universe: str = "10.32.0.0/26") -> Host:
     return Cluster(SINGLE, universe).hosts[0]
 
 
-def answer(host: Host, request: int) -> str | None:
+def committed_reply(host: Host, request: int) -> str | None:
     host.commit()
     return host.reply(request)
 
@@ -40,30 +40,30 @@ def pending(host: Host) -> list[str]:
 def lookup(host: Host, ident: str, subnet: str = "") -> str | None:
     request = host.cluster.new_request()
     host.do(lambda: host.requests.lookup(request, Lookup(ident, subnet)))
-    return answer(host, request)
+    return committed_reply(host, request)
 
 
 def test_allocation_returns_the_lowest_free_address_and_is_idempotent() -> None:
     host = one_host()
-    assert [answer(host, host.allocate(ident)) for ident in ("a", "b", "a")] == [
+    assert [committed_reply(host, host.allocate(ident)) for ident in ("a", "b", "a")] == [
         "10.32.0.1/26",
         "10.32.0.2/26",
         "10.32.0.1/26",
     ]
     host.free("a")
-    assert answer(host, host.allocate("c")) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("c")) == "10.32.0.1/26"
 
 
 def test_the_first_and_last_address_of_a_subnet_are_never_assigned() -> None:
     host = one_host()
-    replies = [answer(host, host.allocate(ident, "10.32.0.8/30")) for ident in "abc"]
+    replies = [committed_reply(host, host.allocate(ident, "10.32.0.8/30")) for ident in "abc"]
     assert replies == ["10.32.0.9/30", "10.32.0.10/30", None]
 
 
 def test_one_ident_has_an_address_per_subnet() -> None:
     host = one_host()
-    assert answer(host, host.allocate("a", "10.32.0.16/28")) == "10.32.0.17/28"
-    assert answer(host, host.allocate("a")) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("a", "10.32.0.16/28")) == "10.32.0.17/28"
+    assert committed_reply(host, host.allocate("a")) == "10.32.0.1/26"
     assert lookup(host, "a") == "10.32.0.1/26 10.32.0.17/28"
     assert lookup(host, "a", "10.32.0.16/28") == "10.32.0.17/28"
     assert lookup(host, "b") == ""
@@ -74,8 +74,8 @@ def test_allocation_does_not_complete_before_the_disk_commit() -> None:
     request = host.allocate("a")
     assert host.reply(request) is None
     host.crash()
-    assert host.holds() == {}
-    assert answer(host, host.allocate("b")) == "10.32.0.1/26"
+    assert host.leases_by_address() == {}
+    assert committed_reply(host, host.allocate("b")) == "10.32.0.1/26"
 
 
 def test_leases_survive_a_restart() -> None:
@@ -83,7 +83,7 @@ def test_leases_survive_a_restart() -> None:
     host.allocate("a")
     host.commit()
     host.crash()
-    assert answer(host, host.allocate("b")) == "10.32.0.2/26"
+    assert committed_reply(host, host.allocate("b")) == "10.32.0.2/26"
     assert host.allocator.held("a") == (cidr_of("10.32.0.1/26"),)
 
 
@@ -106,17 +106,17 @@ def test_without_an_ip_range_allocation_fails_and_claims_succeed() -> None:
     host.config = Config(host.name, "h1")
     host.boot()
     assert host.reply(host.allocate("a")) == "! IP address allocation must be enabled to use 'net:'"
-    assert answer(host, host.claim("a", "10.9.0.1/24")) == ""
+    assert committed_reply(host, host.claim("a", "10.9.0.1/24")) == ""
     assert host.allocator.describe() is None
 
 
 def test_a_claimed_address_is_recorded_and_not_assigned_to_others() -> None:
     host = one_host()
-    assert answer(host, host.claim("a", "10.32.0.1/26")) == ""
-    assert answer(host, host.claim("a", "10.32.0.1/26")) == ""
-    assert answer(host, host.allocate("b")) == "10.32.0.2/26"
+    assert committed_reply(host, host.claim("a", "10.32.0.1/26")) == ""
+    assert committed_reply(host, host.claim("a", "10.32.0.1/26")) == ""
+    assert committed_reply(host, host.allocate("b")) == "10.32.0.2/26"
     assert host.reply(host.claim("b", "10.32.0.1/26")) == ("! Unable to claim: address 10.32.0.1 is already owned by a")
-    assert answer(host, host.claim("b", "192.168.0.1/24")) == ""
+    assert committed_reply(host, host.claim("b", "192.168.0.1/24")) == ""
     assert host.reply(host.claim("b", "10.32.0.1")) == "! Unable to claim: invalid CIDR address: 10.32.0.1"
 
 
@@ -125,7 +125,7 @@ def test_freeing_an_address_that_the_ident_does_not_have_is_refused() -> None:
     host.allocate("a")
     assert host.reply(host.free("b")) == "! Delete: no addresses for b"
     assert host.reply(host.free("a", "10.32.0.9")) == "! Unable to free: Free: address 10.32.0.9 not found for a"
-    assert answer(host, host.free("a", "10.32.0.1")) == ""
+    assert committed_reply(host, host.free("a", "10.32.0.1")) == ""
     assert lookup(host, "a") == ""
 
 
@@ -133,17 +133,17 @@ def test_exited_container_keeps_its_address_for_the_release_delay() -> None:
     host = one_host()
     host.allocate("a")
     host.do(lambda: host.allocator.container_gone(ContainerGone("a")))
-    assert answer(host, host.allocate("b")) == "10.32.0.2/26"
+    assert committed_reply(host, host.allocate("b")) == "10.32.0.2/26"
     assert host.pending_releases == {"ipam/gone/a": RELEASE_DELAY_MS}
     host.fire("ipam/gone/a")
-    assert answer(host, host.allocate("c")) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("c")) == "10.32.0.1/26"
 
 
 def test_restarted_container_keeps_its_address_and_cancels_the_release() -> None:
     host = one_host()
     host.allocate("a")
     host.do(lambda: host.allocator.container_gone(ContainerGone("a")))
-    assert answer(host, host.allocate("a")) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("a")) == "10.32.0.1/26"
     assert host.pending_releases == {}
 
 
@@ -162,9 +162,9 @@ def test_pending_requests_are_served_in_order_when_addresses_are_released() -> N
     for ident in ("a", "b"):
         host.allocate(ident)
     third, fourth = host.allocate("c"), host.allocate("d")
-    assert answer(host, third) is None
+    assert committed_reply(host, third) is None
     host.free("a")
-    assert (answer(host, third), answer(host, fourth)) == ("10.32.0.1/30", None)
+    assert (committed_reply(host, third), committed_reply(host, fourth)) == ("10.32.0.1/30", None)
 
 
 def test_cancelled_allocation_leaves_no_lease_or_pending_request() -> None:
@@ -174,8 +174,8 @@ def test_cancelled_allocation_leaves_no_lease_or_pending_request() -> None:
     request = host.allocate("c")
     host.cancel(request)
     host.free("a")
-    assert answer(host, request) is None
-    assert sorted(host.holds().values()) == ["b"]
+    assert committed_reply(host, request) is None
+    assert sorted(host.leases_by_address().values()) == ["b"]
     assert pending(host) == []
 
 
@@ -183,26 +183,26 @@ def test_a_request_for_two_subnets_gets_both_addresses_or_none() -> None:
     host = one_host()
     for ident in ("a", "b"):
         host.allocate(ident, "10.32.0.8/30")
-    told: list[str] = []
+    results: list[str] = []
     subnets = (subnet_of("10.32.0.16/28"), subnet_of("10.32.0.8/30"))
-    host.do(lambda: host.allocator.wait_for("k", "c", subnets, lambda result: told.append(cidr_texts(result))))
-    assert told == []
+    host.do(lambda: host.allocator.wait_for("k", "c", subnets, lambda result: results.append(cidr_texts(result))))
+    assert results == []
     assert host.allocator.held("c") == ()
     host.free("b")
-    assert told == ["10.32.0.17/28 10.32.0.10/30"]
+    assert results == ["10.32.0.17/28 10.32.0.10/30"]
 
 
 def test_allocation_callback_can_start_another_allocation() -> None:
     host = one_host()
-    told: list[str] = []
+    results: list[str] = []
 
-    def again(result: tuple[Cidr, ...] | str) -> None:
-        told.append(cidr_texts(result))
+    def allocate_again(result: tuple[Cidr, ...] | str) -> None:
+        results.append(cidr_texts(result))
         subnets = (subnet_of("10.32.0.0/28"),)
-        host.allocator.wait_for("k", "a", subnets, lambda other: told.append(cidr_texts(other)))
+        host.allocator.wait_for("k", "a", subnets, lambda other: results.append(cidr_texts(other)))
 
-    host.do(lambda: host.allocator.wait_for("k", "a", (subnet_of("10.32.0.0/26"),), again))
-    assert told == ["10.32.0.1/26", "10.32.0.2/28"]
+    host.do(lambda: host.allocator.wait_for("k", "a", (subnet_of("10.32.0.0/26"),), allocate_again))
+    assert results == ["10.32.0.1/26", "10.32.0.2/28"]
 
 
 def test_allocation_beyond_the_pending_request_limit_is_rejected() -> None:
@@ -219,21 +219,21 @@ def test_empty_overlong_or_nul_containing_ident_is_rejected() -> None:
     host = one_host()
     for ident in ("", "x" * 201, "a\0b"):
         assert host.reply(host.allocate(ident)) == "! the container name must be 1 to 200 bytes long"
-    assert answer(host, host.allocate("x" * 200)) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("x" * 200)) == "10.32.0.1/26"
 
 
 def test_nothing_is_allocated_or_granted_before_the_host_is_in_sync() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    one.in_sync = False
-    request = one.allocate("a")
-    one.do(lambda: one.allocator.received(two.name, SpaceAsk(*UPPER, False)))
-    assert answer(one, request) is None
-    assert pending(one) == ["catching up with the other peers"]
+    h1, h2 = cluster.hosts
+    h1.in_sync = False
+    request = h1.allocate("a")
+    h1.do(lambda: h1.allocator.received(h2.name, SpaceAsk(*UPPER, False)))
+    assert committed_reply(h1, request) is None
+    assert pending(h1) == ["catching up with the other peers"]
     assert cluster.packets == []
-    one.in_sync = True
-    one.do(one.allocator.facts_changed)
-    assert answer(one, request) == "10.32.0.1/26"
+    h1.in_sync = True
+    h1.do(h1.allocator.facts_changed)
+    assert committed_reply(h1, request) == "10.32.0.1/26"
 
 
 # Grants between peers.
@@ -246,176 +246,174 @@ def fill(host: Host, count: int, subnet: str = "") -> None:
 
 def test_a_host_without_free_addresses_is_granted_the_upper_half() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
+    h1, h2 = cluster.hosts
     cluster.settle()
-    fill(one, 31)
-    request = one.allocate("more")
-    assert pending(one) == ["this host has no free address in 10.32.0.0/26; requested more from h2"]
+    fill(h1, 31)
+    request = h1.allocate("more")
+    assert pending(h1) == ["this host has no free address in 10.32.0.0/26; requested more from h2"]
     cluster.settle()
     # The second host owned .32 to .63. It grants the upper half of the usable addresses, and the broadcast address.
-    assert one.reply(request) == "10.32.0.47/26"
-    assert two.owns() == [(address_of("10.32.0.32"), address_of("10.32.0.47"))]
+    assert h1.reply(request) == "10.32.0.47/26"
+    assert h2.owned_blocks() == [(address_of("10.32.0.32"), address_of("10.32.0.47"))]
     cluster.check_safety()
 
 
 def test_grant_is_recorded_by_the_grantor_and_claimed_by_the_receiver() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    fill(one, 32)
+    h1, h2 = cluster.hosts
+    fill(h1, 32)
     cluster.settle()
-    by_giver = [body for _, body in two.context.facts.of(two.name, RingClaim) if body.owner == one.name]
-    by_receiver = [body for _, body in one.context.facts.of(one.name, RingClaim)]
-    assert [(claim.epoch, claim.why) for claim in by_giver] == [
-        (1, f"given by {two.name} to {one.name} on its request")
+    by_grantor = [body for _, body in h2.context.facts.of(h2.name, RingClaim) if body.owner == h1.name]
+    by_receiver = [body for _, body in h1.context.facts.of(h1.name, RingClaim)]
+    assert [(claim.epoch, claim.why) for claim in by_grantor] == [
+        (1, f"given by {h2.name} to {h1.name} on its request")
     ]
-    assert any(claim.epoch > 1 and claim.lo <= by_giver[0].lo < claim.hi for claim in by_receiver)
+    assert any(claim.epoch > 1 and claim.lo <= by_grantor[0].lo < claim.hi for claim in by_receiver)
 
 
 def test_duplicate_space_request_results_in_one_grant() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    ask = SpaceAsk(address_of("10.32.0.1"), address_of("10.32.0.63"), False)
+    h1, h2 = cluster.hosts
+    space_request = SpaceAsk(address_of("10.32.0.1"), address_of("10.32.0.63"), False)
     for _ in range(2):
-        two.do(lambda: two.allocator.received(one.name, ask))
-    assert sum(hi - lo for lo, hi in two.owns()) == 15
+        h2.do(lambda: h2.allocator.received(h1.name, space_request))
+    assert sum(hi - lo for lo, hi in h2.owned_blocks()) == 15
     assert cluster.packets == []
 
 
 def test_refused_space_request_is_sent_to_the_next_owner() -> None:
     cluster = Cluster(3)
-    one, two, three = cluster.hosts
-    fill(one, 31)
-    fill(two, 16)
-    one.allocate("more")
-    assert [packet.destination for packet in cluster.packets] == [two.name]
+    h1, h2, h3 = cluster.hosts
+    fill(h1, 31)
+    fill(h2, 16)
+    h1.allocate("more")
+    assert [packet.destination for packet in cluster.packets] == [h2.name]
     cluster.deliver(0)
     assert cluster.packets[0].body == SpaceRefused(
         address_of("10.32.0.1"), address_of("10.32.0.63"), "nothing is free here"
     )
     cluster.deliver(0)
-    assert [packet.destination for packet in cluster.packets] == [three.name]
+    assert [packet.destination for packet in cluster.packets] == [h3.name]
 
 
 def test_timed_out_space_request_is_sent_to_the_next_owner() -> None:
     cluster = Cluster(3)
-    one, _, three = cluster.hosts
-    fill(one, 31)
-    one.allocate("more")
+    h1, _, h3 = cluster.hosts
+    fill(h1, 31)
+    h1.allocate("more")
     cluster.packets.clear()
     cluster.now_ms += SILENCE_MS
-    one.fire("ipam/ask")
-    assert [packet.destination for packet in cluster.packets] == [three.name]
+    h1.fire("ipam/ask")
+    assert [packet.destination for packet in cluster.packets] == [h3.name]
 
 
 def test_unreachable_owners_are_reported_with_advice_and_retried() -> None:
     cluster = Cluster(3)
-    one, *_ = cluster.hosts
+    h1, *_ = cluster.hosts
     cluster.settle()
-    cluster.partition(one)
-    fill(one, 31)
-    request = one.allocate("more")
-    assert pending(one) == [
+    cluster.partition(h1)
+    fill(h1, 31)
+    request = h1.allocate("more")
+    assert pending(h1) == [
         "no free address in 10.32.0.0/26: 2 other owners, 2 unreachable (h2, h3); "
         "wait for them or run 'weave rmpeer h2 h3' "
         "(this host has seen h2, h3 unreachable for only 2 minutes; do not remove a host that may come back)"
     ]
-    status = one.allocator.describe()
+    status = h1.allocator.describe()
     assert status is not None
     assert status.state == "all IP ranges owned by unreachable peers - use 'rmpeer' if they are dead"
     cluster.heal()
     cluster.now_ms += REST_MS
-    one.fire("ipam/ask")
+    h1.fire("ipam/ask")
     cluster.settle(1000)
-    assert one.reply(request) is not None
+    assert h1.reply(request) is not None
 
 
 def test_fragmented_free_addresses_are_granted_without_long_delays() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    fill(two, 31)
+    h1, h2 = cluster.hosts
+    fill(h2, 31)
     for index in (1, 3, 5, 7):
-        two.free(f"fill{index}")
-    fill(one, 31)
-    requests = [one.allocate(f"more{index}") for index in range(4)]
+        h2.free(f"fill{index}")
+    fill(h1, 31)
+    requests = [h1.allocate(f"more{index}") for index in range(4)]
     cluster.settle(4 * AGAIN_MS)
-    assert None not in [one.reply(request) for request in requests]
+    assert None not in [h1.reply(request) for request in requests]
 
 
 def test_grants_are_not_merged_before_the_receiver_has_claimed_them(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 1)
     cluster = Cluster(3, mode=SeedMode("seed", (Cluster(1).hosts[0].name,)))
-    one, two, three = cluster.hosts
-    for host in (two, three):
-        one.do(lambda host=host: one.allocator.received(host.name, SpaceAsk(*UPPER, False)))
-    one.do(one.allocator.facts_changed)
-    notes = [body.owner for _, body in one.context.facts.of(one.name, RingClaim) if body.owner != one.name]
-    assert sorted(notes) == [two.name, three.name]
+    h1, h2, h3 = cluster.hosts
+    for host in (h2, h3):
+        h1.do(lambda host=host: h1.allocator.received(host.name, SpaceAsk(*UPPER, False)))
+    h1.do(h1.allocator.facts_changed)
+    grants = [body.owner for _, body in h1.context.facts.of(h1.name, RingClaim) if body.owner != h1.name]
+    assert sorted(grants) == [h2.name, h3.name]
 
 
 def test_allocation_waits_while_all_owners_are_full_and_resumes_after_a_release() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    fill(one, 31)
-    fill(two, 31)
+    h1, h2 = cluster.hosts
+    fill(h1, 31)
+    fill(h2, 31)
     cluster.settle()
-    request = one.allocate("more")
+    request = h1.allocate("more")
     cluster.settle(60_000)
-    assert one.reply(request) is None
-    assert pending(one)[0].startswith("no free address in 10.32.0.0/26: 1 other owner, none has any")
-    two.free("fill3")
+    assert h1.reply(request) is None
+    assert pending(h1)[0].startswith("no free address in 10.32.0.0/26: 1 other owner, none has any")
+    h2.free("fill3")
     cluster.settle(60_000)
-    assert one.reply(request) == "10.32.0.35/26"
+    assert h1.reply(request) == "10.32.0.35/26"
 
 
 def test_a_claim_in_another_peers_range_moves_that_address_only() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    request = one.claim("a", "10.32.0.40/26")
+    h1, h2 = cluster.hosts
+    request = h1.claim("a", "10.32.0.40/26")
     cluster.settle()
-    assert one.reply(request) == ""
-    assert (address_of("10.32.0.40"), address_of("10.32.0.41")) in one.owns()
+    assert h1.reply(request) == ""
+    assert (address_of("10.32.0.40"), address_of("10.32.0.41")) in h1.owned_blocks()
     cluster.check_safety()
-    assert sum(hi - lo for lo, hi in two.owns()) == 31
+    assert sum(hi - lo for lo, hi in h2.owned_blocks()) == 31
 
 
 def test_claim_of_an_address_in_use_on_another_host_fails_and_names_the_holder() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    two.claim("b", "10.32.0.40/26")
+    h1, h2 = cluster.hosts
+    h2.claim("b", "10.32.0.40/26")
     cluster.settle()
-    request = one.claim("a", "10.32.0.40/26")
+    request = h1.claim("a", "10.32.0.40/26")
     cluster.settle()
-    assert one.reply(request) == (
+    assert h1.reply(request) == (
         "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - address 10.32.0.40 is in use by b"
     )
 
 
 def test_claim_times_out_if_the_owner_is_unreachable() -> None:
     cluster = Cluster(2)
-    one, _ = cluster.hosts
+    h1, _ = cluster.hosts
     cluster.settle()
-    cluster.partition(one)
-    request = one.claim("a", "10.32.0.40/26")
+    cluster.partition(h1)
+    request = h1.claim("a", "10.32.0.40/26")
     cluster.settle(REST_MS)
-    assert one.reply(request) is None
+    assert h1.reply(request) is None
     cluster.settle(200_000)
-    assert (
-        one.reply(request) == "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - it is not responding"
-    )
+    assert h1.reply(request) == "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - it is not responding"
 
 
 def test_confirmed_grants_are_merged_and_stay_in_effect(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 1)
     cluster = Cluster(3, mode=SeedMode("seed", (Cluster(1).hosts[0].name,)))
-    one, two, three = cluster.hosts
-    for ident, host in (("a", two), ("b", three)):
+    h1, h2, h3 = cluster.hosts
+    for ident, host in (("a", h2), ("b", h3)):
         host.allocate(ident)
         cluster.settle()
-    notes = [body for _, body in one.context.facts.of(one.name, RingClaim) if body.owner != one.name]
-    assert [(note.owner, note.hi - note.lo) for note in notes] == [("-", 8)]
+    grants = [body for _, body in h1.context.facts.of(h1.name, RingClaim) if body.owner != h1.name]
+    assert [(grant.owner, grant.hi - grant.lo) for grant in grants] == [("-", 8)]
     cluster.check_safety()
-    alone = sorted((run.lo, run.hi) for run in one.allocator._ready().space.ranges())
-    assert alone == [
+    owned = sorted((run.lo, run.hi) for run in h1.allocator._ready().space.ranges())
+    assert owned == [
         (address_of("10.32.0.0"), address_of("10.32.0.28")),
         (address_of("10.32.0.36"), address_of("10.32.0.64")),
     ]
@@ -423,17 +421,17 @@ def test_confirmed_grants_are_merged_and_stay_in_effect(monkeypatch: pytest.Monk
 
 def test_own_grant_overrides_an_equal_rank_claim_that_names_this_host() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    two.do(lambda: two.allocator.received(one.name, SpaceAsk(*UPPER, False)))
-    assert two.owns() == [(address_of("10.32.0.32"), address_of("10.32.0.47"))]
-    note = next(body for _, body in two.context.facts.of(two.name, RingClaim) if body.owner == one.name)
-    lie = replace(note, owner=two.name)
-    ring_id = two.allocator.describe().ring_id
-    one.do(lambda: one.context.write(put(ring_key(ring_id, note.lo), lie)))
-    one.commit()
-    cluster.share(one, two, one.origin)
+    h1, h2 = cluster.hosts
+    h2.do(lambda: h2.allocator.received(h1.name, SpaceAsk(*UPPER, False)))
+    assert h2.owned_blocks() == [(address_of("10.32.0.32"), address_of("10.32.0.47"))]
+    grant = next(body for _, body in h2.context.facts.of(h2.name, RingClaim) if body.owner == h1.name)
+    forged = replace(grant, owner=h2.name)
+    ring_id = h2.allocator.describe().ring_id
+    h1.do(lambda: h1.context.write(put(ring_key(ring_id, grant.lo), forged)))
+    h1.commit()
+    cluster.share(h1, h2, h1.origin)
     cluster.deliver(0)
-    assert two.owns() == [(address_of("10.32.0.32"), address_of("10.32.0.47"))]
+    assert h2.owned_blocks() == [(address_of("10.32.0.32"), address_of("10.32.0.47"))]
 
 
 def test_allocations_with_ample_free_space_write_no_free_space_hints() -> None:
@@ -454,26 +452,26 @@ def test_allocations_with_ample_free_space_write_no_free_space_hints() -> None:
 
 def test_a_new_incarnation_assigns_nothing_before_it_has_adopted_the_old_one() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    one.allocate("a")
-    two_wants = two.claim("b", "10.32.0.20/26")
+    h1, h2 = cluster.hosts
+    h1.allocate("a")
+    claim_request = h2.claim("b", "10.32.0.20/26")
     cluster.settle()
-    assert two.reply(two_wants) == ""
-    one.wipe()
+    assert h2.reply(claim_request) == ""
+    h1.wipe()
     cluster.exchange()
-    one.in_sync = True
-    request = one.allocate("c")
-    assert answer(one, request) is None
+    h1.in_sync = True
+    request = h1.allocate("c")
+    assert committed_reply(h1, request) is None
 
     def adopt() -> None:
-        assert one.allocator.adopt()
-        one.context.write(put(peer_key(), PeerRecord("h1", "0", 6783, 1)))
-        one.allocator.facts_changed()
+        assert h1.allocator.adopt()
+        h1.context.write(put(peer_key(), PeerRecord("h1", "0", 6783, 1)))
+        h1.allocator.facts_changed()
 
-    one.do(adopt)
-    one.do(lambda: one.context.forget_superseded(one.name))
-    assert answer(one, request) == "10.32.0.2/26"
-    assert one.allocator.held("a") == (cidr_of("10.32.0.1/26"),)
+    h1.do(adopt)
+    h1.do(lambda: h1.context.forget_superseded(h1.name))
+    assert committed_reply(h1, request) == "10.32.0.2/26"
+    assert h1.allocator.held("a") == (cidr_of("10.32.0.1/26"),)
     cluster.settle()
     cluster.check_safety()
-    assert not any(lo <= address_of("10.32.0.20") < hi for lo, hi in one.owns())
+    assert not any(lo <= address_of("10.32.0.20") < hi for lo, hi in h1.owned_blocks())

@@ -40,8 +40,8 @@ def test_ip_range_is_divided_by_repeated_halving_as_in_weave_net() -> None:
 
 
 def test_ring_id_depends_on_the_peer_names_and_the_ip_range() -> None:
-    one, other = universe_of("10.32.0.0/12"), universe_of("10.32.0.0/13")
-    ids = [ring_id_of(one, ("a", "b")), ring_id_of(other, ("a", "b")), ring_id_of(one, ("a",))]
+    slash_12, slash_13 = universe_of("10.32.0.0/12"), universe_of("10.32.0.0/13")
+    ids = [ring_id_of(slash_12, ("a", "b")), ring_id_of(slash_13, ("a", "b")), ring_id_of(slash_12, ("a",))]
     assert len(dict.fromkeys(ids)) == 3
 
 
@@ -91,10 +91,10 @@ def test_rival_proposers_agree_after_a_partition() -> None:
     cluster.heal()
     cluster.settle()
     cluster.check_safety()
-    assert [len(host.holds()) for host in cluster] == [1, 1, 1, 1]
+    assert [len(host.leases_by_address()) for host in cluster] == [1, 1, 1, 1]
 
 
-def tell(source: Host, destination: Host) -> None:
+def deliver_stream(source: Host, destination: Host) -> None:
     """Deliver only the source's own fact stream to the destination."""
     source.commit()
     source.cluster.share(source, destination, source.origin)
@@ -108,17 +108,17 @@ def test_value_accepted_by_a_quorum_survives_the_loss_of_its_proposer() -> None:
     first, voter, late = cluster.hosts
     request = first.allocate("c")
     for _ in range(2):
-        tell(first, voter)
-        tell(voter, first)
+        deliver_stream(first, voter)
+        deliver_stream(voter, first)
     assert first.reply(request) == "10.32.0.1/26"
     assert state(voter) == "idle"
     cluster.partition(first)
     late.allocate("d")
-    tell(voter, late)
+    deliver_stream(voter, late)
     late.fire("ipam/seed")
     for _ in range(2):
-        tell(late, voter)
-        tell(voter, late)
+        deliver_stream(late, voter)
+        deliver_stream(voter, late)
     assert state(late) != "idle"
     assert not state(late).startswith("awaiting")
     cluster.heal()
@@ -156,16 +156,16 @@ def test_default_quorum_counts_targets_added_before_the_first_allocation() -> No
 def test_idle_host_does_not_mistake_a_single_vote_for_a_decision() -> None:
     """Our own quorum may be one while that of the others is three."""
     cluster = Cluster(2, mode=SeedMode("consensus", count=3))
-    lonely = cluster.hosts[1]
-    lonely.config = type(lonely.config)(
-        lonely.name, "h2", universe=lonely.config.universe, seed=SeedMode("consensus", count=1)
+    single = cluster.hosts[1]
+    single.config = type(single.config)(
+        single.name, "h2", universe=single.config.universe, seed=SeedMode("consensus", count=1)
     )
-    lonely.boot()
+    single.boot()
     vote = SeedAccepted(1 << 16, "x", ("x", "y"))
     host = cluster.hosts[0]
     host.do(lambda: host.context.write(put(f"seed/accepted/{host.config.universe}", vote)))
     cluster.exchange()
-    assert state(lonely) == "idle"
+    assert state(single) == "idle"
 
 
 def test_a_host_that_has_lost_its_journal_does_not_vote() -> None:
@@ -182,10 +182,10 @@ def test_a_host_that_has_lost_its_journal_does_not_vote() -> None:
 
 def test_ring_claim_under_a_malformed_key_does_not_crash_the_allocator() -> None:
     cluster = Cluster(2)
-    one, two = cluster.hosts
-    two.do(lambda: two.context.write(put("nonsense", RingClaim(0, 1, 0, 0, "", 0, "", 0))))
+    h1, h2 = cluster.hosts
+    h2.do(lambda: h2.context.write(put("nonsense", RingClaim(0, 1, 0, 0, "", 0, "", 0))))
     cluster.settle()
-    assert one.allocator.describe() is not None
+    assert h1.allocator.describe() is not None
 
 
 def test_seed_proposals_are_deleted_once_the_ring_exists() -> None:
@@ -217,17 +217,17 @@ def test_seed_list_is_ignored_with_a_warning_if_the_range_is_already_divided() -
     assert universe is not None
     before = put(decided_key(universe), SeedAccepted(0, ME, (ME,)))
     journal = Stream.empty(Origin(ME, 1)).append((before,)).delta(0)
-    book = Playbook(config(seed=SeedMode("seed", (HIGH, ME))), (journal,))
-    (note,) = of(book.start(), Note)
+    host = Playbook(config(seed=SeedMode("seed", (HIGH, ME))), (journal,))
+    (note,) = of(host.start(), Note)
     assert note.text.startswith(
         f"--ipalloc-init seed={ME},{HIGH} is ignored: the range is already divided among {ME}; run"
     )
-    status = book.replica.describe(Instant(book.now_ms, 0)).ipam
+    status = host.replica.describe(Instant(host.now_ms, 0)).ipam
     assert status is not None
     assert [owner.peer for owner in status.owners] == [ME]
 
 
-def many() -> Cluster:
+def large_cluster() -> Cluster:
     """Return a large network of twelve hosts, all of which know the initial division at startup."""
     cluster = Cluster(12)
     for host in cluster:
@@ -236,22 +236,22 @@ def many() -> Cluster:
     return cluster
 
 
-def copies(cluster: Cluster) -> list[int]:
+def hosts_with_decision(cluster: Cluster) -> list[int]:
     return [number for number, host in enumerate(cluster, 1) if host.context.facts.of(host.name, SeedAccepted)]
 
 
 def test_only_five_hosts_of_a_large_network_store_the_seed_decision() -> None:
-    cluster = many()
-    assert copies(cluster) == [1, 2, 3, 4, 5]
+    cluster = large_cluster()
+    assert hosts_with_decision(cluster) == [1, 2, 3, 4, 5]
     cluster.settle()
-    assert copies(cluster) == [1, 2, 3, 4, 5]
+    assert hosts_with_decision(cluster) == [1, 2, 3, 4, 5]
 
 
 def test_other_hosts_store_the_seed_decision_while_the_five_are_unreachable() -> None:
-    cluster = many()
+    cluster = large_cluster()
     cluster.partition(*cluster.hosts[:5])
     cluster.settle()
-    assert len(copies(cluster)) == 10
+    assert len(hosts_with_decision(cluster)) == 10
     cluster.heal()
     cluster.settle()
-    assert copies(cluster) == [1, 2, 3, 4, 5]
+    assert hosts_with_decision(cluster) == [1, 2, 3, 4, 5]

@@ -20,7 +20,7 @@ def one_host() -> Host:
     return Cluster(1, "10.32.0.0/26").hosts[0]
 
 
-def answer(host: Host, request: int) -> str | None:
+def committed_reply(host: Host, request: int) -> str | None:
     host.commit()
     return host.reply(request)
 
@@ -28,13 +28,13 @@ def answer(host: Host, request: int) -> str | None:
 def lookup(host: Host, ident: str) -> str | None:
     request = host.cluster.new_request()
     host.do(lambda: host.requests.lookup(request, Lookup(ident, "")))
-    return answer(host, request)
+    return committed_reply(host, request)
 
 
 def attach(host: Host, ident: str, *, is_recorded: bool) -> None:
     """Allocate an address as an attach does; without `is_recorded`, the agent dies before saving the attachment."""
 
-    def gone_on(result: tuple[Cidr, ...] | str) -> None:
+    def on_allocated(result: tuple[Cidr, ...] | str) -> None:
         assert not isinstance(result, str)
         if is_recorded:
             texts = tuple(str(cidr) for cidr in result)
@@ -42,11 +42,11 @@ def attach(host: Host, ident: str, *, is_recorded: bool) -> None:
             host.context.write(put(attachment_key(ident, "ethwe"), record))
 
     subnets = host.config.subnets
-    host.do(lambda: host.allocator.wait_for(f"attach/{ident}", ident, subnets, gone_on))
+    host.do(lambda: host.allocator.wait_for(f"attach/{ident}", ident, subnets, on_allocated))
     host.commit()
 
 
-def end(host: Host, ident: str) -> None:
+def exit_container(host: Host, ident: str) -> None:
     """Simulate a container exit, which deletes its attachment immediately."""
     host.do(lambda: host.context.write(gone(attachment_key(ident, "ethwe"), AttachmentRecord)))
     host.do(lambda: host.allocator.container_gone(ContainerGone(ident)))
@@ -69,7 +69,7 @@ def test_release_delay_starts_again_after_an_agent_restart() -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
     host.claim("a", "10.32.0.9/26")
-    end(host, "a")
+    exit_container(host, "a")
     host.crash()
     assert lookup(host, "a") == "10.32.0.1/26 10.32.0.9/26"
     host.fire("ipam/gone/a")
@@ -79,7 +79,7 @@ def test_release_delay_starts_again_after_an_agent_restart() -> None:
 def test_container_reattached_after_an_agent_restart_keeps_its_address() -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
-    end(host, "a")
+    exit_container(host, "a")
     host.crash()
     attach(host, "a", is_recorded=True)
     host.fire("ipam/gone/a")
@@ -91,7 +91,7 @@ def test_container_reattached_after_an_agent_restart_keeps_its_address() -> None
 def test_explicit_allocation_keeps_the_address_of_an_interrupted_attach() -> None:
     host = one_host()
     attach(host, "a", is_recorded=False)
-    assert answer(host, host.allocate("a")) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("a")) == "10.32.0.1/26"
     host.crash()
     assert host.pending_releases == {}
 
@@ -103,10 +103,10 @@ def test_release_is_postponed_while_a_new_request_for_the_container_is_pending()
     host.in_sync = False
     request = host.allocate("a")
     host.fire("ipam/gone/a")
-    assert (host.pending_releases, answer(host, request)) == ({"ipam/gone/a": RELEASE_DELAY_MS}, None)
+    assert (host.pending_releases, committed_reply(host, request)) == ({"ipam/gone/a": RELEASE_DELAY_MS}, None)
     host.in_sync = True
     host.do(host.allocator.facts_changed)
-    assert (host.pending_releases, answer(host, request)) == ({}, "10.32.0.1/26")
+    assert (host.pending_releases, committed_reply(host, request)) == ({}, "10.32.0.1/26")
 
 
 def test_idle_leases_are_listed_and_can_be_released_on_demand() -> None:
@@ -125,7 +125,7 @@ def test_idle_leases_are_listed_and_can_be_released_on_demand() -> None:
     for ident, freed in (("a", "10.32.0.9/26"), ("plugin", "10.32.0.2/26"), ("weave:expose", "")):
         request = host.cluster.new_request()
         host.do(lambda ident=ident, request=request: host.requests.free_idle(request, FreeIdle(ident)))  # type: ignore[misc]
-        assert answer(host, request) == freed
+        assert committed_reply(host, request) == freed
     assert (lookup(host, "a"), lookup(host, "weave:expose")) == ("10.32.0.1/26", "10.32.0.3/26")
 
 
@@ -133,7 +133,7 @@ def test_idle_leases_are_listed_and_can_be_released_on_demand() -> None:
 def test_delayed_release_works_after_the_ip_range_is_changed_or_removed(ranges: str) -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
-    end(host, "a")
+    exit_container(host, "a")
     universe = universe_of(ranges) if ranges else None
     host.config = replace(host.config, universe=universe, seed=SeedMode("observer"))
     host.crash()
@@ -143,21 +143,21 @@ def test_delayed_release_works_after_the_ip_range_is_changed_or_removed(ranges: 
     assert not tuple(host.context.facts.of(host.context.me, AddressRecord))
 
 
-def docker_seen(host: Host, *named: str, is_answering: bool = True) -> None:
+def docker_seen(host: Host, *static_addresses: str, is_answering: bool = True) -> None:
     request = host.cluster.new_request()
-    host.do(lambda: host.requests.docker_seen(request, SetDockerState(is_answering, named)))
+    host.do(lambda: host.requests.docker_seen(request, SetDockerState(is_answering, static_addresses)))
 
 
-@pytest.mark.parametrize("asker", [0, 1], ids=["same host", "other host"])
-def test_address_reserved_for_an_exited_container_can_be_claimed(asker: int) -> None:
+@pytest.mark.parametrize("requester", [0, 1], ids=["same host", "other host"])
+def test_address_reserved_for_an_exited_container_can_be_claimed(requester: int) -> None:
     cluster = Cluster(2, "10.32.0.0/26")
-    host, other = cluster.hosts[0], cluster.hosts[asker]
+    host, other = cluster.hosts[0], cluster.hosts[requester]
     attach(host, "old", is_recorded=True)
     cluster.settle()
     early = other.claim("new", "10.32.0.1/26")
     cluster.settle()
-    assert "by old" in str(answer(other, early))
-    end(host, "old")
+    assert "by old" in str(committed_reply(other, early))
+    exit_container(host, "old")
     other.claim("new", "10.32.0.1/26")
     cluster.settle()
     assert (lookup(host, "old"), lookup(other, "new")) == ("", "10.32.0.1/26")
@@ -166,16 +166,16 @@ def test_address_reserved_for_an_exited_container_can_be_claimed(asker: int) -> 
 def test_restarted_container_keeps_its_address_before_its_attachment_is_saved() -> None:
     host = one_host()
     attach(host, "a", is_recorded=True)
-    end(host, "a")
+    exit_container(host, "a")
     attach(host, "a", is_recorded=False)
-    assert "already owned by a" in str(answer(host, host.claim("b", "10.32.0.1/26")))
+    assert "already owned by a" in str(committed_reply(host, host.claim("b", "10.32.0.1/26")))
 
 
 def test_release_of_docker_containers_is_postponed_while_docker_is_unreachable() -> None:
     host, container = one_host(), "ab" * 32
     for ident in (container, "namespace"):
         attach(host, ident, is_recorded=True)
-        end(host, ident)
+        exit_container(host, ident)
     docker_seen(host, is_answering=False)
     for ident in (container, "namespace"):
         host.fire(f"ipam/gone/{ident}")
@@ -185,13 +185,13 @@ def test_release_of_docker_containers_is_postponed_while_docker_is_unreachable()
     assert lookup(host, container) == ""
 
 
-@pytest.mark.parametrize("asker", [0, 1], ids=["same host", "other host"])
-def test_static_address_of_a_stopped_container_is_allocated_last(asker: int) -> None:
+@pytest.mark.parametrize("requester", [0, 1], ids=["same host", "other host"])
+def test_static_address_of_a_stopped_container_is_allocated_last(requester: int) -> None:
     cluster = Cluster(2, "10.32.0.0/29")
     docker_seen(cluster.hosts[0], "10.32.0.2")
-    host, given = cluster.hosts[asker], []
+    host, replies = cluster.hosts[requester], []
     for ident in "abcdef":
         request = host.allocate(ident)
         cluster.settle()
-        given.append(answer(host, request))
-    assert given[-1] == "10.32.0.2/29", given
+        replies.append(committed_reply(host, request))
+    assert replies[-1] == "10.32.0.2/29", replies

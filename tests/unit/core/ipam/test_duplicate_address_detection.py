@@ -10,7 +10,7 @@ from core.types import Address, address_of
 from crdt.fact import Fact, Origin
 from tests.laws.ipam_cluster import Cluster, Host
 
-STRANGER = "02:de:ad:00:00:01"
+FOREIGN_MAC = "02:de:ad:00:00:01"
 FIRST = address_of("10.32.0.1")
 
 
@@ -18,7 +18,7 @@ def one_host(universe: str = "10.32.0.0/26") -> Host:
     return Cluster(1, universe).hosts[0]
 
 
-def answer(host: Host, request: int) -> str | None:
+def committed_reply(host: Host, request: int) -> str | None:
     host.commit()
     return host.reply(request)
 
@@ -31,40 +31,42 @@ def foreign_addresses(host: Host) -> tuple[str, ...]:
 
 def test_foreign_address_is_skipped_and_reported_until_it_expires() -> None:
     host = one_host()
-    host.strangers[FIRST] = STRANGER
-    assert answer(host, host.allocate("a")) == "10.32.0.2/26"
+    host.foreign_devices[FIRST] = FOREIGN_MAC
+    assert committed_reply(host, host.allocate("a")) == "10.32.0.2/26"
     assert host.context.marks["probes.answered"] == 1
     assert foreign_addresses(host) == (
-        f"address 10.32.0.1 is in use by an unknown device with MAC {STRANGER}: it will not be allocated until it is "
-        "removed from that device",
+        f"address 10.32.0.1 is in use by an unknown device with MAC {FOREIGN_MAC}: it will not be allocated until "
+        "it is removed from that device",
     )
-    host.strangers.clear()
-    assert answer(host, host.allocate("b")) == "10.32.0.3/26", "it is not asked again so soon"
+    host.foreign_devices.clear()
+    assert committed_reply(host, host.allocate("b")) == "10.32.0.3/26", (
+        "the foreign address is not probed again before it expires"
+    )
     host.cluster.now_ms += REMEMBERED_MS
     host.fire(duplicate_address_detection.TIMER)
     assert foreign_addresses(host) == ()
-    assert answer(host, host.allocate("c")) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("c")) == "10.32.0.1/26"
 
 
 def test_a_claim_of_a_foreign_address_is_refused_and_probed_again_each_time() -> None:
     host = one_host()
-    host.strangers[FIRST] = STRANGER
+    host.foreign_devices[FIRST] = FOREIGN_MAC
     text = (
-        f"address 10.32.0.1 is in use by an unknown device with MAC {STRANGER}; remove it from that device, or use "
+        f"address 10.32.0.1 is in use by an unknown device with MAC {FOREIGN_MAC}; remove it from that device, or use "
         "another address"
     )
     assert host.reply(host.claim("a", "10.32.0.1/26")) == f"! Unable to claim: {text}"
     assert host.context.marks["probes.claim-refused"] == 1
-    host.strangers.clear()
-    assert answer(host, host.claim("a", "10.32.0.1/26")) == ""
+    host.foreign_devices.clear()
+    assert committed_reply(host, host.claim("a", "10.32.0.1/26")) == ""
 
 
 def test_a_foreign_address_is_skipped_even_if_the_attachment_has_a_malformed_key() -> None:
     host = one_host()
-    host.strangers[FIRST] = STRANGER
-    record = put("x", AttachmentRecord(STRANGER, ("10.32.0.1/26",), "/n", True, "attach", 0))
+    host.foreign_devices[FIRST] = FOREIGN_MAC
+    record = put("x", AttachmentRecord(FOREIGN_MAC, ("10.32.0.1/26",), "/n", True, "attach", 0))
     host.context.facts.absorb(Origin("f0:00:00:00:00:01", 1), (Fact(1, record.key, record.kind, record.body),))
-    assert answer(host, host.allocate("a")) == "10.32.0.2/26"
+    assert committed_reply(host, host.allocate("a")) == "10.32.0.2/26"
 
 
 def test_an_address_under_probe_is_not_assigned_to_others() -> None:
@@ -75,11 +77,11 @@ def test_an_address_under_probe_is_not_assigned_to_others() -> None:
     status = host.allocator.describe()
     assert status is not None
     assert status.pending[0].why == "duplicate address detection is in progress for 10.32.0.1"
-    host.network_answers(1)
-    assert answer(host, first) == "10.32.0.1/26"
+    host.complete_probe(1)
+    assert committed_reply(host, first) == "10.32.0.1/26"
     assert host.reply(third) == "! Unable to claim: address 10.32.0.1 is already owned by a"
-    host.network_answers(2)
-    assert answer(host, second) == "10.32.0.2/26"
+    host.complete_probe(2)
+    assert committed_reply(host, second) == "10.32.0.2/26"
 
 
 def test_allocation_cancelled_during_a_probe_leaves_no_reservation() -> None:
@@ -87,35 +89,35 @@ def test_allocation_cancelled_during_a_probe_leaves_no_reservation() -> None:
     host.is_network_slow = True
     request = host.allocate("a")
     host.cancel(request)
-    host.network_answers(1)
+    host.complete_probe(1)
     assert host.allocator.held("a") == ()
     host.is_network_slow = False
-    assert answer(host, host.allocate("b")) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("b")) == "10.32.0.1/26"
 
 
 def test_an_existing_lease_is_not_probed_again() -> None:
     host = one_host()
-    assert answer(host, host.allocate("a")) == "10.32.0.1/26"
-    host.strangers[FIRST] = STRANGER
-    assert answer(host, host.allocate("a")) == "10.32.0.1/26"
+    assert committed_reply(host, host.allocate("a")) == "10.32.0.1/26"
+    host.foreign_devices[FIRST] = FOREIGN_MAC
+    assert committed_reply(host, host.allocate("a")) == "10.32.0.1/26"
 
 
 def test_late_probe_reply_is_reported_as_a_conflict_with_the_container() -> None:
     host = one_host()
     host.allocate("a")
-    host.do(lambda: host.allocator.probed(AddressesProbed(1, ((FIRST, STRANGER),))))
+    host.do(lambda: host.allocator.probed(AddressesProbed(1, ((FIRST, FOREIGN_MAC),))))
     (line,) = foreign_addresses(host)
     assert line.endswith(
-        f"with MAC {STRANGER}, but is also assigned to a on this host: remove it from that device, or restart a"
+        f"with MAC {FOREIGN_MAC}, but is also assigned to a on this host: remove it from that device, or restart a"
     )
 
 
 def test_allocation_fails_naming_a_device_that_answers_every_probe() -> None:
     host = one_host("10.32.0.0/22")
-    host.strangers.update((Address(FIRST + number), STRANGER) for number in range(1000))
+    host.foreign_devices.update((Address(FIRST + number), FOREIGN_MAC) for number in range(1000))
     reply = host.reply(host.allocate("a"))
     assert reply is not None
     assert reply.startswith(
         f"! unknown devices answer for {FOREIGN_ADDRESSES_MAX} addresses, most recently: address 10.32."
     )
-    assert STRANGER in reply
+    assert FOREIGN_MAC in reply

@@ -22,55 +22,55 @@ def context() -> Context:
     return Context(config(), Store(), FactIndex(Origin(ME, 1)), random.Random(1))
 
 
-def seen(held: Leases) -> tuple[object, ...]:
+def query_results(leases: Leases) -> tuple[object, ...]:
     """Return the results of all queries."""
-    at = tuple(held.at(Address(number)) for number in range(12))
-    return held.items(), held.between(3, 9), at, tuple(held.of(ident) for ident in IDENTS)
+    at = tuple(leases.at(Address(number)) for number in range(12))
+    return leases.items(), leases.between(3, 9), at, tuple(leases.of(ident) for ident in IDENTS)
 
 
 def test_incrementally_updated_leases_equal_those_rebuilt_from_facts() -> None:
-    where, entropy = context(), random.Random(7)
-    held = Leases(where)
+    ctx, entropy = context(), random.Random(7)
+    leases = Leases(ctx)
     for _ in range(300):
         address, ident = Address(entropy.randrange(12)), entropy.choice(IDENTS)
-        holder = held.at(address)
+        holder = leases.at(address)
         if holder is None:
-            held.take(ident, Cidr(address, entropy.choice((120, 124))), reason_of("claim"))
+            leases.take(ident, Cidr(address, entropy.choice((120, 124))), reason_of("claim"))
         elif entropy.random() < 0.7:
-            held.drop(holder, address)
+            leases.drop(holder, address)
         else:
-            held.drop(ident, address)
-        assert seen(held) == seen(Leases(where))
+            leases.drop(ident, address)
+        assert query_results(leases) == query_results(Leases(ctx))
 
 
 def test_dropping_one_of_two_leases_for_an_address_reveals_the_other() -> None:
-    where = context()
-    where.write(put(address_key("c2", Address(5)), AddressRecord(5, 120, reason_of("allocate"), 0)))
-    where.write(put(address_key("c1", Address(5)), AddressRecord(5, 120, reason_of("allocate"), 0)))
-    held = Leases(where)
-    assert held.at(Address(5)) == "c2"
-    held.drop("c2", Address(5))
-    assert held.at(Address(5)) == "c1"
-    assert seen(held) == seen(Leases(where))
+    ctx = context()
+    ctx.write(put(address_key("c2", Address(5)), AddressRecord(5, 120, reason_of("allocate"), 0)))
+    ctx.write(put(address_key("c1", Address(5)), AddressRecord(5, 120, reason_of("allocate"), 0)))
+    leases = Leases(ctx)
+    assert leases.at(Address(5)) == "c2"
+    leases.drop("c2", Address(5))
+    assert leases.at(Address(5)) == "c1"
+    assert query_results(leases) == query_results(Leases(ctx))
 
 
 def test_leases_of_other_hosts_are_not_listed_as_local() -> None:
-    where = context()
-    held = Leases(where)
-    held.take("c1", Cidr(Address(5), 120), reason_of("claim"))
-    theirs = put(address_key("c2", Address(6)), AddressRecord(6, 120, reason_of("allocate"), 0))
-    where.facts.absorb(Origin(PeerName("other"), 1), (Fact(1, theirs.key, theirs.kind, theirs.body),))
-    assert held.items() == ((Address(5), "c1"),)
+    ctx = context()
+    leases = Leases(ctx)
+    leases.take("c1", Cidr(Address(5), 120), reason_of("claim"))
+    remote = put(address_key("c2", Address(6)), AddressRecord(6, 120, reason_of("allocate"), 0))
+    ctx.facts.absorb(Origin(PeerName("other"), 1), (Fact(1, remote.key, remote.kind, remote.body),))
+    assert leases.items() == ((Address(5), "c1"),)
 
 
 def test_repeated_lease_keeps_its_original_timestamp_and_reason() -> None:
-    where = context()
-    where.at = Instant(0, 1_000)
-    held = Leases(where)
-    held.take("c1", Cidr(Address(5), 120), reason_of("allocate"))
-    where.at = Instant(0, 2_000)
-    held.take("c1", Cidr(Address(5), 120), reason_of("claim"))
-    assert [record for _, record in where.facts.of(ME, AddressRecord)] == [
+    ctx = context()
+    ctx.at = Instant(0, 1_000)
+    leases = Leases(ctx)
+    leases.take("c1", Cidr(Address(5), 120), reason_of("allocate"))
+    ctx.at = Instant(0, 2_000)
+    leases.take("c1", Cidr(Address(5), 120), reason_of("claim"))
+    assert [record for _, record in ctx.facts.of(ME, AddressRecord)] == [
         AddressRecord(5, 120, reason_of("allocate"), 1_000)
     ]
-    assert len(where.changes) == 1
+    assert len(ctx.changes) == 1

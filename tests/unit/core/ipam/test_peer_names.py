@@ -11,13 +11,13 @@ from tests.laws.ipam_cluster import Cluster
 def test_nicknames_are_used_while_they_are_unique() -> None:
     cluster = Cluster(3)
     cluster.settle()
-    one, two, _ = cluster.hosts
-    labels = PeerLabels(one.context)
+    h1, h2, _ = cluster.hosts
+    labels = PeerLabels(h1.context)
     assert [labels.of(host.name) for host in cluster] == ["h1", "h2", "h3"]
-    two.do(lambda: two.context.write(put(peer_key(), PeerRecord("h1", "0", 6783, 0))))
+    h2.do(lambda: h2.context.write(put(peer_key(), PeerRecord("h1", "0", 6783, 0))))
     cluster.settle()
-    assert [labels.of(host.name) for host in cluster] == [one.name, two.name, "h3"]
-    assert labels.of("7e:00:00:00:00:01") == "7e:00:00:00:00:01", "never heard of"
+    assert [labels.of(host.name) for host in cluster] == [h1.name, h2.name, "h3"]
+    assert labels.of("7e:00:00:00:00:01") == "7e:00:00:00:00:01", "an unknown peer is shown by its name"
 
 
 def test_long_peer_lists_are_truncated_in_messages_and_suggested_commands() -> None:

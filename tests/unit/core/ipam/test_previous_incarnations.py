@@ -29,7 +29,7 @@ from crdt.store import Store
 from tests.laws.ipam_cluster import Cluster
 
 WEB, NAME, PEER = address_of("10.32.0.7"), "web.weave.local.", "7e:00:00:00:00:02"
-SAID: dict[str, Body] = {
+FACTS: dict[str, Body] = {
     keys.attachment_key("c1", "ethwe"): AttachmentRecord("m", (), "/n", True, "attach", 0),
     keys.short_id_key(): ShortIdRecord(7),
     keys.retired_key(PEER): RetiredRecord(1, 9, 0, ()),
@@ -49,11 +49,11 @@ SAID: dict[str, Body] = {
 
 
 def test_every_adoptable_fact_type_is_recovered_from_a_previous_incarnation() -> None:
-    assert {type(body) for body in SAID.values()} >= set(ADOPTED.__args__)
+    assert {type(body) for body in FACTS.values()} >= set(ADOPTED.__args__)
     host = Cluster(1).hosts[0]
     origin, store = host.origin, Store()
-    store.write(origin, [put(key, body) for key, body in SAID.items()])
+    store.write(origin, [put(key, body) for key, body in FACTS.items()])
     host.wipe()
     host.context.learn(store.delta_for(origin, 0))
-    found = dict(previous_facts(host.context))
-    assert {key: found.get(key) for key in SAID} == SAID
+    recovered = dict(previous_facts(host.context))
+    assert {key: recovered.get(key) for key in FACTS} == FACTS

@@ -20,8 +20,8 @@ DESIRED = (BRIDGE, VETH, ContainerAddress("web", "ethwe", NETNS, "10.32.0.1/12")
 def test_the_policy_is_written_again_if_the_veth_pair_may_have_been_deleted_unnoticed() -> None:
     kernel = FakeKernel()
     kernel.leave_behind([BRIDGE])
-    believed = (BRIDGE, replace(VETH, mtu=1200), POLICY)
-    ops = plan(DESIRED, believed, may_remove=True)
+    cached = (BRIDGE, replace(VETH, mtu=1200), POLICY)
+    ops = plan(DESIRED, cached, may_remove=True)
     assert ops[-1].object == UP
     for op in ops[:-1]:
         kernel.execute(op)

@@ -32,24 +32,24 @@ class Node(Playbook):
         super().__init__(config(is_node=True, **changes))
         self.start()
         self.session(1, LOW, host="10.0.0.1")
-        self.says(LOW, "left", put(link_key(ME), LinkRecord("10.0.0.5:6783", False, True, "fastdp")))
-        self.says(HIGH, "right")
+        self.receive_node(LOW, "left", put(link_key(ME), LinkRecord("10.0.0.5:6783", False, True, "fastdp")))
+        self.receive_node(HIGH, "right")
         self.hears(1, Digest(self.replica.store.digest.root))
 
-    def says(self, peer: PeerName, node: str, *more: object, **changes: object) -> None:
+    def receive_node(self, peer: PeerName, node: str, *more: object, **changes: object) -> None:
         """Receive a peer's node record."""
         values: dict[str, object] = {"cluster": "cluster", "name": node, "uid": f"u-{node}", "version": 5, **changes}
         record = NodeRecord(**values)  # type: ignore[arg-type]  # checked by the tests that pass them
         stream = self.replica.store.stream(Origin(peer, 1)) or Stream.empty(Origin(peer, 1))
-        about = PeerRecord(f"n{peer[-1]}", "1", 6783, 0)
-        after = stream.append([put(peer_key(), about), put(node_key(), record), *more])  # type: ignore[list-item]  # as above
+        peer_record = PeerRecord(f"n{peer[-1]}", "1", 6783, 0)
+        after = stream.append([put(peer_key(), peer_record), put(node_key(), record), *more])  # type: ignore[list-item]  # as above
         self.hears(1, Deltas((after.delta(stream.head.seq),)))
 
-    def waits(self, ms: int) -> list[Effect]:
-        self.passes(ms)
-        return self.fires(TIMER)
+    def run_timer_after(self, ms: int) -> list[Effect]:
+        self.advance(ms)
+        return self.fire_timer(TIMER)
 
-    def removes(self) -> tuple[str, ...]:
+    def takeover_targets(self) -> tuple[str, ...]:
         record = self.replica.facts.get(ME, takeover_key(), TakeoverRecord)
         return () if record is None else record.targets
 
@@ -61,11 +61,11 @@ def dialled(effects: list[Effect]) -> list[str]:
 def test_node_dials_all_listed_nodes_and_publishes_its_node_record() -> None:
     host = Playbook(config(is_node=True))
     host.start()
-    assert dialled(host.happens(LIST)) == ["10.0.0.1:6783", "10.0.0.9:6783"], "IPv4, if there is any"
-    assert not host.replica.mesh.in_sync, "somebody may still answer"
+    assert dialled(host.happens(LIST)) == ["10.0.0.1:6783", "10.0.0.9:6783"], "IPv4 addresses are preferred"
+    assert not host.replica.mesh.in_sync, "a peer may still respond"
     assert host.replica.facts.get(ME, node_key(), NodeRecord) == NodeRecord("cluster", "me", "u-me", 10)
-    only_six = replace(RIGHT, addresses=("fd00::9",))
-    assert dialled(host.happens(replace(LIST, nodes=(MINE, only_six)))) == ["[fd00::9]:6783"]
+    ipv6_only = replace(RIGHT, addresses=("fd00::9",))
+    assert dialled(host.happens(replace(LIST, nodes=(MINE, ipv6_only)))) == ["[fd00::9]:6783"]
 
 
 def test_manually_added_target_is_kept_when_its_node_is_deleted() -> None:
@@ -87,7 +87,7 @@ def test_node_list_with_an_older_version_is_ignored() -> None:
 def test_older_node_list_is_accepted_after_an_api_server_rollback() -> None:
     host = Node()
     host.happens(LIST)
-    host.passes(OLD_MS)
+    host.advance(OLD_MS)
     restored = replace(LIST, version=9, nodes=(MINE, replace(RIGHT, addresses=("10.0.0.77",))))
     assert dialled(host.happens(restored)) == ["10.0.0.77:6783"]
 
@@ -95,53 +95,53 @@ def test_older_node_list_is_accepted_after_an_api_server_rollback() -> None:
 def test_unreachable_deleted_node_is_removed_only_after_a_fresh_node_list() -> None:
     host = Node()
     host.happens(WITHOUT_RIGHT)
-    host.waits(GONE_MS)
-    assert not host.replica.cluster_nodes.wants_list, "it is the turn of the lowest name"
-    host.waits(TURN_MS)
+    host.run_timer_after(GONE_MS)
+    assert not host.replica.cluster_nodes.wants_list, "the peer with the lowest name goes first"
+    host.run_timer_after(TURN_MS)
     assert host.replica.cluster_nodes.wants_list
     host.happens(replace(WITHOUT_RIGHT, is_fresh=False))
-    assert host.removes() == ()
+    assert host.takeover_targets() == ()
     host.happens(WITHOUT_RIGHT)
-    assert host.removes() == (HIGH,)
+    assert host.takeover_targets() == (HIGH,)
 
 
 def test_failed_removal_of_a_deleted_node_is_retried_later() -> None:
     host = Node()
     host.happens(WITHOUT_RIGHT)
-    host.waits(GONE_MS + TURN_MS)
+    host.run_timer_after(GONE_MS + TURN_MS)
     host.happens(WITHOUT_RIGHT)
-    host.passes(30_000)
-    host.fires("ipam/takeover")
-    assert host.removes() == ()
-    host.waits(CHECK_MS)
+    host.advance(30_000)
+    host.fire_timer("ipam/takeover")
+    assert host.takeover_targets() == ()
+    host.run_timer_after(CHECK_MS)
     assert not host.replica.cluster_nodes.wants_list
-    host.waits(GONE_MS)
+    host.run_timer_after(GONE_MS)
     assert host.replica.cluster_nodes.wants_list
 
 
 @pytest.mark.parametrize(
-    ("seen", "because"),
+    ("node_list", "reason"),
     [
-        (LIST, "it is there"),
+        (LIST, "the node is listed"),
         (replace(WITHOUT_RIGHT, version=4), "the list is older than the node"),
-        (replace(WITHOUT_RIGHT, cluster="other"), "it is of another cluster"),
-        (replace(WITHOUT_RIGHT, nodes=(LEFT,)), "a list without us proves nothing"),
-        (replace(WITHOUT_RIGHT, nodes=()), "nor does an empty one"),
-        (replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))), "it may have been added again"),
+        (replace(WITHOUT_RIGHT, cluster="other"), "the list is from another cluster"),
+        (replace(WITHOUT_RIGHT, nodes=(LEFT,)), "a list without this node proves nothing"),
+        (replace(WITHOUT_RIGHT, nodes=()), "an empty list proves nothing"),
+        (replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))), "the node may have been added again"),
     ],
 )
-def test_node_is_not_removed_unless_the_list_proves_its_deletion(seen: NodesListed, because: str) -> None:
+def test_node_is_not_removed_unless_the_list_proves_its_deletion(node_list: NodesListed, reason: str) -> None:
     host = Node()
     for _ in range(3):
-        host.happens(seen)
-        host.waits(GONE_MS + TURN_MS)
-    assert not host.replica.cluster_nodes.wants_list, because
-    assert host.removes() == (), because
+        host.happens(node_list)
+        host.run_timer_after(GONE_MS + TURN_MS)
+    assert not host.replica.cluster_nodes.wants_list, reason
+    assert host.takeover_targets() == (), reason
 
 
 def test_host_replaced_under_the_same_node_name_is_treated_as_deleted() -> None:
     host = Node()
-    host.says(PeerName("02:00:00:00:00:08"), "right", uid="new", version=15)
+    host.receive_node(PeerName("02:00:00:00:00:08"), "right", uid="new", version=15)
     host.happens(replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))))
     (alarm,) = host.replica.cluster_nodes.alarms()
     assert "the nodes of n9 were deleted, but their addresses cannot be reclaimed until n8 responds" in alarm
@@ -150,9 +150,9 @@ def test_host_replaced_under_the_same_node_name_is_treated_as_deleted() -> None:
 def test_a_deleted_node_that_can_be_reached_keeps_its_addresses() -> None:
     host = Node()
     host.happens(replace(LIST, nodes=(MINE, RIGHT), version=20))
-    host.waits(GONE_MS)
+    host.run_timer_after(GONE_MS)
     host.happens(replace(LIST, nodes=(MINE, RIGHT), version=21))
-    assert host.removes() == ()
+    assert host.takeover_targets() == ()
 
 
 def test_host_missing_from_the_node_list_raises_an_alarm() -> None:
@@ -164,17 +164,17 @@ def test_host_missing_from_the_node_list_raises_an_alarm() -> None:
 
 def test_ring_is_not_created_until_the_api_server_returns_the_division() -> None:
     host = Node(seed=SeedMode("consensus"))
-    nodes, there = host.replica.cluster_nodes, (LOW, ME)
+    nodes, connected = host.replica.cluster_nodes, (LOW, ME)
     host.happens(LIST)
-    assert nodes.division() == (), "nobody needs it"
+    assert nodes.division() == (), "no allocation has been requested yet"
     host.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
-    assert nodes.division() == (), "the third node may come"
-    host.waits(GATHER_MS)
-    assert nodes.division() == there
+    assert nodes.division() == (), "the third node may still connect"
+    host.run_timer_after(GATHER_MS)
+    assert nodes.division() == connected
     assert host.replica.allocator.ring is None
     assert host.replica.allocator.describe().state.startswith("awaiting the initial division")
     host.happens(replace(LIST, divided_among=(HIGH,)))
-    assert nodes.division() == (HIGH,), "who was faster decides"
+    assert nodes.division() == (HIGH,), "the division that was stored first wins"
     assert host.replica.allocator.ring is not None
 
 
@@ -182,13 +182,13 @@ def test_isolated_node_waits_longer_before_proposing_a_division() -> None:
     host = Playbook(config(is_node=True, seed=SeedMode("consensus")))
     host.start()
     host.happens(LIST)
-    host.fires("mesh/alone")
+    host.fire_timer("mesh/alone")
     host.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
-    host.passes(GATHER_MS)
-    host.fires(TIMER)
+    host.advance(GATHER_MS)
+    host.fire_timer(TIMER)
     assert host.replica.cluster_nodes.division() == ()
-    host.passes(CUT_OFF_MS)
-    host.fires(TIMER)
+    host.advance(CUT_OFF_MS)
+    host.fire_timer(TIMER)
     assert host.replica.cluster_nodes.division() == (ME,)
 
 
@@ -196,8 +196,8 @@ def test_missing_node_alarm_is_logged_only_once() -> None:
     host = Node()
     host.happens(replace(LIST, node="typo"))
     (alarm,) = host.replica.cluster_nodes.alarms()
-    assert [note.text for note in of(host.fires(TIMER), Note)] == [alarm]
-    assert of(host.fires(TIMER), Note) == []
+    assert [note.text for note in of(host.fire_timer(TIMER), Note)] == [alarm]
+    assert of(host.fire_timer(TIMER), Note) == []
 
 
 def test_duplicate_node_address_raises_an_alarm_until_it_is_fixed() -> None:

@@ -15,39 +15,39 @@ from crdt.store import Store
 from tests.unit.core.playbook import HIGH, LOW, ME, config
 
 
-class Stage:
+class Harness:
     """The short ID component of one host, which can receive the short IDs of peers."""
 
     def __init__(self) -> None:
         self.context = Context(config(), Store(), FactIndex(Origin(ME, 1)), random.Random(1))
         self.short_ids = ShortIds(self.context)
 
-    def hears(self, peer: PeerName, number: int) -> None:
+    def receive_short_id(self, peer: PeerName, number: int) -> None:
         change = put(short_id_key(), ShortIdRecord(number))
         self.context.facts.absorb(Origin(peer, 1), (Fact(1, change.key, change.kind, change.body),))
 
 
 def test_short_id_is_chosen_once_and_stays_stable() -> None:
-    stage = Stage()
-    assert stage.short_ids.mine() is None
-    stage.short_ids.settle()
-    mine = stage.short_ids.mine()
+    harness = Harness()
+    assert harness.short_ids.mine() is None
+    harness.short_ids.settle()
+    mine = harness.short_ids.mine()
     assert mine is not None
-    stage.short_ids.settle()
-    assert stage.short_ids.mine() == mine
-    assert not stage.context.marks
+    harness.short_ids.settle()
+    assert harness.short_ids.mine() == mine
+    assert not harness.context.marks
 
 
 def test_short_id_collision_is_won_by_the_lower_peer_name() -> None:
-    stage = Stage()
-    stage.short_ids.settle()
-    mine = stage.short_ids.mine()
+    harness = Harness()
+    harness.short_ids.settle()
+    mine = harness.short_ids.mine()
     assert mine is not None
-    stage.hears(HIGH, mine)
-    stage.short_ids.settle()
-    assert stage.short_ids.mine() == mine, "ours is the lower name"
-    stage.hears(LOW, mine)
-    assert stage.short_ids.mine() is None
-    stage.short_ids.settle()
-    assert stage.short_ids.mine() not in (None, mine)
-    assert stage.context.marks["shortids.clash-lost"] == 1
+    harness.receive_short_id(HIGH, mine)
+    harness.short_ids.settle()
+    assert harness.short_ids.mine() == mine, "this host has the lower peer name"
+    harness.receive_short_id(LOW, mine)
+    assert harness.short_ids.mine() is None
+    harness.short_ids.settle()
+    assert harness.short_ids.mine() not in (None, mine)
+    assert harness.context.marks["shortids.clash-lost"] == 1

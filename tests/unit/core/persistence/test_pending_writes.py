@@ -28,7 +28,7 @@ from tests.unit.core.playbook import Playbook, config, of
 LONG = "x" * 250
 
 
-class Waiting:
+class BlockedHost:
     """A host that cannot assign sequence numbers or commit until the test calls `heal`."""
 
     def __init__(self, why: str) -> None:
@@ -37,11 +37,11 @@ class Waiting:
         self.book.start()
         self._requests = 1
         if not self._is_new:
-            self.book.is_disk_well = False
+            self.book.is_disk_healthy = False
             (persist,) = of(self.book.happens(CommandReceived(RequestId(1), Allocate("c1", ""))), Persist)
             self.book.happens(PersistFailed(persist.ticket, "no space left on device"))
 
-    def ask(self, command: Command) -> str:
+    def run_command(self, command: Command) -> str:
         """Return the error for a rejected command, or an empty string if it succeeded or is pending."""
         self._requests += 1
         answers = of(self.book.happens(CommandReceived(RequestId(self._requests), command)), Answer)
@@ -50,15 +50,15 @@ class Waiting:
 
     def heal(self) -> int:
         """Unblock writes, and return the size of the host's fact stream in bytes."""
-        self.book.is_disk_well = True
-        self.book.passes(15_000)
-        self.book.fires("mesh/alone" if self._is_new else "disk")
+        self.book.is_disk_healthy = True
+        self.book.advance(15_000)
+        self.book.fire_timer("mesh/alone" if self._is_new else "disk")
         stream = self.book.replica.store.stream(self.book.replica.facts.me)
-        assert stream is not None, "it has said something"
+        assert stream is not None, "the host has written facts"
         return stream.size
 
 
-waits = pytest.mark.parametrize("why", ["it has just started", "its disk is full"])
+for_each_blocker = pytest.mark.parametrize("why", ["it has just started", "its disk is full"])
 
 
 def extern(number: int) -> NameAdd:
@@ -77,62 +77,62 @@ def targets(number: int) -> Connect:
     return Connect(tuple("".join(draw(letters, k=200)) for _ in range(20)), replace=False)
 
 
-@waits
-@pytest.mark.parametrize("make", [extern, service, targets])
-def test_pending_writes_count_towards_the_fact_stream_size_limit(why: str, make: type) -> None:
-    host = Waiting(why)
-    refusals = [host.ask(make(number)) for number in range(250)]
+@for_each_blocker
+@pytest.mark.parametrize("make_command", [extern, service, targets])
+def test_pending_writes_count_towards_the_fact_stream_size_limit(why: str, make_command: type) -> None:
+    host = BlockedHost(why)
+    refusals = [host.run_command(make_command(number)) for number in range(250)]
     accepted = refusals.index(next(filter(None, refusals)))
-    assert accepted > 40, "what fits is taken"
+    assert accepted > 40, "requests within the limit are accepted"
     assert "bytes; detach containers" in refusals[-1]
     assert STREAM_SIZE_MAX // 2 < host.heal() < STREAM_SIZE_MAX
     facts, me = host.book.replica.facts, host.book.replica.facts.me.peer
-    if make is extern:
-        assert len(tuple(facts.of(me, NameRecord))) == accepted, "what was promised is kept"
+    if make_command is extern:
+        assert len(tuple(facts.of(me, NameRecord))) == accepted, "all accepted records are stored"
 
 
-@waits
+@for_each_blocker
 def test_pending_writes_to_one_key_are_coalesced(why: str) -> None:
-    host = Waiting(why)
+    host = BlockedHost(why)
     for _ in range(200):
-        assert not host.ask(extern(1))
-        assert not host.ask(NameRemove("weave:extern", "n1.weave.local.", ())) or why == "it has just started"
-    assert not host.ask(extern(2))
+        assert not host.run_command(extern(1))
+        assert not host.run_command(NameRemove("weave:extern", "n1.weave.local.", ())) or why == "it has just started"
+    assert not host.run_command(extern(2))
     host.heal()
     facts, me = host.book.replica.facts, host.book.replica.facts.me
     assert "n2.weave.local." in [record.name for _, record in facts.of(me.peer, NameRecord)]
     head = host.book.replica.store.head(me)
     assert head is not None
-    assert head.seq < 20, "nobody hears of what came and went meanwhile"
+    assert head.seq < 20, "superseded writes are never published"
 
 
 def test_request_completes_even_if_its_pending_write_is_superseded() -> None:
-    book = Playbook(config(targets=("10.0.0.9",)))
-    book.start()
+    host = Playbook(config(targets=("10.0.0.9",)))
+    host.start()
     for number in range(1, 6):
-        book.happens(CommandReceived(RequestId(number), NameAdd("c", "a.weave.local.", ("10.0.0.1",), ttl_s=number)))
-    book.passes(15_000)
-    answers = of(book.fires("mesh/alone"), Answer)
+        host.happens(CommandReceived(RequestId(number), NameAdd("c", "a.weave.local.", ("10.0.0.1",), ttl_s=number)))
+    host.advance(15_000)
+    answers = of(host.fire_timer("mesh/alone"), Answer)
     assert answers == [Answer(RequestId(number), Ok("")) for number in range(1, 6)]
 
 
 def test_single_request_larger_than_the_fact_stream_limit_is_rejected() -> None:
-    book = Playbook()
-    book.start()
+    host = Playbook()
+    host.start()
     name = f"{'.'.join(['n' * 60] * 3)}.weave.local."
     addresses = tuple(f"10.0.{index >> 8}.{index & 255}" for index in range(1, 4_000))
     many = tuple(f"h{index}" for index in range(5_000))
     for command in (NameAdd("c" * 128, name, addresses), Connect(many, replace=True)):
-        (answer,) = of(book.happens(CommandReceived(RequestId(1), command)), Answer)
+        (answer,) = of(host.happens(CommandReceived(RequestId(1), command)), Answer)
         assert isinstance(answer.reply, Refusal)
-    me = book.replica.facts.me.peer
-    assert not [*book.replica.facts.of(me, NameRecord), *book.replica.facts.of(me, TargetRecord)]
+    me = host.replica.facts.me.peer
+    assert not [*host.replica.facts.of(me, NameRecord), *host.replica.facts.of(me, TargetRecord)]
 
 
 def test_expose_with_more_addresses_than_fit_into_one_fact_is_rejected() -> None:
-    book = Playbook()
-    book.start()
+    host = Playbook()
+    host.start()
     cidrs = tuple(f"10.0.{index >> 8}.{index & 255}/16" for index in range(1, 2_000))
-    (answer,) = of(book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, cidrs, False)), Answer)
+    (answer,) = of(host.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, cidrs, False)), Answer)
     assert isinstance(answer.reply, Refusal)
     assert "too many addresses: 1999 (limit 256" in answer.reply.why

@@ -40,9 +40,9 @@ class Host(Playbook):
         self.start()
         self._last = 0
 
-    def ask(self, command: Command) -> str:
+    def run_command(self, command: Command) -> str:
         self._last += 1
-        return self._answered(CommandReceived(RequestId(self._last), command))
+        return self._send(CommandReceived(RequestId(self._last), command))
 
     def attach(
         self,
@@ -55,24 +55,24 @@ class Host(Playbook):
         self._last += 1
         netns = f"/run/{self._last}"
         request = RequestId(self._last)
-        asked = AttachRequested(request, container, "ethwe", netns, addresses, True, names, mac)
-        return self._answered(replace(asked, is_by_hand=is_by_hand))
+        event = AttachRequested(request, container, "ethwe", netns, addresses, True, names, mac)
+        return self._send(replace(event, is_by_hand=is_by_hand))
 
     def detach(self, *addresses: str) -> str:
         self._last += 1
-        return self._answered(DetachRequested(RequestId(self._last), WEB, "ethwe", addresses))
+        return self._send(DetachRequested(RequestId(self._last), WEB, "ethwe", addresses))
 
-    def ends(self, container: str = WEB, *, is_removed: bool = False) -> None:
+    def exit_container(self, container: str = WEB, *, is_removed: bool = False) -> None:
         self.wall_ms += 1
         self.happens(ContainerGone(container, is_removed))
 
     def kept(self, container: str = WEB) -> str:
-        return self.ask(LookupSavedSettings(container, "/run/next"))
+        return self.run_command(LookupSavedSettings(container, "/run/next"))
 
-    def back(self, container: str = WEB) -> None:
-        self.ask(RestoreNames(container, ()))
+    def restore_names(self, container: str = WEB) -> None:
+        self.run_command(RestoreNames(container, ()))
 
-    def kept_addresses(self) -> tuple[str, ...]:
+    def saved_addresses(self) -> tuple[str, ...]:
         """Return the saved addresses without sending a request, so that this also works when the disk is full."""
         record = self.replica.attachments.kept.interface((WEB, "ethwe"))
         return () if record is None else record.addresses
@@ -80,7 +80,7 @@ class Host(Playbook):
     def facts(self) -> int:
         return len(self.replica.facts.of(ME, KeptRecord))
 
-    def _answered(self, event: CommandReceived | AttachRequested | DetachRequested) -> str:
+    def _send(self, event: CommandReceived | AttachRequested | DetachRequested) -> str:
         (answer,) = of(self.happens(event), Answer)
         return answer.reply.text if isinstance(answer.reply, Ok) else f"refused: {answer.reply.why}"
 
@@ -92,8 +92,10 @@ def test_manually_attached_addresses_are_saved_but_automatic_ones_are_not() -> N
     host.attach("10.9.9.1/24")
     host.attach("10.9.8.1/24", "fd00::1/64")
     host.attach("10.32.0.1/24")
-    assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 fd00::1/64", "it had the last one already"
-    host.ends()
+    assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 fd00::1/64", (
+        "the last address was already attached automatically"
+    )
+    host.exit_container()
     assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 fd00::1/64"
 
 
@@ -101,7 +103,7 @@ def test_explicitly_requested_mac_address_is_saved() -> None:
     host = Host()
     host.attach("10.9.9.1/24", mac="02:00:00:00:00:77")
     host.attach("10.9.8.1/24")
-    host.ends()
+    host.exit_container()
     assert host.kept() == "02:00:00:00:00:77 true 10.9.9.1/24 10.9.8.1/24"
 
 
@@ -109,101 +111,101 @@ def test_explicitly_requested_mac_address_is_saved() -> None:
 def test_manually_removed_addresses_and_names_are_not_restored(is_running: bool) -> None:
     host = Host()
     host.attach("10.9.9.1/24", "10.9.8.1/24")
-    host.ask(NameAdd(WEB, "www", ("10.9.9.1",)))
-    host.ask(NameAdd(WEB, "shop", ("10.9.8.1",)))
+    host.run_command(NameAdd(WEB, "www", ("10.9.9.1",)))
+    host.run_command(NameAdd(WEB, "shop", ("10.9.8.1",)))
     if not is_running:
-        host.ends()
+        host.exit_container()
     assert host.detach("10.9.9.1/24") == "10.9.9.1/24"
-    host.ask(NameRemove(WEB, "shop", ()))
+    host.run_command(NameRemove(WEB, "shop", ()))
     if is_running:
-        host.ends()
+        host.exit_container()
     assert host.kept() == "- true 10.9.8.1/24"
     host.attach("10.9.8.1/24")
-    host.back()
-    assert host.ask(NameLookup("shop")) == host.ask(NameLookup("www")) == ""
-    assert host.detach("10.9.9.1/24").startswith("refused: "), "it has no such address"
+    host.restore_names()
+    assert host.run_command(NameLookup("shop")) == host.run_command(NameLookup("www")) == ""
+    assert host.detach("10.9.9.1/24").startswith("refused: "), "the container does not have the address"
     host.detach("10.9.8.1/24")
-    assert host.facts() == 0, "nothing is left to come back"
+    assert host.facts() == 0, "nothing is left to restore"
 
 
 def test_manually_added_dns_records_are_restored_only_when_the_container_restarts() -> None:
     host = Host()
     host.attach("10.9.9.1/24", names=("web.weave.local.",))
-    host.ask(NameAdd(WEB, "www", ("10.9.9.1", "192.0.2.1"), 7, ("_http._tcp=80",), ("a text",)))
+    host.run_command(NameAdd(WEB, "www", ("10.9.9.1", "192.0.2.1"), 7, ("_http._tcp=80",), ("a text",)))
     before = host.replica.zone.describe()
-    host.ends()
-    assert host.ask(NameLookup("www")) == host.ask(NameLookup("web")) == ""
+    host.exit_container()
+    assert host.run_command(NameLookup("www")) == host.run_command(NameLookup("web")) == ""
     host.attach("10.9.9.1/24")
-    host.back()
+    host.restore_names()
     assert host.replica.zone.describe() == before
-    assert host.facts() == 1, "only the address may be needed again"
+    assert host.facts() == 1, "only the address remains saved"
 
 
 def test_restored_dns_names_follow_a_new_address_in_the_same_subnet() -> None:
     host = Host()
     host.attach("10.32.0.7/24")
-    host.ask(NameAdd(WEB, "www", ("10.32.0.7",)))
-    host.ends()
-    host.fires(f"ipam/gone/{WEB}")
+    host.run_command(NameAdd(WEB, "www", ("10.32.0.7",)))
+    host.exit_container()
+    host.fire_timer(f"ipam/gone/{WEB}")
     host.attach("10.32.0.7/24", container=OTHER)
     assert host.attach("10.32.0.7/24").startswith("refused: ")
-    got = host.attach("net:10.32.0.0/24")
-    host.back()
-    assert host.ask(NameLookup("www")) == got.partition("/")[0]
-    assert host.kept() == f"- true {got}", "the other one is not missed any more"
+    new_address = host.attach("net:10.32.0.0/24")
+    host.restore_names()
+    assert host.run_command(NameLookup("www")) == new_address.partition("/")[0]
+    assert host.kept() == f"- true {new_address}", "the new address replaces the saved one"
 
 
 def test_an_address_that_was_not_available_is_tried_again_at_the_next_start() -> None:
     host = Host()
     host.attach("10.9.9.1/24", "10.9.8.1/24")
-    host.ask(NameAdd(WEB, "www", ("10.9.9.1",)))
-    host.ends()
+    host.run_command(NameAdd(WEB, "www", ("10.9.9.1",)))
+    host.exit_container()
     host.attach("10.9.8.1/24")
-    host.back()
-    assert host.ask(NameLookup("www")) == ""
-    host.ends()
+    host.restore_names()
+    assert host.run_command(NameLookup("www")) == ""
+    host.exit_container()
     assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24"
     host.attach("10.9.9.1/24")
-    host.back()
-    assert host.ask(NameLookup("www")) == "10.9.9.1"
+    host.restore_names()
+    assert host.run_command(NameLookup("www")) == "10.9.9.1"
 
 
 def test_aborted_attach_does_not_change_the_saved_addresses() -> None:
     host = Host()
     host.attach("10.9.9.1/24")
-    host.ends()
-    host.is_disk_well = False
-    for ending in (RequestCancelled(RequestId(99)), ContainerGone(WEB)):
+    host.exit_container()
+    host.is_disk_healthy = False
+    for abort in (RequestCancelled(RequestId(99)), ContainerGone(WEB)):
         host.happens(AttachRequested(RequestId(99), WEB, "ethwe", "/run/x", ("10.9.7.1/24",), True, is_by_hand=True))
-        assert host.kept_addresses() == ("10.9.9.1/24", "10.9.7.1/24")
-        host.happens(ending)
-        assert host.kept_addresses() == ("10.9.9.1/24",)
+        assert host.saved_addresses() == ("10.9.9.1/24", "10.9.7.1/24")
+        host.happens(abort)
+        assert host.saved_addresses() == ("10.9.9.1/24",)
 
 
 def test_container_removal_and_reset_delete_the_saved_settings() -> None:
     host = Host()
     for container in (WEB, OTHER):
         host.attach(f"10.9.9.{container.count('c') + 1}/24", container=container)
-        host.ask(NameAdd(container, "www", ("192.0.2.1",)))
-    host.ends(is_removed=True)
+        host.run_command(NameAdd(container, "www", ("192.0.2.1",)))
+    host.exit_container(is_removed=True)
     assert host.kept() == ""
-    host.ends(OTHER)
+    host.exit_container(OTHER)
     assert host.replica.describe(Instant(host.now_ms, host.wall_ms)).kept == (OTHER,)
-    host.ends(OTHER, is_removed=True)
+    host.exit_container(OTHER, is_removed=True)
     assert host.facts() == 0
     host.attach("10.9.9.1/24")
-    host.is_disk_well = False
+    host.is_disk_healthy = False
     host.happens(AttachRequested(RequestId(98), WEB, "ethwe", "/run/x", ("10.9.7.1/24",), True, is_by_hand=True))
     host.happens(CommandReceived(RequestId(99), Leave()))
-    assert host.facts() == 0, "nor does a request under way"
+    assert host.facts() == 0, "a reset also discards the settings of a pending request"
 
 
 def test_a_container_with_thousands_of_names_does_not_fill_the_journal() -> None:
     host = Host()
     for number in range(0, ENDED_MAX * 4, 64):
-        host.ask(NameAdd(WEB, f"n{number}", tuple(f"192.0.2.{last}" for last in range(64))))
+        host.run_command(NameAdd(WEB, f"n{number}", tuple(f"192.0.2.{last}" for last in range(64))))
     before = host.replica.store.fact_count()
-    host.ends()
+    host.exit_container()
     assert host.facts() == ENDED_MAX
     assert host.replica.store.fact_count() < before
 
@@ -211,8 +213,8 @@ def test_a_container_with_thousands_of_names_does_not_fill_the_journal() -> None
 def test_settings_are_saved_only_for_docker_containers() -> None:
     host = Host()
     host.attach("10.9.9.1/24", container="c1")
-    host.ask(NameAdd("c1", "www", ("10.9.9.1",)))
-    host.ends("c1")
+    host.run_command(NameAdd("c1", "www", ("10.9.9.1",)))
+    host.exit_container("c1")
     assert host.facts() == 0
 
 
@@ -221,9 +223,9 @@ def test_saved_settings_of_the_oldest_exited_containers_are_evicted() -> None:
     host.attach("10.9.9.1/24")
     for number in range(ENDED_MAX):
         container = f"{number:064x}"
-        host.ask(NameAdd(container, f"n{number}", ("192.0.2.1",)))
-        host.ends(container)
-    host.ends()
+        host.run_command(NameAdd(container, f"n{number}", ("192.0.2.1",)))
+        host.exit_container(container)
+    host.exit_container()
     assert host.kept() == "- true 10.9.9.1/24"
     assert host.kept(f"{0:064x}") == ""
     assert host.kept(f"{1:064x}") == "- true"
@@ -233,25 +235,27 @@ def test_saved_settings_of_the_oldest_exited_containers_are_evicted() -> None:
 def test_saved_address_outside_the_range_is_skipped_while_another_container_has_it() -> None:
     host = Host()
     host.attach("10.9.9.1/24", "10.9.8.1/24", "10.32.0.7/24")
-    host.ends()
-    host.fires(f"ipam/gone/{WEB}")
+    host.exit_container()
+    host.fire_timer(f"ipam/gone/{WEB}")
     host.attach("10.9.9.1/24", "10.32.0.7/24", container=OTHER)
-    assert host.kept() == "- true 10.9.8.1/24 10.32.0.7/24", "for the last one it gets another of the subnet"
-    host.ends(OTHER)
+    assert host.kept() == "- true 10.9.8.1/24 10.32.0.7/24", "the last address is replaced with another from its subnet"
+    host.exit_container(OTHER)
     assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 10.32.0.7/24"
 
 
 def test_saved_addresses_are_returned_only_for_a_new_network_namespace() -> None:
     host = Host()
     host.attach("10.9.9.1/24")
-    assert host.ask(LookupSavedSettings(WEB, "/run/1")) == ""
-    assert host.ask(LookupSavedSettings(WEB, "/run/2")) == "- true 10.9.9.1/24", "nobody saw that it was started again"
+    assert host.run_command(LookupSavedSettings(WEB, "/run/1")) == ""
+    assert host.run_command(LookupSavedSettings(WEB, "/run/2")) == "- true 10.9.9.1/24", (
+        "a new namespace implies an unobserved restart"
+    )
 
 
 def test_name_of_a_docker_network_address_is_restored_only_with_that_address() -> None:
     host = Host()
-    host.ask(NameAdd(WEB, "www", ("10.32.0.9",)))
-    for addresses, found in (((), ""), (("10.32.0.8",), ""), (("172.17.0.2", "10.32.0.9"), "10.32.0.9")):
-        host.ends()
-        host.ask(RestoreNames(WEB, addresses))
-        assert host.ask(NameLookup("www")) == found
+    host.run_command(NameAdd(WEB, "www", ("10.32.0.9",)))
+    for addresses, expected in (((), ""), (("10.32.0.8",), ""), (("172.17.0.2", "10.32.0.9"), "10.32.0.9")):
+        host.exit_container()
+        host.run_command(RestoreNames(WEB, addresses))
+        assert host.run_command(NameLookup("www")) == expected

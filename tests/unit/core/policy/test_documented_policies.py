@@ -96,10 +96,19 @@ def test_default_deny_and_allow_policies_apply_per_direction(spec: str, into: bo
 
 def test_selectors_are_anded_within_a_peer_and_ored_across_peers() -> None:
     rule = "  podSelector: {matchLabels: {role: db}}\n  ingress:\n    - from:\n"
-    space, pod = "namespaceSelector: {matchLabels: {project: myproject}}", "podSelector: {matchLabels: {role: client}}"
-    both, either = f"        - {{{space}, {pod}}}\n", f"        - {space}\n        - {pod}\n"
-    assert [reaches([HEAD + rule + both], who, "db", 80) for who in ("client", "project")] == [True, False]
-    assert [reaches([HEAD + rule + either], who, "db", 80) for who in ("client", "project")] == [True, True]
+    namespace, pod = (
+        "namespaceSelector: {matchLabels: {project: myproject}}",
+        "podSelector: {matchLabels: {role: client}}",
+    )
+    both, either = f"        - {{{namespace}, {pod}}}\n", f"        - {namespace}\n        - {pod}\n"
+    assert [reaches([HEAD + rule + both], source_pod, "db", 80) for source_pod in ("client", "project")] == [
+        True,
+        False,
+    ]
+    assert [reaches([HEAD + rule + either], source_pod, "db", 80) for source_pod in ("client", "project")] == [
+        True,
+        True,
+    ]
 
 
 def test_end_port_range_is_inclusive_and_matches_only_its_protocol() -> None:

@@ -45,12 +45,12 @@ def test_quoted_port_number_is_rejected_but_a_stored_policy_keeps_its_other_port
 
 
 @pytest.mark.parametrize(
-    ("written", "meant"),
+    ("written", "expected"),
     [("010.000.0.0/08", "10.0.0.0/8"), ("100.0.0.0/8",) * 2, ("fd00:00a01::/032", "fd00:a01::/32")],
 )
-def test_leading_zeros_in_a_cidr_are_ignored(written: str, meant: str) -> None:
+def test_leading_zeros_in_a_cidr_are_ignored(written: str, expected: str) -> None:
     policy = policy_of(with_rule({"from": [{"ipBlock": {"cidr": written}}]}))
-    assert str(policy.ingress[0].peers[0].cidr) == meant
+    assert str(policy.ingress[0].peers[0].cidr) == expected
 
 
 def test_accept_rule_with_an_unknown_peer_type_matches_nothing() -> None:

@@ -23,7 +23,7 @@ def record(addresses: int, kind: str = "NetworkPolicy") -> PolicyRecord:
     ]
     labels = {"matchLabels": {"app": "web"}}
     specs = {
-        "NetworkPolicy": {"podSelector": labels, "egress": [{"to": [{"ipBlock": {"cidr": one}} for one in blocks]}]},
+        "NetworkPolicy": {"podSelector": labels, "egress": [{"to": [{"ipBlock": {"cidr": cidr}} for cidr in blocks]}]},
         "ClusterNetworkPolicy": {
             "tier": "Admin",
             "priority": 1,
@@ -31,18 +31,18 @@ def record(addresses: int, kind: str = "NetworkPolicy") -> PolicyRecord:
             "egress": [{"action": "Accept", "to": [{"networks": blocks}]}],
         },
     }
-    about = {"name": "big", "labels": dict.fromkeys(blocks, "x")} if kind == "Namespace" else {"name": "big"}
+    metadata = {"name": "big", "labels": dict.fromkeys(blocks, "x")} if kind == "Namespace" else {"name": "big"}
     rest = {} if kind == "Namespace" else {"apiVersion": API_VERSIONS[kind], "spec": specs[kind]}
-    return PolicyRecord(3, json.dumps({"kind": kind, "metadata": about, **rest}), "kubernetes", 7, "c1")
+    return PolicyRecord(3, json.dumps({"kind": kind, "metadata": metadata, **rest}), "kubernetes", 7, "c1")
 
 
 @pytest.mark.parametrize("addresses", [1, 100, 1_000])
 def test_packed_policy_fits_into_a_fact_and_survives_a_round_trip(addresses: int) -> None:
-    whole = record(addresses)
-    change = put("policy/default/big", packed(whole))
+    original = record(addresses)
+    change = put("policy/default/big", packed(original))
     assert change.body is not None
     assert len(change.body) <= FACT_BODY_SIZE_MAX
-    assert unpacked(parse(change.kind, change.body)) == whole
+    assert unpacked(parse(change.kind, change.body)) == original
 
 
 @pytest.mark.parametrize(
@@ -50,27 +50,33 @@ def test_packed_policy_fits_into_a_fact_and_survives_a_round_trip(addresses: int
     [("NetworkPolicy", ""), ("ClusterNetworkPolicy", "Accept"), ("ClusterNetworkPolicy", "Deny")],
 )
 def test_oversized_policy_is_replaced_with_a_fail_closed_placeholder(kind: str, action: str) -> None:
-    whole = record(4_000, kind)
-    whole = replace(whole, document=whole.document.replace('"Accept"', f'"{action}"'))
-    assert not fits(whole.document)
-    change = put("policy/default/big", packed(whole))
+    original = record(4_000, kind)
+    original = replace(original, document=original.document.replace('"Accept"', f'"{action}"'))
+    assert not fits(original.document)
+    change = put("policy/default/big", packed(original))
     assert change.body is not None
     assert len(change.body) <= FACT_BODY_SIZE_MAX
     document = json.loads(unpacked(parse(change.kind, change.body)).document)
-    found, meant = fail_closed_policy_of(document), fail_closed_policy_of(json.loads(whole.document))
+    placeholder, intended = fail_closed_policy_of(document), fail_closed_policy_of(json.loads(original.document))
     assert is_placeholder(document)
-    assert not found.problem, "version 0.2.0 can enforce it"
-    assert (found.subject, found.tier, found.priority) == (meant.subject, meant.tier, meant.priority)
-    assert not any(rule.action.value == "Accept" for rule in (*(found.ingress or ()), *(found.egress or ())))
-    assert (found.egress is not None) == (kind == "NetworkPolicy" or action == "Deny")
+    assert not placeholder.problem, "version 0.2.0 can enforce it"
+    assert (placeholder.subject, placeholder.tier, placeholder.priority) == (
+        intended.subject,
+        intended.tier,
+        intended.priority,
+    )
+    assert not any(
+        rule.action.value == "Accept" for rule in (*(placeholder.ingress or ()), *(placeholder.egress or ()))
+    )
+    assert (placeholder.egress is not None) == (kind == "NetworkPolicy" or action == "Deny")
 
 
 def test_oversized_namespace_is_replicated_without_its_labels() -> None:
-    short = packed(record(10_000, "Namespace"))
-    assert "labels" not in json.loads(short.document)["metadata"]
-    assert not short.compressed
+    reduced = packed(record(10_000, "Namespace"))
+    assert "labels" not in json.loads(reduced.document)["metadata"]
+    assert not reduced.compressed
 
 
-@pytest.mark.parametrize("wrong", [b"x", zlib.compress(b"{}")[:-2], zlib.compress(b" " * DOCUMENT_MAX * 2)])
-def test_corrupt_or_oversized_compressed_policy_falls_back_to_the_placeholder(wrong: bytes) -> None:
-    assert unpacked(replace(record(1), document="{}", compressed=wrong)).document == "{}"
+@pytest.mark.parametrize("invalid", [b"x", zlib.compress(b"{}")[:-2], zlib.compress(b" " * DOCUMENT_MAX * 2)])
+def test_corrupt_or_oversized_compressed_policy_falls_back_to_the_placeholder(invalid: bytes) -> None:
+    assert unpacked(replace(record(1), document="{}", compressed=invalid)).document == "{}"

@@ -44,13 +44,13 @@ def rule(index: int, end: str = "from", network: str = "192.0") -> Document:
 
 
 SHAPES: dict[str, Callable[[range], list[Document]]] = {
-    "ingress": lambda every: [policy(one, ingress=[rule(one)]) for one in every],
-    "egress": lambda every: [policy(one, egress=[rule(one, "to")]) for one in every],
-    "any peer": lambda every: [policy(one, ingress=[rule(one, "")]) for one in every],
-    "one policy": lambda every: [policy(0, ingress=[rule(one) for one in every])],
-    "unknown peers": lambda every: [
+    "ingress": lambda indexes: [policy(number, ingress=[rule(number)]) for number in indexes],
+    "egress": lambda indexes: [policy(number, egress=[rule(number, "to")]) for number in indexes],
+    "any peer": lambda indexes: [policy(number, ingress=[rule(number, "")]) for number in indexes],
+    "one policy": lambda indexes: [policy(0, ingress=[rule(number) for number in indexes])],
+    "unknown peers": lambda indexes: [
         DENY_ONE_PORT,
-        *(policy(one, ingress=[rule(one, "from", "10.32")]) for one in every),
+        *(policy(number, ingress=[rule(number, "from", "10.32")]) for number in indexes),
     ],
 }
 
@@ -59,8 +59,8 @@ def calls_for(documents: list[Document]) -> int:
     policies, tables = list(map(policy_of, documents)), Tables((subnet_of("10.32.0.0/12"),))
     tables.set_workload(WEB, Workload("default", addresses=(address_of("10.40.0.1"),)), is_local=True)
     with cProfile.Profile() as profile:
-        for one in policies:
-            tables.set_policy(one.name, one)
+        for parsed in policies:
+            tables.set_policy(parsed.name, parsed)
         tables.refresh()
         if tables.sets_of(WEB).out_of in tables.sets:
             outside_rules(tables, tables.sets_of(WEB).out_of)
@@ -74,11 +74,11 @@ def test_table_computation_scales_linearly_with_the_number_of_rules(shape: str) 
 
 
 def test_api_server_update_parses_only_the_changed_policy(monkeypatch: pytest.MonkeyPatch) -> None:
-    book = Playbook()
-    book.start()
-    book.happens(PoliciesListed(tuple(json.dumps(policy(one)) for one in range(50)), is_whole=True))
+    host = Playbook()
+    host.start()
+    host.happens(PoliciesListed(tuple(json.dumps(policy(number)) for number in range(50)), is_whole=True))
     parsed, parse = [], registry.fail_closed_policy_of
     monkeypatch.setattr(registry, "fail_closed_policy_of", lambda document: parsed.append(document) or parse(document))
-    book.happens(PoliciesListed((json.dumps(policy(50)),), ("policy/default/p0",)))
+    host.happens(PoliciesListed((json.dumps(policy(50)),), ("policy/default/p0",)))
     assert [document["metadata"]["name"] for document in parsed] == ["p50"]
-    assert len(book.replica.policy.registry.known) == 50
+    assert len(host.replica.policy.registry.known) == 50

@@ -16,7 +16,7 @@ TCP = 6
 WEB = ("host", "web")
 
 
-def lets_in(rules: list[dict[str, Any]], source: str) -> bool:
+def allows_ingress(rules: list[dict[str, Any]], source: str) -> bool:
     """Return whether an address can reach a container that has these ingress rules."""
     tables = Tables()
     head = {"kind": "NetworkPolicy", "apiVersion": "networking.k8s.io/v1", "metadata": {"name": "p"}}
@@ -32,28 +32,28 @@ def class_at(tables: Tables, source: str) -> ClassId:
     known = tables.entries.get(("address", source))
     if isinstance(known, AddressClass):
         return known.class_id
-    blocks = [(cidr_of(one.cidr).subnet, one) for one in tables.entries.values() if isinstance(one, BlockClass)]
-    around = [(subnet.size, one.class_id) for subnet, one in blocks if address_of(source) in subnet]
-    return min(around, default=(0, ANY_CLASS))[1]
+    blocks = [(cidr_of(block.cidr).subnet, block) for block in tables.entries.values() if isinstance(block, BlockClass)]
+    matching = [(subnet.size, block.class_id) for subnet, block in blocks if address_of(source) in subnet]
+    return min(matching, default=(0, ANY_CLASS))[1]
 
 
 @pytest.mark.parametrize("source", ["10.32.0.2", "10.32.0.3", "192.0.2.1"])
 def test_ipv6_ip_block_does_not_match_ipv4_addresses(source: str) -> None:
-    every = {"from": [{"ipBlock": {"cidr": "::/0"}}]}
-    assert lets_in([every], "2001:db8::1")
-    assert not lets_in([every], source)
+    all_ipv6 = {"from": [{"ipBlock": {"cidr": "::/0"}}]}
+    assert allows_ingress([all_ipv6], "2001:db8::1")
+    assert not allows_ingress([all_ipv6], source)
     outside = {"from": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": ["10.0.0.0/8"]}}]}
-    assert lets_in([every, outside], source) == (source == "192.0.2.1")
+    assert allows_ingress([all_ipv6, outside], source) == (source == "192.0.2.1")
 
 
 def test_rule_with_thousands_of_ip_blocks_is_enforced() -> None:
     blocks = [f"{20 + index // 65_536}.{index // 256 % 256}.{index % 256}.0/24" for index in range(4_000)]
     rules = [{"from": [{"ipBlock": {"cidr": cidr}} for cidr in blocks]}]
-    assert lets_in(rules, "20.15.159.1")
-    assert not lets_in(rules, "20.15.160.1")
+    assert allows_ingress(rules, "20.15.159.1")
+    assert not allows_ingress(rules, "20.15.160.1")
 
 
-def reaches(rules: list[dict[str, Any]], port: int) -> bool:
+def allows_egress(rules: list[dict[str, Any]], port: int) -> bool:
     """Return whether a container can send to an overlay address that this host does not know.
 
     A ClusterNetworkPolicy has these egress rules, and a NetworkPolicy denies everything else.
@@ -78,16 +78,16 @@ TEST = [{"namespaces": {"matchLabels": {"kubernetes.io/metadata.name": "test"}}}
 
 
 def test_unknown_container_does_not_bypass_a_pass_rule() -> None:
-    assert reaches([ALL], 80)
-    assert not reaches([{"action": "Pass", "to": TEST}, ALL], 80)
+    assert allows_egress([ALL], 80)
+    assert not allows_egress([{"action": "Pass", "to": TEST}, ALL], 80)
     http = [{"tcp": {"destinationPort": {"number": 80}}}]
-    assert reaches([{"action": "Pass", "to": TEST, "protocols": http}, ALL], 81)
+    assert allows_egress([{"action": "Pass", "to": TEST, "protocols": http}, ALL], 81)
 
 
 def test_unknown_container_does_not_bypass_a_named_port_deny_rule() -> None:
     named = [{"destinationNamedPort": "http"}]
-    assert not reaches([{"action": "Deny", "to": TEST, "protocols": named}, ALL], 80)
-    assert not reaches([{"action": "Deny", "to": [{"networks": ["10.0.0.0/8"]}], "protocols": named}, ALL], 80)
+    assert not allows_egress([{"action": "Deny", "to": TEST, "protocols": named}, ALL], 80)
+    assert not allows_egress([{"action": "Deny", "to": [{"networks": ["10.0.0.0/8"]}], "protocols": named}, ALL], 80)
 
 
 def test_previous_agents_rules_for_deleted_classes_are_removed() -> None:

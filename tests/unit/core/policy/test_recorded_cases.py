@@ -20,7 +20,7 @@ HEAD = {"kind": "NetworkPolicy", "apiVersion": "networking.k8s.io/v1"}
 SERVED = tuple(
     sorted((f"serve-{port}-{name.lower()}", number, port) for port in (80, 81) for name, number in PROTOCOLS.items())
 )
-SAID = {True: "allowed", False: "blocked"}
+VERDICTS = {True: "allowed", False: "blocked"}
 
 
 def follow(tables: Tables, step: dict) -> dict[str, Workload]:
@@ -57,8 +57,8 @@ def test_verdicts_match_the_recorded_cyclonus_scenarios():
                 number = PROTOCOLS[protocol]
                 into = verdict(tables.entries, sets[target].into, classes[source], number, port)
                 out_of = verdict(tables.entries, sets[source].out_of, classes[target], number, port)
-                found = [SAID[into], SAID[out_of], SAID[into and out_of]]
-                assert found == expected, f"{case['description']}: {source} to {target}:{port}/{protocol}"
+                actual = [VERDICTS[into], VERDICTS[out_of], VERDICTS[into and out_of]]
+                assert actual == expected, f"{case['description']}: {source} to {target}:{port}/{protocol}"
                 count += source != target
     assert len(RECORDED["cases"]) == 180
     assert count == 87_492

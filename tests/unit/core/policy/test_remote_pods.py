@@ -3,38 +3,38 @@
 from __future__ import annotations
 
 from core.events import PolicyExplain, RemotePod, RemotePodsListed
-from tests.unit.core.policy.test_enforcement import WEB_FROM_API, Town
+from tests.unit.core.policy.test_enforcement import WEB_FROM_API, PolicyHost
 
 ADDRESS = "10.32.0.77"
 
 
-def listed(host: Town, *pods: RemotePod, removed: tuple[str, ...] = ()) -> None:
-    host.take(host.book.happens(RemotePodsListed("", pods, removed)))
+def list_remote_pods(host: PolicyHost, *pods: RemotePod, removed: tuple[str, ...] = ()) -> None:
+    host.process(host.book.happens(RemotePodsListed("", pods, removed)))
     host.settle()
 
 
 def test_selectors_follow_the_labels_of_a_remote_pod() -> None:
-    host = Town()
-    host.runs_as("web", "app=web")
-    listed(host, RemotePod(ADDRESS, "default", ("app=api",)))
-    host.applies(WEB_FROM_API)
-    assert host.lets_in("web", ADDRESS, 80)
-    assert host.says(PolicyExplain(ADDRESS, "default/web", "80")).startswith("allowed")
-    listed(host, RemotePod(ADDRESS, "other", ("app=api",)))
-    assert not host.lets_in("web", ADDRESS, 80)
-    listed(host, RemotePod(ADDRESS, "default", ("app=api",)))
-    assert host.lets_in("web", ADDRESS, 80)
-    listed(host, removed=(ADDRESS,))
-    assert not host.lets_in("web", ADDRESS, 80)
+    host = PolicyHost()
+    host.attach_with_labels("web", "app=web")
+    list_remote_pods(host, RemotePod(ADDRESS, "default", ("app=api",)))
+    host.apply_policies(WEB_FROM_API)
+    assert host.allows_ingress("web", ADDRESS, 80)
+    assert host.run_command(PolicyExplain(ADDRESS, "default/web", "80")).startswith("allowed")
+    list_remote_pods(host, RemotePod(ADDRESS, "other", ("app=api",)))
+    assert not host.allows_ingress("web", ADDRESS, 80)
+    list_remote_pods(host, RemotePod(ADDRESS, "default", ("app=api",)))
+    assert host.allows_ingress("web", ADDRESS, 80)
+    list_remote_pods(host, removed=(ADDRESS,))
+    assert not host.allows_ingress("web", ADDRESS, 80)
 
 
 def test_a_published_container_takes_precedence_over_a_stale_pod() -> None:
-    host = Town()
-    host.runs_as("web", "app=web")
-    host.applies(WEB_FROM_API)
-    host.hears_of("successor", ADDRESS, "app=stranger")
-    listed(host, RemotePod(ADDRESS, "default", ("app=api",)))
-    assert not host.lets_in("web", ADDRESS, 80)
-    host.hears_of("successor", ADDRESS, "app=api")
-    listed(host, removed=(ADDRESS,))
-    assert host.lets_in("web", ADDRESS, 80)
+    host = PolicyHost()
+    host.attach_with_labels("web", "app=web")
+    host.apply_policies(WEB_FROM_API)
+    host.learn_remote("successor", ADDRESS, "app=stranger")
+    list_remote_pods(host, RemotePod(ADDRESS, "default", ("app=api",)))
+    assert not host.allows_ingress("web", ADDRESS, 80)
+    host.learn_remote("successor", ADDRESS, "app=api")
+    list_remote_pods(host, removed=(ADDRESS,))
+    assert host.allows_ingress("web", ADDRESS, 80)

@@ -25,11 +25,11 @@ POD = SetWorkload("c1", "default", "web-0", "u1", ("tier=front", "app=web"), ("h
 class Host(Playbook):
     """A host whose commands complete immediately."""
 
-    def __init__(self, wanted: Config | None = None) -> None:
-        super().__init__(wanted)
+    def __init__(self, host_config: Config | None = None) -> None:
+        super().__init__(host_config)
         self.start()
 
-    def publishes(self, command: SetWorkload) -> Ok | Refusal:
+    def publish(self, command: SetWorkload) -> Ok | Refusal:
         (answer,) = of(self.happens(CommandReceived(RequestId(1), command)), Answer)
         return answer.reply
 
@@ -39,72 +39,72 @@ class Host(Playbook):
 
 def test_workload_is_published_sorted_and_rewritten_only_on_change() -> None:
     host = Host()
-    assert host.publishes(POD) == Ok("")
+    assert host.publish(POD) == Ok("")
     assert host.published() == WorkloadRecord(
         "default", "web-0", "u1", ("app=web", "tier=front"), ("dns=53/udp", "http=80/tcp"), 0
     )
     host.wall_ms = 5
-    again = host.happens(CommandReceived(RequestId(2), replace(POD, labels=POD.labels[::-1])))
-    assert of(again, Answer)
-    assert not of(again, Persist), "nothing has changed"
-    host.publishes(replace(POD, labels=("app=api",)))
-    found = host.published()
-    assert found is not None
-    assert (found.labels, found.at_ms) == (("app=api",), 5)
+    effects = host.happens(CommandReceived(RequestId(2), replace(POD, labels=POD.labels[::-1])))
+    assert of(effects, Answer)
+    assert not of(effects, Persist), "nothing has changed"
+    host.publish(replace(POD, labels=("app=api",)))
+    workload = host.published()
+    assert workload is not None
+    assert (workload.labels, workload.at_ms) == (("app=api",), 5)
     assert workload_names(host.replica.facts) == {"c1": "default/web-0"}
 
 
 def test_docker_containers_are_not_listed_among_pod_names() -> None:
     host = Host()
-    assert host.publishes(SetWorkload("c2", "shop", "db", "c2", ("app=db",))) == Ok("")
+    assert host.publish(SetWorkload("c2", "shop", "db", "c2", ("app=db",))) == Ok("")
     assert workload_names(host.replica.facts) == {}
 
 
 def test_pod_update_changes_the_labels_of_its_local_containers() -> None:
     host = Host()
-    assert host.publishes(replace(POD, container="")) == Ok(""), "none of them is here"
+    assert host.publish(replace(POD, container="")) == Ok(""), "the pod has no local containers"
     assert host.published() is None
-    host.publishes(POD)
-    host.publishes(replace(POD, container="", labels=("app=api",)))
-    found = host.published()
-    assert found is not None
-    assert found.labels == ("app=api",)
+    host.publish(POD)
+    host.publish(replace(POD, container="", labels=("app=api",)))
+    workload = host.published()
+    assert workload is not None
+    assert workload.labels == ("app=api",)
 
 
 @pytest.mark.parametrize("other", [{"namespace": "evil"}, {"name": "web-1"}])
 @pytest.mark.parametrize("container", ["", "c1", "c2"])
 def test_workload_with_the_uid_of_another_pod_is_rejected(other: dict[str, str], container: str) -> None:
     host = Host()
-    host.publishes(POD)
+    host.publish(POD)
     before = host.published()
-    reply = host.publishes(replace(POD, container=container, labels=("app=admin",), **other))
+    reply = host.publish(replace(POD, container=container, labels=("app=admin",), **other))
     assert isinstance(reply, Refusal)
     assert "has the same UID as default/web-0" in reply.why
     assert host.published() == before
     assert len(list(host.replica.facts.of(ME, WorkloadRecord))) == 1
     host.happens(ContainerGone("c1", is_removed=True))
-    assert host.publishes(replace(POD, container="c2", **other)) == Ok(""), "nobody has it any more"
+    assert host.publish(replace(POD, container="c2", **other)) == Ok(""), "the UID is no longer in use"
 
 
 def test_docker_container_workload_can_be_renamed() -> None:
     host = Host()
-    host.publishes(SetWorkload("c1", "shop", "db", "c1"))
-    assert host.publishes(SetWorkload("c1", "shop", "old-db", "c1")) == Ok("")
-    found = host.published()
-    assert found is not None
-    assert found.name == "old-db"
+    host.publish(SetWorkload("c1", "shop", "db", "c1"))
+    assert host.publish(SetWorkload("c1", "shop", "old-db", "c1")) == Ok("")
+    workload = host.published()
+    assert workload is not None
+    assert workload.name == "old-db"
 
 
 def test_set_workload_does_not_complete_before_the_disk_commit() -> None:
     host = Host()
-    host.is_disk_well = False
+    host.is_disk_healthy = False
     assert not of(host.happens(CommandReceived(RequestId(1), POD)), Answer)
 
 
 @pytest.mark.parametrize("is_removed", [True, False])
 def test_workload_is_deleted_when_its_container_exits_or_is_removed(is_removed: bool) -> None:
     host = Host()
-    host.publishes(POD)
+    host.publish(POD)
     host.happens(ContainerGone("c2", is_removed=is_removed))
     assert host.published() is not None
     host.happens(ContainerGone("c1", is_removed=is_removed))
@@ -112,7 +112,7 @@ def test_workload_is_deleted_when_its_container_exits_or_is_removed(is_removed: 
 
 
 @pytest.mark.parametrize(
-    ("wrong", "says"),
+    ("invalid", "error"),
     [
         (replace(POD, labels=("a=" + "x" * TEXT_SIZE_MAX,)), "more than 512 bytes"),
         (replace(POD, labels=("app",)), "'app' is neither a label"),
@@ -127,27 +127,27 @@ def test_workload_is_deleted_when_its_container_exits_or_is_removed(is_removed: 
         (replace(POD, name=""), "has no name"),
     ],
 )
-def test_invalid_or_oversized_workload_is_rejected_with_the_reason(wrong: SetWorkload, says: str) -> None:
+def test_invalid_or_oversized_workload_is_rejected_with_the_reason(invalid: SetWorkload, error: str) -> None:
     host = Host()
-    reply = host.publishes(wrong)
+    reply = host.publish(invalid)
     assert isinstance(reply, Refusal)
-    assert says in reply.why
+    assert error in reply.why
     assert not host.replica.facts.of(ME, WorkloadRecord)
 
 
-@pytest.mark.parametrize("has_gone", [True, False])
-def test_workloads_are_recovered_after_disk_loss_unless_the_container_is_gone(has_gone: bool) -> None:
+@pytest.mark.parametrize("is_gone", [True, False])
+def test_workloads_are_recovered_after_disk_loss_unless_the_container_is_gone(is_gone: bool) -> None:
     host = Playbook(config(), incarnation=2)
     host.start()
     host.session(1, LOW, uid=7)
-    if has_gone:
+    if is_gone:
         host.happens(ContainerGone("c1", is_removed=True))
     record = WorkloadRecord("default", "web-0", "u1", (), (), 1)
     stream = Stream.empty(Origin(ME, 1)).append([put(workload_key("c1"), record)])
     host.hears(1, Deltas((stream.delta(0),)))
     host.hears(1, Digest(host.replica.store.digest.root))
     assert host.replica.mesh.in_sync
-    assert host.replica.facts.get(ME, workload_key("c1"), WorkloadRecord) == (None if has_gone else record)
+    assert host.replica.facts.get(ME, workload_key("c1"), WorkloadRecord) == (None if is_gone else record)
 
 
 def large(count: int, value: str = "x") -> SetWorkload:
@@ -158,9 +158,9 @@ def large(count: int, value: str = "x") -> SetWorkload:
 def test_large_pod_keeps_all_labels_and_ports_across_several_facts() -> None:
     host = Host()
     for pod in (large(129), large(8_000), large(8_000, "y"), large(300)):
-        assert host.publishes(pod) == Ok("")
-        found = host.published()
-        assert (found.labels, found.ports) == (pod.labels, pod.ports)
+        assert host.publish(pod) == Ok("")
+        workload = host.published()
+        assert (workload.labels, workload.ports) == (pod.labels, pod.ports)
     assert workload_names(host.replica.facts) == {"c1": "default/web-0"}
     host.happens(ContainerGone("c1"))
     assert not host.replica.facts.of(ME, WorkloadRecord)
@@ -168,13 +168,13 @@ def test_large_pod_keeps_all_labels_and_ports_across_several_facts() -> None:
 
 def test_quota_for_large_pods_leaves_room_for_ordinary_pods() -> None:
     host = Host()
-    host.publishes(large(8_000))
-    assert "left for large pods" in host.publishes(replace(large(1_000), container="c2", uid="u2")).why
+    host.publish(large(8_000))
+    assert "left for large pods" in host.publish(replace(large(1_000), container="c2", uid="u2")).why
     for number in range(110):
-        assert host.publishes(replace(large(10), container=f"d{number}", uid=f"v{number}")) == Ok("")
+        assert host.publish(replace(large(10), container=f"d{number}", uid=f"v{number}")) == Ok("")
 
 
 def test_container_ids_in_messages_are_replaced_with_pod_names() -> None:
     host, pod, other = Host(), "a" * 64, "b" * 64
-    host.publishes(replace(POD, container=pod))
+    host.publish(replace(POD, container=pod))
     assert with_pod_names(f"{pod} and {other} wait", host.replica.facts) == f"default/web-0 and {other} wait"

@@ -17,11 +17,11 @@ from core.views.status import Status
 from tests.unit.core.playbook import HIGH, Playbook
 
 
-def status_with(*lines: ConnectionStatus) -> Status:
-    book = Playbook()
-    book.start()
-    status = book.replica.describe(Instant(book.now_ms, 0))
-    return replace(status, mesh=replace(status.mesh, connections=lines))
+def status_with(*statuses: ConnectionStatus) -> Status:
+    host = Playbook()
+    host.start()
+    status = host.replica.describe(Instant(host.now_ms, 0))
+    return replace(status, mesh=replace(status.mesh, connections=statuses))
 
 
 def failed(reason: str, code: Problem, port: int = 6783) -> ConnectionStatus:
@@ -34,7 +34,7 @@ def link(transport: str, why: str, *codes: Problem) -> ConnectionStatus:
 
 
 @pytest.mark.parametrize(
-    "lines",
+    "statuses",
     [
         [failed(f"{OURSELF}, will not retry", Problem.OWN_ADDRESS)],
         [link("fastdp", "")],
@@ -42,12 +42,12 @@ def link(transport: str, why: str, *codes: Problem) -> ConnectionStatus:
         [failed("its password is another one", Problem.WRONG_PASSWORD, 40000), link("fastdp", "")],
     ],
 )
-def test_intended_or_recovered_connection_states_are_not_problems(lines: list[ConnectionStatus]) -> None:
-    assert list_problems(status_with(*lines)) == ()
+def test_intended_or_recovered_connection_states_are_not_problems(statuses: list[ConnectionStatus]) -> None:
+    assert list_problems(status_with(*statuses)) == ()
 
 
 @pytest.mark.parametrize(
-    ("lines", "verdict", "words"),
+    ("statuses", "verdict", "text"),
     [
         (
             [failed("dial tcp 10.0.0.5: no route to host", Problem.HOST_UNREACHABLE)],
@@ -80,19 +80,19 @@ def test_intended_or_recovered_connection_states_are_not_problems(lines: list[Co
     ],
 )
 def test_problem_is_listed_once_and_is_an_alarm_only_if_severe(
-    lines: list[ConnectionStatus], verdict: str, words: str
+    statuses: list[ConnectionStatus], verdict: str, text: str
 ) -> None:
-    status = status_with(*lines)
-    (found,) = list_problems(replace(status, alarms=alarms(status)))
-    assert found.verdict == verdict
-    assert words in f"{found.result}; {found.advice}"
-    assert alarms(status) == ((found.result,) if verdict == WRONG else ())
+    status = status_with(*statuses)
+    (reported,) = list_problems(replace(status, alarms=alarms(status)))
+    assert reported.verdict == verdict
+    assert text in f"{reported.result}; {reported.advice}"
+    assert alarms(status) == ((reported.result,) if verdict == WRONG else ())
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
 def test_dns_server_problem_is_an_alarm_only_if_its_process_failed(has_failed: bool) -> None:
     status = replace(status_with(), server=DnsServerStatus((), (), "why", has_failed))
-    assert [one.result for one in list_problems(status)] == ["DNS server: why"]
+    assert [item.result for item in list_problems(status)] == ["DNS server: why"]
     assert bool(alarms(status)) == has_failed
 
 
@@ -100,7 +100,7 @@ MISLEADING = "connection refused, i/o timeout, password, no route to host"
 
 
 @pytest.mark.parametrize(
-    ("line", "expected", "unexpected"),
+    ("connection", "expected", "unexpected"),
     [
         (link("sleeve", MISLEADING, Problem.ESP_BLOCKED), "IP protocol 50", "UDP"),
         (link("sleeve", MISLEADING, Problem.PATH_MTU), "--mtu", "UDP"),
@@ -116,14 +116,16 @@ MISLEADING = "connection refused, i/o timeout, password, no route to host"
         (failed(MISLEADING, Problem.UNKNOWN), "weave status connections", "UDP"),
     ],
 )
-def test_advice_follows_the_code_and_not_the_message(line: ConnectionStatus, expected: str, unexpected: str) -> None:
-    (problem,) = list_problems(status_with(line))
-    assert problem.code in (line.code, *line.path_codes)
+def test_advice_follows_the_code_and_not_the_message(
+    connection: ConnectionStatus, expected: str, unexpected: str
+) -> None:
+    (problem,) = list_problems(status_with(connection))
+    assert problem.code in (connection.code, *connection.path_codes)
     assert expected in problem.advice
     assert unexpected not in problem.advice
 
 
 def test_a_weave_net_router_is_a_problem_except_during_a_migration() -> None:
     status = status_with(failed("the peer runs Weave Net", Problem.WEAVE_NET_PEER))
-    assert ["weave import" in one.advice for one in list_problems(status)] == [True]
+    assert ["weave import" in item.advice for item in list_problems(status)] == [True]
     assert list_problems(replace(status, config=replace(status.config, seed=SeedMode("seed", (WEAVE_NET,))))) == ()

@@ -39,17 +39,17 @@ from crdt.store import Store
 ANN, BOB, CAT = (PeerName(f"7e:00:00:00:00:0{index}") for index in (1, 2, 3))
 UNIVERSE = universe_of("10.32.0.0/24")
 CONFIG = Config(ANN, "ann", universe=UNIVERSE, seed=SeedMode("seed", (ANN, BOB)))
-BORN = 1_700_000_000
+INCARNATION = 1_700_000_000
 
 
 class Hosts:
-    """The facts of all three hosts; `say` adds more."""
+    """The facts of all three hosts; `publish` adds more."""
 
     def __init__(self) -> None:
         self.store = Store()
         ring = ring_id_of(UNIVERSE, (ANN, BOB))
         for peer, nickname in ((ANN, "ann"), (BOB, "bob"), (CAT, "cat")):
-            self.say(
+            self.publish(
                 peer,
                 put(peer_key(), PeerRecord(nickname, "0.1.0", 6783, 0)),
                 put(home_key(), HomeRecord(str(UNIVERSE), ring)),
@@ -58,30 +58,30 @@ class Hosts:
         self.link(ANN, BOB, "fastdp")
         self.link(BOB, CAT, "sleeve")
 
-    def say(self, peer: PeerName, *changes: Change) -> None:
-        self.store.write(Origin(peer, BORN), changes)
+    def publish(self, peer: PeerName, *changes: Change) -> None:
+        self.store.write(Origin(peer, INCARNATION), changes)
 
-    def link(self, one: PeerName, other: PeerName, transport: str) -> None:
-        for end, far in ((one, other), (other, one)):
-            record = LinkRecord(f"192.0.2.{far[-1]}:6783", end == one, transport != "", transport)
-            self.say(end, put(link_key(far), record))
+    def link(self, dialler: PeerName, acceptor: PeerName, transport: str) -> None:
+        for end, remote in ((dialler, acceptor), (acceptor, dialler)):
+            record = LinkRecord(f"192.0.2.{remote[-1]}:6783", end == dialler, transport != "", transport)
+            self.publish(end, put(link_key(remote), record))
 
     def attach(self, peer: PeerName, container: str, address: str) -> None:
         record = AttachmentRecord("02:00:00:00:00:07", (f"{address}/24",), f"/run/netns/{container}", True, "attach", 7)
         name = f"{container}.weave.local."
         key = name_key(name, container, address_of(address))
-        self.say(peer, put(attachment_key(container, "ethwe"), record))
-        self.say(peer, put(key, NameRecord(container, name, address_of(address), -1, reason_of("attach"), 8)))
+        self.publish(peer, put(attachment_key(container, "ethwe"), record))
+        self.publish(peer, put(key, NameRecord(container, name, address_of(address), -1, reason_of("attach"), 8)))
 
     def serve(self, revision: int, *targets: str) -> None:
         """Write a service as bob, and an endpoint for the target `db:80` as cat."""
         service = ServiceRecord("web", revision, "export", "tcp", 80, (BOB,), targets, (), "tcp", 7)
         address = address_of("10.32.0.200")
         endpoint = EndpointRecord("web", "db:80", address, 24, 80, 8)
-        self.say(BOB, put(service_key("web"), service))
-        self.say(CAT, put(endpoint_key("web", "db:80", address, 80), endpoint))
+        self.publish(BOB, put(service_key("web"), service))
+        self.publish(CAT, put(endpoint_key("web", "db:80", address, 80), endpoint))
 
-    def picture(self) -> dict[str, Section]:
+    def snapshot(self) -> dict[str, Section]:
         streams = [self.store.delta_for(origin, 0) for origin in self.store.origins()]
         past = Past(CONFIG, streams, 0, random.Random(0))
         return draw(past.describe(), past.context.facts)

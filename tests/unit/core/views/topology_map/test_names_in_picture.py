@@ -15,22 +15,22 @@ HASH = "6af0" * 16
 ADDRESS = address_of("10.32.0.7")
 
 
-def drawn(container: str, *names: str, workload: WorkloadRecord | None = None) -> Item:
+def container_item(container: str, *names: str, workload: WorkloadRecord | None = None) -> Item:
     """Return a container on bob as it appears in ann's topology map."""
     hosts = Hosts()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "attach", 7)
-    hosts.say(BOB, put(attachment_key(container, "ethwe"), record))
+    hosts.publish(BOB, put(attachment_key(container, "ethwe"), record))
     for name in names:
-        known = NameRecord(container, name, ADDRESS, -1, reason_of("attach"), 8)
-        hosts.say(BOB, put(name_key(name, container, ADDRESS), known))
+        name_record = NameRecord(container, name, ADDRESS, -1, reason_of("attach"), 8)
+        hosts.publish(BOB, put(name_key(name, container, ADDRESS), name_record))
     if workload is not None:
-        hosts.say(BOB, put(workload_key(container), workload))
-    (item,) = hosts.picture()["containers"].values()
+        hosts.publish(BOB, put(workload_key(container), workload))
+    (item,) = hosts.snapshot()["containers"].values()
     return item
 
 
 @pytest.mark.parametrize(
-    ("host_names", "given", "expected"),
+    ("host_names", "workload_name", "expected"),
     [
         (["shop-web-1.weave.local.", "web.weave.local."], "shop-web-1", "shop-web-1"),
         (["Front.weave.local."], "c1", "Front"),
@@ -42,33 +42,33 @@ def drawn(container: str, *names: str, workload: WorkloadRecord | None = None) -
     ],
 )
 def test_container_is_labelled_with_its_hostname_or_docker_name(
-    host_names: list[str], given: str, expected: str
+    host_names: list[str], workload_name: str, expected: str
 ) -> None:
-    workload = WorkloadRecord("shop", given, HASH, (), (), 9) if given else None
-    item = drawn(HASH, *host_names, workload=workload)
+    workload = WorkloadRecord("shop", workload_name, HASH, (), (), 9) if workload_name else None
+    item = container_item(HASH, *host_names, workload=workload)
     assert item["name"] == expected
-    assert item["namespace"] == ("shop" if given else "")
+    assert item["namespace"] == ("shop" if workload_name else "")
 
 
 def test_pod_is_labelled_with_its_name_namespace_and_ports() -> None:
     workload = WorkloadRecord("shop", "web-5d78c9869d-x2x9k", "uid-1", (), ("http=8080/tcp",), 9)
-    item = drawn(HASH, "other.weave.local.", workload=workload)
+    item = container_item(HASH, "other.weave.local.", workload=workload)
     assert (item["name"], item["namespace"]) == ("web-5d78c9869d-x2x9k", "shop")
     assert item["ports"] == ("8080/tcp http",)
 
 
 def test_container_attached_by_name_is_labelled_with_that_name() -> None:
-    assert drawn("lab-web")["name"] == "lab-web"
-    assert drawn("wnlab-try-bob.web")["name"] == "web"
+    assert container_item("lab-web")["name"] == "lab-web"
+    assert container_item("wnlab-try-bob.web")["name"] == "web"
 
 
 def test_workload_name_with_invalid_characters_is_not_shown() -> None:
-    assert drawn(HASH, workload=WorkloadRecord("a b", "x\n<b>", "uid-1", (), (), 9))["name"] == ""
+    assert container_item(HASH, workload=WorkloadRecord("a b", "x\n<b>", "uid-1", (), (), 9))["name"] == ""
 
 
 def test_workload_record_from_another_host_does_not_name_a_container() -> None:
     hosts = Hosts()
     hosts.attach(BOB, HASH, "10.32.0.7")
-    hosts.say(ANN, put(workload_key(HASH), WorkloadRecord("shop", "stolen", "uid-1", (), (), 9)))
-    (item,) = hosts.picture()["containers"].values()
+    hosts.publish(ANN, put(workload_key(HASH), WorkloadRecord("shop", "stolen", "uid-1", (), (), 9)))
+    (item,) = hosts.snapshot()["containers"].values()
     assert item["name"] == ""

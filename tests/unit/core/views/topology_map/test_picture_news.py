@@ -20,50 +20,50 @@ def hosts() -> Hosts:
 
 
 def test_identical_maps_produce_no_change_lines(hosts: Hosts) -> None:
-    assert describe_changes(hosts.picture(), hosts.picture()) == ()
+    assert describe_changes(hosts.snapshot(), hosts.snapshot()) == ()
 
 
 def test_container_attach_and_detach_are_reported_with_dns_changes(hosts: Hosts) -> None:
-    before = hosts.picture()
+    before = hosts.snapshot()
     hosts.attach(BOB, "web", "10.32.0.200")
-    after = hosts.picture()
+    after = hosts.snapshot()
     assert [line.text for line in describe_changes(before, after)] == [
         "web on bob is attached with 10.32.0.200/24",
         "web.weave.local. resolves to 10.32.0.200",
     ]
-    hosts.say(BOB, gone(attachment_key("web", "ethwe"), AttachmentRecord))
-    hosts.say(BOB, gone(name_key("web.weave.local.", "web", address_of("10.32.0.200")), NameRecord))
-    line, name = describe_changes(after, hosts.picture())
+    hosts.publish(BOB, gone(attachment_key("web", "ethwe"), AttachmentRecord))
+    hosts.publish(BOB, gone(name_key("web.weave.local.", "web", address_of("10.32.0.200")), NameRecord))
+    line, name = describe_changes(after, hosts.snapshot())
     assert (line.section, line.key, line.text) == ("containers", f"{BOB}\tweb\tethwe", "web on bob is detached")
     assert name.text == "web.weave.local. no longer resolves to 10.32.0.200"
 
 
 def test_unnamed_container_is_not_reported_by_its_hash(hosts: Hosts) -> None:
-    before = hosts.picture()
+    before = hosts.snapshot()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "attach", 7)
-    hosts.say(ANN, put(attachment_key("6af0" * 16, "ethwe"), record))
-    assert [line.text for line in describe_changes(before, hosts.picture())] == [
+    hosts.publish(ANN, put(attachment_key("6af0" * 16, "ethwe"), record))
+    assert [line.text for line in describe_changes(before, hosts.snapshot())] == [
         "a container on ann is attached with 10.32.0.7/24"
     ]
 
 
 def test_expose_and_hide_are_reported_as_host_changes(hosts: Hosts) -> None:
-    before = hosts.picture()
+    before = hosts.snapshot()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "expose", 7)
-    hosts.say(ANN, put(attachment_key("weave:expose", "weave"), record))
-    after = hosts.picture()
+    hosts.publish(ANN, put(attachment_key("weave:expose", "weave"), record))
+    after = hosts.snapshot()
     assert [line.text for line in describe_changes(before, after)] == ["ann is exposed with 10.32.0.7/24"]
     assert [line.text for line in describe_changes(after, before)] == ["ann is no longer exposed"]
 
 
 def test_service_creation_retargeting_and_removal_are_reported(hosts: Hosts) -> None:
-    pictures = [hosts.picture()]
+    snapshots = [hosts.snapshot()]
     for revision, target in ((1, "db:80"), (2, "app:80")):
         hosts.serve(revision, target)
-        pictures.append(hosts.picture())
-    hosts.say(BOB, gone(service_key("web"), ServiceRecord))
-    pictures.append(hosts.picture())
-    lines = [line.text for before, after in itertools.pairwise(pictures) for line in describe_changes(before, after)]
+        snapshots.append(hosts.snapshot())
+    hosts.publish(BOB, gone(service_key("web"), ServiceRecord))
+    snapshots.append(hosts.snapshot())
+    lines = [line.text for before, after in itertools.pairwise(snapshots) for line in describe_changes(before, after)]
     assert lines == [
         "service web: port 80/tcp forwards to db:80",
         "service web: port 80/tcp forwards to app:80",
@@ -74,26 +74,29 @@ def test_service_creation_retargeting_and_removal_are_reported(hosts: Hosts) -> 
 
 
 def test_link_failure_reports_the_link_and_the_unreachable_host(hosts: Hosts) -> None:
-    before = hosts.picture()
-    for one, two in ((BOB, CAT), (CAT, BOB)):
-        hosts.say(one, gone(link_key(two), LinkRecord))
-    cut = hosts.picture()
-    assert [line.text for line in describe_changes(before, cut)] == ["cat is unreachable", "bob – cat: disconnected"]
+    before = hosts.snapshot()
+    for local, remote in ((BOB, CAT), (CAT, BOB)):
+        hosts.publish(local, gone(link_key(remote), LinkRecord))
+    partitioned = hosts.snapshot()
+    assert [line.text for line in describe_changes(before, partitioned)] == [
+        "cat is unreachable",
+        "bob – cat: disconnected",
+    ]
     hosts.link(ANN, CAT, "sleeve")
-    assert [line.text for line in describe_changes(cut, hosts.picture())] == [
+    assert [line.text for line in describe_changes(partitioned, hosts.snapshot())] == [
         "cat is reachable again",
         "ann – cat: using sleeve",
     ]
 
 
 def test_transport_change_of_a_link_is_reported(hosts: Hosts) -> None:
-    before = hosts.picture()
+    before = hosts.snapshot()
     hosts.link(ANN, BOB, "sleeve")
-    assert [line.text for line in describe_changes(before, hosts.picture())] == ["ann – bob: using sleeve"]
+    assert [line.text for line in describe_changes(before, hosts.snapshot())] == ["ann – bob: using sleeve"]
 
 
 def test_long_list_of_changes_is_truncated(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(told, "LINES_MAX", 3)
-    lines = describe_changes({}, hosts.picture())
+    lines = describe_changes({}, hosts.snapshot())
     assert len(lines) == 4
     assert lines[-1].text == "and more at the same time"
