@@ -23,5 +23,5 @@ def make(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
 
 
 def test_the_reference_is_up_to_date(make: ModuleType) -> None:
-    for name, made in (("facts.md", make.facts), ("cli.md", make.cli), ("weave.1", make.man)):
-        assert (REFERENCE / name).read_text() == made(), "run: python docs/reference/make.py"
+    for name, generate in (("facts.md", make.facts), ("cli.md", make.cli), ("weave.1", make.man)):
+        assert (REFERENCE / name).read_text() == generate(), "run: python docs/reference/make.py"

@@ -43,21 +43,21 @@ def test_the_shipped_library_has_a_stack_protector(machine: str) -> None:
 
 
 def test_cni_binary_handles_truncated_and_oversized_input_under_asan_and_ubsan(tmp_path: Path) -> None:
-    program = built(CNI_SOURCE, tmp_path / f"weave-net-{platform.machine()}")
+    program = build_sanitized(CNI_SOURCE, tmp_path / f"weave-net-{platform.machine()}")
     run_again("adapters/agent/runtimes/test_cni_binary.py", "version or forwarded or netavark", program, {})
-    whole, room = b'{"\\"": [], "cniVersion" : "1.0.0"}', 240 * 1024
+    document, buffer_size = b'{"\\"": [], "cniVersion" : "1.0.0"}', 240 * 1024
     # The input is padded to end exactly at the end of the buffer, so that any overread is detected.
-    for data in (*(whole[:size].rjust(room) for size in range(len(whole))), bytes(room + 1)):
-        done = subprocess.run(program, input=data, env={"CNI_COMMAND": "VERSION"}, capture_output=True)
-        assert (done.returncode, done.stderr) == (len(data) > room, b"")
+    for data in (*(document[:size].rjust(buffer_size) for size in range(len(document))), bytes(buffer_size + 1)):
+        result = subprocess.run(program, input=data, env={"CNI_COMMAND": "VERSION"}, capture_output=True)
+        assert (result.returncode, result.stderr) == (len(data) > buffer_size, b"")
     for name in ("CNI_ARGS", "WEAVE_RUNTIME_DIR"):
-        done = subprocess.run(program, input=b"", env={"CNI_COMMAND": "ADD", name: "x" * 20_000}, capture_output=True)
-        assert b"too long" in done.stdout, done.stderr
+        result = subprocess.run(program, input=b"", env={"CNI_COMMAND": "ADD", name: "x" * 20_000}, capture_output=True)
+        assert b"too long" in result.stdout, result.stderr
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
 def test_shim_runs_commands_and_handles_long_paths_under_asan_and_ubsan(tmp_path: Path) -> None:
-    program = built(ROOT / "adapters/shared/docker/shim/shim.c", tmp_path / "shim")
+    program = build_sanitized(ROOT / "adapters/shared/docker/shim/shim.c", tmp_path / "shim")
     script = """
         "$0" echo attached &
         ip link add ethwe type veth peer name other; ip link set other up; ip link set ethwe up
@@ -66,11 +66,11 @@ def test_shim_runs_commands_and_handles_long_paths_under_asan_and_ubsan(tmp_path
         for name in "" / /nothing "$(printf %05000d 0)"; do "$0" "$name"; echo $?; done
     """
     path = ":".join(("", *("x" * size for size in range(4080, 4100)), "/bin"))
-    done = subprocess.run(("unshare", "-n", "sh", "-c", script, program, path), capture_output=True, timeout=300)
-    assert done.stdout.split() == [b"attached", b"found", *[b"1"] * 4], done.stderr
+    result = subprocess.run(("unshare", "-n", "sh", "-c", script, program, path), capture_output=True, timeout=300)
+    assert result.stdout.split() == [b"attached", b"found", *[b"1"] * 4], result.stderr
 
 
-def built(source: Path, program: Path) -> Path:
+def build_sanitized(source: Path, program: Path) -> Path:
     """Build a freestanding program with sanitizers and libc, renaming the symbols that would clash with libc's."""
     text = source.read_text().replace("_start", "unused_start") + MAIN
     own = ("-Dmemset=own_memset", "-Dmemcpy=own_memcpy")
@@ -78,13 +78,13 @@ def built(source: Path, program: Path) -> Path:
     return program
 
 
-def run_again(file: str, which: str, sanitized: Path, env: dict[str, str]) -> None:
+def run_again(file: str, selection: str, sanitized: Path, env: dict[str, str]) -> None:
     """Run selected tests from a file against a sanitized build."""
     here = Path(__file__)
     # Disable ASLR: GCC 12's sanitizer fails intermittently on kernels with high ASLR entropy.
     command = ("setarch", "-R", sys.executable, "-m", "pytest", "-s", "-p", __name__, "-p", "no:cacheprovider")
     env = {**os.environ, **env, "SANITIZED": str(sanitized), "PYTHONPATH": str(here.parents[2])}
-    subprocess.run((*command, "-k", which, here.parent / file), env=env, check=True)
+    subprocess.run((*command, "-k", selection, here.parent / file), env=env, check=True)
 
 
 def pytest_runtest_setup(item: pytest.Function) -> None:

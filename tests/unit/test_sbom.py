@@ -30,12 +30,12 @@ def document(*records: str) -> str:
 def test_debian_component_names_its_source_package(record: str, upstream: str, source: dict[str, str]) -> None:
     _, component, _ = json.loads(document(record))["components"]
     assert component["purl"].endswith(f"&distro=debian-12&upstream={upstream}")
-    properties = {each["name"]: each["value"] for each in component["properties"]}
+    properties = {item["name"]: item["value"] for item in component["properties"]}
     assert properties == {f"aquasecurity:trivy:Src{key}": value for key, value in source.items()}
 
 
 def test_serial_number_depends_only_on_the_content() -> None:
     assert document(LIBSSL) == document(LIBSSL)
-    one, other = (json.loads(document(record))["serialNumber"] for record in (LIBSSL, NFTABLES))
-    assert one != other
-    assert uuid.UUID(one).urn == one
+    first, second = (json.loads(document(record))["serialNumber"] for record in (LIBSSL, NFTABLES))
+    assert first != second
+    assert uuid.UUID(first).urn == first

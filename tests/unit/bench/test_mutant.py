@@ -22,9 +22,9 @@ def test_mutant_still_applies_to_the_source_and_yields_valid_python(mutant: Muta
 
 
 def test_mutant_lists_have_enough_entries_with_known_profiles_and_invariants() -> None:
-    found = mutants()
-    assert sum(not mutant.survives for mutant in found) >= COUNT_MIN
-    for mutant in found:
+    all_mutants = mutants()
+    assert sum(not mutant.survives for mutant in all_mutants) >= COUNT_MIN
+    for mutant in all_mutants:
         assert mutant.profile in PROFILES
         assert all(kind in INVARIANTS for kind in mutant.by)
 

@@ -40,9 +40,9 @@ def test_delta_that_skips_sequence_numbers_is_reported_as_a_gap() -> None:
 
 
 def test_two_contents_for_one_sequence_number_are_reported_as_equivocation() -> None:
-    writer, liar, reader = Store(), Store(), Store()
+    writer, equivocator, reader = Store(), Store(), Store()
     reader.join(writer.write(A, [put("one", b"x")]))
-    assert reader.join(liar.write(A, [put("one", b"y")])) == Equivocation(A, 1)
+    assert reader.join(equivocator.write(A, [put("one", b"y")])) == Equivocation(A, 1)
 
 
 def test_delta_with_a_tampered_body_is_rejected_as_corrupt() -> None:
@@ -70,7 +70,7 @@ def test_delta_relabelled_with_another_origin_is_rejected_as_corrupt() -> None:
     writer, reader = Store(), Store()
     delta = writer.write(A, [put("one")])
     assert isinstance(reader.join(delta), Joined)
-    assert isinstance(reader.join(replace(delta, origin=Origin("b", 1))), Corrupt), "its hash depends on whose it is"
+    assert isinstance(reader.join(replace(delta, origin=Origin("b", 1))), Corrupt), "the hash depends on the origin"
 
 
 def test_origins_and_incarnations_track_added_and_dropped_streams() -> None:
@@ -85,7 +85,7 @@ def test_origins_and_incarnations_track_added_and_dropped_streams() -> None:
     assert store.incarnations("b") == (Origin("b", 2),)
     assert store.drop(Origin("b", 2))
     assert store.incarnations("b") == ()
-    assert other.incarnations("b") == (Origin("b", 1), Origin("b", 2)), "a copy is on its own"
+    assert other.incarnations("b") == (Origin("b", 1), Origin("b", 2)), "a copy is independent of the original"
 
 
 def test_delta_lists_facts_in_sequence_order_after_overwrites() -> None:
@@ -98,21 +98,21 @@ def test_delta_lists_facts_in_sequence_order_after_overwrites() -> None:
 
 def test_only_stores_with_a_common_pool_share_stream_objects() -> None:
     writer, pool = Store(), Pool()
-    one, two, alone = Store(pool), Store(pool), Store()
+    one, two, unpooled = Store(pool), Store(pool), Store()
     for change in (put("one"), put("two"), delete("one")):
         delta = writer.write(A, [change])
-        for reader in (one, two, alone):
+        for reader in (one, two, unpooled):
             assert isinstance(reader.join(delta), Joined)
-    assert one == two == alone == writer
+    assert one == two == unpooled == writer
     assert one.stream(A) is two.stream(A)
-    assert one.stream(A) is not alone.stream(A)
+    assert one.stream(A) is not unpooled.stream(A)
 
 
 def test_equivocation_is_detected_in_stores_that_share_a_pool() -> None:
-    writer, liar, pool = Store(), Store(), Pool()
+    writer, equivocator, pool = Store(), Store(), Pool()
     one, two = Store(pool), Store(pool)
     one.join(writer.write(A, [put("one", b"x")]))
-    lie = liar.write(A, [put("one", b"y")])
-    assert isinstance(two.join(lie), Joined), "nobody has told it otherwise"
-    assert one.join(lie) == Equivocation(A, 1)
+    conflicting = equivocator.write(A, [put("one", b"y")])
+    assert isinstance(two.join(conflicting), Joined), "the second store has not seen the original delta"
+    assert one.join(conflicting) == Equivocation(A, 1)
     assert one.stream(A) == writer.stream(A)
