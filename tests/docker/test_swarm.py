@@ -66,7 +66,7 @@ def test_containers_on_an_attachable_network_reach_each_other(swarm: list[SwarmH
     for number, host in enumerate(swarm):
         other = f"box{(number + 1) % COUNT}"
         output = host.docker("exec", f"box{number}", "ping", "-c3", "-W5", other)
-        assert "0% packet loss" in output, f"by name, from {number} to {other}"
+        assert " 0% packet loss" in output, f"by name, from {number} to {other}"
     for number, host in enumerate(swarm):
         host.docker("rm", "-f", f"box{number}")
 
@@ -89,7 +89,7 @@ def test_tasks_of_a_service_reach_each_other(swarm: list[SwarmHost]) -> None:
     assert len(set(addresses)) == COUNT
     for host in swarm:
         for address in addresses:
-            assert "0% packet loss" in host.docker("exec", _tasks(host)[0], "ping", "-c2", "-W5", address)
+            assert " 0% packet loss" in host.docker("exec", _tasks(host)[0], "ping", "-c2", "-W5", address)
     # Docker daemons propagate DNS names to each other asynchronously.
     lookup = ("docker", "exec", _tasks(first)[0], "nslookup", "web", "127.0.0.11")
     eventually(lambda: all(address in first.try_run(*lookup).stdout for address in addresses))
@@ -103,7 +103,7 @@ def test_managed_plugin_works_after_a_docker_daemon_restart(swarm: list[SwarmHos
     eventually(lambda: _status(second).count(" established ") == COUNT - 1)
     first.docker("run", "-d", "--net", NETWORK, "--name", "here", IMAGE, "sleep", "1000")
     eventually(lambda: _has_started(second, "there"))
-    assert "0% packet loss" in second.docker("exec", "there", "ping", "-c3", "-W5", "here")
+    assert " 0% packet loss" in second.docker("exec", "there", "ping", "-c3", "-W5", "here")
     first.docker("rm", "-f", "here")
     second.docker("rm", "-f", "there")
     for host in swarm:

@@ -213,7 +213,7 @@ def test_vxlan_masqueraded_from_another_networks_container_is_dropped(world: Wor
     dropped, before = drops_of(a)[overlay_firewall.LAST], injected_count(b)
     sends_as(guest, address_b, 0)
     assert (drops_of(a)[overlay_firewall.LAST], injected_count(b)) == (dropped + 1, before)
-    assert "0% packet loss" in guest.sh("ping", "-c2", "-i0.05", "-W1", "-q", address_b).stdout
+    assert " 0% packet loss" in guest.sh("ping", "-c2", "-i0.05", "-W1", "-q", address_b).stdout
 
 
 def test_vxlan_that_is_only_routed_through_the_host_is_not_filtered(world: World, guest: Namespace) -> None:
@@ -247,7 +247,7 @@ def test_non_vxlan_traffic_between_hosts_is_not_filtered(world: World) -> None:
     a, b, (address_a, address_b) = world
     a.create(OverlayFirewall(PORT), EspPolicy(address_b, PORT, 0))
     b.create(OverlayFirewall(PORT), EspPolicy(address_a, PORT, 0))
-    assert "0% packet loss" in a.sh("ping", "-c2", "-i0.05", "-W1", "-q", address_b).stdout
+    assert " 0% packet loss" in a.sh("ping", "-c2", "-i0.05", "-W1", "-q", address_b).stdout
 
 
 def test_esp_policy_without_an_association_blocks_traffic(world: World) -> None:
