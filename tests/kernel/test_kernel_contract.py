@@ -117,7 +117,6 @@ class FakeInterferer:
         self.lose = kernel.lose
         self.unplug = kernel.unplug
         self.squat = kernel.squat
-        self._made: tuple[KernelObject, ...] = ()
 
     def remove_foreign(self) -> None:
         self._kernel.foreign = ()

@@ -73,9 +73,7 @@ def test_exported_port_forwards_to_healthy_endpoints_on_any_host(world: World) -
         world.seconds_until(("B.b1", "C.c1"), "A", "localhost", 80)
         world.weave("A", "service", "export", "web", "80", "--to", "web:8000", "--on", "all")
         world.seconds_until(("B.b1", "C.c1"), "out", host_ips[1], 80)
-        world.run(
-            "C.c1", "nft", "add table ip deaf; add chain ip deaf in { type filter hook input priority 0; policy drop; }"
-        )
+        world.run("C.c1", "nft", DROP_INPUT)
         assert world.seconds_until(("B.b1",), "out", host_ips[0], 80) < DEAD_S * TIME_FACTOR
         assert "no answer" in world.weave("C", "service", "ls", "web")
         world.run("C.c1", "nft", "delete table ip deaf")
