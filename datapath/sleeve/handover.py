@@ -238,7 +238,7 @@ def _receive_state(connection: socket.socket) -> WorkerState:
     """
     config, _, fds = _receive(connection)
     if not isinstance(config, Place) or len(fds) < 3:
-        raise ControlError("a worker begins with its place")
+        raise ControlError("the handover does not begin with the worker's TAP device and sockets")
     tap, listener, *unconnected = fds
     tunnels = []
     while True:
@@ -251,7 +251,7 @@ def _receive_state(connection: socket.socket) -> WorkerState:
             or not isinstance(path, Way)
             or len(fds) != path.has_socket + path.has_stream
         ):
-            raise ControlError("a tunnel has a way")
+            raise ControlError("the handover has a tunnel without its path state or sockets")
         sockets = [_socket(fd) for fd in fds]
         tunnel = TunnelState(replace(wanted, incarnation=wanted.incarnation + 1), secret, path)
         tunnel.datagrams = sockets.pop(0) if path.has_socket else None
