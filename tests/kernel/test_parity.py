@@ -200,11 +200,13 @@ def test_attach_bridge_connects_docker0_to_the_weave_bridge(lab: Lab) -> None:
 
 def test_reset_removes_weave_devices_and_later_commands_report_that(lab: Lab) -> None:
     assert weave(lab, "setup")[:2] == (0, "")
+    lab_kernel.ip("link", "add", "lan0", "type", "bridge", namespace=lab.namespace("A"))
+    assert weave(lab, "attach-bridge", "lan0") == (0, "", "")
     assert "vethwebl" in lab.run("A", "ip", "-br", "link").stdout
     assert weave(lab, "reset") == (0, "", "")
     links = lab.run("A", "ip", "-br", "link").stdout
     assert not re.search("weave|vxlan|vethwe", links), links
-    assert "docker0" in links
+    assert "lan0" in links
     assert weave(lab, "stop") == (0, "", "Weave is not running (ignore on Kubernetes).\n")
     status, out, err = weave(lab, "bridge-type")
     assert (status, out, err) == (1, "", "Weave bridge not found. Please run 'weave launch' and try again\n")
