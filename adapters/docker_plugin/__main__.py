@@ -37,6 +37,8 @@ SET_UP_S = 10.0
 """How long agent startup waits for Docker to create the default network."""
 AGENT_TIMEOUTS = AgentTimeouts(restart_s=0.0, answer_s=5.0, address_s=20.0)
 """Every request has a timeout, because Docker and its user would otherwise wait forever."""
+MANAGED_AGENT_TIMEOUTS = AGENT_TIMEOUTS._replace(restart_s=10.0)
+"""The managed plugin starts its agent at the same time as the driver, and restarts it, so requests wait for it."""
 DOCKER_TIMEOUT_S = 10.0
 OPTIONS_TIMEOUT_S = 2.0
 """The timeout for fetching a network's options, while Docker is waiting for our response."""
@@ -69,7 +71,7 @@ class Plugin:
             if driver.socket not in listeners:
                 path = Path(driver.socket)
                 listeners[driver.socket] = socket.socket(fileno=driver.fd) if driver.fd >= 0 else open_listener(path)
-        agent = Agent(options.agent, AGENT_TIMEOUTS)
+        agent = Agent(options.agent, MANAGED_AGENT_TIMEOUTS if parent is None else AGENT_TIMEOUTS)
         docker = Docker(options.docker or "unix:///", timeout_s=DOCKER_TIMEOUT_S, only_if_running=True)
         networks = Networks(Path(options.state) if options.state else None, _note)
         subnet = options.subnet if options.network else ""

@@ -2,7 +2,7 @@
 
 Docker runs `python -m adapters.docker_plugin.managed_plugin` when the plugin is enabled, and calls the driver
 immediately, before its own API responds. The driver's socket is therefore opened before slow modules are imported, and
-the driver waits for neither Docker nor the agent.
+the driver starts without waiting for Docker or the agent.
 
 If either process dies, it is restarted while the other keeps running. SIGTERM stops both, and the kernel keeps
 forwarding. The settings come from `docker plugin set`, and have the same names as in Weave Net.

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
+import select
 import signal
 import socket
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -106,24 +109,48 @@ def test_request_queued_before_a_standalone_driver_starts_is_answered(tmp_path: 
         client.settimeout(UNIT_TIMEOUT_S)
         client.connect(str(path))
         client.sendall(b"POST /Plugin.Activate HTTP/1.1\r\nHost: \r\nContent-Length: 0\r\n\r\n")
-        fd = listener.fileno()
-        drivers = (DriverSocket("weave", "local", str(path), fd),)
-        command = (
-            sys.executable,
-            "-m",
-            "adapters.docker_plugin",
-            replace(options(tmp_path), drivers=drivers).to_text(),
-        )
-        with subprocess.Popen(command, pass_fds=(fd,), env={**os.environ, "PYTHONPATH": str(ROOT)}) as process:
+        with standalone_driver(tmp_path, DriverSocket("weave", "local", str(path), listener.fileno())):
             assert b"200" in client.recv(4096)
-            process.terminate()
     assert not path.exists()
+
+
+def test_standalone_driver_holds_a_request_until_its_agent_has_started(tmp_path: Path) -> None:
+    path = tmp_path / "weave.sock"
+    body = json.dumps({"NetworkID": "a" * 64, "EndpointID": "b" * 64, "Interface": {"Address": "10.0.1.2/24"}}).encode()
+    with (
+        open_listener(path) as listener,
+        standalone_driver(tmp_path, DriverSocket("weave", "global", str(path), listener.fileno())),
+        socket.socket(socket.AF_UNIX) as docker,
+    ):
+        assert b"200" in activate(path)
+        docker.settimeout(UNIT_TIMEOUT_S)
+        docker.connect(str(path))
+        head = f"POST /NetworkDriver.CreateEndpoint HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n"
+        docker.sendall(head.encode() + body)
+        assert not select.select([docker], [], [], 0.3)[0], docker.recv(4096)
+        with socket.create_server(options(tmp_path).agent, family=socket.AF_UNIX) as agent:
+            agent.settimeout(UNIT_TIMEOUT_S)
+            with agent.accept()[0] as connection:
+                assert b"b" * 64 in connection.recv(4096)
+                connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        assert b"MacAddress" in docker.makefile("rb").read()
 
 
 def test_failure_to_listen_on_the_plugin_socket_is_reported(tmp_path: Path) -> None:
     (tmp_path / "p").write_text("a file")
     with pytest.raises(StartError, match="cannot listen"):
         asyncio.run(DockerPlugin(options(tmp_path), tmp_path, lambda *_: None).start())
+
+
+@contextlib.contextmanager
+def standalone_driver(directory: Path, driver: DriverSocket) -> Iterator[None]:
+    """Run a driver that no agent has started, as the managed plugin does."""
+    command = (sys.executable, "-m", "adapters.docker_plugin", replace(options(directory), drivers=(driver,)).to_text())
+    with subprocess.Popen(command, pass_fds=(driver.fd,), env={**os.environ, "PYTHONPATH": str(ROOT)}) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
 
 
 def pids(runtime: Path) -> list[int]:
