@@ -22,6 +22,8 @@ DATABASE = "203.0.113.7"
 """An address of `far` that is reachable over either of its links."""
 DROP_INPUT = "add table ip deaf; add chain ip deaf in { type filter hook input priority 0; policy drop; }"
 """An nftables ruleset that drops all of a container's input."""
+OTHER_TABLES = {"weave-agent-ports", "weave-names", "weave-notrack"}
+"""Tables that do not belong to services. The last may outlast the rules that enabled connection tracking."""
 DEAD_S = 3.0
 """The time limit, on an idle machine, until no connection is forwarded to a dead endpoint."""
 TIME_FACTOR = 3.0
@@ -51,7 +53,7 @@ def world(shared_world: World) -> Iterator[World]:
         if names:
             shared_world.weave(host, "service", "rm", *names)
     for host in ("A", "B", "C", "D"):
-        eventually_equal(lambda host=host: tables(shared_world, host) - {"weave-agent-ports", "weave-names"}, set())  # type: ignore[misc]
+        eventually_equal(lambda host=host: tables(shared_world, host) - OTHER_TABLES, set())  # type: ignore[misc]
         assert shared_world.weave(host, "ps").splitlines()[0].split()[2:] == [], "the bridge address must be released"
 
 

@@ -39,7 +39,7 @@ spec: {podSelector: {}, policyTypes: [Egress], egress: [{to: [{ipBlock: {cidr: 1
 """
 TABLES = {f"weave-{name}" for name in ("agent-ports", "edge", "guard", "names", "policy", "ports", "services")}
 OTHER_WORDS = {"table", "inet", "theirs", "weave-notrack"}
-"""The other words in the output of `nft list tables`. `weave-notrack` exists only if the kernel encrypts."""
+"""The other words in the output of `nft list tables`. `weave-notrack` exists only while VXLAN is tracked."""
 
 
 def nft_of(suite: str) -> tuple[str, ...]:
