@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 
@@ -86,6 +87,19 @@ def test_attach_rewrites_etc_hosts_and_ps_lists_the_container_by_name(docker: Do
     assert f"{address:<15} job.example job\n" in hosts
     assert "10.9.9.9        db\n" in hosts
     assert docker("exec", name, "hostname", "-i").split()[0] == address
+
+
+def test_cli_output_shows_container_names_instead_of_ids(docker: Docker) -> None:
+    docker("run", "-d", "--net=none", "--name", "shown", IMAGE, "sleep", "1000")
+    assert docker.weave("detach", "shown").stderr.startswith("shown has no interface ethwe on the network")
+    address = docker.weave("attach", "shown").stdout.strip()
+    (entry,) = json.loads(docker.weave("ps", "--json", "shown").stdout)
+    assert (entry["Container"], entry["Addresses"]) == ("shown", [f"{address}/12"])
+    why = docker.weave("why", address).stdout
+    assert why.startswith(f"{address} is held by shown on A\n")
+    outputs = (why, *(docker.weave(*args.split()).stdout for args in ("why shown", f"at -0s why {address}")))
+    assert not re.search("[0-9a-f]{64}", "".join(outputs))
+    assert docker.weave("completion", "--words", "attach", "sho").stdout == "shown\tcontainer\n"
 
 
 def test_attach_bridge_connects_a_docker_bridge_to_the_overlay(

@@ -143,16 +143,3 @@ def test_import_keeps_interfaces_addresses_and_connections_of_running_containers
     assert "would be taken over" in docker.weave("import", "--dry-run", str(report), str(ps)).stderr
     docker("rm", "-f", "side", "web")
     eventually(lambda: "10.32.0.5/12" not in docker.weave("ps").stdout)
-
-
-def test_cli_output_shows_container_names_instead_of_ids(docker: WeaveNetHost) -> None:
-    docker("run", "-d", "--net=none", "--name", "shown", IMAGE, "sleep", "1000")
-    assert docker.weave("detach", "shown").stderr.startswith("shown has no interface ethwe on the network")
-    address = docker.weave("attach", "shown").stdout.strip()
-    (entry,) = json.loads(docker.weave("ps", "--json", "shown").stdout)
-    assert (entry["Container"], entry["Addresses"]) == ("shown", [f"{address}/12"])
-    why = docker.weave("why", address).stdout
-    assert why.startswith(f"{address} is held by shown on nicknamington\n")
-    outputs = (why, *(docker.weave(*args.split()).stdout for args in ("why shown", f"at -0s why {address}")))
-    assert not re.search("[0-9a-f]{64}", "".join(outputs))
-    assert docker.weave("completion", "--words", "attach", "sho").stdout == "shown\tcontainer\n"

@@ -56,11 +56,11 @@ def swarm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[SwarmHost]]
 
 
 def test_swarm_agents_discover_each_other_and_form_a_full_mesh(swarm: list[SwarmHost]) -> None:
-    for host in swarm:
-        eventually(lambda host=host: _status(host).count(" established ") == COUNT - 1)  # type: ignore[misc]
+    eventually(lambda: _is_full_mesh(swarm))
 
 
 def test_containers_on_an_attachable_network_reach_each_other(swarm: list[SwarmHost]) -> None:
+    eventually(lambda: _is_full_mesh(swarm))
     for number, host in enumerate(swarm):
         host.docker("run", "-d", "--net", NETWORK, "--name", f"box{number}", IMAGE, "sleep", "1000")
     for number, host in enumerate(swarm):
@@ -72,6 +72,7 @@ def test_containers_on_an_attachable_network_reach_each_other(swarm: list[SwarmH
 
 
 def test_tasks_of_a_service_reach_each_other(swarm: list[SwarmHost]) -> None:
+    eventually(lambda: _is_full_mesh(swarm))
     first = swarm[0]
     options = (
         "--endpoint-mode",
@@ -129,6 +130,10 @@ def _has_started(host: SwarmHost, name: str) -> bool:
 def _status(host: SwarmHost) -> str:
     weave = Path(sys.executable).parent / "weave"
     return host.try_run(str(weave), "status", "connections").stdout
+
+
+def _is_full_mesh(swarm: list[SwarmHost]) -> bool:
+    return all(_status(host).count(" established ") == COUNT - 1 for host in swarm)
 
 
 def _tasks(host: SwarmHost) -> list[str]:

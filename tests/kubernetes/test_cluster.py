@@ -85,7 +85,9 @@ def test_pod_from_a_previous_cni_plugin_joins_the_overlay_when_recreated(network
     assert ip_address(after.ip) in ip_network(PODS)
 
 
-def test_pods_of_a_deployment_reach_each_other_on_all_nodes(network: NetworkedCluster) -> None:
+@pytest.fixture(scope="module")
+def replicas(network: NetworkedCluster) -> dict[str, Pod]:
+    """The pods of a deployment, spread over all nodes."""
     spread = {"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"}
     labels = {"app": "web"}
     spec = {**pod_spec(), "topologySpreadConstraints": [{**spread, "labelSelector": {"matchLabels": labels}}]}
@@ -98,7 +100,12 @@ def test_pods_of_a_deployment_reach_each_other_on_all_nodes(network: NetworkedCl
             "spec": {"replicas": 4, "selector": {"matchLabels": labels}, "template": template},
         }
     )
-    replicas = ready_pods(network, "app=web", 4)
+    return ready_pods(network, "app=web", 4)
+
+
+def test_pods_of_a_deployment_reach_each_other_on_all_nodes(
+    network: NetworkedCluster, replicas: dict[str, Pod]
+) -> None:
     assert {replica.node for replica in replicas.values()} == set(NODES)
     for source in replicas.values():
         assert {http_get(source.namespace, other.ip) for other in replicas.values()} == {
@@ -131,9 +138,11 @@ def test_a_new_cluster_does_not_warn_of_its_missing_bridge(network: NetworkedClu
     assert not [node for node in NODES if "cannot probe for duplicate addresses" in network.log(node)]
 
 
-def test_rolling_update_of_the_agents_loses_no_packets(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+def test_rolling_update_of_the_agents_loses_no_packets(
+    network: NetworkedCluster, pods: dict[str, Pod], replicas: dict[str, Pod]
+) -> None:
     network.kubectl("delete", "configmap", "weave-net", *SYSTEM)
-    remote = next(replica for replica in ready_pods(network, "app=web", 4).values() if replica.node == THREE)
+    remote = next(replica for replica in replicas.values() if replica.node == THREE)
     service_ip = network.address_of_service("c")
     pings = [Pings(pods["a"].namespace, target) for target in (pods["b"].ip, pods["c"].ip, remote.ip)]
     for ping in pings:
