@@ -137,7 +137,7 @@ def test_large_packets_cross_an_mtu_black_hole_over_the_sleeve(lab: Lab) -> None
     target = address(lab, "B", "b")
     with rule(lab, "B", "udp dport { 6783, 6784 } meta length > 700 drop"):
         eventually(lambda: transport(lab, "A", "B") == "sleeve", "the sleeve")
-        assert "frames of 1390 bytes do not get through" in connection_line(lab, "A", "B")
+        eventually(lambda: "frames of 1390 bytes do not get through" in connection_line(lab, "A", "B"), "the reason")
         eventually(lambda: reaches(lab, "A.a", target, "-s", "10000"), "a large packet")
         eventually(lambda: "mtu = " in ping(lab, "A.a", target, "-s", "1300", "-M", "do"), "an ICMP too big error")
     eventually(lambda: transport(lab, "A", "B") == "fastdp", "the return to fastdp")

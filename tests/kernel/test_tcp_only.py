@@ -25,7 +25,7 @@ from tests.kernel.test_frame_paths import (
 )
 from tests.support.labs import consensus
 from tests.support.timeouts import TIMEOUT_S
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, eventually_contains
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 BULK_PORT = 7000
@@ -82,9 +82,9 @@ def test_traffic_falls_back_to_tcp_while_udp_is_blocked_and_returns(line: Lab) -
     near, far = address(line, "B", "b"), address(line, "C", "c")
     with no_udp(line):
         wait_for_transport(line, "stream")
-        status = connection_line(line, "A", "B")
+        # Small probes take a moment longer to time out. Until then, the reason may be the path MTU.
+        status = eventually_contains(lambda: connection_line(line, "A", "B"), "UDP port 6784 blocked?")
         assert "established unencrypted stream" in status
-        assert "UDP port 6784 blocked?" in status
         assert "sleeve: nothing arrives from" in status, "the status must give the reason why UDP is not used"
         assert transport(line, "B", "C") == "fastdp"
         for target in (near, far):
