@@ -41,6 +41,7 @@ from adapters.agent.http.server import HttpServer
 from adapters.agent.http.service_routes import ServiceRoutes
 from adapters.agent.http.status_routes import StatusRoutes
 from adapters.agent.kernel.address_prober import AddressProber
+from adapters.agent.kernel.device_readiness import DeviceReadiness
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.kubernetes.cluster_change import prepare_node
 from adapters.agent.kubernetes.migration.kernel import Kernel
@@ -250,6 +251,7 @@ async def _serve(
             note=log.write,
         ),
         KernelWatch(Monitor(config.bridge, config.vxlan_port), loop.report),
+        DeviceReadiness(replica.reconciler),
         ForeignRulesWatch(driver, legacy_fingerprint, loop),
         RuntimeBridges(settings.proxy, driver, loop.report),
         SleeveWatch(sleeve, loop.report, log.write),

@@ -198,6 +198,14 @@ def test_attach_bridge_connects_docker0_to_the_weave_bridge(lab: Lab) -> None:
     assert "at most 7 characters" in weave(lab, "attach-bridge", "longname")[2]
 
 
+def test_launch_returns_only_after_the_bridge_and_the_vxlan_device_exist(lab: Lab) -> None:
+    assert weave(lab, "reset") == (0, "", "")
+    # Without a DNS server, the launch has nothing else to wait for.
+    result = lab.run("A", "sh", "-c", "weave launch --no-dns >&2 && ip -br link show up", timeout_s=TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
+    assert {"weave", "vxlan-6784"} <= {line.split()[0] for line in result.stdout.splitlines()}
+
+
 def test_reset_removes_weave_devices_and_later_commands_report_that(lab: Lab) -> None:
     assert weave(lab, "setup")[:2] == (0, "")
     lab_kernel.ip("link", "add", "lan0", "type", "bridge", namespace=lab.namespace("A"))
