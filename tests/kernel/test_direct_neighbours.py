@@ -60,6 +60,12 @@ def packets(host: Host, *directions: str) -> int:
     return sum(link["stats64"][direction]["packets"] for direction in directions or ("tx", "rx"))
 
 
+def received_bytes(host: Host) -> int:
+    """Return how many bytes the VXLAN device has received."""
+    (link,) = json.loads(host.sh("ip", "-j", "-s", "link", "show", OVERLAY).stdout)
+    return link["stats64"]["rx"]["bytes"]
+
+
 def set_offloads(device: str, *, has_tso: bool, has_gro: bool) -> None:
     """Enable or disable TCP segmentation offload (`has_tso`) and GRO (`has_gro`) on a device."""
     tool = IoctlEthtool()
@@ -122,21 +128,23 @@ def test_ebpf_encapsulation_writes_the_same_headers_as_the_vxlan_device(
         a.observe()
 
 
-def send_bulk(source: Namespace, sink: Namespace, target: str) -> None:
-    """Send a short bulk TCP stream to a container."""
+def send_bulk(source: Namespace, sink: Namespace, target: str) -> int:
+    """Send a short bulk TCP stream to a container, and return its size in bytes."""
     command = (sys.executable, PROBE, "sink", "5302", target)
     with subprocess.Popen(("nsenter", f"--net={sink.path}", *command), stdout=subprocess.PIPE, text=True) as reader:
         assert reader.stdout is not None
         reader.stdout.readline()
         assert not source.sh(sys.executable, PROBE, "pour", target, "5302", "0.3").returncode
-        assert json.loads(reader.communicate(timeout=30)[0])["bytes"] > 1 << 20
+        size = json.loads(reader.communicate(timeout=30)[0])["bytes"]
+    assert size > 1 << 20
+    return size
 
 
 @pytest.mark.parametrize("target", ["10.32.0.3", "fd00::3"])
 @pytest.mark.parametrize(
     ("has_tso", "has_gro"),
     [(True, False), (False, True), (False, False)],
-    ids=["whole on the wire", "joined by the card", "joined by nobody"],
+    ids=["tso", "gro", "no offloads"],
 )
 def test_tcp_bypasses_the_vxlan_device_unless_the_receiver_needs_its_gro(
     line: tuple[Host, Host, Host], has_tso: bool, has_gro: bool, target: str
@@ -146,8 +154,12 @@ def test_tcp_bypasses_the_vxlan_device_unless_the_receiver_needs_its_gro(
     for host, device in devices:
         host.run(lambda device=device: set_offloads(device, has_tso=has_tso, has_gro=has_gro))
     try:
-        with assert_bypass(a, b), assert_bypass(c, expected=has_tso or has_gro):
-            send_bulk(a.containers[0], c.containers[0], target)
+        before = received_bytes(c)
+        with assert_bypass(*(line if has_tso else (a, b))):
+            size = send_bulk(a.containers[0], c.containers[0], target)
+        # GRO coalesces only packets that arrive together, so with it a few may still use the device.
+        share = (received_bytes(c) - before) / size
+        assert (share < 0.25) == (has_tso or has_gro), share
     finally:
         for host, device in devices:
             host.run(lambda device=device: set_offloads(device, has_tso=True, has_gro=False))
