@@ -40,6 +40,7 @@ def lab() -> Iterator[Lab]:
 @pytest.fixture
 def pings(lab: Lab) -> Iterator[Pings]:
     address = lab.run("B.b", "ip", "-4", "-o", "addr", "show", "ethwe").stdout.split()[3].partition("/")[0]
+    eventually(lambda: lab.run("A.a", "ping", "-c1", "-W1", address).returncode == 0)
     flow = Pings(str(lab.namespace("A", "a").path), address)
     flow.begin()
     time.sleep(0.3)
