@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from adapters.docker_plugin.request_fields import Body, PluginError
+from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.client import Docker, DockerError
 from core.defaults import DOCKER_NETWORK
 from core.log_level import LogLevel, WriteLog
@@ -112,11 +113,9 @@ class Networks:
     def _save(self) -> None:
         if self._path is None:
             return
-        temporary = self._path.with_suffix(".new")
         try:
             content = {"multicast": self._multicast, "owed": self._to_be_freed, "routed": self._routed}
-            temporary.write_text(json.dumps(content))
-            temporary.replace(self._path)
+            atomic_write(self._path, json.dumps(content).encode())
         except OSError as error:
             raise PluginError(f"{self._path}: {error.strerror}", 500) from error
 

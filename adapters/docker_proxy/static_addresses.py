@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from adapters.docker_proxy.rewrite_create import wanted_addresses
+from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.client import Docker, Missing
 from core.log_level import LogLevel, WriteLog
 
@@ -51,8 +52,7 @@ class StaticAddresses:
             return False
         self._by_container = merged
         try:
-            self._path.with_suffix(".new").write_text(json.dumps(merged))
-            self._path.with_suffix(".new").replace(self._path)
+            atomic_write(self._path, json.dumps(merged).encode())
         except OSError as error:
             self._note(
                 LogLevel.WARNING, f"{self._path}: {error.strerror}; static addresses may be reassigned after a reboot"

@@ -17,6 +17,7 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote
 
+from adapters.shared.atomic_file import atomic_write
 from adapters.shared.options.values import NAME_SIZE, SettingsError, peer_name
 from core.types import PeerName
 
@@ -57,7 +58,7 @@ def derived_peer_name(data: Path, host: Path = Path("/")) -> PeerName:
     name = _name_from_octets(secrets.token_bytes(NAME_SIZE))
     try:
         data.mkdir(parents=True, exist_ok=True, mode=0o700)
-        file.write_text(name)
+        atomic_write(file, name.encode())
     except OSError as error:
         raise SettingsError(f"{file}: {error.strerror}; set this host's peer name with --name") from error
     return name
@@ -87,9 +88,9 @@ def keep_name(data: Path, name: str, *, is_given: bool = False, machine: str | N
                 f"confirm the name once with 'weave launch --name {name}'",
             )
         elif stored_digest != digest:
-            _write(data / MACHINE_FILE, digest)
+            atomic_write(data / MACHINE_FILE, f"{digest}\n".encode())
         if stored_name != name:
-            _write(data / NAME_FILE, name)
+            atomic_write(data / NAME_FILE, f"{name}\n".encode())
     except OSError as error:
         return (f"{data / NAME_FILE}: {error.strerror}; this host's peer name may change at the next launch",)
     return ()
@@ -152,13 +153,3 @@ def _read(path: Path) -> str:
             return file.read(TEXT_SIZE_MAX).decode("utf-8", "replace").strip()
     except OSError:
         return ""
-
-
-def _write(path: Path, text: str) -> None:
-    """Replace a file atomically. Raises: OSError."""
-    new = path.with_name(f"{path.name}.new")
-    with new.open("w", encoding="utf-8") as file:
-        file.write(f"{text}\n")
-        file.flush()
-        os.fsync(file.fileno())
-    new.replace(path)

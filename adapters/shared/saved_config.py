@@ -25,6 +25,7 @@ from typing import Any, NamedTuple
 
 from adapters.shared import join_token
 from adapters.shared.agent_process import LaunchError
+from adapters.shared.atomic_file import atomic_update, sync_directory
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.tls import Tls
 from adapters.shared.password import PasswordError, from_key_file, keys_of, stretched
@@ -189,6 +190,7 @@ def point_to(default: Path, data: Path | None) -> None:
     if data is not None and data.resolve() != default.resolve():
         default.mkdir(parents=True, exist_ok=True, mode=0o700)
         link.symlink_to(data.resolve())
+        sync_directory(default)
 
 
 def pointed_to(default: Path) -> Path:
@@ -373,35 +375,9 @@ def _locked(directory: Path) -> Iterator[None]:
 
 
 def _replace_files(contents: Mapping[Path, bytes | None]) -> None:
-    """Give files new contents, in order, and then delete those whose content is None. Raises: OSError.
-
-    All new contents are on disk before the first file is replaced, so a full disk changes nothing.
-    """
+    """Write the files that differ, and delete those whose content is None. Raises: OSError."""
     changed = {file: data for file, data in contents.items() if data is not None and data != _read_bytes(file)}
     removed = [file for file, data in contents.items() if data is None and os.path.exists(file)]
-    staged = {file: file.with_name(f"{file.name}.new") for file in changed}
-    try:
-        for file, data in changed.items():
-            _write_private(staged[file], data)
-        for file, new in staged.items():
-            new.replace(file)
-    finally:
-        for new in filter(os.path.isfile, staged.values()):
-            new.unlink()
-    for file in removed:
-        file.unlink(missing_ok=True)
-    for directory in dict.fromkeys(file.parent for file in (*changed, *removed)):
-        fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(fd)
-        finally:
-            os.close(fd)
-
-
-def _write_private(file: Path, data: bytes) -> None:
-    file.parent.mkdir(parents=True, exist_ok=True)
-    file.unlink(missing_ok=True)
-    with open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as opened:
-        opened.write(data)
-        opened.flush()
-        os.fsync(opened.fileno())
+    for file in changed:
+        file.parent.mkdir(parents=True, exist_ok=True)
+    atomic_update({**changed, **dict.fromkeys(removed)})

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import shutil
 import socket
 import stat
 from collections.abc import Iterable
@@ -25,6 +24,7 @@ from adapters.agent.children.handover import PROXY, PersistentProcess, module_co
 from adapters.agent.part import AgentPart, Audience, Entry, Route, StartError
 from adapters.shared import saved_config
 from adapters.shared.agent_process import is_alive
+from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM_KINDS, ProxyError, remove_path, tls_contexts, tls_files
 from adapters.shared.docker.tls import Tls, running_daemon
 from adapters.shared.options.docker_access import alarm_of
@@ -170,9 +170,7 @@ def install_shims(directory: Path, *, is_waiting: bool) -> None:
             target.parent.mkdir(parents=True, exist_ok=True)
             # Containers may be running the mounted file, so replace it atomically, and only if it has changed.
             if not target.exists() or target.read_bytes() != source.read_bytes():
-                shutil.copyfile(source, target.with_suffix(".new"))
-                target.with_suffix(".new").chmod(0o755)
-                target.with_suffix(".new").replace(target)
+                atomic_write(target, source.read_bytes(), 0o755)
         except OSError as error:
             raise ProxyError(f"{target}: {error.strerror}") from error
 

@@ -30,6 +30,7 @@ from adapters.agent.kubernetes.api_client import ApiClient, ApiError
 from adapters.agent.kubernetes.api_credentials import ApiAccess, load_api_access
 from adapters.agent.kubernetes.node_agent import read_cluster_identity
 from adapters.agent.part import AgentPart, StartError
+from adapters.shared.atomic_file import atomic_write
 from adapters.shared.options.kubernetes import CLUSTER_FILE, KubernetesOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_name import JOURNAL_FILE
@@ -155,15 +156,7 @@ def _load(data: Path) -> Membership | None:
 
 def _save(data: Path, membership: Membership) -> None:
     """Replace the file atomically. Raises: OSError."""
-    temporary = data / f"{CLUSTER_FILE}.new"
-    try:
-        with temporary.open("w", encoding="utf-8") as file:
-            json.dump(asdict(membership), file)
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(data / CLUSTER_FILE)
-    finally:
-        temporary.unlink(missing_ok=True)
+    atomic_write(data / CLUSTER_FILE, json.dumps(asdict(membership)).encode())
 
 
 def _try_to_save(data: Path, membership: Membership) -> str:

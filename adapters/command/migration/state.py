@@ -13,6 +13,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from adapters.shared import last_launch
+from adapters.shared.atomic_file import atomic_write
 from adapters.shared.command_line import Failure
 from adapters.shared.weave_net.api import Leases
 from adapters.shared.weave_net.paths import migration_directory
@@ -66,12 +67,7 @@ class State:
     def save(self) -> None:
         """Write the file atomically. Raises: OSError."""
         directory().mkdir(parents=True, exist_ok=True, mode=0o700)
-        new = _file().with_suffix(".new")
-        with new.open("w") as file:
-            json.dump({"format": FORMAT, **asdict(self)}, file)
-            file.flush()
-            os.fsync(file.fileno())
-        new.replace(_file())
+        atomic_write(_file(), json.dumps({"format": FORMAT, **asdict(self)}).encode())
 
 
 def load() -> State | None:

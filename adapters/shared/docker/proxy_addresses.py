@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
+from adapters.shared.atomic_file import atomic_write
+
 FILE = "proxy.addresses"
 
 
@@ -18,10 +20,7 @@ def publish(runtime: Path, addresses: Iterable[str]) -> None:
     if not text:
         (runtime / FILE).unlink(missing_ok=True)
         return
-    draft = runtime / f"{FILE}.new"
-    draft.write_text(text)
-    draft.chmod(0o644)
-    draft.replace(runtime / FILE)
+    atomic_write(runtime / FILE, text.encode(), 0o644)
     runtime.chmod(runtime.stat().st_mode | 0o011)
 
 

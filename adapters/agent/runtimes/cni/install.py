@@ -7,12 +7,13 @@ does. To uninstall, remove the configuration before the binary, so that no runti
 from __future__ import annotations
 
 import json
-import os
 import platform
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+
+from adapters.shared.atomic_file import atomic_write
 
 BINARY_DIRECTORY = Path(__file__).parent / "binary"
 PLUGIN = "weave-net"
@@ -154,15 +155,9 @@ def _remove(directory: Path, *names: str) -> None:
 
 
 def replace_file(target: Path, data: bytes, mode: int) -> None:
-    """Replace a file atomically, by writing a temporary file and renaming it. Raises: InstallError."""
-    # Runtimes load every file with a configuration suffix, so the temporary name has none.
-    temporary = target.with_name(f".{target.name}.new")
+    """Replace a file atomically, creating its directory if needed. Raises: InstallError."""
     try:
         target.parent.mkdir(parents=True, exist_ok=True)
-        temporary.write_bytes(data)
-        temporary.chmod(mode)
-        with temporary.open("rb") as file:
-            os.fsync(file.fileno())
-        temporary.replace(target)
+        atomic_write(target, data, mode)
     except OSError as error:
         raise InstallError(f"cannot write {target}: {error.strerror}") from error

@@ -90,7 +90,7 @@ def test_a_password_that_an_earlier_version_has_changed_takes_precedence(data: P
 
 
 def test_launch_is_saved_under_run_if_etc_is_not_writable(data: Path) -> None:
-    (data.parent / "etc/launch.new").mkdir(parents=True)
+    (data.parent / "etc/.launch.new").mkdir(parents=True)
     assert "only until the next boot" in saved_config.write_unit_launch(LAUNCH, KEY)
     assert (saved_config.unit_launch(), saved_config.unit_key_file().read_bytes()) == (LAUNCH, KEY)
     assert not (data.parent / "etc/launch.key").exists()

@@ -103,7 +103,7 @@ def test_a_configuration_that_cannot_be_saved_is_a_warning(
     launch: Launcher, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     first = launch(password="secret")
-    (tmp_path / "config.json.new").mkdir()
+    (tmp_path / ".config.json.new").mkdir()
     launch("--no-dns", password="other")
     assert capsys.readouterr().err.startswith("WARNING: cannot save the configuration")
     assert saved_config.load(tmp_path).key == first.key

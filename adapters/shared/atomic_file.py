@@ -1,0 +1,63 @@
+"""Replaces files so that a reader, a crash or a power failure sees either the old content or the new one."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+PRIVATE = 0o600
+
+
+def atomic_write(file: Path, data: bytes, mode: int = PRIVATE) -> None:
+    """Create or replace a file in an existing directory, and sync both to disk. Raises: OSError."""
+    atomic_update({file: data}, mode)
+
+
+def atomic_update(contents: Mapping[Path, bytes | None], mode: int = PRIVATE) -> None:
+    """Replace several files, in order, and then delete those whose content is None. Raises: OSError.
+
+    All new contents are on disk before the first file is replaced, so a full disk changes nothing.
+    """
+    written = {file: data for file, data in contents.items() if data is not None}
+    try:
+        for file, data in written.items():
+            _write(temporary_name(file), data, mode)
+        for file in written:
+            temporary_name(file).replace(file)
+    finally:
+        for leftover in filter(os.path.isfile, map(temporary_name, written)):
+            leftover.unlink()
+    for file in contents:
+        if file not in written:
+            file.unlink(missing_ok=True)
+    for directory in dict.fromkeys(file.parent for file in contents):
+        sync_directory(directory)
+
+
+def temporary_name(file: Path) -> Path:
+    """Return where the new content of a file is staged. Container runtimes do not load a file with such a name."""
+    return file.with_name(f".{file.name}.new")
+
+
+def sync_directory(directory: Path) -> None:
+    """Write the entries of a directory to disk. Raises: OSError."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(fd)
+    except OSError as error:
+        # Some network and shared-folder file systems cannot sync a directory.
+        if error.errno != errno.EINVAL:
+            raise
+    finally:
+        os.close(fd)
+
+
+def _write(file: Path, data: bytes, mode: int) -> None:
+    file.unlink(missing_ok=True)
+    with open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as opened:
+        os.fchmod(opened.fileno(), mode)
+        opened.write(data)
+        opened.flush()
+        os.fsync(opened.fileno())
