@@ -29,6 +29,9 @@ Message: TypeAlias = Any
 """An instance of one of pyroute2's message classes, which have no type annotations."""
 Request: TypeAlias = Callable[[Any], Awaitable[object]]
 """A function that calls one method of an `AsyncIPRoute`."""
+WAITS_MAX = 10
+"""The timeout is split into this many waits. A stall, such as a wait for the RTNL lock inside `send` or a stopped
+process, then uses up only one of them, and the acknowledgement that has arrived meanwhile is still read."""
 
 
 def run(request: Request) -> None:
@@ -54,8 +57,12 @@ def run(request: Request) -> None:
 
 
 async def _execute(request: Request) -> None:
-    async with AsyncIPRoute(ext_ack=True) as ip, asyncio.timeout(client.TIMEOUT_S):
-        await request(ip)
+    async with AsyncIPRoute(ext_ack=True) as ip:
+        response = asyncio.ensure_future(request(ip))
+        for _ in range(WAITS_MAX - 1):
+            if not response.done():
+                await asyncio.wait((response,), timeout=client.TIMEOUT_S / WAITS_MAX)
+        await asyncio.wait_for(response, client.TIMEOUT_S / WAITS_MAX)
 
 
 def _has_running_loop() -> bool:

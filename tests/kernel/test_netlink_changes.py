@@ -11,11 +11,13 @@ import os
 import re
 import socket
 import subprocess
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
+from pyroute2 import AsyncIPRoute
 from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupted
 
 from datapath import kernel_errors
@@ -201,6 +203,24 @@ def test_a_missing_response_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "TIMEOUT_S", 0)
     with pytest.raises(BlockingIOError, match="no netlink response"):
         iproute.run(lambda _: asyncio.Event().wait())
+
+
+@in_new_namespace
+def test_a_change_that_stalls_beyond_the_timeout_is_reported_as_it_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The kernel waits for the RTNL lock inside `send`."""
+    send = AsyncIPRoute.send
+
+    def stalled(*args: object) -> object:
+        time.sleep(2 * client.TIMEOUT_S)
+        return send(*args)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(client, "TIMEOUT_S", 0.1)
+        patch.setattr(AsyncIPRoute, "send", stalled)
+        changes.add_link("br0", "bridge")
+        with pytest.raises(FileExistsError):
+            changes.add_link("br0", "bridge")
+    assert show("ip link show br0")
 
 
 @in_new_namespace
