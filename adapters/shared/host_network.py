@@ -12,7 +12,7 @@ import ipaddress
 import os
 import socket
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -59,19 +59,24 @@ def overlap(cidr: str, routes: Path = ROUTES, bridge: str = BRIDGE) -> str:
     """
     try:
         wanted = ipaddress.IPv4Network(cidr, strict=False)
-        lines = routes.read_text().splitlines()[1:]
+        with routes.open(errors="replace") as lines:
+            next(lines, "")
+            overlapping = _overlapping_routes(lines, wanted, bridge)
+            conflicts = (route for route in overlapping if route.prefixlen > CATCH_ALL_BITS or route.subnet_of(wanted))
+            return str(next(conflicts, ""))
     except (ValueError, OSError):
         return ""
-    overlapping = (route for route in _routes(lines, bridge) if route.overlaps(wanted))
-    return next(
-        (str(route) for route in overlapping if route.prefixlen > CATCH_ALL_BITS or route.subnet_of(wanted)), ""
-    )
 
 
-def _routes(lines: list[str], bridge: str) -> Iterator[ipaddress.IPv4Network]:
+def _overlapping_routes(
+    lines: Iterable[str], wanted: ipaddress.IPv4Network, bridge: str
+) -> Iterator[ipaddress.IPv4Network]:
+    # A router may have a million routes, so they are compared as the numbers that /proc prints.
+    wanted_network, wanted_mask = (socket.htonl(int(part)) for part in (wanted.network_address, wanted.netmask))
     for line in lines:
         device, destination, _, flags, _, _, _, mask, *_ = line.split()
-        if device != bridge and int(flags, 16) & UP and int(mask, 16):
+        overlaps = not (int(destination, 16) ^ wanted_network) & int(mask, 16) & wanted_mask
+        if overlaps and device != bridge and int(flags, 16) & UP and int(mask, 16):
             network, netmask = map(_parse_address, (destination, mask))
             yield ipaddress.IPv4Network(f"{network}/{netmask}", strict=False)
 

@@ -28,14 +28,18 @@ def routing_findings(bridge_name: str) -> Iterator[Finding]:
     for subnet in dict.fromkeys(address.network for address in own):
         family = socket.AF_INET if subnet.version == 4 else socket.AF_INET6
         rules = interfaces.routing_rules(family)
-        routes = [route.destination for route in interfaces.routes(family) if route.table != TABLE_LOCAL]
+        routes = [route.destination for route in interfaces.routes_overlapping(subnet) if route.table != TABLE_LOCAL]
         # Within the subnet, the result can change only where a route or a rule begins or ends.
         parts = [
             part
             for part in (subnet, *routes, *(rule.destination for rule in rules))
             if part[0] in subnet and part[-1] in subnet
         ]
-        ends = (part[index] for part in parts for index in ((1, 2, -2) if part.num_addresses > 2 else (0,)))
+        ends = (
+            part[index]
+            for part in list(dict.fromkeys(parts))[:LOOKUPS_MAX]
+            for index in ((1, 2, -2) if part.num_addresses > 2 else (0,))
+        )
         targets = [str(end) for end in dict.fromkeys(ends) if all(end != address.ip for address in own)]
         detour = next(filter(None, (_detour(target, bridge) for target in targets[:LOOKUPS_MAX])), "")
         if detour:

@@ -100,13 +100,9 @@ class LoopDetector:
 
     def _external_ports(self) -> Iterator[int]:
         bridge = find(self._bridge)
-        for link in interfaces():
+        for link in interfaces(master=bridge.index) if bridge is not None else ():
             is_internal = is_overlay(link) or link.name.startswith(("vethwe", "weave"))
-            if (
-                bridge is not None
-                and link.master == bridge.index
-                and (link.alias == bridge_link.ALIAS or not is_internal)
-            ):
+            if link.alias == bridge_link.ALIAS or not is_internal:
                 yield link.index
 
     def _links(self) -> list[Interface]:

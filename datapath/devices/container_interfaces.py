@@ -283,9 +283,9 @@ def _observe_container_end(netns: str, ifname: str, host_index: int) -> Containe
             return None
         cidrs, has_list = address_list.ours(link), address_list.is_there(link)
         families = (socket.AF_INET, socket.AF_INET6) if any(":" in cidr for cidr in cidrs) else (socket.AF_INET,)
-        all_routes = [route for family in families for route in routes(family, link.index)]
-        ours = tuple((str(route.destination), route.gateway) for route in all_routes if route.protocol == RTPROT_WEAVE)
-        has_route = any(route.destination == MULTICAST and route.protocol == RTPROT_STATIC for route in all_routes)
+        our_routes = (route for family in families for route in routes(family, link.index, RTPROT_WEAVE))
+        ours = tuple((str(route.destination), route.gateway) for route in our_routes)
+        has_route = any(route.destination == MULTICAST for route in routes(socket.AF_INET, link.index, RTPROT_STATIC))
         return ContainerEnd(link.mac, link.mtu, link.is_up, cidrs, has_list, has_route, ours, limits_of(link))
 
     try:

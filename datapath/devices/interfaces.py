@@ -1,7 +1,8 @@
 """Reads links, addresses, routes and routing rules in the calling thread's network namespace.
 
-pyroute2 decodes all messages except those for links. A host may have thousands of links, so this module parses them
-itself and reads only the attributes that it needs. Dumping 600 links takes 21 ms this way, and 260 ms with pyroute2.
+Other programs control the size of these tables: a host may have thousands of links, addresses and rules, and a million
+routes. This module therefore parses the messages itself, and reads only the attributes that it needs. Routes are
+filtered before that, by the kernel where possible.
 """
 
 from __future__ import annotations
@@ -10,18 +11,14 @@ import errno
 import ipaddress
 import socket
 import struct
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import lru_cache
 
 from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETLINK, RTM_GETROUTE, RTM_GETRULE, RTMGRP_LINK, rt_scope
-from pyroute2.netlink.rtnl.fibmsg import fibmsg
-from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOOPBACK, IFF_UP
-from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
-from datapath.netlink import client, iproute
-from datapath.netlink.client import attribute, attributes
+from datapath.netlink import client
+from datapath.netlink.client import attribute, attributes, value_of
 
 IFINFOMSG = struct.Struct("=BxHiII")
 """`struct ifinfomsg`: family, device type, index, flags, change mask."""
@@ -30,6 +27,17 @@ IFLA_TXQLEN, IFLA_LINKINFO, IFLA_IFALIAS, IFLA_EXT_MASK = 13, 18, 20, 29
 IFLA_INFO_KIND, IFLA_INFO_DATA, IFLA_INFO_SLAVE_DATA, IFLA_BRPORT_STATE = 1, 2, 5, 1
 RTEXT_FILTER_SKIP_STATS = 1 << 3
 """Source: linux/if_link.h, linux/rtnetlink.h."""
+IFADDRMSG = struct.Struct("=BBBBI")
+"""`struct ifaddrmsg`: family, prefix length, flags, scope, index."""
+IFA_ADDRESS, IFA_LOCAL, IFA_LABEL, IFA_FLAGS = 1, 2, 3, 8
+RTMSG = struct.Struct("=BB2xBBxB4x")
+"""`struct rtmsg`: family, prefix length, table, protocol, type. In a rule's header, the last one is the action."""
+RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE, RTA_MARK = 1, 4, 5, 7, 15, 16
+RTN_LOCAL = 2
+FRA_DST, FRA_IIFNAME, FRA_PRIORITY, FRA_FWMARK = 1, 3, 6, 10
+"""Source: linux/if_addr.h, linux/rtnetlink.h, linux/fib_rules.h."""
+NO_ROUTE = (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EINVAL, errno.EACCES, errno.EAGAIN)
+"""The errors of a lookup that finds no route, or one of type unreachable, blackhole, prohibit or throw."""
 WITHOUT_STATISTICS = attribute(IFLA_EXT_MASK, struct.pack("=I", RTEXT_FILTER_SKIP_STATS))
 TABLE_MAIN, TABLE_LOCAL = 254, 255
 SCOPE_UNIVERSE: int = rt_scope["universe"]
@@ -173,34 +181,34 @@ def subscribe() -> socket.socket:
 
 def addresses(index: int = 0) -> tuple[IpAddress, ...]:
     """Return the IP addresses of one interface, or of all. Raises: OSError."""
-    messages = _dump_of_interface(RTM_GETADDR, iproute.message(ifaddrmsg, index=index))
-    parsed = (_parse_address(message) for message in messages if message["family"] in IP_FAMILIES)
-    return tuple(dict.fromkeys(address for address in parsed if index in (0, address.index)))
+    bodies = _dump(RTM_GETADDR, IFADDRMSG.pack(socket.AF_UNSPEC, 0, 0, 0, index), lambda body: body[0] in IP_FAMILIES)
+    return tuple(dict.fromkeys(address for address in map(_parse_address, bodies) if index in (0, address.index)))
 
 
 def global_addresses() -> tuple[IpAddress, ...]:
     """Return the IP addresses of all interfaces that have global scope. Raises: OSError."""
-    dump = client.dump(socket.NETLINK_ROUTE, RTM_GETADDR, iproute.encode(iproute.message(ifaddrmsg)))
-    # Every veth has a link-local address, so check the family and scope fields before decoding.
-    payloads = (body for body in dump.bodies if body[0] in IP_FAMILIES and body[3] == SCOPE_UNIVERSE)
-    return tuple(dict.fromkeys(_parse_address(iproute.decode(ifaddrmsg, body)) for body in payloads))
+    return tuple(address for address in addresses() if address.scope == SCOPE_UNIVERSE)
 
 
-def routes(family: int, index: int = 0) -> tuple[Route, ...]:
-    """Return the IPv4 or IPv6 routes of all tables, through one interface or through any. Raises: OSError."""
-    request = iproute.message(rtmsg, [("RTA_OIF", index)] if index else [], family=family)
-    parsed = (
-        _parse_route(message) for message in _dump_of_interface(RTM_GETROUTE, request) if message["family"] == family
-    )
-    return tuple(dict.fromkeys(route for route in parsed if index in (0, route.index)))
+def routes(family: int, index: int, protocol: int) -> tuple[Route, ...]:
+    """Return the IPv4 or IPv6 routes of all tables that use an interface and have a protocol. Raises: OSError."""
+    return _routes(family, lambda _: True, index=index, protocol=protocol)
 
 
-def default_routes(family: int) -> tuple[Route, ...]:
-    """Return the default routes of all tables. Raises: OSError."""
-    payloads = client.dump(socket.NETLINK_ROUTE, RTM_GETROUTE, iproute.encode(iproute.message(rtmsg, family=family)))
-    # A router may have a million routes, so check the first two fields, family and prefix length, before decoding.
-    prefix = bytes((family, 0))
-    return tuple(_parse_route(iproute.decode(rtmsg, body)) for body in payloads.bodies if body.startswith(prefix))
+def default_routes(family: int, index: int) -> tuple[Route, ...]:
+    """Return the default routes of all tables that use an interface. Raises: OSError."""
+    return _routes(family, lambda body: body[1] == 0, index=index)
+
+
+def routes_overlapping(subnet: Network) -> tuple[Route, ...]:
+    """Return the routes of all tables whose destination overlaps a subnet. Reads all routes. Raises: OSError."""
+    wanted, wanted_length, bits = int(subnet.network_address), subnet.prefixlen, subnet.max_prefixlen
+
+    def overlaps(body: bytes) -> bool:
+        destination = int.from_bytes(value_of(body[RTMSG.size :], RTA_DST), "big")
+        return (destination ^ wanted) >> bits - min(body[1], wanted_length) == 0
+
+    return _routes(socket.AF_INET if subnet.version == 4 else socket.AF_INET6, overlaps)
 
 
 def route_to(address: str, mark: int = 0) -> tuple[int, str]:
@@ -208,20 +216,43 @@ def route_to(address: str, mark: int = 0) -> tuple[int, str]:
 
     Raises: OSError, also if there is no route.
     """
-    route = iproute.decode(rtmsg, client.get(socket.NETLINK_ROUTE, RTM_GETROUTE, _route_request(address, mark)))
-    return route.get_attr("RTA_OIF", 0), route.get_attr("RTA_PREFSRC", "")
+    body = _look_up(address, mark)
+    values = attributes(body[RTMSG.size :])
+    return _number(values.get(RTA_OIF)), _ip(body[0], values.get(RTA_PREFSRC))
+
+
+def is_local(address: str) -> bool:
+    """Return whether packets to an address are delivered to this host. Raises: OSError."""
+    try:
+        return bool(RTMSG.unpack_from(_look_up(address, 0))[-1] == RTN_LOCAL)
+    except OSError as error:
+        if error.errno not in NO_ROUTE:
+            raise
+        return False
 
 
 def routing_rules(family: int) -> tuple[RoutingRule, ...]:
     """Return the IPv4 or IPv6 policy routing rules. Raises: OSError."""
-    messages = iproute.dump(RTM_GETRULE, iproute.message(fibmsg, family=family))
-    return tuple(_parse_rule(message) for message in messages if message["family"] == family)
+    # Equal rules may exist, so duplicates are kept.
+    dump = client.dump(
+        socket.NETLINK_ROUTE, RTM_GETRULE, RTMSG.pack(family, 0, 0, 0, 0), lambda body: body[0] == family
+    )
+    return tuple(filter(None, map(parse_rule, dump.bodies)))
 
 
 def parse_rule(body: bytes) -> RoutingRule | None:
-    """Return the routing rule in a notification; None if it is not an IPv4 or IPv6 rule. Raises: OSError."""
-    message = iproute.decode(fibmsg, body)
-    return _parse_rule(message) if message["family"] in IP_FAMILIES else None
+    """Return the routing rule that a message describes; None if it is not an IPv4 or IPv6 rule."""
+    family, prefix_length, _, _, action = RTMSG.unpack_from(body)
+    if family not in IP_FAMILIES:
+        return None
+    values = attributes(body[RTMSG.size :])
+    return RoutingRule(
+        priority=_number(values.get(FRA_PRIORITY)),
+        destination=_network(family, values.get(FRA_DST), prefix_length),
+        input_device=_text(values.get(FRA_IIFNAME)),
+        mark=_number(values.get(FRA_FWMARK)),
+        action=action,
+    )
 
 
 def parse(body: bytes) -> Interface:
@@ -246,13 +277,12 @@ def parse(body: bytes) -> Interface:
     )
 
 
-@lru_cache(4_096)
-def _route_request(address: str, mark: int) -> bytes:
-    """Encoding takes pyroute2 longer than the lookup and its response, and each neighbour is looked up regularly."""
+def _look_up(address: str, mark: int) -> bytes:
+    """Return the kernel's response to a route lookup. Raises: OSError."""
     target = ipaddress.ip_address(address.partition("%")[0])
-    family = socket.AF_INET if target.version == 4 else socket.AF_INET6
-    selectors = (("RTA_DST", str(target)), ("RTA_MARK", mark))
-    return iproute.encode(iproute.message(rtmsg, selectors, family=family, dst_len=target.max_prefixlen))
+    head = RTMSG.pack(socket.AF_INET if target.version == 4 else socket.AF_INET6, target.max_prefixlen, 0, 0, 0)
+    selectors = attribute(RTA_DST, target.packed) + attribute(RTA_MARK, struct.pack("=I", mark))
+    return client.get(socket.NETLINK_ROUTE, RTM_GETROUTE, head + selectors)
 
 
 def _get(request: bytes) -> Interface | None:
@@ -264,52 +294,52 @@ def _get(request: bytes) -> Interface | None:
         raise
 
 
-def _dump_of_interface(message_type: int, request: iproute.Message) -> list[iproute.Message]:
+def _routes(family: int, keep: Callable[[bytes], bool], *, index: int = 0, protocol: int = 0) -> tuple[Route, ...]:
+    """Return the routes whose messages pass `keep`. The kernel filters by `index` and `protocol`, unless they are 0."""
+    request = RTMSG.pack(family, 0, 0, protocol, 0) + (attribute(RTA_OIF, struct.pack("=I", index)) if index else b"")
+    # A kernel without IPv6 responds with the routes of all other families.
+    bodies = _dump(RTM_GETROUTE, request, lambda body: body[0] == family and keep(body))
+    return tuple(dict.fromkeys(route for route in map(_parse_route, bodies) if index in (0, route.index)))
+
+
+def _dump(message_type: int, request: bytes, keep: Callable[[bytes], bool]) -> tuple[bytes, ...]:
     """Return a dump that may be filtered by interface; empty if that interface does not exist."""
     try:
-        return iproute.dump(message_type, request)
+        return client.dump(socket.NETLINK_ROUTE, message_type, request, keep).bodies
     except OSError as error:
         if error.errno == errno.ENODEV:
-            return []
+            return ()
         raise
 
 
-def _parse_address(message: iproute.Message) -> IpAddress:
+def _parse_address(body: bytes) -> IpAddress:
+    family, prefix_length, flags, scope, index = IFADDRMSG.unpack_from(body)
+    values = attributes(body[IFADDRMSG.size :])
     # On a point-to-point link, IFA_ADDRESS is the peer's address.
-    address = message.get_attr("IFA_LOCAL") or message.get_attr("IFA_ADDRESS")
-    flags, label = message.get_attr("IFA_FLAGS", message["flags"]), message.get_attr("IFA_LABEL")
-    cidr = f"{address}/{message['prefixlen']}"
-    return IpAddress(message["index"], cidr, message["scope"], flags, None if label is None else _name(label))
+    address = _ip(family, values.get(IFA_LOCAL) or values.get(IFA_ADDRESS))
+    label = _text(values[IFA_LABEL]) if IFA_LABEL in values else None
+    return IpAddress(index, f"{address}/{prefix_length}", scope, _number(values.get(IFA_FLAGS)) or flags, label)
 
 
-def _parse_route(message: iproute.Message) -> Route:
+def _parse_route(body: bytes) -> Route:
+    family, prefix_length, table, protocol, _ = RTMSG.unpack_from(body)
+    values = attributes(body[RTMSG.size :])
     return Route(
-        destination=_destination(message, "RTA_DST"),
-        index=message.get_attr("RTA_OIF", 0),
-        table=message.get_attr("RTA_TABLE", message["table"]),
-        gateway=message.get_attr("RTA_GATEWAY", ""),
-        protocol=message["proto"],
+        destination=_network(family, values.get(RTA_DST), prefix_length),
+        index=_number(values.get(RTA_OIF)),
+        table=_number(values.get(RTA_TABLE)) or table,
+        gateway=_ip(family, values.get(RTA_GATEWAY)),
+        protocol=protocol,
     )
 
 
-def _parse_rule(message: iproute.Message) -> RoutingRule:
-    return RoutingRule(
-        priority=message.get_attr("FRA_PRIORITY", 0),
-        destination=_destination(message, "FRA_DST"),
-        input_device=_name(message.get_attr("FRA_IIFNAME", "")),
-        mark=message.get_attr("FRA_FWMARK", 0),
-        action=message["action"],
-    )
+def _network(family: int, address: bytes | None, prefix_length: int) -> Network:
+    kind = ipaddress.IPv4Network if family == socket.AF_INET else ipaddress.IPv6Network
+    return kind((address or 0, prefix_length), strict=False)
 
 
-def _destination(message: iproute.Message, name: str) -> Network:
-    address = message.get_attr(name, "0.0.0.0" if message["family"] == socket.AF_INET else "::")
-    return ipaddress.ip_network((address, message["dst_len"]), strict=False)
-
-
-def _name(value: str | bytes) -> str:
-    """Return a string attribute; pyroute2 leaves it as bytes if it is not valid UTF-8."""
-    return value if isinstance(value, str) else _text(value)
+def _ip(family: int, value: bytes | None) -> str:
+    return "" if value is None else socket.inet_ntop(family, value)
 
 
 def _number(value: bytes | None) -> int:

@@ -24,7 +24,7 @@ from datapath.devices.interfaces import (
     global_addresses,
     interfaces,
     route_to,
-    routes,
+    routes_overlapping,
 )
 from datapath.netlink import client
 
@@ -87,9 +87,9 @@ def overlapping_route(subnet: str, *, ignore_device: str) -> str | None:
     wanted = ipaddress.ip_network(subnet)
     names = {link.index: link.name for link in interfaces()}
     inside = {item.index for item in addresses() if ipaddress.ip_interface(item.cidr).ip in wanted}
-    for route in routes(socket.AF_INET if wanted.version == 4 else socket.AF_INET6):
+    for route in routes_overlapping(wanted):
         destination, device = route.destination, names.get(route.index, "")
-        if route.table != TABLE_MAIN or device == ignore_device or not wanted.overlaps(destination):
+        if route.table != TABLE_MAIN or device == ignore_device:
             continue
         if route.gateway and ipaddress.ip_address(route.gateway) in wanted:
             inside.add(route.index)
@@ -105,11 +105,14 @@ def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ..
     """
     used = dict.fromkeys(egress_ifindex(host.partition("%")[0]) for host in neighbours)
     outward = {*used, egress_ifindex(ANYWHERE)}
-    own = [item for item in global_addresses() if not (":" in item.cidr and item.flags & IFA_F_TEMPORARY)]
-    candidates = map(find_by_index, filter(None, dict.fromkeys((*used, *(item.index for item in own)))))
+    own: dict[int, list[str]] = {}
+    for item in global_addresses():
+        if not (":" in item.cidr and item.flags & IFA_F_TEMPORARY):
+            own.setdefault(item.index, []).append(item.cidr)
+    candidates = map(find_by_index, filter(None, dict.fromkeys((*used, *own))))
     links = [link for link in candidates if link is not None and _may_be_uplink(link, bridge)]
     known = [link for link in links if link.index in outward or link.kind not in LOCAL_KINDS]
-    cidrs = tuple(item.cidr for link in known for item in own if item.index == link.index)
+    cidrs = tuple(cidr for link in known for cidr in own.get(link.index, ()))
     return cidrs, min((link.mtu for link in links if link.index in used), default=0)
 
 

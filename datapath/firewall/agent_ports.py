@@ -99,15 +99,19 @@ def _bridges_to_filter(bridges: ContainerBridges, filtered: Iterable[str], peers
     the administrator may have created that bridge.
     """
     present = {name: index for index, name in socket.if_nameindex()}
-    families = (socket.AF_INET, socket.AF_INET6)
-    uplinks = [route.index for family in families for route in interfaces.default_routes(family)]
     names = dict.fromkeys((*bridges.configured, *filter(RUNTIME_BRIDGE.fullmatch, present)))
     others = [name for name in (*bridges.reported, *filtered) if name in present and name not in names]
     if others:
         to_hosts = dict.fromkeys(map(egress_ifindex, peers))
         candidates = (name for name in others if present[name] not in to_hosts)
         names |= dict.fromkeys(name for name in candidates if _has_only_containers(present[name]))
-    return sorted(name for name in names if name != "lo" and present.get(name) not in uplinks)
+    return sorted(
+        name for name in names if name != "lo" and not (name in present and _has_default_route(present[name]))
+    )
+
+
+def _has_default_route(bridge: int) -> bool:
+    return any(interfaces.default_routes(family, bridge) for family in interfaces.IP_FAMILIES)
 
 
 def _has_only_containers(bridge: int) -> bool:

@@ -38,7 +38,8 @@ from datapath.devices.interfaces import (
     find,
     interfaces,
 )
-from datapath.netlink import changes, iproute
+from datapath.firewall.nftables_cache import NFT_HEADER_SIZE
+from datapath.netlink import changes, client, iproute
 from datapath.netns import run_in
 
 ROUTER_PORT = "vethwe-bridge"
@@ -58,7 +59,7 @@ DROP_ALL_BUT_ARP = b"".join(
     )
 )
 """With TC_ACT_SHOT the pod's TCP would see a local failure instead of a loss, and give up after 7.5 s."""
-IPSET_PROTOCOL, IPSET_NAMES_ONLY = 6, 2
+IPSET_PROTOCOL, IPSET_NAMES_ONLY, IPSET_ATTR_SETNAME = 6, 2, 2
 IPSET_PREFIXES = ("weave-", "weaver-no-masq-local")
 
 
@@ -168,13 +169,13 @@ def remove_ipsets() -> None:
     subsystem = NFNL_SUBSYS_IPSET << 8
     try:
         listing = request("IPSET_ATTR_FLAGS", IPSET_NAMES_ONLY)
-        sets = iproute.dump(subsystem | ipset.IPSET_CMD_LIST, listing, NETLINK_NETFILTER)
+        sets = client.dump(NETLINK_NETFILTER, subsystem | ipset.IPSET_CMD_LIST, iproute.encode(listing)).bodies
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
         # This kernel has no IP sets.
         return
-    names = dict.fromkeys(entry.get_attr("IPSET_ATTR_SETNAME") for entry in sets)
+    names = dict.fromkeys(client.text_of(body[NFT_HEADER_SIZE:], IPSET_ATTR_SETNAME) for body in sets)
     # Sets contain each other, so all are flushed first.
     for command in (ipset.IPSET_CMD_FLUSH, ipset.IPSET_CMD_DESTROY):
         for name in (name for name in names if name.startswith(IPSET_PREFIXES)):
@@ -204,8 +205,8 @@ def _veth_ends() -> list[tuple[Interface, tuple[str, ...]]]:
 
 def _mark_inner_end(link: Interface) -> None:
     changes.set_link(link.index, gso_max_size=GSO_SIZE_MAX)
-    for route in default_routes(socket.AF_INET):
-        if route.index == link.index and route.gateway and route.table == TABLE_MAIN:
+    for route in default_routes(socket.AF_INET, link.index):
+        if route.gateway and route.table == TABLE_MAIN:
             changes.replace_gateway_route(link.index, str(route.destination), route.gateway)
 
 

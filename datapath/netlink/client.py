@@ -1,6 +1,6 @@
 """A minimal netlink socket client: requests, dumps, and multicast subscriptions, in the calling thread's namespace.
 
-It carries the messages that we encode ourselves (link and tc filter dumps, notifications, XFRM), and those that
+It carries the messages that we encode ourselves (all dumps, notifications, conntrack, XFRM), and those that
 `datapath.netlink.iproute` encodes with pyroute2. It needs only the standard library, so the sleeve worker can use it.
 Errors include the kernel's extended ACK message, if there is one.
 
@@ -13,10 +13,11 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import itertools
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
 HEADER = struct.Struct("=IHHII")
@@ -26,6 +27,8 @@ ATTRIBUTE = struct.Struct("=HH")
 """`struct nlattr`: length, type."""
 RECEIVE_SIZE = 65_536
 """Buffer size in bytes; larger than any datagram of the kernel."""
+NESTED = 0x8000
+"""`NLA_F_NESTED`: the flag in the type of an attribute that consists of attributes."""
 ERROR, DONE = 2, 3
 REQUEST, ACK, DUMP, INTERRUPTED = 0x1, 0x4, 0x300, 0x10
 """`NLM_F_*` flags."""
@@ -41,6 +44,8 @@ BACKLOG_SIZE_MAX = 4 * 1024 * 1024
 """Receive buffer size for notifications; enough for a few thousand interfaces that change at once."""
 DUMPS_MAX = 5
 """Maximum attempts for one dump."""
+BATCH_MAX = 64
+"""Maximum requests in one datagram. If all of them fail, the errors still fit into the default receive buffer."""
 READS_MAX = 64
 """Maximum datagrams of notifications that are read from a socket in one call."""
 TIMEOUT_S = 5
@@ -57,15 +62,20 @@ class Dump:
     """False if every attempt was interrupted. `bodies` then combines all attempts, and may include deleted objects."""
 
 
-def dump(family: int, kind: int, body: bytes) -> Dump:
-    """Dump objects, retrying if the dump is interrupted. Raises: OSError."""
+def dump(family: int, kind: int, body: bytes, keep: Callable[[bytes], bool] | None = None) -> Dump:
+    """Dump objects, retrying if the dump is interrupted. Only payloads that pass `keep` are stored. Raises: OSError."""
     seen: list[bytes] = []
     for _ in range(DUMPS_MAX):
-        bodies, is_consistent = _dump_once(family, kind, body)
+        bodies, is_consistent = _dump_once(family, kind, body, keep)
         if is_consistent:
             return Dump(tuple(bodies), is_consistent=True)
         seen += bodies
     return Dump(tuple(seen), is_consistent=False)
+
+
+def stream(family: int, kind: int, body: bytes) -> Iterator[bytes]:
+    """Yield the payloads of a dump as they arrive, without retrying if it is interrupted. Raises: OSError."""
+    return (payload for number, _, payload in _answers(family, kind, REQUEST | DUMP, body) if number != DONE)
 
 
 def get(family: int, kind: int, body: bytes) -> bytes:
@@ -87,17 +97,31 @@ def do_batch(family: int, batch: bytes) -> None:
         pass
 
 
+def delete_all(family: int, kind: int, bodies: Iterable[bytes]) -> None:
+    """Send deletion requests in batches; objects that no longer exist are ignored. Raises: OSError."""
+    requests = (message(kind, REQUEST, body) for body in bodies)
+    with _open(family) as sock:
+        while batch := b"".join(itertools.islice(requests, BATCH_MAX)):
+            sock.send(batch)
+            # The kernel has handled the batch when `send` returns. Without NLM_F_ACK, it responds only to failures.
+            with contextlib.suppress(BlockingIOError):
+                while True:
+                    for number, payload in messages(sock.recv(RECEIVE_SIZE, socket.MSG_DONTWAIT)):
+                        with contextlib.suppress(FileNotFoundError):
+                            _raise_error(number, payload)
+
+
 def message(kind: int, flags: int, body: bytes) -> bytes:
     """Return a message with its header."""
     return HEADER.pack(HEADER_SIZE + len(body), kind, flags, 1, 0) + body
 
 
-def _dump_once(family: int, kind: int, body: bytes) -> tuple[list[bytes], bool]:
+def _dump_once(family: int, kind: int, body: bytes, keep: Callable[[bytes], bool] | None) -> tuple[list[bytes], bool]:
     """Return the payloads of one dump, and whether it was consistent. Raises: OSError."""
     bodies, is_consistent = [], True
     for number, flags, payload in _answers(family, kind, REQUEST | DUMP, body):
         is_consistent = is_consistent and not flags & INTERRUPTED
-        if number != DONE:
+        if number != DONE and (keep is None or keep(payload)):
             bodies.append(payload)
     return bodies, is_consistent
 
@@ -109,11 +133,7 @@ def _answers(family: int, kind: int, flags: int, body: bytes) -> Iterator[tuple[
 
 def _exchange(family: int, request: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Send a request; yield type, flags and payload of each response, including the last. Raises: OSError."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, family) as sock:
-        # With `settimeout`, Python would call poll() before every recv().
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("@ll", TIMEOUT_S, 0))
-        for option in (NETLINK_CAP_ACK, NETLINK_EXT_ACK, NETLINK_GET_STRICT_CHK):
-            sock.setsockopt(SOL_NETLINK, option, 1)
+    with _open(family) as sock:
         sock.send(request)
         while True:
             try:
@@ -130,6 +150,17 @@ def _exchange(family: int, request: bytes) -> Iterator[tuple[int, int, bytes]]:
                     return
                 yield number, flags, payload
                 at += max(HEADER_SIZE, (length + 3) & ~3)
+
+
+@contextlib.contextmanager
+def _open(family: int) -> Iterator[socket.socket]:
+    """Yield a socket for requests. Raises: OSError."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, family) as sock:
+        # With `settimeout`, Python would call poll() before every recv().
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("@ll", TIMEOUT_S, 0))
+        for option in (NETLINK_CAP_ACK, NETLINK_EXT_ACK, NETLINK_GET_STRICT_CHK):
+            sock.setsockopt(SOL_NETLINK, option, 1)
+        yield sock
 
 
 def _raise_error(kind: int, payload: bytes) -> None:
@@ -204,6 +235,11 @@ def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
 def attribute(kind: int, value: bytes) -> bytes:
     """Return an attribute for a message."""
     return ATTRIBUTE.pack(ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
+
+
+def nested(kind: int, *parts: bytes) -> bytes:
+    """Return an attribute that consists of other attributes."""
+    return attribute(kind | NESTED, b"".join(parts))
 
 
 def attributes(data: bytes, until: int = -1) -> dict[int, bytes]:

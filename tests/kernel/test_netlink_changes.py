@@ -116,15 +116,15 @@ def test_addresses_are_read_as_they_were_added() -> None:
 @in_new_namespace
 def test_routes_are_read_as_they_were_added(family: int, default: str, subnet: str, gateway: str) -> None:
     def ours() -> set[tuple[str, str]]:
-        routes = interfaces.routes(family, ETH0)
-        return {(str(route.destination), route.gateway) for route in routes if route.protocol == changes.RTPROT_WEAVE}
+        return {(str(item.destination), item.gateway) for item in interfaces.routes(family, ETH0, changes.RTPROT_WEAVE)}
 
     run("ip link set lo up")
     changes.add_route(interfaces.index_of("peer0"), subnet)
     changes.append_route(ETH0, subnet)
     changes.add_gateway_route(ETH0, default, gateway)
     assert ours() == {(subnet, ""), (default, gateway)}
-    assert [route.index for route in interfaces.default_routes(family)] == [ETH0]
+    assert [route.index for route in interfaces.default_routes(family, ETH0)] == [ETH0]
+    assert interfaces.default_routes(family, interfaces.index_of("peer0")) == ()
     assert interfaces.route_to(gateway)[0] == ETH0
     with pytest.raises(FileExistsError):
         changes.add_gateway_route(ETH0, default, gateway)
