@@ -1,27 +1,40 @@
-"""Deletes stale UDP entries from the kernel's connection tracking table, and looks up how NAT translates a packet.
+"""Reads and deletes entries of the kernel's connection tracking table, and looks up how NAT translates a packet.
 
-All packets of a tracked flow get the NAT mapping of its first packet. A TCP connection keeps its backend until it
-closes, but a UDP flow never closes: a client that keeps sending would stay bound to a removed backend, or to none even
-after one was added. The DNAT tables therefore call `delete_stale_udp` when the backends of a port change.
+Remote clients control the size of the table, so entries are streamed, filtered by the kernel where possible, and parsed
+here instead of by pyroute2.
 
-Requests use pyroute2's ctnetlink messages. Its `Conntrack` class would create an event loop for every entry.
+Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_conntrack_netlink.c.
 """
 
 from __future__ import annotations
 
-import contextlib
+import functools
 import socket
-from collections.abc import Callable, Sequence
+import struct
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
 from pyroute2.netlink import NETLINK_NETFILTER
-from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK
-from pyroute2.netlink.nfnetlink.nfctsocket import IPCTNL_MSG_CT_DELETE, IPCTNL_MSG_CT_GET, NFCTAttrTuple, nfct_msg
 
-from datapath.netlink import iproute
+from datapath.devices import interfaces
+from datapath.netlink import client
+from datapath.netlink.client import attribute, attributes, nested
 
 AddressPort = tuple[str, int]
-CT_GET, CT_DELETE = (NFNL_SUBSYS_CTNETLINK << 8 | command for command in (IPCTNL_MSG_CT_GET, IPCTNL_MSG_CT_DELETE))
+End = tuple[bytes, bytes]
+"""An address and a port, in network byte order. The port is empty if the protocol has none."""
+CT_GET, CT_DELETE = 0x101, 0x102
+NFGENMSG = struct.Struct("=B3x")
+"""`struct nfgenmsg`: the address family."""
+CTA_TUPLE_ORIG, CTA_TUPLE_REPLY, CTA_STATUS, CTA_ID, CTA_ZONE, CTA_FILTER = 1, 2, 3, 12, 18, 25
+CTA_TUPLE_IP, CTA_TUPLE_PROTO = 1, 2
+CTA_IP_V4_SRC, CTA_IP_V6_SRC = 1, 3
+"""The type of the destination address is one higher."""
+CTA_PROTO_NUM, CTA_PROTO_SRC_PORT, CTA_PROTO_DST_PORT = 1, 2, 3
+CTA_FILTER_ORIG_FLAGS, FILTER_PROTO_NUM, FILTER_DST_PORT = 1, 1 << 3, 1 << 5
+UDP = attribute(CTA_PROTO_NUM, bytes((socket.IPPROTO_UDP,)))
+CACHED_ADDRESSES_MAX = 4_096
+"""For how many destination addresses one pass remembers whether they are local."""
 COUNT = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 """The number of entries. The file exists once the kernel has loaded conntrack."""
 COUNT_MAX = COUNT.with_name("nf_conntrack_max")
@@ -29,50 +42,62 @@ NO_VXLAN = bytes(8)
 """A VXLAN header without the VNI flag, which every VXLAN device drops."""
 
 
-def delete_stale_udp(ports: Sequence[int], is_stale: Callable[[AddressPort, AddressPort], bool]) -> None:
+def entries(family: int, selectors: bytes = b"") -> Iterator[bytes]:
+    """Yield the attributes of each IPv4 or IPv6 entry, unparsed. Raises: OSError."""
+    bodies = client.stream(NETLINK_NETFILTER, CT_GET, NFGENMSG.pack(family) + selectors)
+    return (body[NFGENMSG.size :] for body in bodies)
+
+
+def parse_tuple(value: bytes) -> tuple[int, End, End]:
+    """Return the protocol, source and destination in the value of CTA_TUPLE_ORIG or CTA_TUPLE_REPLY."""
+    parts = attributes(value)
+    ip, transport = attributes(parts[CTA_TUPLE_IP]), attributes(parts[CTA_TUPLE_PROTO])
+    kind = CTA_IP_V4_SRC if CTA_IP_V4_SRC in ip else CTA_IP_V6_SRC
+    source = ip[kind], transport.get(CTA_PROTO_SRC_PORT, b"")
+    destination = ip[kind + 1], transport.get(CTA_PROTO_DST_PORT, b"")
+    return transport[CTA_PROTO_NUM][0], source, destination
+
+
+def delete_stale_udp(ports: Collection[int], is_stale: Callable[[AddressPort, AddressPort], bool]) -> None:
     """Delete stale entries of UDP flows to local ports.
 
-    `is_stale` receives the original destination and the backend that replies. The cost is about 1 ms for each flow to
-    the port, or up to 0.3 ms for every other UDP flow if there are several ports.
+    `is_stale` receives the original destination and the backend that replies. The time is linear in the number of
+    flows to the port, or in that of all UDP flows if there are several ports.
 
     Raises: OSError.
     """
-    if not ports:
-        return
-    for family in (socket.AF_INET, socket.AF_INET6):
-        for entry in _udp_entries(family, ports[0] if len(ports) == 1 else None):
-            original = NFCTAttrTuple.from_netlink(family, entry.get_attr("CTA_TUPLE_ORIG"))
-            # Kernels before 5.8 ignore the dump filter.
-            if original.proto != socket.IPPROTO_UDP or original.dport not in ports:
-                continue
-            reply = NFCTAttrTuple.from_netlink(family, entry.get_attr("CTA_TUPLE_REPLY"))
-            destination, backend = (original.daddr, original.dport), (reply.saddr, reply.sport)
-            if is_stale(destination, backend) and _is_local(family, original.daddr):
-                with contextlib.suppress(FileNotFoundError):
-                    iproute.execute(CT_DELETE, _request(family, original), NETLINK_NETFILTER)
+    for family in interfaces.IP_FAMILIES:
+        client.delete_all(NETLINK_NETFILTER, CT_DELETE, _deletions(family, ports, is_stale))
 
 
-def _udp_entries(family: int, port: int | None) -> list[iproute.Message]:
-    """Return the entries of UDP flows to one port, or to all. Raises: OSError."""
-    match = NFCTAttrTuple(family, proto=socket.IPPROTO_UDP, dport=port)
-    attributes = [("CTA_TUPLE_ORIG", {"attrs": match.attrs()})]
-    # `attrs` has set the flags.
-    attributes.append(("CTA_FILTER", {"attrs": [("CTA_FILTER_ORIG_FLAGS", match.flags)]}))
-    return iproute.dump(CT_GET, iproute.message(nfct_msg, attributes, nfgen_family=family), NETLINK_NETFILTER)
+def _deletions(
+    family: int, ports: Collection[int], is_stale: Callable[[AddressPort, AddressPort], bool]
+) -> Iterator[bytes]:
+    """Yield a request that deletes each stale entry. Raises: OSError."""
+    is_local = functools.lru_cache(CACHED_ADDRESSES_MAX)(interfaces.is_local)
+    for entry in entries(family, _udp_filter(ports)):
+        protocol, _, (address, port) = parse_tuple(client.value_of(entry, CTA_TUPLE_ORIG))
+        if protocol != socket.IPPROTO_UDP or int.from_bytes(port, "big") not in ports:
+            continue
+        values = attributes(entry)
+        destination, backend = _text(family, (address, port)), _text(family, parse_tuple(values[CTA_TUPLE_REPLY])[1])
+        if is_stale(destination, backend) and is_local(destination[0]):
+            # The ID protects a newer entry of the same flow.
+            identity = b"".join(attribute(kind, values[kind]) for kind in (CTA_ID, CTA_ZONE) if kind in values)
+            yield NFGENMSG.pack(family) + nested(CTA_TUPLE_ORIG, values[CTA_TUPLE_ORIG]) + identity
 
 
-def _request(family: int, original: NFCTAttrTuple) -> iproute.Message:
-    return iproute.message(nfct_msg, [("CTA_TUPLE_ORIG", {"attrs": original.attrs()})], nfgen_family=family)
+def _udp_filter(ports: Collection[int]) -> bytes:
+    """Return the attributes that limit a dump to UDP, and to the port if there is only one. They need Linux 5.8."""
+    flags, match = FILTER_PROTO_NUM, UDP
+    if len(ports) == 1:
+        flags, match = flags | FILTER_DST_PORT, match + attribute(CTA_PROTO_DST_PORT, struct.pack("!H", *ports))
+    selected = nested(CTA_FILTER, attribute(CTA_FILTER_ORIG_FLAGS, struct.pack("=I", flags)))
+    return nested(CTA_TUPLE_ORIG, nested(CTA_TUPLE_PROTO, match)) + selected
 
 
-def _is_local(family: int, address: str) -> bool:
-    """Return whether an address belongs to this host, by trying to bind to it."""
-    with socket.socket(family, socket.SOCK_DGRAM) as sock:
-        try:
-            sock.bind((address, 0))
-        except OSError:
-            return False
-    return True
+def _text(family: int, end: End) -> AddressPort:
+    return socket.inet_ntop(family, end[0]), int.from_bytes(end[1], "big")
 
 
 def may_track() -> bool:
@@ -99,10 +124,18 @@ def trace(address: str, port: int, mark: int) -> tuple[str, tuple[str, str] | No
         sock.connect(destination)
         sock.send(NO_VXLAN)
         (source, source_port), target = sock.getsockname()[:2], sock.getpeername()[0]
-    original = NFCTAttrTuple(family, source, target, socket.IPPROTO_UDP, source_port, port)
+    request = NFGENMSG.pack(family) + _udp_tuple(family, (source, source_port), (target, port))
     try:
-        entry = iproute.get(CT_GET, _request(family, original), NETLINK_NETFILTER)
+        body = client.get(NETLINK_NETFILTER, CT_GET, request)
     except FileNotFoundError:
         return source, None
-    reply = NFCTAttrTuple.from_netlink(family, entry.get_attr("CTA_TUPLE_REPLY"))
-    return source, (reply.saddr, reply.daddr)
+    _, replier, receiver = parse_tuple(client.value_of(body[NFGENMSG.size :], CTA_TUPLE_REPLY))
+    return source, (_text(family, replier)[0], _text(family, receiver)[0])
+
+
+def _udp_tuple(family: int, *ends: AddressPort) -> bytes:
+    """Return the attribute CTA_TUPLE_ORIG for a source and a destination."""
+    first = CTA_IP_V4_SRC if family == socket.AF_INET else CTA_IP_V6_SRC
+    ips = (attribute(kind, socket.inet_pton(family, ip)) for kind, (ip, _) in enumerate(ends, first))
+    ports = (attribute(kind, struct.pack("!H", port)) for kind, (_, port) in enumerate(ends, CTA_PROTO_SRC_PORT))
+    return nested(CTA_TUPLE_ORIG, nested(CTA_TUPLE_IP, *ips), nested(CTA_TUPLE_PROTO, UDP, *ports))

@@ -21,7 +21,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from core.kernel.nat_objects import Listener
-from datapath.firewall import conntrack
 
 FAMILY = "inet"
 PROTOCOLS = {"tcp": 6, "udp": 17, "sctp": 132}
@@ -130,13 +129,3 @@ def difference(listeners: Iterable[Listener], others: Iterable[Listener]) -> tup
     """Return the listeners that are not among `others`."""
     known = dict.fromkeys(others)
     return tuple(listener for listener in listeners if listener not in known)
-
-
-def reset_udp_flows(old: tuple[Listener, ...], new: tuple[Listener, ...]) -> None:
-    """Delete the conntrack entries of UDP flows whose port no longer forwards to their backend. Raises: OSError."""
-    changed = (*difference(old, new), *difference(new, old))
-    ports = tuple({listener.port: None for listener in changed if listener.protocol == "udp"})
-    backends = {(item.address, item.port): item.targets for item in new if item.protocol == "udp"}
-    conntrack.delete_stale_udp(
-        ports, lambda port, backend: backend not in backends.get(port, backends.get(("", port[1]), ()))
-    )

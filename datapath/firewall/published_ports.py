@@ -17,6 +17,7 @@ from core.kernel.nat_objects import Listener
 from datapath.firewall import dnat_load_balancing, loopback, nftables
 from datapath.firewall.dnat_load_balancing import FAMILY
 from datapath.firewall.nftables_cache import NftablesCache
+from datapath.firewall.stale_udp_flows import StaleUdpFlows
 
 TABLE = "weave-ports"
 MAPS = dnat_load_balancing.DnatMaps()
@@ -54,11 +55,12 @@ class PortsTable:
         """`bridge` is the name of the containers' bridge."""
         self._bridge = bridge
         self._opened_cache: NftablesCache | None = None
+        self._udp_flows = StaleUdpFlows()
         self._alarm = ""
 
     def alarm(self) -> str:
-        """Return why the table could not be written last time; empty if it could. Any thread may call this."""
-        return self._alarm
+        """Return why the last change has not taken effect; empty if it has. Any thread may call this."""
+        return self._alarm or self._udp_flows.alarm()
 
     def observe(self) -> tuple[Listener, ...]:
         """Return the published ports, ascending. Raises: OSError."""
@@ -75,13 +77,14 @@ class PortsTable:
         current = self._opened_cache.recall(_read, TABLE)
         self._alarm = ""
         if current is None and not wanted:
+            self._udp_flows.reset((), ())
             return
         content = _Content(wanted, sum(1 for _ in _rules(self._bridge)))
         if current != content:
             # The loopback rules outlive the last port, because services may now depend on `route_localnet`.
             self._define(wanted)
             self._opened_cache.replaced(content, TABLE)
-            dnat_load_balancing.reset_udp_flows(() if current is None else current.listeners, wanted)
+        self._udp_flows.reset(() if current is None else current.listeners, wanted)
         if wanted:
             # This is safe only once the loopback rules exist.
             loopback.route(self._bridge, is_on=True)

@@ -3,7 +3,7 @@
 A service forwards a TCP or UDP port on this host to one or more backends, called endpoints, which may be inside or
 outside the container network. The table picks a random endpoint for each new connection and applies DNAT
 (`datapath.firewall.dnat_load_balancing`). When an endpoint is removed, established TCP connections keep using it, and
-UDP flows are moved to the remaining endpoints.
+UDP flows are moved to the remaining endpoints (`datapath.firewall.stale_udp_flows`).
 
 `datapath.driver` calls `ensure` with all service ports of this host, and reads them back with `observe`.
 """
@@ -25,6 +25,7 @@ from datapath.firewall.dnat_load_balancing import FAMILY, PORT, VERSIONS, Elemen
 from datapath.firewall.iptables_accept import MARK, TRANSLATED
 from datapath.firewall.nat import FORWARD_PRIORITY, UNMARK, UNMARK_PRIORITY, needs_marks
 from datapath.firewall.nftables_cache import NftablesCache, forward_chains
+from datapath.firewall.stale_udp_flows import StaleUdpFlows
 
 TABLE = "weave-services"
 MAPS = dnat_load_balancing.DnatMaps(slots=16)
@@ -59,16 +60,19 @@ class _Table:
     """Whether it has the chains that set and clear marks."""
 
 
-def observe(bridge: str, rules: NftablesCache) -> Services | None:
+def observe(bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows | None = None) -> Services | None:
     """Return the listeners in the table; None when there is no table. `rules` is a cache of tables. Raises: OSError."""
     table = rules.recall(lambda: _read(bridge), TABLE)
     if table is None:
         return None
+    if udp_flows is not None and table.services.is_whole:
+        # This completes the deletions of a previous agent, or of an operation that failed after its transaction.
+        udp_flows.reset(table.services.listeners, table.services.listeners)
     is_accepted = (table.has_marks or not needs_marks(rules)) and _has_right_accept_rule(table.services, bridge, rules)
     return table.services if is_accepted and loopback.is_routed(bridge) else replace(table.services, is_whole=False)
 
 
-def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
+def ensure(wanted: Services, bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows | None = None) -> bool:
     """Create or change the table in one transaction; return whether anything changed.
 
     Raises: OSError, with EAGAIN if another program changes the table concurrently; ObjectConflict if the bridge's name
@@ -92,22 +96,21 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
             nftables.define_table(TABLE, _script(wanted, bridge, with_marks=with_marks))
     except (FileExistsError, FileNotFoundError) as error:
         raise BlockingIOError(errno.EAGAIN, f"somebody else has changed table {TABLE}") from error
+    (udp_flows or StaleUdpFlows()).reset(current, wanted.listeners)
     rules.replaced(_Table(wanted, with_marks), TABLE)
     loopback.route(bridge, is_on=True)
-    dnat_load_balancing.reset_udp_flows(current, wanted.listeners)
     return True
 
 
-def remove(bridge: str, rules: NftablesCache) -> bool:
+def remove(bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows | None = None) -> bool:
     """Remove the table; return whether it existed. Raises: OSError."""
     table = rules.recall(lambda: _read(bridge), TABLE)
     _ensure_accept_rule(Services(()), bridge, rules)
     if table is not None and not published_ports.PortsTable(bridge).observe():
         loopback.route(bridge, is_on=False)
-    if table is None or not nftables.remove_table(FAMILY, TABLE):
-        return False
-    dnat_load_balancing.reset_udp_flows(table.services.listeners, ())
-    return True
+    existed = table is not None and nftables.remove_table(FAMILY, TABLE)
+    (udp_flows or StaleUdpFlows()).reset(() if table is None else table.services.listeners, ())
+    return existed
 
 
 def trial_script() -> str:

@@ -15,31 +15,20 @@ import struct
 import time
 from collections.abc import Collection, Iterator
 
-from pyroute2.netlink import NETLINK_NETFILTER
-from pyroute2.netlink.nfnetlink.nfctsocket import IPS_SEEN_REPLY, nfct_msg
+from pyroute2.netlink.nfnetlink.nfctsocket import IPS_SEEN_REPLY
 
 from datapath.bpf import syscall, tc_filters
 from datapath.bpf.policy_maps import HOME_SIZE
 from datapath.bpf.translated_connections import NAME, SECONDS_SHIFT
 from datapath.devices.bridge_and_vxlan import find_created
 from datapath.firewall import conntrack
-from datapath.netlink import client, iproute
+from datapath.firewall.conntrack import CTA_STATUS, CTA_TUPLE_ORIG, CTA_TUPLE_REPLY, End
 from datapath.netlink.client import attributes
 
-ORIGINAL, REPLY, STATUS = 1, 2, 3
-TUPLE_IP, TUPLE_PROTOCOL = 1, 2
-IP_SOURCE, IP_TARGET = 1, 2
-PROTOCOL_NUMBER, SOURCE_PORT, TARGET_PORT = 1, 2, 3
-"""Attributes of linux/netfilter/nfnetlink_conntrack.h. They are decoded here because traffic is paused meanwhile, and
-pyroute2 takes 0.3 ms for each entry."""
-HEAD_SIZE = 4
 END_A, END_B = 1, 2
 HAS_FLOWS_AT = 4
 """In `struct home`."""
 MAPPED = bytes(10) + b"\xff\xff"
-
-End = tuple[bytes, bytes]
-"""An IPv4 address and a port, in network byte order."""
 
 
 def adopt(overlay_port: str, addresses: Collection[str]) -> None:
@@ -62,27 +51,17 @@ def _entries(local: frozenset[bytes]) -> Iterator[tuple[bytes, bytes]]:
     if not conntrack.may_track():
         return
     now = time.clock_gettime_ns(time.CLOCK_MONOTONIC) >> SECONDS_SHIFT
-    request = iproute.encode(iproute.message(nfct_msg, nfgen_family=socket.AF_INET))
-    for body in client.dump(NETLINK_NETFILTER, conntrack.CT_GET, request).bodies:
-        entry = attributes(body[HEAD_SIZE:], STATUS)
-        if not int.from_bytes(entry.get(STATUS, b""), "big") & IPS_SEEN_REPLY:
+    for unparsed in conntrack.entries(socket.AF_INET):
+        entry = attributes(unparsed, CTA_STATUS)
+        if not int.from_bytes(entry.get(CTA_STATUS, b""), "big") & IPS_SEEN_REPLY:
             continue
-        protocol, source, dialled = _ends(entry[ORIGINAL])
-        _, server, seen_source = _ends(entry[REPLY])
+        protocol, source, dialled = conntrack.parse_tuple(entry[CTA_TUPLE_ORIG])
+        _, server, seen_source = conntrack.parse_tuple(entry[CTA_TUPLE_REPLY])
         if not source[1] or not local.intersection((source[0], server[0])):
             continue
         if (source, dialled) != (seen_source, server):
             yield _entry(protocol, source, dialled, now, is_translated=False)
         yield _entry(protocol, seen_source, server, now, is_translated=dialled != server and seen_source[0] in local)
-
-
-def _ends(attribute: bytes) -> tuple[int, End, End]:
-    """Return the protocol, source and destination of a conntrack tuple. The ports are empty if it has none."""
-    parts = attributes(attribute)
-    ip, transport = attributes(parts[TUPLE_IP]), attributes(parts[TUPLE_PROTOCOL])
-    source = ip[IP_SOURCE], transport.get(SOURCE_PORT, b"")
-    destination = ip[IP_TARGET], transport.get(TARGET_PORT, b"")
-    return transport[PROTOCOL_NUMBER][0], source, destination
 
 
 def _entry(protocol: int, source: End, server: End, now: int, *, is_translated: bool) -> tuple[bytes, bytes]:

@@ -4,9 +4,10 @@
 its own socket, because a netlink socket belongs to the namespace in which it was created and keeps that namespace
 alive. pyroute2's `netns` argument is never used, because it forks.
 
-`dump`, `get` and `execute` exchange pyroute2 message objects through `datapath.netlink.client`. They serve reads, and
-the attributes that IPRoute lacks. IPRoute is unsuitable for dumps: it filters in userspace, so reading the addresses of
-one interface would decode those of all, and it overlooks errors and NLM_F_DUMP_INTR in the final NLMSG_DONE message.
+`get` and `execute` exchange pyroute2 message objects through `datapath.netlink.client`, for what IPRoute lacks.
+
+Dumps and notifications never go through pyroute2: it takes 0.1 to 0.3 ms to decode a message, and other programs
+control how many there are.
 
 Importing pyroute2 takes about 0.3 s and 13 MB, so only the agent may import this module.
 """
@@ -78,11 +79,6 @@ def message(message_class: Any, attributes: Iterable[tuple[str, object]] = (), *
     result = message_class()
     result.update(fields, attrs=list(attributes))
     return result
-
-
-def dump(message_type: int, request: Message, protocol: int = NETLINK_ROUTE) -> list[Message]:
-    """Return the entries of a dump; the kernel applies the request's filters. Raises: OSError."""
-    return [decode(type(request), body) for body in client.dump(protocol, message_type, encode(request)).bodies]
 
 
 def get(message_type: int, request: Message, protocol: int = NETLINK_ROUTE) -> Message:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import Done, KernelObject, Unchanged, Verb
 from core.kernel.plan import plan
+from datapath.firewall import stale_udp_flows
 from datapath.netns import run_in
 from tests.kernel.datapath_world import Host, Namespace, endpoint, link_hosts, pair, sh
 
@@ -20,6 +21,7 @@ GATEWAY, GATEWAY_IPV6 = "10.32.0.9", "fd00:32::9"
 """Host A's overlay addresses."""
 WAIT_S = 1.0
 """How long to wait for a response. An allowed connection gets one within a millisecond."""
+DELETION_S = 60.0
 
 
 class World:
@@ -54,6 +56,7 @@ class World:
         order = sorted(listeners, key=lambda item: (item.protocol, item.address, item.port))
         self.services = Services(tuple(order))
         assert self.a.execute(Verb.CHANGE, self.services) in (Done(), Unchanged())
+        wait_for_stale_flows()
 
     def repair(self) -> None:
         """Reconcile the NAT and service rules, as an agent does when it finds them modified."""
@@ -128,6 +131,14 @@ class World:
 
 
 _SOCKET_TYPES = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
+
+
+def wait_for_stale_flows() -> None:
+    """Wait until the conntrack entries of stale UDP flows are deleted."""
+    for thread in threading.enumerate():
+        if thread.name == stale_udp_flows.THREAD_NAME:
+            thread.join(DELETION_S)
+            assert not thread.is_alive(), "the deletion must end"
 
 
 def exchange(sock: socket.socket, request: bytes = b"who?\n") -> tuple[str, str]:

@@ -11,7 +11,7 @@ import pytest
 from core.kernel.nat_objects import Listener
 from core.kernel.objects import Done, Verb
 from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
-from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, World, exchange, send_syns
+from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, World, exchange, send_syns, wait_for_stale_flows
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
@@ -164,6 +164,7 @@ def test_udp_flows_are_redirected_when_their_endpoint_changes(world: World) -> N
             exchange(sock)
         assert exchange(other) == first_response, "the other listener's flow must be unaffected"
         assert world.a.execute(Verb.REMOVE, world.services) == Done()
+        wait_for_stale_flows()
         with pytest.raises(ConnectionRefusedError):
             exchange(other)
 

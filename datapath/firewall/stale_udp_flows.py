@@ -1,0 +1,101 @@
+"""Deletes the conntrack entries of UDP flows whose port no longer forwards to their backend, in the background.
+
+All packets of a tracked flow get the NAT mapping of its first packet. A TCP connection keeps its backend until it
+closes, but a UDP flow never closes: a client that keeps sending would stay bound to a removed backend, or to none even
+after one was added.
+
+A DNAT table reports its listeners after it has written them, so a deletion never precedes the change of the rules.
+Clients control the number of flows, so the deletion runs on a thread of its own, which exists only while there is work.
+It inherits the network namespace of the caller, and the process waits for it before it exits.
+"""
+
+from __future__ import annotations
+
+import errno
+import threading
+import traceback
+from collections.abc import Iterable
+from functools import partial
+
+from core.kernel.nat_objects import Listener
+from datapath.firewall import conntrack
+from datapath.firewall.conntrack import AddressPort
+
+THREAD_NAME = "stale-udp-flows"
+RETRY_MIN_S, RETRY_MAX_S = 0.1, 30.0
+"""The exponential backoff after a failure."""
+Backends = dict[AddressPort, tuple[AddressPort, ...]]
+"""The backends of each UDP listener. Its address is empty if it listens on all addresses."""
+
+
+class StaleUdpFlows:
+    """The UDP flows of one DNAT table."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._backends: Backends = {}
+        """Empty at first, so a new agent checks all its ports: the previous one may have been killed too early."""
+        self._pending: dict[AddressPort, None] = {}
+        """The listeners that have changed since the current pass began."""
+        self._is_running = False
+        self._alarm = ""
+
+    def alarm(self) -> str:
+        """Return why the last attempt failed; empty if it succeeded. Any thread may call this."""
+        return self._alarm
+
+    def reset(self, old: Iterable[Listener], new: Iterable[Listener]) -> None:
+        """Start to delete the flows that are stale now that the table has `new` instead of `old`. Does not wait.
+
+        Listeners that differ from those of the previous call also count as changed. Raises: OSError (EAGAIN) if no
+        thread can be started; the next call then tries again.
+        """
+        before, after = _backends(old), _backends(new)
+        with self._lock:
+            for earlier in (before, self._backends):
+                self._pending.update((key, None) for key in earlier | after if earlier.get(key) != after.get(key))
+            self._backends = after
+            if self._pending and not self._is_running:
+                try:
+                    threading.Thread(target=self._run, name=THREAD_NAME, daemon=False).start()
+                except RuntimeError as error:
+                    raise OSError(errno.EAGAIN, f"cannot delete stale conntrack entries: {error}") from error
+                self._is_running = True
+
+    def _run(self) -> None:
+        retry_s, failed = RETRY_MIN_S, dict[AddressPort, None]()
+        while changed := self._take_pending(failed):
+            ports = dict.fromkeys(port for _, port in changed)
+            try:
+                if conntrack.may_track():
+                    conntrack.delete_stale_udp(ports, partial(self._is_stale, changed))
+            except Exception as error:
+                if not failed and not isinstance(error, OSError):
+                    traceback.print_exc()
+                self._alarm = (
+                    f"cannot delete stale conntrack entries, so UDP clients of port {min(ports)} may not reach its "
+                    f"current backends: {error}; retrying"
+                )
+                # This sleeps, but wakes up when the process exits.
+                threading.main_thread().join(retry_s)
+                retry_s = min(2 * retry_s, RETRY_MAX_S)
+                failed = changed if threading.main_thread().is_alive() else {}
+            else:
+                self._alarm, retry_s, failed = "", RETRY_MIN_S, {}
+
+    def _take_pending(self, failed: dict[AddressPort, None]) -> dict[AddressPort, None]:
+        """Return the listeners for the next pass. If there are none, the thread must exit."""
+        with self._lock:
+            changed, self._pending = failed | self._pending, {}
+            self._is_running = bool(changed)
+        return changed
+
+    def _is_stale(self, changed: dict[AddressPort, None], destination: AddressPort, backend: AddressPort) -> bool:
+        """Judge a flow by the latest listeners, because they may change again during a pass."""
+        backends, wildcard = self._backends, ("", destination[1])
+        is_affected = destination in changed or wildcard in changed
+        return is_affected and backend not in backends.get(destination, backends.get(wildcard, ()))
+
+
+def _backends(listeners: Iterable[Listener]) -> Backends:
+    return {(item.address, item.port): item.targets for item in listeners if item.protocol == "udp"}
