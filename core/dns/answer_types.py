@@ -25,6 +25,14 @@ class HostAnswer:
     """0 if this host has registered it, else 1. The lowest rank comes first; answers of equal rank are shuffled."""
     is_alias: bool = False
     """Reverse lookups prefer the other names of this address."""
+    is_ready: bool = True
+    """False if its container is starting, unhealthy or stopping. Responses omit it while another record is ready."""
+    is_starting: bool = False
+    """Its container is starting. That container itself receives all records of the name, to find its peers."""
+    project: str = ""
+    """The Compose project of its container; empty for none, and for a name that was added manually."""
+    group: str = ""
+    """The DNS group of its container, absolute and in lower case: `shop.weave.local.`; empty for none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,10 +64,15 @@ class TextAnswer:
 
 @dataclass(frozen=True, slots=True)
 class NameAnswers:
-    """All records of one name. An instance without records deletes the name."""
+    """All records of one name. An instance without records and reservations deletes the name."""
 
     key: str
     """The name in lower case, absolute: `web.weave.local.`, `_http._tcp.web.weave.local.`."""
     hosts: tuple[HostAnswer, ...] = ()
     services: tuple[ServiceAnswer, ...] = ()
     texts: tuple[TextAnswer, ...] = ()
+    reserved_by: tuple[str, ...] = ()
+    """The Compose projects with a container, running or stopped, that has this name as its service or in its DNS group.
+
+    Ascending. An empty string stands for containers in a DNS group that belong to no project.
+    """
