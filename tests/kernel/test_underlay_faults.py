@@ -1,15 +1,18 @@
-"""Tests two underlay problems: a path MTU black hole, and the policy routing of a VPN."""
+"""Tests underlay problems: a path MTU black hole, a strict firewall, and the policy routing of a VPN."""
 
 from __future__ import annotations
 
+import asyncio
 import os
+import socket
 from collections.abc import Iterator
 
 import pytest
 
+from adapters.agent.mesh import dial
 from core.kernel.nat_objects import BridgeAddress
 from datapath.checks.policy_routing import routing_findings
-from tests.kernel.datapath_world import Host, devices, sh
+from tests.kernel.datapath_world import Host, Namespace, devices, sh
 from tests.kernel.edge_world import World
 from tests.kernel.test_frame_paths import reaches, rule, transport
 from tests.support.labs import lab_file, quiet_lab
@@ -70,3 +73,20 @@ def test_doctor_reports_diverting_routing_rules_and_its_fix_works(exposed: Host,
     assert symptom in finding.result
     assert exposed.sh(*finding.advice.rpartition("run: ")[2].split()).returncode == 0
     assert exposed.run(lambda: list(routing_findings("weave"))) == []
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
+def test_control_connection_passes_a_firewall_that_drops_small_segment_sizes(address: str) -> None:
+    host = Namespace()
+    try:
+        sh("ip", "-n", host.name, "link", "set", "lo", "up")
+        small = "tcp flags syn tcp option maxseg size 1-1219 reject with tcp reset"
+        hardening = f"table inet hardening {{ chain input {{ type filter hook input priority 0; {small}; }}; }}"
+        assert host.sh("nft", hardening).returncode == 0
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        with host.run(lambda: socket.create_server((address, 0), family=family)) as server:
+            port = server.getsockname()[1]
+            with host.run(lambda: asyncio.run(dial.call(address, port))) as connection:
+                assert connection.getpeername()[1] == port
+    finally:
+        host.remove()

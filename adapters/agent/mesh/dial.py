@@ -16,9 +16,9 @@ from typing import Any
 HEAD_START_S = 1.5
 """IPv6 is tried as well if IPv4 has not connected in this time. By then TCP has sent its SYN twice, and the shortest
 interval between two dials (`REDIAL_MS`) has not passed yet."""
-CONTROL_MSS = 536
-"""Largest TCP segment of a control connection, in both directions. Every path carries it (RFC 9293 §3.7.1), so a path
-MTU black hole cannot stall the connection over which hosts learn of each other."""
+CONTROL_MSS = 1_220
+"""Largest TCP segment of a control connection, in both directions. It fits the minimum MTU of IPv6, so a path MTU black
+hole does not stall the connection. Many firewalls drop SYNs that announce less."""
 
 
 async def call(host: str, port: int) -> socket.socket:

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 from adapters.agent.mesh.authenticator import Authenticator
-from adapters.agent.mesh.dial import call
+from adapters.agent.mesh.dial import CONTROL_MSS, call
 from adapters.agent.mesh.framing import Channel, FrameReader, PlaintextChannel, packed
 from adapters.agent.mesh.handshake import HandshakeSucceeded, Refused, StreamRequested
 from adapters.agent.mesh.keyring import GRACE_S, Keyring
@@ -47,9 +47,6 @@ UNAUTHENTICATED_MAX = 256
 take 10 s."""
 TCP_TIMEOUT_MS = 30_000
 """If data is not acknowledged for this long, the connection is lost; three missing heartbeats mean the same."""
-INBOUND_MSS = 1_220
-"""Largest TCP segment of inbound connections, for clients that set no limit themselves (0.6.0 and earlier). It fits the
-minimum MTU of IPv6, so a path MTU black hole does not stall the connection."""
 KEEPALIVE = ((socket.TCP_KEEPIDLE, 15), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3))
 """In seconds, and a count: if the peer vanishes while there is nothing to send, this is also detected after 30 s."""
 
@@ -145,7 +142,7 @@ class Transport(AgentPart):
             else:
                 self._server = await asyncio.start_server(self._on_accept, sock=_listen(self._port), limit=READ_SIZE)
             for listener in self._server.sockets:
-                listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, INBOUND_MSS)
+                listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, CONTROL_MSS)
         except OSError as error:
             hint = "check --host"
             if error.errno == errno.EADDRINUSE:
