@@ -82,8 +82,8 @@ from datapath.firewall import (
     egress_policy,
     nat,
     overlay_firewall,
+    retired_tables,
     services,
-    untracked_vxlan,
 )
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.ipsec.esp import Esp, SecretLookup
@@ -141,8 +141,6 @@ class KernelDriver:
         self.name_server_namespace = dns_port.Namespace()
         self.loops = LoopDetector(bridge)
         """Other threads may use this."""
-        self.untracked_vxlan = untracked_vxlan.UntrackedVxlan(port)
-        """Other threads may use this."""
         self.operations = dict(self._list_operations())
         """By kind of object."""
         self._opened_programs: Programs | None = None
@@ -152,7 +150,6 @@ class KernelDriver:
         """Close all descriptors. The kernel keeps forwarding."""
         self.name_server_namespace.close()
         self.loops.close()
-        self.untracked_vxlan.close()
         if self._sleeve is not None:
             self._sleeve.close()
         if self._opened_programs is not None:
@@ -235,9 +232,7 @@ class KernelDriver:
         number = programs.identity()
         if number is not None:
             objects.append(Identity(number))
-        hops = [NextHop(peer, hop.number, hop.address, self._port, hop.by) for peer, hop in programs.hops()]
-        self.untracked_vxlan.neighbours = {hop.address: None for hop in hops if hop.by == FASTDP}
-        objects.extend(hops)
+        objects.extend(NextHop(peer, hop.number, hop.address, self._port, hop.by) for peer, hop in programs.hops())
         objects.extend(_tree(source, value) for source, value in programs.trees())
         if programs.directs_arp():
             objects.append(DirectedArp())
@@ -309,7 +304,7 @@ class KernelDriver:
         overlay_firewall.remove()
         dns_redirect.remove()
         agent_ports.remove()
-        untracked_vxlan.remove()
+        retired_tables.remove()
         nat.remove(self._bridge)
         bridge_accept.remove(self._bridge)
         services.remove(self._bridge, self._nftables_cache)
@@ -542,8 +537,6 @@ class KernelDriver:
             raise ObjectConflict(f"{ports}; set the same --port on all hosts")
         self._programs.set_hop(item.destination, Neighbour(item.via, item.address, item.by))
         self._programs.direct.note(item.address, is_reached=item.by == FASTDP)
-        if item.by == FASTDP:
-            self.untracked_vxlan.neighbours[item.address] = None
         return True
 
     def _set_tree(self, item: BroadcastTree) -> bool:

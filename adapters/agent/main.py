@@ -103,7 +103,7 @@ from datapath.devices.duplicate_address_detection import Prober
 from datapath.devices.neighbour_table import raise_limits
 from datapath.devices.routes import UnderlayCache, overlapping_route, underlay_mtu
 from datapath.driver import KernelDriver
-from datapath.firewall import agent_ports, dns_redirect, published_ports
+from datapath.firewall import agent_ports, dns_redirect, published_ports, retired_tables
 from datapath.firewall.dns_redirect import RedirectTable
 from datapath.firewall.iptables_accept import legacy_fingerprint
 from datapath.firewall.overlay_firewall import unsupported_reason as why_no_guard
@@ -238,7 +238,7 @@ async def _serve(
         dns_redirect.remove()
     loop = Loop(state_machine, journal, driver, note=log.write)
     periodic_jobs = [PeriodicJob(driver.loops.check, 1, log.write), PeriodicJob(raise_limits, 5, log.write)]
-    periodic_jobs.append(PeriodicJob(driver.untracked_vxlan.check, 1, log.write))
+    periodic_jobs.append(PeriodicJob(retired_tables.check, 3600, log.write))
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
     parts: list[AgentPart] = [
         Transport(

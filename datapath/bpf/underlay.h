@@ -5,7 +5,7 @@
 //   from_container, vxlan_out ── send_direct ── underlay device ── underlay_in ──┬── local container
 //                                                                                └── pass_on ── next hop
 //
-// The packets are identical to those of the VXLAN device, so each end may use either. All special cases use the device:
+// The packets have the same format as the VXLAN device's, so each end may use either. All special cases use the device:
 // broadcasts and ARP, packets that exceed the path MTU, and neighbours that are not in `direct`. The agent fills that
 // map by the rules in `datapath/bpf/vxlan_bypass.py`. The next hop and the MTU come from the host's FIB.
 //
@@ -18,7 +18,6 @@
 #define AF_INET6 10
 // Source ports of VXLAN begin here (RFC 7348, section 5).
 #define PORTS_FROM 0xc000
-#define PORTS_MASK 0x3fff
 // The ECN codepoints CE and ECT(0) (RFC 3168).
 #define CONGESTED 3
 #define CAN_TELL 2
@@ -53,13 +52,23 @@ struct route { __u64 tick; __be32 from; __be32 to; __be32 next; __u32 ifindex; _
 
 MAP(direct, BPF_MAP_TYPE_HASH, __u32, struct direct, PEERS_MAX, BPF_F_NO_PREALLOC);
 MAP(routes, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct route, STREAMS, 0);
-// By outer source port, which identifies a flow: when a packet last had to use the VXLAN device, and how many large
-// ones have arrived uncoalesced. The device delivers packets slightly later, so others of the same flow must not
-// overtake them.
+// By outer source address and port: when a packet last had to use the VXLAN device, and how many large ones have
+// arrived uncoalesced. The device delivers packets slightly later, so others of the same flow must not overtake them.
 struct stream { __u64 last; __u64 alone; };
 MAP(streams, BPF_MAP_TYPE_ARRAY, __u32, struct stream, STREAMS, 0);
 // The TCP connections with a socket on this host, in a container or not, and when each last sent. `a` is the local end.
 MAP(ends, BPF_MAP_TYPE_LRU_HASH, struct flow_key, __u64, ENDS_MAX, 0);
+
+static __always_inline __be16 source_port(__u32 hash)
+{
+	return bpf_htons(PORTS_FROM + hash % SOURCE_PORTS);
+}
+
+// Return the index of an outer flow in `routes` or `streams`.
+static __always_inline __u32 flow_index(__be32 neighbour, __be16 port)
+{
+	return ((bpf_ntohl(neighbour) * GOLDEN_RATIO >> 16) + bpf_ntohs(port)) % STREAMS;
+}
 
 static __always_inline __u16 sum_of(const struct outer *outer)
 {
@@ -120,7 +129,7 @@ static __always_inline int find_route(struct __sk_buff *skb, struct self *me, co
 static __always_inline int find_way(struct __sk_buff *skb, struct self *me, const struct direct *way, const struct outer *outer,
 				    struct bpf_redir_neigh *next, __u32 size)
 {
-	__u32 number = bpf_ntohs(outer->from_port) % STREAMS, ifindex = way->ifindex;
+	__u32 number = flow_index(outer->to, outer->from_port), ifindex = way->ifindex;
 	struct route *route = bpf_map_lookup_elem(&routes, &number);
 	if (!route || !size || size > PACKET_SIZE_MAX)
 		return -1;
@@ -181,7 +190,7 @@ static __always_inline int send_direct(struct __sk_buff *skb, struct self *me, _
 	struct outer outer = {
 		.version = IPV4_WITHOUT_OPTIONS, .size = bpf_htons(all), .ttl = ttl, .protocol = IPPROTO_UDP,
 		.from = way->local, .to = bpf_htonl(ip), .to_port = way->port, .udp_size = bpf_htons(all - IPV4_SIZE),
-		.from_port = bpf_htons(PORTS_FROM | (bpf_get_hash_recalc(skb) & PORTS_MASK)),
+		.from_port = source_port(bpf_get_hash_recalc(skb)),
 		.flags = bpf_htonl(VXLAN_HAS_VNI), .vni = bpf_htonl(vni << 8),
 	};
 	struct bpf_redir_neigh next;
@@ -219,6 +228,7 @@ static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struc
 		return TC_ACT_UNSPEC;
 	outer->from = way->local;
 	outer->to = bpf_htonl(ip);
+	outer->from_port = source_port(bpf_ntohs(outer->from_port));
 	struct bpf_redir_neigh next;
 	int ifindex = find_way(skb, me, way, outer, &next, wire_size(skb, ETH_HLEN + sizeof(*outer), outer->inner.protocol));
 	if (ifindex < 0)
@@ -226,7 +236,7 @@ static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struc
 	outer->ttl--;
 	outer->sum = 0;
 	outer->sum = sum_of(outer);
-	if (bpf_skb_store_bytes(skb, ETH_HLEN, outer, IPV4_SIZE, 0) < 0)
+	if (bpf_skb_store_bytes(skb, ETH_HLEN, outer, IPV4_SIZE + sizeof(outer->from_port), 0) < 0)
 		return TC_ACT_UNSPEC;
 	count_received(skb, come->source);
 	count_sent(skb, target, hop->id);
@@ -252,7 +262,7 @@ static __always_inline int ends_here(struct __sk_buff *skb, const struct outer *
 // Return whether a packet has to use the VXLAN device, or closely follows one that had to.
 static __always_inline int needs_device(struct __sk_buff *skb, const struct outer *outer)
 {
-	__u32 number = bpf_ntohs(outer->from_port) % STREAMS, is_needed = 0;
+	__u32 number = flow_index(outer->from, outer->from_port), is_needed = 0;
 	struct stream *stream = bpf_map_lookup_elem(&streams, &number);
 	__u32 at = ETH_HLEN + sizeof(*outer) + (outer->inner.protocol == bpf_htons(ETH_P_IP) ? 9 : 6);
 	__u64 now = bpf_jiffies64();

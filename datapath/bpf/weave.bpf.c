@@ -485,8 +485,18 @@ static __always_inline int read_tags(struct __sk_buff *skb, struct arrival *come
 	return come->via && come->source ? pop_tags(skb) : -1;
 }
 
+// Each outer source port costs a conntrack entry on both hosts, so all flows share a few ports: this many through the
+// VXLAN device, and as many that bypass it. That is still enough to spread them over NIC queues and equal-cost paths.
+#define SOURCE_PORTS 32
+// Spreads consecutive numbers evenly over 32 bits (Fibonacci hashing).
+#define GOLDEN_RATIO 0x9e3779b1
+
+// Hand a frame to the VXLAN device, which derives the source port from the frame's hash. Its port range would have the
+// same effect, but cannot be changed on an existing device.
 static __always_inline int leave(struct __sk_buff *skb)
 {
+	// The device ignores a hash of 0.
+	bpf_set_hash(skb, (SOURCE_PORTS + bpf_get_hash_recalc(skb) % SOURCE_PORTS) * GOLDEN_RATIO);
 	skb->mark |= OURS;
 	return TC_ACT_OK;
 }

@@ -188,11 +188,6 @@ def legacy_tables(version: int) -> list[str]:
         return []
 
 
-def list_table(program: str, table: str) -> list[str]:
-    """Return a table as `iptables -S` prints it. Raises: OSError as `_run` does."""
-    return _run(program, "-S", "-t", table).splitlines()
-
-
 def _fingerprint(sock: socket.socket, level: int) -> bytes:
     """Return the hook offsets, rule count and size of the `filter` table, and the policy of its FORWARD chain.
 

@@ -11,11 +11,9 @@ from types import ModuleType
 import pytest
 
 from core.kernel.anti_spoofing import AgentPortFirewall
-from core.kernel.objects import NextHop
 from core.kernel.scope import HOST_SCOPE, NOTHING
-from core.types import ShortId
 from datapath.devices import bridge_loops, routes
-from datapath.firewall import agent_ports, conntrack, nftables, nftables_netlink, stateful_rules, untracked_vxlan
+from datapath.firewall import agent_ports
 from datapath.netlink import client
 from datapath.netlink.events import Monitor
 from tests.kernel.datapath_world import PORT, Host, devices
@@ -24,7 +22,6 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"
 NEIGHBOURS = tuple(f"192.0.2.{number}" for number in range(2, 7))
 NEW = "192.0.2.7"
 PORTS = AgentPortFirewall(PORT - 1, NEIGHBOURS)
-TRACKING = "table inet tracks { chain input { type filter hook input priority 0; ct state invalid drop; }; }"
 
 
 @pytest.fixture
@@ -64,19 +61,6 @@ def calls_of(monkeypatch: pytest.MonkeyPatch, module: ModuleType, name: str) -> 
     return calls
 
 
-def add_neighbours(host: Host, *addresses: str) -> None:
-    for address in addresses:
-        number = ShortId(int(address.rpartition(".")[2]))
-        host.create(NextHop(number, number, address, PORT))
-
-
-def exempted(host: Host) -> list[str]:
-    """Run the periodic check, and return the neighbours in the table."""
-    assert host.run(host.driver.untracked_vxlan.check) == ""
-    listing = host.sh("nft", "list", "table", "inet", untracked_vxlan.TABLE).stdout
-    return [address for address in (*NEIGHBOURS, NEW) if f"{address} . " in listing]
-
-
 def test_new_peers_enter_the_firewall_without_causing_a_dump(host: Host) -> None:
     host.create(PORTS)
     with closing(host.run(Monitor)) as monitor:
@@ -98,45 +82,6 @@ def test_a_damaged_firewall_is_replaced_when_a_peer_is_added(host: Host) -> None
     host.create(larger)
     host.restart()
     assert larger in host.observe()
-
-
-def test_only_a_new_neighbour_is_probed_for_nat_until_the_rules_change(
-    host: Host, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(untracked_vxlan, "DUTY_CYCLE", float("inf"))
-    run(host, "nft", TRACKING)
-    host.create(PORTS)
-    add_neighbours(host, *NEIGHBOURS)
-    assert exempted(host) == list(NEIGHBOURS)
-    probes = calls_of(monkeypatch, conntrack, "trace")
-    analyses = calls_of(monkeypatch, stateful_rules, "needs_tracking")
-
-    host.create(replace(PORTS, peers=(*NEIGHBOURS, NEW)))
-    add_neighbours(host, NEW)
-    assert exempted(host) == exempted(host) == [*NEIGHBOURS, NEW]
-    assert ([address for address, *_ in probes], len(analyses)) == ([NEW], 0)
-
-    requests, tools = calls_of(monkeypatch, client, "get"), calls_of(monkeypatch, nftables, "run_tool")
-    exempted(host)
-    assert (requests, tools) == ([], [])
-
-    host.run(lambda: nftables_netlink.delete_table("inet", untracked_vxlan.TABLE))
-    assert exempted(host) == [*NEIGHBOURS, NEW]
-
-    snat = f"type nat hook postrouting priority 100; ip daddr {NEIGHBOURS[0]} snat ip to 192.0.2.99"
-    run(host, "nft", f"table inet theirs {{ chain base {{ {snat}; }}; }}")
-    assert exempted(host) == [*NEIGHBOURS[1:], NEW]
-
-
-def test_a_renewal_probes_all_neighbours_and_rewrites_the_table(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(untracked_vxlan, "DUTY_CYCLE", float("inf"))
-    monkeypatch.setattr(untracked_vxlan, "RENEW_S", 0)
-    run(host, "nft", TRACKING)
-    add_neighbours(host, *NEIGHBOURS)
-    exempted(host)
-    probes, writes = calls_of(monkeypatch, conntrack, "trace"), calls_of(monkeypatch, nftables, "define_table")
-    assert exempted(host) == list(NEIGHBOURS)
-    assert (len(probes), len(writes)) == (len(NEIGHBOURS), 1)
 
 
 def test_routes_are_looked_up_only_for_new_neighbours_until_they_change(

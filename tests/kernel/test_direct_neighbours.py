@@ -114,6 +114,23 @@ def on_the_wire(a: Host, b: Host, *options: str) -> bytes:
                 return bytes(packet[:INNER])
 
 
+def test_flows_that_bypass_the_vxlan_device_share_few_source_ports(line: tuple[Host, Host, Host]) -> None:
+    a, b, _ = line
+    ports = set()
+    with b.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ETH_P_ALL))) as sniffer:
+        sniffer.settimeout(5)
+        sniffer.bind(("to1", ETH_P_ALL))
+        with assert_bypass(a), a.containers[0].run(lambda: socket.socket(type=socket.SOCK_DGRAM)) as sender:
+            for port in range(1000, 1400):
+                sender.sendto(b"flow", ("10.32.0.2", port))
+                while not (
+                    (packet := sniffer.recv(2000)).endswith(b"flow") and packet[INNER + 9] == socket.IPPROTO_UDP
+                ):
+                    pass
+                ports.add(packet[20:22])
+    assert 16 <= len(ports) <= 32
+
+
 @pytest.mark.parametrize("family", ["-4", "-6"])
 @pytest.mark.parametrize("options", [("-Mdo",), ("-Mdont",), ("-Q2",), ("-Q3",), ("-Q184",)])
 def test_ebpf_encapsulation_writes_the_same_headers_as_the_vxlan_device(

@@ -22,8 +22,8 @@ DATABASE = "203.0.113.7"
 """An address of `far` that is reachable over either of its links."""
 DROP_INPUT = "add table ip deaf; add chain ip deaf in { type filter hook input priority 0; policy drop; }"
 """An nftables ruleset that drops all of a container's input."""
-OTHER_TABLES = {"weave-agent-ports", "weave-names", "weave-notrack"}
-"""Tables that do not belong to services. The last may outlast the rules that enabled connection tracking."""
+OTHER_TABLES = {"weave-agent-ports", "weave-names"}
+"""Tables that do not belong to services."""
 DEAD_S = 3.0
 """The time limit, on an idle machine, until no connection is forwarded to a dead endpoint."""
 TIME_FACTOR = 3.0

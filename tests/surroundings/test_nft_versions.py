@@ -38,8 +38,8 @@ metadata: {name: egress}
 spec: {podSelector: {}, policyTypes: [Egress], egress: [{to: [{ipBlock: {cidr: 10.0.0.0/8}}]}]}
 """
 TABLES = {f"weave-{name}" for name in ("agent-ports", "edge", "guard", "names", "policy", "ports", "services")}
-OTHER_WORDS = {"table", "inet", "theirs", "weave-notrack"}
-"""The other words in the output of `nft list tables`. `weave-notrack` exists only while VXLAN is tracked."""
+OTHER_WORDS = {"table", "inet", "theirs"}
+"""The other words in the output of `nft list tables`."""
 
 
 def nft_of(suite: str) -> tuple[str, ...]:
