@@ -86,6 +86,7 @@ from datapath.firewall import (
     services,
 )
 from datapath.firewall.nftables_cache import NftablesCache
+from datapath.firewall.stale_udp_flows import StaleUdpFlows
 from datapath.ipsec.esp import Esp, SecretLookup
 from datapath.kernel_errors import HINTS, OPERATING_ERRORS, is_transient, number_of, result_of
 from datapath.netns import has_ended
@@ -141,6 +142,8 @@ class KernelDriver:
         self.name_server_namespace = dns_port.Namespace()
         self.loops = LoopDetector(bridge)
         """Other threads may use this."""
+        self.udp_flows = StaleUdpFlows()
+        """Other threads may read its alarm."""
         self.operations = dict(self._list_operations())
         """By kind of object."""
         self._opened_programs: Programs | None = None
@@ -180,7 +183,7 @@ class KernelDriver:
             _if_readable(lambda: self._programs.refresh_direct(self._port, self._nftables_cache), None)
         if part.is_everything:
             _with_retries(lambda: self._programs.forget_removed_interfaces())
-            links: Iterable[Interface | None] = _with_retries(interfaces.interfaces)
+            links: Iterable[Interface | None] = _with_retries(lambda: interfaces.interfaces(kind="veth"))
         else:
             links = [_with_retries(functools.partial(interfaces.find, name)) for name in part.interfaces]
         bridge = _with_retries(lambda: interfaces.find(self._bridge))
@@ -307,7 +310,7 @@ class KernelDriver:
         retired_tables.remove()
         nat.remove(self._bridge)
         bridge_accept.remove(self._bridge)
-        services.remove(self._bridge, self._nftables_cache)
+        services.remove(self._bridge, self._nftables_cache, self.udp_flows)
         egress_policy.remove_all()
 
     def policy_drops(self) -> tuple[PolicyDrop, ...]:
@@ -446,8 +449,8 @@ class KernelDriver:
             _row(NatRules, self._ensure_nat, self._remove_nat),
             _row(
                 Services,
-                lambda item: services.ensure(item, bridge, self._nftables_cache),
-                lambda _: services.remove(bridge, self._nftables_cache),
+                lambda item: services.ensure(item, bridge, self._nftables_cache, self.udp_flows),
+                lambda _: services.remove(bridge, self._nftables_cache, self.udp_flows),
             ),
             _row(PolicyPort, self._ensure_policy, self._remove_policy),
             _row(EgressFirewall, self._ensure_policy, self._remove_policy),
@@ -520,7 +523,8 @@ class KernelDriver:
         return objects
 
     def _observe_services(self) -> tuple[Services | EgressFirewall, ...]:
-        objects = (module.observe(self._bridge, self._nftables_cache) for module in (services, egress_policy))
+        rules = self._nftables_cache
+        objects = (services.observe(self._bridge, rules, self.udp_flows), egress_policy.observe(self._bridge, rules))
         return tuple(item for item in objects if item is not None)
 
     def _observe_agent_ports(self) -> tuple[AgentPortFirewall, ...]:

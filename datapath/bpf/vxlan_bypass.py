@@ -177,7 +177,7 @@ def _key(address: str) -> bytes:
 def _may_need_encryption(rules: NftablesCache | None) -> bool:
     """Return whether packets have to be encrypted, or may have to be."""
     try:
-        return overlay_firewall.observe(rules) is not None or bool(client.dump(NETLINK_XFRM, GET_POLICY, b"").bodies)
+        return overlay_firewall.observe(rules) is not None or any(client.stream(NETLINK_XFRM, GET_POLICY, b""))
     except OSError as error:
         # Without IPsec in the kernel there are no policies.
         return error.errno != errno.EPROTONOSUPPORT
