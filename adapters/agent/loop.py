@@ -6,12 +6,16 @@ requests. Events from connections, timers, the kernel, the journal (the agent's 
 kernel, timer and log effects itself; every other effect belongs to one component (`adapters/agent/part.py`).
 
 Everything runs on the asyncio thread, except for journal writes and kernel operations (`kernel_thread`), which may
-block and have their own threads. A bug anywhere terminates the agent, and the next one recovers from the journal.
+block and have their own threads.
+
+A bug in the replica, or in a module that the replica cannot work without, terminates the agent, and the next one
+recovers from the journal. Any other exception costs only its job (`adapters/shared/jobs.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
+import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, TypeVar
@@ -20,12 +24,17 @@ from adapters.agent.kernel.kernel_thread import Driver, KernelThread
 from adapters.agent.part import AgentPart
 from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
+from adapters.shared.jobs import JobFailures, causes_of
 from core.effects import Announce, DumpKernel, Effect, Execute, LookAtKernel, Note, Persist, SetTimer
 from core.events import Event, Persisted, PersistFailed, Started, TimerFired
-from core.log_level import LogLevel, WriteLog
+from core.log_level import WriteLog
 from core.types import Instant, Ticket
 
 T = TypeVar("T")
+CORE = ("core.", "crdt.")
+"""The packages of the replica. Its state may be inconsistent after an exception in them, whoever has called them."""
+ESSENTIAL = ("adapters.agent.mesh.", "adapters.agent.storage.journal.", "adapters.agent.watchers.sleeve_watch.")
+"""The modules whose callbacks and tasks deliver events that the replica must not miss."""
 
 
 class StateMachine(Protocol):
@@ -44,11 +53,11 @@ class Loop:
         """Whether the user is stopping the agent permanently, rather than restarting it."""
         self.before_stop: Callable[[], Coroutine[None, None, None]] | None = None
         """A shutdown task that needs the replica. It must enforce its own timeout."""
+        self.job_failures = JobFailures(note)
         self._stopping: asyncio.Task[None] | None = None
         self._asyncio = asyncio.get_running_loop()
         self._replica = replica
         self._journal = journal
-        self._note = note
         self._events: deque[Event] = deque()
         self._is_started = False
         self._is_busy = False
@@ -161,10 +170,20 @@ class Loop:
         del self._timers[name]
         self.report(TimerFired(name))
 
-    def _on_unhandled_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Handle an uncaught exception: a bug, or an OS error such as "too many open files"."""
+    def _on_unhandled_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """Handle the exception of a job, a callback or a task."""
         error = context.get("exception")
-        if error is None or isinstance(error, OSError):
-            self._note(LogLevel.WARNING, f"{context['message']}: {error}" if error else context["message"])
-        else:
+        causes = () if error is None or self._end.done() else causes_of(error)
+        if any(_is_fatal(cause, is_job="job" in context) for cause in causes):
             self.fail(error, context["message"])
+        else:
+            self.job_failures.handle(loop, context)
+
+
+def _is_fatal(error: BaseException, *, is_job: bool) -> bool:
+    """Return whether an exception must end the agent, judging by the modules that it has passed through."""
+    modules = [f"{frame.f_globals.get('__name__')}." for frame, _ in traceback.walk_tb(error.__traceback__)]
+    # The parsers in `core` reject invalid input with a ValueError.
+    if not isinstance(error, ValueError) and any(module.startswith(CORE) for module in modules):
+        return True
+    return not is_job and not isinstance(error, OSError) and any(module.startswith(ESSENTIAL) for module in modules)

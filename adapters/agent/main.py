@@ -82,6 +82,7 @@ from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared import saved_config
 from adapters.shared.agent_process import LOG
+from adapters.shared.jobs import keep_running, report_failure
 from adapters.shared.log import Log
 from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.recording import RecordingOptions
@@ -115,8 +116,6 @@ from datapath.sleeve.process import Sleeve
 
 READY_TIMEOUT_S = 15.0
 """How long `weave launch` waits for the helper processes once the agent is running, before it reports them as late."""
-RETRY_S = 5.0
-"""The delay before a component that failed with an OSError is run again."""
 COLLECT_AFTER = 10_000
 """The garbage collector's generation 0 threshold. The facts of a large network are a million objects without cycles,
 which Python's default of 700 would scan over and over."""
@@ -237,8 +236,12 @@ async def _serve(
     if not config.dns:
         dns_redirect.remove()
     loop = Loop(state_machine, journal, driver, note=log.write)
-    periodic_jobs = [PeriodicJob(driver.loops.check, 1, log.write), PeriodicJob(raise_limits, 5, log.write)]
-    periodic_jobs.append(PeriodicJob(retired_tables.check, 3600, log.write))
+    jobs = [
+        PeriodicJob("the check for bridge loops", driver.loops.check, 1, log.write),
+        PeriodicJob("raising the neighbour cache limits", raise_limits, 5, log.write),
+        PeriodicJob("removing the firewall tables of older versions", retired_tables.check, 3600, log.write),
+        Alarm(loop.job_failures.alarm),
+    ]
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
     parts: list[AgentPart] = [
         Transport(
@@ -260,14 +263,14 @@ async def _serve(
         Checker(loop.report),
         Housekeeping(replica, log, loop.report),
         UnderlayWatch(replica, UnderlayCache(config.bridge), loop),
-        *user_facing_parts(settings, replica, journal, loop, driver, log, *periodic_jobs, configuration, switch=switch),
+        *user_facing_parts(settings, replica, journal, loop, driver, log, *jobs, configuration, switch=switch),
         *recording,
     ]
     try:
         await _run(parts, loop, log, config, lambda text: notify(text + configuration.launch_warnings()))
     finally:
         for part in reversed(parts):
-            await part.close(is_over=loop.is_over)
+            await _close(part, is_over=loop.is_over)
         loop.close()
         if loop.is_over:
             stop_leftovers(settings.runtime)
@@ -346,10 +349,9 @@ async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config,
     how = "via untrusted networks is encrypted" if config.has_password else "is unencrypted"
     log.write(LogLevel.INFO, f"Communication between peers {how}.")
     loop.begin(parts)
-    tasks = [asyncio.create_task(_run_part(part, log)) for part in parts]
+    tasks = [asyncio.create_task(keep_running(part.job or type(part).__name__, part.run)) for part in parts]
     tasks.append(asyncio.create_task(notify_when_ready(parts, log, notify)))
-    for task in tasks:
-        task.add_done_callback(partial(_fail_on_exception, loop))
+    tasks[-1].add_done_callback(partial(_fail_on_exception, loop))
     try:
         notify_service_manager()
         await loop.run()
@@ -360,21 +362,18 @@ async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config,
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _run_part(part: AgentPart, log: Log) -> None:
-    """Run a component, and restart it after an OSError."""
-    while True:
-        try:
-            await part.run()
-            return
-        except OSError as error:
-            log.write(LogLevel.WARNING, f"{type(part).__name__}: {error.strerror or error}; retrying in {RETRY_S:g} s")
-            await asyncio.sleep(RETRY_S)
+async def _close(part: AgentPart, *, is_over: bool) -> None:
+    """Close a component. If that fails, the others and the journal must still be closed."""
+    try:
+        await part.close(is_over=is_over)
+    except Exception as error:
+        report_failure(f"closing {type(part).__name__}", error)
 
 
 def _fail_on_exception(loop: Loop, task: asyncio.Task[None]) -> None:
     error = None if task.cancelled() else task.exception()
     if error is not None:
-        loop.fail(error, "an agent component failed")
+        loop.fail(error, "waiting for the components failed")
 
 
 async def notify_when_ready(parts: Sequence[AgentPart], log: Log, notify: Callable[[str], None]) -> None:

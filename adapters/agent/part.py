@@ -72,6 +72,9 @@ class AgentPart:
     name = ""
     """The display name. If it is set, `weave launch` waits for the component to become ready."""
 
+    job = ""
+    """The subject of messages about a failure of `run`; by default the name of the class."""
+
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:  # each method takes the effect of its kind
         """Return the replica's effects that this component handles, each with its non-blocking handler."""
         return {}
@@ -95,7 +98,10 @@ class AgentPart:
         """Wait until the component serves clients. This is called once the agent is running, and does not block it."""
 
     async def run(self) -> None:
-        """Run the component's background work until cancelled. This is called after all components have started."""
+        """Run the component's background work until cancelled. This is called after all components have started.
+
+        After an exception it is called again (`adapters/shared/jobs.py`), so it must not close what `start` has opened.
+        """
 
     async def close(self, *, is_over: bool = False) -> None:
         """Shut down. If `is_over`, the host is leaving the network, so also stop anything that would outlive the

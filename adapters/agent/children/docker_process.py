@@ -21,6 +21,7 @@ from pathlib import Path
 from adapters.agent.children.handover import PersistentProcess, TakeoverError, stop_processes
 from adapters.agent.children.supervisor import Supervisor
 from adapters.agent.part import AgentPart, StartError
+from adapters.shared.children.control_socket import ALARM, ALARM_SIZE_MAX
 from adapters.shared.docker.plugin_listener import ListenError
 from adapters.shared.docker.proxy import ProxyError
 from core.log_level import WriteLog
@@ -40,6 +41,7 @@ class DockerProcess(AgentPart):
         self._process = process
         self._sockets: Sockets = {}
         self._is_ready = asyncio.Event()
+        self._job_alarm = ""
         self._supervisor = Supervisor(
             process, name, log, connect=lambda: process.connect(self._sockets), follow=self._follow
         )
@@ -47,6 +49,10 @@ class DockerProcess(AgentPart):
     def open_sockets(self, inherited: Sockets) -> Sockets:
         """Return the listening sockets; `inherited` holds those of a previous process. May block."""
         raise NotImplementedError
+
+    def alarm(self) -> str:
+        """Return the alarm about the process's failing jobs."""
+        return self._job_alarm and f"in {self.name}, {self._job_alarm}"
 
     async def start(self) -> None:
         """Open the listening sockets, and start the process. Raises: StartError."""
@@ -72,13 +78,23 @@ class DockerProcess(AgentPart):
 
     async def _follow(self, connection: socket.socket) -> str:
         connection.setblocking(False)
+        partial = b""
         with contextlib.suppress(ConnectionError):
-            while await asyncio.get_running_loop().sock_recv(connection, 64):
-                # The only message of such a process is `READY`.
-                await asyncio.to_thread(self._process.retire_predecessors)
-                self._is_ready.set()
+            while data := await asyncio.get_running_loop().sock_recv(connection, ALARM_SIZE_MAX):
+                *lines, partial = (partial + data).split(b"\n")
+                for line in lines:
+                    await self._on_line(line)
         self._is_ready.clear()
+        self._job_alarm = ""
         return "its process died"
+
+    async def _on_line(self, line: bytes) -> None:
+        """Handle `ALARM` or `READY`, the only messages of such a process."""
+        if line.startswith(ALARM):
+            self._job_alarm = line.removeprefix(ALARM).decode(errors="replace")
+        else:
+            await asyncio.to_thread(self._process.retire_predecessors)
+            self._is_ready.set()
 
 
 class DisabledProcess(AgentPart):

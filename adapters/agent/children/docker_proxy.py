@@ -52,6 +52,8 @@ class DockerProxy(DockerProcess):
     At boot it starts before the Docker daemon, from which it later copies the TLS settings and the socket permissions.
     """
 
+    job = "following Docker's socket permissions and TLS settings"
+
     def __init__(self, options: ProxyOptions, runtime: Path, data: Path, log: WriteLog) -> None:
         super().__init__(_process(options, runtime), "the Docker proxy", log)
         self._options = options
@@ -71,8 +73,8 @@ class DockerProxy(DockerProcess):
         return (Route("GET", "/proxyaddrs", self._show_addresses, Audience.READERS),)
 
     def alarm(self) -> str:
-        """Return an alarm if the proxy is down, or exposes Docker to unauthenticated clients."""
-        return self._problem or alarm_of(self._options)
+        """Return an alarm if the proxy is down, exposes Docker to unauthenticated clients, or has a failing job."""
+        return ". Also, ".join(filter(None, (self._problem or alarm_of(self._options), super().alarm())))
 
     def entry(self) -> Entry | None:
         """Return the status entry with the proxy's addresses."""

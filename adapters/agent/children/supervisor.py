@@ -13,6 +13,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from adapters.agent.children.handover import PersistentProcess
+from adapters.shared.jobs import keep_running
 from core.log_level import LogLevel, WriteLog
 
 RESTART_S = 1.0
@@ -41,7 +42,7 @@ class Supervisor:
 
     def start(self) -> None:
         """Adopt the process of a previous agent, or start one. Returns immediately."""
-        self._running = asyncio.get_running_loop().create_task(self._run())
+        self._running = asyncio.create_task(keep_running(f"supervising {self._name}", self._run))
 
     async def close(self, *, is_over: bool) -> None:
         """Disconnect from the process. If `is_over`, the host is leaving the network, so also stop the process."""

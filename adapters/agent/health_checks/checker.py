@@ -26,6 +26,7 @@ from adapters.agent.health_checks.probes import CHECKS_DIRECTORY, TcpChecks, run
 from adapters.agent.health_checks.resolver import Resolved, is_address, resolve
 from adapters.agent.part import AgentPart
 from adapters.shared.host_network import listening_on
+from adapters.shared.jobs import keep_running, report_failure
 from core.effects import CheckEndpoints, Effect
 from core.events import EndpointsChecked
 from core.services.health_checks import NONE, TCP, Check, CheckResult
@@ -33,6 +34,7 @@ from core.services.health_checks import NONE, TCP, Check, CheckResult
 T = TypeVar("T")
 
 STEP_S = 0.025
+UNEXPECTED = "the check failed unexpectedly; see the agent's log"
 RESOLVE_S = 5.0
 """How often an endpoint's host name is resolved."""
 THREADS_MAX = 16
@@ -110,7 +112,7 @@ class Checker(AgentPart):
         self._on_loopback: tuple[tuple[str, int], ...] = ()
         self._last_listening_s: dict[tuple[str, int], float] = {}
         self._threads = 0
-        self._step: asyncio.TimerHandle | None = None
+        self._steps: asyncio.Task[None] | None = None
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
         """Handle `CheckEndpoints`."""
@@ -127,15 +129,21 @@ class Checker(AgentPart):
         self._due = [(endpoint.due_s, check) for check, endpoint in self._endpoints.items()]
         heapq.heapify(self._due)
         self._ports, self._ports_s, self._ports_in_use = effect.ports, now_s, None
-        if self._step is not None:
-            self._step.cancel()
-        self._step = self._asyncio.call_later(0, self._run_step)
+        if self._steps is not None:
+            self._steps.cancel()
+        self._steps = asyncio.create_task(keep_running("checking the services' ports", self._run_steps))
 
     async def close(self, *, is_over: bool = False) -> None:
         """Stop all checks."""
-        if self._step is not None:
-            self._step.cancel()
+        if self._steps is not None:
+            self._steps.cancel()
         self._tcp_checks.close()
+
+    async def _run_steps(self) -> None:
+        self._run_step()
+        while self._endpoints or self._ports:
+            await asyncio.sleep(STEP_S)
+            self._run_step()
 
     def _run_step(self) -> None:
         """Run the checks that are due, and report changes."""
@@ -146,10 +154,12 @@ class Checker(AgentPart):
             endpoint = self._endpoints.get(check)
             if endpoint is not None and endpoint.due_s == due_s:
                 self._schedule(endpoint, now_s + self._pace.interval_s)
-                self._run_check(endpoint, now_s)
+                try:
+                    self._run_check(endpoint, now_s)
+                except Exception as error:
+                    # The other endpoints are still checked.
+                    report_failure("a health check", error, self._pace.interval_s)
         self._report_changes(now_s)
-        is_idle = not self._endpoints and not self._ports
-        self._step = None if is_idle else self._asyncio.call_later(STEP_S, self._run_step)
 
     def _schedule(self, endpoint: _EndpointState, due_s: float) -> None:
         endpoint.due_s = due_s
@@ -158,11 +168,13 @@ class Checker(AgentPart):
     def _run_check(self, endpoint: _EndpointState, now_s: float) -> None:
         host = endpoint.check.host
         if endpoint.resolve_s <= now_s:
-            endpoint.resolve_s = math.inf
+            on_lookup, failed = functools.partial(self._on_lookup, endpoint), Resolved((), UNEXPECTED, is_certain=False)
             if is_address(host):
                 self._set_addresses(endpoint, self._resolve(host))
-            elif not self._in_thread(lambda: self._resolve(host), lambda resolved: self._on_lookup(endpoint, resolved)):
-                endpoint.resolve_s = 0
+                endpoint.resolve_s = math.inf
+            elif self._in_thread(lambda: self._resolve(host), on_lookup, failed):
+                endpoint.resolve_s = math.inf
+            else:
                 self._schedule(endpoint, now_s + self._pace.again_s)
         self._check_addresses(endpoint)
 
@@ -195,7 +207,7 @@ class Checker(AgentPart):
                 state.is_busy = self._tcp_checks.start(address, port, on_result)
             else:
                 program = functools.partial(run_check_program, self._programs, how, address, port)
-                state.is_busy = self._in_thread(program, on_result)
+                state.is_busy = self._in_thread(program, on_result, UNEXPECTED)
             if not state.is_busy:
                 self._schedule(endpoint, self._asyncio.time() + self._pace.again_s)
 
@@ -210,8 +222,8 @@ class Checker(AgentPart):
         """Report results and ports that have changed since the last report."""
         have_ports_changed = False
         if self._ports_s <= now_s:
-            self._ports_s = now_s + self._pace.interval_s
             ports = self._find_ports_in_use(now_s), listening_on(self._ports, on_loopback=True)
+            self._ports_s = now_s + self._pace.interval_s
             have_ports_changed = ports != (self._ports_in_use, self._on_loopback)
             self._ports_in_use, self._on_loopback = ports
         results = []
@@ -233,31 +245,37 @@ class Checker(AgentPart):
             port for port in self._ports if now_s - self._last_listening_s.get(port, -math.inf) <= self._pace.free_s
         )
 
-    def _in_thread(self, work: Callable[[], T], done: Callable[[T], None]) -> bool:
+    def _in_thread(self, work: Callable[[], T], done: Callable[[T], None], failed: T) -> bool:
         """Run `work` on a thread, then `done` on the asyncio thread; return False if the thread limit is reached.
+
+        `done` gets the result, or `failed` after an exception.
 
         A thread may hang, for example in a DNS lookup. These are daemon threads, because a hung thread of a pool would
         keep the agent from exiting.
         """
         if self._threads >= THREADS_MAX:
             return False
-        self._threads += 1
         future: concurrent.futures.Future[T] = concurrent.futures.Future()
 
         def end() -> None:
             self._threads -= 1
-            done(future.result())
+            try:
+                result = future.result()
+            except Exception as error:
+                report_failure("a health check", error, RESOLVE_S)
+                result = failed
+            done(result)
 
         def run() -> None:
             try:
                 future.set_result(work())
             except Exception as error:
-                # This is a bug. `end` re-raises it on the asyncio thread, where it terminates the agent.
                 future.set_exception(error)
             if not self._asyncio.is_closed():
                 self._asyncio.call_soon_threadsafe(end)
 
         threading.Thread(target=run, name="checks", daemon=True).start()
+        self._threads += 1
         return True
 
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from adapters.agent.part import AgentPart
+from adapters.shared.jobs import keep_reading
 from core.effects import Effect, ProbeAddresses
 from core.events import AddressesProbed
 from core.log_level import LogLevel, WriteLog
@@ -57,6 +58,8 @@ class _Probe:
 class AddressProber(AgentPart):
     """Tracks outstanding probes. Used on the asyncio thread."""
 
+    job = "duplicate address detection"
+
     def __init__(self, prober: Prober, report: Callable[[AddressesProbed], None], log: WriteLog) -> None:
         self._prober = prober
         self._report = report
@@ -64,15 +67,17 @@ class AddressProber(AgentPart):
         self._asyncio = asyncio.get_running_loop()
         self._probes: dict[Address, _Probe] = {}
         self._last_error = ""
-        self._asyncio.add_reader(prober.fileno(), self._read)
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
         """Handle `ProbeAddresses`."""
         return {ProbeAddresses: self.ask}
 
+    async def run(self) -> None:
+        """Read replies until cancelled."""
+        await keep_reading(self._prober.fileno(), self._read)
+
     async def close(self, *, is_over: bool = False) -> None:
-        """Stop reading replies, and close the sockets."""
-        self._asyncio.remove_reader(self._prober.fileno())
+        """Close the sockets."""
         self._prober.close()
 
     def ask(self, effect: ProbeAddresses) -> None:

@@ -3,8 +3,8 @@
 The agent's loop queues operations and state dumps, and the thread executes them one at a time, in order. The results
 are delivered on the asyncio thread as the events `OpsDone` and `KernelDumped`.
 
-An error from the kernel or from an external tool fails only that operation. A failed dump is logged and retried. Only a
-bug terminates the agent.
+Whatever the kernel or an external tool returns fails only that operation, even if the driver does not expect it. A
+failed dump is logged and retried. Only a failed assertion of the driver, or a bug in `core`, terminates the agent.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, TypeVar
 
+from adapters.shared.jobs import report_failure
 from core.events import Event, KernelDumped, OpsDone
-from core.kernel.objects import KernelObject, Op, OpResult
+from core.kernel.objects import KernelObject, Op, OpResult, Refused
 from core.kernel.plan import blocked_by_failure
 from core.kernel.scope import EVERYTHING, Part
 from core.log_level import LogLevel, WriteLog
@@ -60,7 +61,7 @@ class KernelThread:
     ) -> None:
         """Create the thread. Must be called on the asyncio thread, where all three callbacks will run.
 
-        `report` receives events, `fail` receives unexpected exceptions, and `note` receives log messages.
+        `report` receives events, `fail` receives bugs, and `note` receives log messages.
         """
         self._asyncio = asyncio.get_running_loop()
         self._driver = driver
@@ -78,9 +79,9 @@ class KernelThread:
         def work() -> None:
             results: list[tuple[Op, OpResult]] = []
             for op in ops:
-                results.append((op, blocked_by_failure(op, results) or self._driver.execute(op)))
+                results.append((op, blocked_by_failure(op, results) or self._execute(op)))
             self._on_asyncio_thread(lambda: self._report(OpsDone(tuple(results))))
-            self._submit(self._driver.catch_up)
+            self._submit_optional("deferred kernel work", self._driver.catch_up)
 
         self._submit(work)
 
@@ -93,6 +94,11 @@ class KernelThread:
             except OSError as error:
                 reason = error.strerror or str(error)
                 self._on_asyncio_thread(lambda: self._observe_later(part, reason))
+            except AssertionError:
+                raise
+            except Exception as error:
+                self._report_failure("reading kernel state", error, RETRY_MAX_S)
+                self._on_asyncio_thread(lambda: self._observe_later(part, "an unexpected error"))
             else:
                 self._on_asyncio_thread(lambda: self._on_observed(objects, part))
 
@@ -100,7 +106,7 @@ class KernelThread:
 
     def announce(self, mac: str, addresses: tuple[str, ...]) -> None:
         """Send gratuitous ARP for addresses of this host."""
-        self._submit(lambda: self._driver.announce(mac, addresses))
+        self._submit_optional("sending gratuitous ARP", lambda: self._driver.announce(mac, addresses))
 
     async def run(self, work: Callable[[], T]) -> T:
         """Run `work` on the thread, after the work that is already queued. Propagates its exceptions."""
@@ -113,6 +119,16 @@ class KernelThread:
             self._retry.cancel()
         self._thread.submit(self._driver.close)
         self._thread.shutdown()
+
+    def _execute(self, op: Op) -> OpResult:
+        try:
+            return self._driver.execute(op)
+        except AssertionError:
+            raise
+        except Exception as error:
+            self._report_failure("a kernel operation", error)
+            why = f"{' '.join(op.object.key)}: unexpected {type(error).__name__}"
+            return Refused(why, "report a bug with the traceback from the agent's log")
 
     def _on_observed(self, objects: tuple[KernelObject, ...], part: Part) -> None:
         self._retry_s = RETRY_MIN_S
@@ -136,6 +152,20 @@ class KernelThread:
                 self._on_asyncio_thread(lambda: self._fail(failure, "the kernel driver failed"))
 
         self._thread.submit(run)
+
+    def _submit_optional(self, name: str, work: Callable[[], None]) -> None:
+        """Queue work whose result nothing waits for."""
+
+        def run() -> None:
+            try:
+                work()
+            except Exception as error:
+                self._report_failure(name, error)
+
+        self._thread.submit(run)
+
+    def _report_failure(self, name: str, error: Exception, retry_s: float = 0.0) -> None:
+        self._on_asyncio_thread(lambda: report_failure(name, error, retry_s))
 
     def _on_asyncio_thread(self, action: Callable[[], None]) -> None:
         """Run `action` on the asyncio thread, unless its loop is closed."""

@@ -22,6 +22,7 @@ from pathlib import Path
 from adapters.agent.storage.history import History
 from adapters.agent.storage.journal_file import UNWRITABLE, JournalError, JournalFile, OpenedJournal
 from adapters.shared.clock import now
+from adapters.shared.jobs import report_failure
 from core.config import Recovered
 from core.effects import Persist
 from core.types import Instant, PeerName, Ticket
@@ -202,7 +203,12 @@ class Journal:
             self._changed.wait_for(lambda: self._queue or self._is_closed, QUIET_S)
             is_busy = bool(self._queue) and len(self._not_in_history) < HISTORY_LAG_MAX
         if not is_busy:
-            self._history.append(self._not_in_history)
+            try:
+                self._history.append(self._not_in_history)
+            except Exception as error:
+                # The history is optional. With the next commit, it opens its file again and begins a new segment.
+                self._history.close()
+                self._post_report(partial(report_failure, "writing the history", error))
             self._not_in_history = []
 
     def _post_report(self, report: Callable[[], None]) -> None:

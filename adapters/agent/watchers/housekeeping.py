@@ -16,6 +16,8 @@ from core.replica import Replica
 class Housekeeping(AgentPart):
     """Runs the maintenance every `MAINTENANCE_S`; containers are also checked at startup."""
 
+    job = "the check for containers that have exited"
+
     def __init__(self, replica: Replica, log: Log, report: Callable[[Event], None]) -> None:
         self._replica = replica
         self._log = log
@@ -24,8 +26,8 @@ class Housekeeping(AgentPart):
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
+            self._log.maintain()
             for container, netns in tuple(self._replica.attachments.namespaces()):
                 if not is_namespace(netns):
                     self._report(ContainerGone(container))
             await asyncio.sleep(until_tick_s(MAINTENANCE_S))
-            self._log.maintain()

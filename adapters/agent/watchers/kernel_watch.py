@@ -12,6 +12,7 @@ from typing import Protocol
 from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart
 from adapters.shared.clock import until_tick_s
+from adapters.shared.jobs import keep_reading
 from core.events import Event, KernelChanged
 from core.kernel.scope import HOST_SCOPE, Part
 
@@ -37,17 +38,23 @@ class Monitor(Protocol):
 class KernelWatch(AgentPart):
     """Forwards the kernel's notifications to the replica as `KernelChanged` events."""
 
+    job = "reading the kernel's notifications"
+
     def __init__(self, monitor: Monitor, report: Callable[[Event], None]) -> None:
         self._monitor = monitor
         self._report = report
 
-    async def start(self) -> None:
-        """Start reading notifications."""
-        asyncio.get_running_loop().add_reader(self._monitor.fileno(), self._read)
+    async def run(self) -> None:
+        """Read notifications until cancelled."""
+        try:
+            await keep_reading(self._monitor.fileno(), self._read)
+        except Exception:
+            # Notifications may have been lost.
+            self._report(KernelChanged())
+            raise
 
     async def close(self, *, is_over: bool = False) -> None:
-        """Stop reading."""
-        asyncio.get_running_loop().remove_reader(self._monitor.fileno())
+        """Close the sockets."""
         self._monitor.close()
 
     def _read(self) -> None:
@@ -64,6 +71,8 @@ class Exposed(Protocol):
 
 class ForeignRulesWatch(AgentPart):
     """Polls for changes to the iptables-legacy rules, on which an exposed host depends."""
+
+    job = "polling the iptables-legacy rules"
 
     def __init__(self, host: Exposed, fingerprint: Callable[[], object], loop: Loop) -> None:
         """`fingerprint` returns a value that changes whenever these rules do."""

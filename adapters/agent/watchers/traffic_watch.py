@@ -20,6 +20,8 @@ INTERVAL_S = 1.0
 class TrafficWatch(AgentPart):
     """Polls the datapath once a second, while the network is large."""
 
+    job = "watching the traffic to peers"
+
     def __init__(self, replica: Replica, take: Callable[[], tuple[int, ...]], loop: Loop) -> None:
         """`take` returns the short IDs to which frames were sent since its last call."""
         self._links = replica.mesh.sessions.own_links

@@ -42,6 +42,8 @@ class Underlay(Protocol):
 class UnderlayWatch(AgentPart):
     """Reports this host's addresses, and the overlay MTU that the underlay allows, to the replica."""
 
+    job = "watching the underlay"
+
     def __init__(self, replica: Replica, underlay: Underlay, loop: Loop) -> None:
         self._selection = replica.mesh.transport_selection
         self._underlay = underlay
@@ -76,8 +78,9 @@ class UnderlayWatch(AgentPart):
 class PeriodicJob(AgentPart):
     """Runs a periodic job that returns a problem or an empty string. A problem is logged and raised as an alarm."""
 
-    def __init__(self, job: Callable[[], str], pause_s: float, log: WriteLog) -> None:
-        self._job = job
+    def __init__(self, name: str, check: Callable[[], str], pause_s: float, log: WriteLog) -> None:
+        self.job = name
+        self._check = check
         self._pause_s = pause_s
         self._log = log
         self._problem = ""
@@ -102,6 +105,6 @@ class PeriodicJob(AgentPart):
 
     def _repeat_until_change(self, stop: threading.Event) -> str:
         """Repeat the job until its result changes. Waking the event loop for each run would cost more than the job."""
-        while (problem := self._job()) == self._problem and not stop.wait(self._pause_s):
+        while (problem := self._check()) == self._problem and not stop.wait(self._pause_s):
             pass
         return problem

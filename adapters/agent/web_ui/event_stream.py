@@ -20,6 +20,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Protocol
 
 from adapters.shared.clock import now
+from adapters.shared.jobs import keep_running
 from core.views.topology_map.event_log import describe_changes
 from core.views.topology_map.snapshot import Picture, Section, differences
 
@@ -127,9 +128,10 @@ class EventStream:
             return None
         if not self._clients:
             self.refresh()
-            self._tasks = [asyncio.create_task(self._watch()), asyncio.create_task(self._poll_rates())]
-            for task in self._tasks:
-                task.add_done_callback(_report_failure)
+            self._tasks = [
+                asyncio.create_task(keep_running("updating the web UI's topology map", self._watch)),
+                asyncio.create_task(keep_running("updating the web UI's traffic rates", self._poll_rates)),
+            ]
         client = Client(self._snapshot_event)
         self._clients[client] = None
         return client
@@ -208,15 +210,6 @@ class EventStream:
             data = event(name, payload)
             for client in self._clients:
                 client.enqueue(data)
-
-
-def _report_failure(task: asyncio.Task[None]) -> None:
-    """Pass a task's exception to the event loop's handler. Otherwise the web UI would silently stop updating."""
-    error = None if task.cancelled() else task.exception()
-    if error is not None:
-        task.get_loop().call_exception_handler(
-            {"message": "the web UI's event stream failed", "exception": error, "task": task}
-        )
 
 
 def event(name: str, payload: object) -> bytes:

@@ -14,6 +14,8 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
 from adapters.shared.children.control_socket import (
+    ALARM,
+    ALARM_SIZE_MAX,
     CHECK_S,
     END,
     LEAVE,
@@ -24,6 +26,8 @@ from adapters.shared.children.control_socket import (
     ControlSocket,
     Setup,
 )
+from adapters.shared.jobs import JobFailures
+from core.log_level import WriteLog
 
 
 class HelperService:
@@ -44,6 +48,7 @@ class HelperService:
         self._control = ControlSocket(setup, sockets)
         self._on_new_agent = on_new_agent
         self._agent: socket.socket | None = None
+        self._failures: JobFailures | None = None
         self.leaving = asyncio.Event()
         """Set when this process must stop accepting clients, drain its requests and exit."""
         self.ending = asyncio.Event()
@@ -58,6 +63,11 @@ class HelperService:
     def has_successor(self) -> bool:
         """Return whether another process takes over the clients. Valid when `leaving` is set."""
         return not self.ending.is_set() and not self.is_abandoned
+
+    def report_job_failures(self, log: WriteLog) -> None:
+        """Log the failures of this process's jobs from now on, and send their alarm to the agent."""
+        self._failures = JobFailures(log, self._send_alarm)
+        self._loop.set_exception_handler(self._failures.handle)
 
     def begin(self) -> None:
         """Report readiness to the agent, which then instructs the previous process to drain and exit."""
@@ -89,9 +99,19 @@ class HelperService:
         self._check_abandoned()
 
     def _report_ready(self) -> None:
+        self._send(READY)
+        if self._failures is not None and self._failures.alarm():
+            self._send_alarm()
+
+    def _send_alarm(self) -> None:
+        assert self._failures is not None, "job failures must be tracked"
+        text = " ".join(self._failures.alarm().split())
+        self._send(ALARM + text.encode(errors="replace")[:ALARM_SIZE_MAX] + b"\n")
+
+    def _send(self, line: bytes) -> None:
         if self._agent is not None and self._control.state == SERVING:
             with contextlib.suppress(OSError):
-                self._agent.send(READY)
+                self._agent.send(line)
 
     def _read_agent(self, agent: socket.socket) -> None:
         with contextlib.suppress(BlockingIOError, ConnectionError):

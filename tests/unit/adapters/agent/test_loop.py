@@ -15,9 +15,12 @@ import pytest
 from adapters.agent.loop import Loop
 from adapters.agent.mesh.transport import Transport
 from adapters.agent.part import AgentPart
+from adapters.agent.storage.history import History
 from adapters.agent.storage.journal import Journal
 from adapters.agent.storage.journal_file import JournalFile
+from adapters.agent.watchers.underlay_watch import PeriodicJob
 from adapters.shared.clock import now
+from adapters.shared.jobs import keep_running
 from core.config import Config, SeedMode
 from core.effects import (
     Announce,
@@ -56,7 +59,7 @@ from core.events import (
     TimerFired,
 )
 from core.ipam.address_range import universe_of
-from core.kernel.objects import Bridge, Done, Identity, KernelObject, Op, OpResult, RetryLater, Verb
+from core.kernel.objects import Bridge, Done, Identity, KernelObject, Op, OpResult, Refused, RetryLater, Verb
 from core.log_level import LogLevel
 from core.protocol.messages import Heartbeat
 from core.replica import Replica
@@ -445,6 +448,112 @@ def test_os_error_in_asyncio_is_logged_and_does_not_stop_the_loop(tmp_path: Path
             assert replica.events == [Started()]
             harness.loop.stop()
             await harness.loop.run()
+
+    run(test)
+
+
+@pytest.mark.parametrize("error", [AttributeError("odd"), AssertionError("odd"), RecursionError("odd")])
+def test_failed_job_raises_an_alarm_and_does_not_stop_the_loop(tmp_path: Path, error: Exception) -> None:
+    async def test() -> None:
+        def check() -> str:
+            raise error
+
+        async with loop_harness(tmp_path, {}) as (harness, _):
+            harness.start()
+            job = PeriodicJob("the check", check, 1, harness._note)
+            running = asyncio.create_task(keep_running(job.job, job.run))
+            while not harness.loop.job_failures.alarm():
+                await asyncio.sleep(0.001)
+            assert harness.loop.job_failures.alarm().startswith("the check failed unexpectedly")
+            running.cancel()
+            harness.loop.stop()
+            await harness.loop.run()
+
+    run(test)
+
+
+def test_exception_in_a_callback_does_not_stop_the_loop(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with loop_harness(tmp_path, {}) as (harness, _):
+            asyncio.get_running_loop().call_soon({}.pop, "missing")
+            await asyncio.sleep(0)
+            assert "KeyError" in harness.loop.job_failures.alarm()
+            harness.loop.stop()
+            await harness.loop.run()
+
+    run(test)
+
+
+@pytest.mark.parametrize("is_in_group", [False, True])
+def test_bug_in_core_stops_the_loop_even_if_a_job_hits_it(tmp_path: Path, is_in_group: bool) -> None:
+    async def test() -> None:
+        harness = LoopHarness(tmp_path)
+        replica = Replica(host(1), harness.recovered, random.Random(1))
+        harness.begin(replica)
+        del replica.mesh
+
+        async def read() -> None:
+            replica.describe(now())
+
+        async def read_in_group() -> None:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(read())
+
+        running = asyncio.create_task(keep_running("a job", read_in_group if is_in_group else read))
+        with pytest.raises(ExceptionGroup if is_in_group else AttributeError):
+            await harness.loop.run()
+        running.cancel()
+        await harness.close()
+
+    run(test)
+
+
+def test_input_that_a_parser_in_core_rejects_does_not_stop_the_loop(tmp_path: Path) -> None:
+    async def test() -> None:
+        async def parse() -> None:
+            universe_of("no range")
+
+        async with loop_harness(tmp_path, {}) as (harness, _):
+            running = asyncio.create_task(keep_running("a job", parse))
+            await asyncio.sleep(0)
+            assert "a job failed" in harness.loop.job_failures.alarm()
+            running.cancel()
+            harness.loop.stop()
+            await harness.loop.run()
+
+    run(test)
+
+
+def test_unexpected_exception_in_the_driver_fails_only_its_operation(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with loop_harness(tmp_path, {Started: [Execute(OPS[:1]), DumpKernel()]}) as (harness, replica):
+            harness.driver.execute = harness.driver.catch_up = lambda *_: "a statement".items()
+            harness.start()
+            ((_, result),) = (await replica.next(OpsDone)).results
+            assert isinstance(result, Refused)
+            await replica.next(KernelDumped)
+            await harness.loop.run_on_kernel_thread(int)
+            alarm = harness.loop.job_failures.alarm()
+            assert "a kernel operation failed" in alarm
+            assert "deferred kernel work failed" in alarm
+
+    run(test)
+
+
+def test_exception_in_the_history_does_not_stop_the_journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test() -> None:
+        monkeypatch.setattr(History, "append", lambda *_: {}["odd"])
+        post = asyncio.get_running_loop().call_soon_threadsafe
+        journal, _ = Journal.open(tmp_path / "journal.db", ME, post=post, history_size_max=2**24)
+        replica = ScriptedReplica({Started: [Persist(Ticket(1), (), (), sync=True)]})
+        loop = Loop(replica, journal, Driver(), note=lambda *_: None)
+        loop.begin(())
+        while not loop.job_failures.alarm():
+            await asyncio.sleep(0.01)
+        replica._script[KernelChanged] = [Persist(Ticket(2), (), (), sync=True)]
+        loop.report(KernelChanged())
+        assert await replica.next(Persisted, 2) == Persisted(Ticket(2))
+        loop.close()
 
     run(test)
 

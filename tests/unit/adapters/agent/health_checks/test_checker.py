@@ -204,3 +204,22 @@ def test_removed_check_is_no_longer_run() -> None:
             assert [result.check for result in harness.results()] == [removed, check, check]
 
     asyncio.run(scenario())
+
+
+def test_check_that_fails_unexpectedly_does_not_stop_the_others() -> None:
+    def resolve(host: str) -> Resolved:
+        return {LOOPBACK: Resolved((host,))}[host]
+
+    async def test() -> None:
+        harness = CheckerHarness(Path("/nowhere"), {}, PACE)
+        harness.checker = Checker(harness.events.append, pace=PACE, resolve=resolve)
+        with listener() as server:
+            checks = tuple(Check(host, port_of(server), "tcp") for host in ("127.0.0.2", "odd", LOOPBACK))
+            harness.checker.check(CheckEndpoints(checks, ()))
+            await harness.until(lambda: len(harness.results()) == 2)
+        await harness.checker.close()
+        results = {result.check.host: result for result in harness.results()}
+        assert results[LOOPBACK] == CheckResult(checks[2], (LOOPBACK,), "")
+        assert "unexpectedly" in results["odd"].why
+
+    asyncio.run(test())

@@ -86,9 +86,15 @@ def test_partial_kernel_dump_is_reported_with_its_scope() -> None:
     assert outcome == KernelDumped(OBJECTS, HOST_SCOPE)
 
 
-def test_unexpected_exception_is_propagated_without_a_retry() -> None:
+def test_failed_assertion_is_propagated_without_a_retry() -> None:
     kernel = Kernel(AssertionError("a bug"))
     outcome, log = outcome_of(kernel, lambda thread: thread.observe())
     assert isinstance(outcome, AssertionError)
     assert log == []
     assert kernel.reads == 1
+
+
+def test_read_that_fails_unexpectedly_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kernel_thread, "RETRY_MIN_S", 0.001)
+    outcome, _ = outcome_of(Kernel(AttributeError("a foreign rule")), lambda thread: thread.observe())
+    assert outcome == KernelDumped(OBJECTS)
