@@ -11,7 +11,7 @@ import errno
 import ipaddress
 import socket
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETLINK, RTM_GETROUTE, RTM_GETRULE, RTMGRP_LINK, rt_scope
@@ -36,6 +36,8 @@ RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE, RTA_MARK = 1, 4, 5, 7, 15
 RTN_LOCAL = 2
 FRA_DST, FRA_IIFNAME, FRA_PRIORITY, FRA_FWMARK = 1, 3, 6, 10
 """Source: linux/if_addr.h, linux/rtnetlink.h, linux/fib_rules.h."""
+FILTERED_DUMPS_MAX = 8
+"""A filtered dump still makes the kernel walk all routes. This many cost about as much as reading every route once."""
 NO_ROUTE = (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EINVAL, errno.EACCES, errno.EAGAIN)
 """The errors of a lookup that finds no route, or one of type unreachable, blackhole, prohibit or throw."""
 WITHOUT_STATISTICS = attribute(IFLA_EXT_MASK, struct.pack("=I", RTEXT_FILTER_SKIP_STATS))
@@ -196,8 +198,15 @@ def routes(family: int, index: int, protocol: int) -> tuple[Route, ...]:
 
 
 def default_routes(family: int, index: int) -> tuple[Route, ...]:
-    """Return the default routes of all tables that use an interface. Raises: OSError."""
+    """Return the default routes of all tables that use an interface, or any if `index` is 0. Raises: OSError."""
     return _routes(family, lambda body: body[1] == 0, index=index)
+
+
+def with_default_route(indices: Sequence[int]) -> tuple[int, ...]:
+    """Return those interfaces that have an IPv4 or IPv6 default route in any table. Raises: OSError."""
+    filters = indices if len(indices) <= FILTERED_DUMPS_MAX else (0,)
+    used = {route.index for family in IP_FAMILIES for index in filters for route in default_routes(family, index)}
+    return tuple(index for index in indices if index in used)
 
 
 def routes_overlapping(subnet: Network) -> tuple[Route, ...]:

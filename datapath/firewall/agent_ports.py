@@ -105,13 +105,8 @@ def _bridges_to_filter(bridges: ContainerBridges, filtered: Iterable[str], peers
         to_hosts = dict.fromkeys(map(egress_ifindex, peers))
         candidates = (name for name in others if present[name] not in to_hosts)
         names |= dict.fromkeys(name for name in candidates if _has_only_containers(present[name]))
-    return sorted(
-        name for name in names if name != "lo" and not (name in present and _has_default_route(present[name]))
-    )
-
-
-def _has_default_route(bridge: int) -> bool:
-    return any(interfaces.default_routes(family, bridge) for family in interfaces.IP_FAMILIES)
+    uplinks = interfaces.with_default_route([present[name] for name in names if name in present])
+    return sorted(name for name in names if name != "lo" and present.get(name) not in uplinks)
 
 
 def _has_only_containers(bridge: int) -> bool:
