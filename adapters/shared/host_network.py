@@ -12,7 +12,7 @@ import ipaddress
 import os
 import socket
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -91,14 +91,14 @@ def listening_on(ports: Sequence[tuple[str, int]], *, on_loopback: bool = False)
     in_use = {
         (protocol, listener.port)
         for protocol in protocols
-        for listener in listening_sockets(protocol)
+        for listener in listening_sockets(protocol, {port for _, port in ports})
         if _is_loopback(listener.address) == on_loopback
     }
     return tuple(port for port in ports if port in in_use)
 
 
-def listening_sockets(protocol: str) -> Iterator[ListeningSocket]:
-    """Yield the listening IPv4 and IPv6 sockets for `tcp` or `udp`. Raises: OSError."""
+def listening_sockets(protocol: str, ports: Container[int] = range(1 << 16)) -> Iterator[ListeningSocket]:
+    """Yield the IPv4 and IPv6 sockets for `tcp` or `udp` that listen on one of `ports`. Raises: OSError."""
     for name in FILES[protocol]:
         try:
             lines = (SOCKETS / name).open(encoding="ascii")
@@ -111,7 +111,8 @@ def listening_sockets(protocol: str) -> Iterator[ListeningSocket]:
                 fields = line.split()
                 if fields[3] == STATES[protocol]:
                     address, _, port = fields[1].partition(":")
-                    yield ListeningSocket(_parse_address(address), int(port, 16), int(fields[9]))
+                    if int(port, 16) in ports:
+                        yield ListeningSocket(_parse_address(address), int(port, 16), int(fields[9]))
                 elif protocol == "tcp":
                     # Listening sockets come first. The rest, perhaps a hundred thousand connections, need not be read.
                     break

@@ -41,6 +41,8 @@ INFINITE = (1 << 64) - 1
 
 SELECTOR = struct.Struct("=16s16s4s4sHBBB3xiI")
 ID = struct.Struct("=16s4sB3x")
+SELECTOR_PROTOCOL_AT = 44
+"""The offset of `proto` in the selector, with which every SA and policy begins."""
 LIFETIME = struct.pack("=8Q", INFINITE, INFINITE, INFINITE, INFINITE, 0, 0, 0, 0)
 CURRENT = struct.Struct("=4Q")
 STATE_REST = struct.Struct("=12xIIHBBB7x")
@@ -131,7 +133,7 @@ def remove_association(association: SecurityAssociation) -> bool:
 
 def associations() -> tuple[SecurityAssociation, ...]:
     """Return all ESP SAs that select a UDP port, including those of other programs. Raises: OSError."""
-    decoded = map(decode_association, client.dump(NETLINK_XFRM, GET_STATE, b"").bodies)
+    decoded = map(decode_association, _dump(GET_STATE))
     return tuple(association for association in decoded if association is not None)
 
 
@@ -152,7 +154,7 @@ def remove_policy(policy: Policy) -> bool:
 
 def policies() -> tuple[Policy, ...]:
     """Return all policies that require ESP for a UDP port, including those of other programs. Raises: OSError."""
-    decoded = map(decode_policy, client.dump(NETLINK_XFRM, GET_POLICY, b"").bodies)
+    decoded = map(decode_policy, _dump(GET_POLICY))
     return tuple(policy for policy in decoded if policy is not None)
 
 
@@ -168,8 +170,14 @@ def remove_filter_policy(policy: FilterPolicy) -> bool:
 
 def filter_policies() -> tuple[FilterPolicy, ...]:
     """Return all allow and block policies for a UDP port, including those of other programs. Raises: OSError."""
-    decoded = map(decode_filter_policy, client.dump(NETLINK_XFRM, GET_POLICY, b"").bodies)
+    decoded = map(decode_filter_policy, _dump(GET_POLICY))
     return tuple(policy for policy in decoded if policy is not None)
+
+
+def _dump(kind: int) -> tuple[bytes, ...]:
+    """Return the SAs or policies that select UDP. A VPN gateway has thousands of others. Raises: OSError."""
+    udp = bytes((socket.IPPROTO_UDP,))
+    return client.dump(NETLINK_XFRM, kind, b"", lambda body: body.startswith(udp, SELECTOR_PROTOCOL_AT)).bodies
 
 
 def _remove_if_exists(kind: int, payload: bytes) -> bool:
