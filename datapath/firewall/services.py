@@ -60,19 +60,19 @@ class _Table:
     """Whether it has the chains that set and clear marks."""
 
 
-def observe(bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows | None = None) -> Services | None:
+def observe(bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows) -> Services | None:
     """Return the listeners in the table; None when there is no table. `rules` is a cache of tables. Raises: OSError."""
     table = rules.recall(lambda: _read(bridge), TABLE)
     if table is None:
         return None
-    if udp_flows is not None and table.services.is_whole:
+    if table.services.is_whole:
         # This completes the deletions of a previous agent, or of an operation that failed after its transaction.
         udp_flows.reset(table.services.listeners, table.services.listeners)
     is_accepted = (table.has_marks or not needs_marks(rules)) and _has_right_accept_rule(table.services, bridge, rules)
     return table.services if is_accepted and loopback.is_routed(bridge) else replace(table.services, is_whole=False)
 
 
-def ensure(wanted: Services, bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows | None = None) -> bool:
+def ensure(wanted: Services, bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows) -> bool:
     """Create or change the table in one transaction; return whether anything changed.
 
     Raises: OSError, with EAGAIN if another program changes the table concurrently; ObjectConflict if the bridge's name
@@ -96,20 +96,20 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache, udp_flows: Stale
             nftables.define_table(TABLE, _script(wanted, bridge, with_marks=with_marks))
     except (FileExistsError, FileNotFoundError) as error:
         raise BlockingIOError(errno.EAGAIN, f"somebody else has changed table {TABLE}") from error
-    (udp_flows or StaleUdpFlows()).reset(current, wanted.listeners)
+    udp_flows.reset(current, wanted.listeners)
     rules.replaced(_Table(wanted, with_marks), TABLE)
     loopback.route(bridge, is_on=True)
     return True
 
 
-def remove(bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows | None = None) -> bool:
+def remove(bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows) -> bool:
     """Remove the table; return whether it existed. Raises: OSError."""
     table = rules.recall(lambda: _read(bridge), TABLE)
     _ensure_accept_rule(Services(()), bridge, rules)
     if table is not None and not published_ports.PortsTable(bridge).observe():
         loopback.route(bridge, is_on=False)
     existed = table is not None and nftables.remove_table(FAMILY, TABLE)
-    (udp_flows or StaleUdpFlows()).reset(() if table is None else table.services.listeners, ())
+    udp_flows.reset(() if table is None else table.services.listeners, ())
     return existed
 
 
