@@ -18,6 +18,7 @@ from adapters.shared.agent_client import AgentError
 from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.daemon_wait import DaemonWait
 from adapters.shared.http_client import NOT_FOUND, RequestError
+from adapters.shared.jobs import keep_running, report_failure
 from core.log_level import LogLevel, WriteLog
 
 RECONNECT_S = 1.0
@@ -57,6 +58,9 @@ class EventWatcher:
 
     async def run(self) -> None:
         """Watch until cancelled. If Docker is not running, wait for it."""
+        await keep_running("watching Docker's events", self._watch)
+
+    async def _watch(self) -> None:
         with contextlib.closing(DaemonWait(self._docker.address)) as daemon:
             while True:
                 cause = await self._follow(daemon)
@@ -120,8 +124,10 @@ class EventWatcher:
                 pending.clear()
                 try:
                     await job(container)
-                except RequestError as error:
-                    if error.status == NOT_FOUND:
+                except Exception as error:
+                    if not isinstance(error, RequestError):
+                        report_failure("handling a Docker event", error, pause_s)
+                    elif error.status == NOT_FOUND:
                         # The container has been removed, which produces an event of its own.
                         continue
                     self._note(LogLevel.DEBUG, f"{container[:12] or 'all containers'}: will retry, because {error}")
