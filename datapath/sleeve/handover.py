@@ -14,6 +14,7 @@ If the old worker hangs or uses a different message format, it is killed, and th
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import select
 import signal
@@ -42,6 +43,8 @@ from datapath.sleeve.keys import SECRET_SIZE
 from datapath.sleeve.neighbour import Neighbour, WorkerActions
 from datapath.sleeve.stall_detection import wait_while_blocked
 
+SYS_PIDFD_SEND_SIGNAL, SYS_PIDFD_OPEN = 424, 434
+"""A Python that was built against old kernel headers has no functions for these system calls."""
 NAME = "sleeve.sock"
 ANSWER_S = 4.0
 """The timeout for a worker to respond or to accept the next message. It must tolerate CPU starvation: on busy hosts,
@@ -141,23 +144,24 @@ def take_over(directory: str) -> WorkerState | None:
             connection.connect(f"{directory}/{NAME}")
         except OSError:
             return None
-        pidfd = None
-        with contextlib.suppress(OSError):
-            pidfd = os.pidfd_open(_peer(connection)[0])
+        pidfd = _syscall(SYS_PIDFD_OPEN, _peer(connection)[0], 0)
         try:
             connection.send(encode(Succeed(FORMAT)))
             wait_while_blocked(connection, _peer(connection)[0])
             return _receive_state(connection)
         except (OSError, ControlError):
-            if pidfd is not None:
-                with contextlib.suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+            if pidfd >= 0 and _syscall(SYS_PIDFD_SEND_SIGNAL, pidfd, signal.SIGKILL, 0, 0) == 0:
                 # The TAP device is released when the process has exited.
                 select.select([pidfd], [], [], END_S)
             return None
         finally:
-            if pidfd is not None:
+            if pidfd >= 0:
                 os.close(pidfd)
+
+
+def _syscall(*args: int) -> int:
+    """Make a system call; return its result, or -1 if it fails, as it does if the process is gone."""
+    return int(ctypes.CDLL(None).syscall(*map(ctypes.c_long, args)))
 
 
 def accept_successor(listener: socket.socket) -> socket.socket | None:

@@ -28,6 +28,8 @@ from datapath.sleeve.decoder import IN_SIZE
 from datapath.sleeve.keys import TAG_SIZE
 from datapath.sleeve.sockets import Address, family_of, local_address, resolved
 
+TCP_NOTSENT_LOWAT = 25
+"""From linux/tcp.h. A Python that was built against old kernel headers lacks it."""
 HEAD = struct.Struct("<II")
 """Total size of the datagrams in bytes, and their spacing; the last one may be shorter."""
 RECORD_MAX = 1 << 17
@@ -161,7 +163,7 @@ def prepare(connection: socket.socket) -> None:
     """Set the options that a connection needs to carry frames. Raises: OSError."""
     connection.setblocking(False)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_SIZE)
+    connection.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_SIZE)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TIMEOUT_MS)
 
 

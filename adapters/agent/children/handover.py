@@ -36,6 +36,7 @@ from pathlib import Path
 
 from adapters.shared.agent_process import running_pid
 from adapters.shared.children.control_socket import END, LEAVE, LEAVING, SERVE, SERVING, SOCKETS_MAX, STARTING, Setup
+from adapters.shared.pidfd import pidfd_open
 from core.version import VERSION
 
 ROOT = Path(__file__).parents[3]
@@ -290,7 +291,7 @@ def stop_processes(runtime: Path, kinds: Collection[str] = KINDS) -> None:
 def _wait_for_exit(pid: int, deadline: float) -> None:
     """Wait for a process that has closed its connection: Python takes a few more milliseconds to exit."""
     # There is no such process any more, or it is in a PID namespace that is not visible here.
-    with contextlib.suppress(OSError), open(os.pidfd_open(pid), "rb", buffering=0) as process:
+    with contextlib.suppress(OSError), open(pidfd_open(pid), "rb", buffering=0) as process:
         poller = select.poll()
         poller.register(process, select.POLLIN)
         poller.poll(max(0.0, deadline - time.monotonic()) * 1000)

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from adapters.command.lab.file import LAB_PATTERN, RATE_PATTERN, LabError, Link
+from adapters.shared.pidfd import pidfd_open, pidfd_send_signal
 
 NETNS_DIRECTORY = Path("/run/netns")
 LABS_DIRECTORY = Path("/run/weavenet-lab")
@@ -171,12 +172,12 @@ def _kill(members: list[Namespace]) -> None:
 def _kill_one(pid: int, wanted: list[tuple[int, int]]) -> None:
     """Kill a process through a pidfd, because its pid could be reused between the check and the signal."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         return
     try:
         if _identity(Path(f"/proc/{pid}/ns/net")) in wanted:
-            signal.pidfd_send_signal(descriptor, signal.SIGKILL)
+            pidfd_send_signal(descriptor, signal.SIGKILL)
     except ProcessLookupError:
         return
     finally:
