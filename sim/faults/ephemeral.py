@@ -1,4 +1,4 @@
-"""Simulated faults for `--ephemeral` hosts: shutdowns, disappearances, and partitions that outlast their timeout."""
+"""Simulated faults for `--ephemeral` hosts: shutdowns, suspends, disappearances and long partitions."""
 
 from __future__ import annotations
 
@@ -50,6 +50,24 @@ class ShutDown(HostAction):
 
     def caption(self, names: tuple[str, ...]) -> str:
         return "shut down"
+
+
+@dataclass(frozen=True, slots=True)
+class Suspend(HostAction):
+    """The machine sleeps or hibernates. Unlike in a `Pause`, its monotonic clock stops, and its connections die."""
+
+    for_ms: int
+    phrases = ("a machine is suspended", "machines are suspended {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        host = simulation.world.hosts[self.host]
+        if host.replica is None or host.is_paused or self.for_ms <= 0:
+            return False
+        simulation.world.suspend(host, self.for_ms * 1000)
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"suspend {self.for_ms / 1000:g} s"
 
 
 def departures(context: GeneratorContext) -> Iterator[Action]:

@@ -30,6 +30,8 @@ class Clock:
     """The virtual time at which the drift last changed."""
     read_us: int = 0
     """The reading of the monotonic clock at that time."""
+    is_stopped: bool = False
+    """The machine is suspended, so the monotonic clock does not advance."""
 
     @staticmethod
     def drawn(entropy: random.Random) -> Clock:
@@ -55,9 +57,17 @@ class Clock:
         self.read_us, self.since_us = self._mono_us(now_us), now_us
         self.drift_ppm = ppm
 
+    def set_stopped(self, now_us: int, is_stopped: bool) -> None:
+        """Stop the monotonic clock, or let it continue from where it stopped."""
+        if is_stopped != self.is_stopped:
+            self.drift(now_us, self.drift_ppm)
+            self.is_stopped = is_stopped
+
     def reboot(self, now_us: int) -> None:
         """Reset the monotonic clock to zero."""
         self.read_us, self.since_us = 0, now_us
 
     def _mono_us(self, now_us: int) -> int:
+        if self.is_stopped:
+            return self.read_us
         return self.read_us + (now_us - self.since_us) * (1_000_000 + self.drift_ppm) // 1_000_000

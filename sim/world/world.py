@@ -193,6 +193,7 @@ class World:
         host.disk.crash(host.entropy, power=power)
         host.is_write_due = False
         host.is_paused, host.paused_until_us = False, 0
+        host.clock.set_stopped(self.now_us, False)
         host.backlog.clear()
         host.kernel.end_sleeve() if power else host.kernel.lose_agent()
         host.served.clear()
@@ -245,11 +246,20 @@ class World:
         life = host.life
         self.schedule(for_us, lambda: self.resume(host) if host.life == life else None)
 
+    def suspend(self, host: Host, for_us: int) -> None:
+        """Suspend a machine for a while. Its monotonic clock stops, and its connections die without its knowledge."""
+        self.pause(host, for_us)
+        host.clock.set_stopped(self.now_us, True)
+        self.tunnels.stall(host)
+        for connection, end in host.links.values():
+            self.network.close(connection, end, silent=True)
+
     def resume(self, host: Host, *, at_once: bool = False) -> None:
         """Resume an agent whose pause has ended, and deliver the queued events."""
         if not host.is_paused or (host.paused_until_us > self.now_us and not at_once):
             return
         host.is_paused, host.paused_until_us = False, 0
+        host.clock.set_stopped(self.now_us, False)
         life = host.life
         while host.backlog and host.life == life:
             host.backlog.popleft()()
