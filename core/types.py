@@ -56,7 +56,7 @@ class Instant:
     mono_ms: int
     """Milliseconds on the monotonic clock. All decisions use this clock."""
     wall_ms: int
-    """Milliseconds since the Unix epoch. This is only for display, never for decisions."""
+    """Milliseconds since the Unix epoch. This is for display; decisions use only its jumps."""
 
 
 @dataclass(frozen=True, slots=True, order=True)

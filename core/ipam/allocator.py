@@ -35,7 +35,6 @@ from core.ipam.bootstrap import Bootstrap
 from core.ipam.decommission import ContainerDetacher, Decommission, forget_all
 from core.ipam.delayed_release import DelayedRelease, unattached
 from core.ipam.duplicate_address_detection import DuplicateAddressDetection
-from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.hand_back import HandBacks
 from core.ipam.leases import Leases, is_ident
 from core.ipam.owned_ranges import Space
@@ -63,6 +62,7 @@ from core.ipam.space_grants import SpaceGrants
 from core.ipam.space_requests import SpaceRequests, WantedRange
 from core.ipam.status import IpamStatus, describe
 from core.ipam.takeover import Takeover
+from core.mesh.ephemeral_peers import is_ephemeral
 from core.persistence.previous_incarnations import has_recovered
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, Cidr, PeerName, RequestId, Subnet
@@ -216,6 +216,11 @@ class Allocator(Component):
         self._allowed_until_ms = max(until_ms, self._allowed_until_ms or 0)
         if was_suspended:
             self._serve_pending()
+
+    def shorten_lease(self, by_ms: int) -> None:
+        """Bring the time of `allow_until` forward, because time has passed that the monotonic clock has not counted."""
+        if self._allowed_until_ms:
+            self._allowed_until_ms = max(1, self._allowed_until_ms - by_ms)
 
     @property
     def is_suspended(self) -> bool:

@@ -18,13 +18,13 @@ from core.context import Context
 from core.facts.keys import accepted_key, decided_key, is_decided_key, peer_key, promise_key, proposal_key, ring_prefix
 from core.facts.types import PeerRecord, RingClaim, SeedAccepted, SeedPromise, SeedProposal, gone, put
 from core.ipam.address_range import Universe
-from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
 from core.ipam.ring_membership import ring_id_of as ring_id_of
 from core.log_level import LogLevel
 from core.mesh.configured_targets import named_targets
+from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import Address, PeerName
 
 RING_REQUEST = SeedProposal(0, ())

@@ -10,10 +10,10 @@ from core.context import Context
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.ipam.address_range import amount
-from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.owned_ranges import Space
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring_membership import RingMembership
+from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import PeerName, RequestId
 
 TIMER = "ipam/hand-back"

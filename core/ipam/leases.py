@@ -17,7 +17,7 @@ from core.facts.causes import Reason
 from core.facts.keys import address_key, read_address_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import AddressRecord, EphemeralRecord, gone, put
-from core.ipam.ephemeral_peers import is_ephemeral
+from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import Address, Cidr, PeerName
 
 IDENT_SIZE_MAX = 200

@@ -19,7 +19,6 @@ from core.facts.types import NOBODY, AddressRecord, HomeRecord, RetiredRecord
 from core.ipam.address_range import Universe, sizes_of
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.delayed_release import DelayedRelease, unattached
-from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.leases import Leases
 from core.ipam.owned_ranges import Space
 from core.ipam.peer_names import PeerLabels
@@ -29,6 +28,7 @@ from core.ipam.ring import RingView
 from core.ipam.takeover import Takeover
 from core.ipam.takeover_votes import takeovers
 from core.ipam.unreachable_peers import removal_caveat
+from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import Address, Cidr, PeerName, address_text, utc_text
 
 ALL_LOST = "all IP ranges owned by unreachable peers - use 'rmpeer' if they are dead"

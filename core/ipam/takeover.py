@@ -20,7 +20,6 @@ from core.facts.keys import node_key, takeover_key
 from core.facts.removed_peers import Position, position, removed_peers, retire
 from core.facts.types import FenceRecord, NodeRecord, RingClaim, SeedAccepted, TakeoverRecord, gone, put
 from core.ipam.address_range import amount
-from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.owned_ranges import Space
 from core.ipam.peer_names import PeerLabels
 from core.ipam.quorum import TARGETS_MAX, ballot_of, required_voters, waits_indefinitely
@@ -28,6 +27,7 @@ from core.ipam.ring import Ring
 from core.ipam.takeover_votes import attempts_of, removable, takeovers, unanswered
 from core.ipam.unreachable_peers import removal_caveat
 from core.log_level import LogLevel
+from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import PeerName, RequestId
 
 IN_PROGRESS = "another removal is in progress on this host: 'weave status ipam' shows what it is waiting for"

@@ -16,17 +16,21 @@ from core.facts.keys import ephemeral_key, home_key, read_link_key
 from core.facts.removed_peers import Position, position, removed_peers
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
 from core.ipam.allocator import Allocator
-from core.ipam.ephemeral_peers import is_ephemeral, timeout_of
 from core.ipam.peer_names import PeerLabels
 from core.ipam.quorum import required_voters
 from core.ipam.unreachable_peers import HELD_LINKS_MS, removal_caveat
+from core.mesh.ephemeral_peers import is_ephemeral, timeout_of
 from core.mesh.mesh import Mesh
+from core.mesh.reauthentication import JUMP_MS
+from core.mesh.sessions import HEARTBEAT_MS, SILENCE_MS
 from core.types import PeerName
 
 TIMER = "ephemeral/check"
 CHECK_MS = 10_000
 REJOIN_MS = 10_000
 """How long a host that was cut off waits when it is back, to learn whether it was removed."""
+STALE_LINKS_MS = SILENCE_MS + HEARTBEAT_MS
+"""How long after a system suspend a connection can seem to work, although the neighbour has closed it."""
 TURN_MS, TURNS_MAX = 30_000, 4
 """How long each host waits for the one before it. The last ones wait equally long; the lowest name proceeds."""
 
@@ -36,6 +40,9 @@ class EphemeralHosts(Component):
 
     The lease lasts half of the timeout. The second half allows for clock drift, and for the time that both sides need
     to detect a partition.
+
+    The monotonic clock stops during a system suspend, so forward jumps of the wall clock also count against the lease.
+    A step by NTP looks the same; at worst it delays allocations by a minute.
 
     A removal is never forced: all remaining hosts must agree. Other unreachable ephemeral hosts cannot agree, so they
     are added to the removal, but each is removed only after its own timeout. A permanent (non-ephemeral) host is never
@@ -55,12 +62,26 @@ class EphemeralHosts(Component):
         self._record = EphemeralRecord(timeout_ms, context.config.version) if timeout_ms else None
         self._is_checking = False
         self._checked_ms: int | None = None
+        self._offset_ms: int | None = None
+        """The wall clock minus the monotonic clock, at the previous event."""
+        self._sleeps: list[tuple[int, int]] = []
+        """The system suspends within `STALE_LINKS_MS`: when each ended on the monotonic clock, and its duration."""
         self._seen: tuple[object, ...] = ()
         self._was_cut_off = False
         self._back_since_ms: int | None = None
         """Since when this host has been on the main side, on the monotonic clock."""
         self._silent: dict[PeerName, tuple[Position, int]] = {}
         """Unreachable ephemeral peers: how far their facts are known, and since when their timeout runs."""
+
+    def count_sleep(self) -> None:
+        """Deduct a system suspend from the lease. Called before each event, because any event may allocate."""
+        at = self._context.at
+        if self._record is None:
+            return
+        before_ms, self._offset_ms = self._offset_ms, at.wall_ms - at.mono_ms
+        if before_ms is not None and (slept_ms := self._offset_ms - before_ms) > JUMP_MS:
+            self._sleeps.append((at.mono_ms, slept_ms))
+            self._allocator.shorten_lease(slept_ms)
 
     def facts_changed(self) -> None:
         """Publish whether this host is ephemeral, start the checks if any is, and get a lease without delay."""
@@ -111,7 +132,12 @@ class EphemeralHosts(Component):
             # The machine was frozen, so its connections prove nothing.
             self._was_cut_off, self._back_since_ms = True, None
         self._checked_ms = now_ms
-        if not context.in_sync or not self._is_on_main_side():
+        # Connections may only show the state before a suspend, so the lease counts from then.
+        self._sleeps = [(woke_ms, ms) for woke_ms, ms in self._sleeps if now_ms - woke_ms < STALE_LINKS_MS]
+        lease_ms = context.config.ephemeral_ms // 2 - sum(ms for _, ms in self._sleeps)
+        if lease_ms <= 0:
+            self._was_cut_off = True
+        if lease_ms <= 0 or not context.in_sync or not self._is_on_main_side():
             self._back_since_ms = None
             return
         if self._back_since_ms is None:
@@ -123,7 +149,7 @@ class EphemeralHosts(Component):
         is_certain = now_ms - context.started_ms >= HELD_LINKS_MS or any(
             not is_ephemeral(context.facts, peer) for peer in self._mesh.sessions.links
         )
-        self._allocator.allow_until(now_ms + (context.config.ephemeral_ms // 2 if is_certain else 2 * CHECK_MS))
+        self._allocator.allow_until(now_ms + (lease_ms if is_certain else min(lease_ms, 2 * CHECK_MS)))
 
     def _is_on_main_side(self) -> bool:
         """Return whether no other group of hosts can remove this one.
