@@ -11,6 +11,7 @@ from core.health.problems import Problem
 from core.mesh.configured_targets import named_targets
 from core.mesh.departed_peers import DepartedPeers
 from core.mesh.dialler import Dialler, DialTarget
+from core.mesh.ephemeral_peers import is_ephemeral
 from core.mesh.session import Session
 from core.mesh.sessions import Sessions
 from core.mesh.short_ids import ShortIds
@@ -170,6 +171,7 @@ def _peer(context: Context, topology: Topology, short_ids: ShortIds, peer: PeerN
         version="" if record is None else record.version,
         is_reachable=topology.reachable(peer),
         links=tuple(_links(context, topology, peer)),
+        is_ephemeral=is_ephemeral(facts, peer),
     )
 
 

@@ -90,6 +90,8 @@ class PeerStatus:
     """Messages can reach it over sessions."""
     links: tuple[PeerLink, ...]
     """Its links as it reports them, by peer."""
+    is_ephemeral: bool = False
+    """It was launched with `--ephemeral`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,6 +64,7 @@ def _router(status: Status) -> dict[str, Any]:
                 "UID": peer.incarnation,
                 "ShortID": peer.short_id or 0,
                 "Version": peer.seq,
+                "Ephemeral": peer.is_ephemeral,
                 "Connections": [
                     {
                         "Name": link.peer,

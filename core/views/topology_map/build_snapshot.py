@@ -36,7 +36,7 @@ def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
     | Section | Id | Fields |
     |---|---|---|
     | `host` | `me` | `peer nickname version universe domain in_sync has_password ring_state disk` |
-    | `peers` | name | `nickname version short_id is_reachable is_me via born_ms facts addresses active parts` |
+    | `peers` | name | as below |
     | `links` | `one` and `two`, ascending | `one two state transport encrypted mtu why outbound ends` |
     | `tries` | direction and address | `address outbound state info peer retry_at_ms` |
     | `containers` | `peer container ifname` | as below |
@@ -45,6 +45,8 @@ def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
     | `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
     | `ranges` | first address | `lo hi size peer generation epoch part start end` |
     | `alarms` | the text | `text hint` |
+
+    A peer has `nickname version short_id is_reachable is_me is_ephemeral via born_ms facts addresses active parts`.
 
     In `links`, `containers` and `names`, the parts of an ID are joined with tabs.
 
@@ -113,6 +115,7 @@ def _peers(status: Status) -> Iterator[tuple[str, Item]]:
                 "short_id": peer.short_id,
                 "is_reachable": peer.is_reachable,
                 "is_me": peer.peer == status.config.peer,
+                "is_ephemeral": peer.is_ephemeral,
                 "via": hops.get(peer.peer, ""),
                 "born_ms": peer.incarnation * 1000 if 0 < peer.incarnation <= BORN_MAX else None,
                 "facts": _number(peer.seq),

@@ -98,7 +98,7 @@ export class Details {
       }));
     };
     return [
-      ["Hosts", [...counted("peers", "route", (item) => !item.is_reachable && "unreachable"), ...counted("peers", "version", (item) => item.version)]],
+      ["Hosts", [...counted("peers", "route", (item) => !item.is_reachable && "unreachable"), ...counted("peers", "kind", (item) => item.is_ephemeral && "ephemeral"), ...counted("peers", "version", (item) => item.version)]],
       ["Links", counted("links", "transport", (item) => TRANSPORTS[transportOf(item)].title)],
     ];
   }
@@ -119,6 +119,7 @@ export class Details {
         ["Peer name", code(key)],
         ["Nickname", item.nickname],
         ["Version", item.version],
+        ["Ephemeral", item.is_ephemeral ? "yes: removed automatically if it stays unreachable" : null],
         ["Short ID", item.short_id],
         ["Since", since(item.born_ms, model.atMs)],
         ["Route", way && way.length > 2 ? way.slice(1).flatMap((peer, index) => [index ? " → " : "", this.toPeer(peer)]) : null],

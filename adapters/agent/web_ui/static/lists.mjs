@@ -30,6 +30,7 @@ const LISTS = [
     ["In use", (item) => item.active],
     ["Short ID", (item) => item.short_id ?? ""],
     ["Version", (item) => item.version],
+    ["Kind", (item) => (item.is_ephemeral ? "ephemeral" : "permanent")],
   ]],
   ["links", "Links", [
     ["Link", (item, key, model) => `${model.label(item.one)} – ${model.label(item.two)}`],
