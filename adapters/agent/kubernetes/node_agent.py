@@ -36,6 +36,7 @@ from adapters.agent.kubernetes.policy_watcher import ClusterPolicyHints, PolicyW
 from adapters.agent.kubernetes.range_division import RangeDivision
 from adapters.agent.kubernetes.watcher import Watcher
 from adapters.agent.part import AgentPart
+from adapters.shared.jobs import keep_running
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
 from core.events import Command, Event, NodesListed, SetWorkload
@@ -174,28 +175,21 @@ class NodeAgent(AgentPart):
         return f"the API server at {self._client.url} is unreachable: {why}. Pod networking keeps working without it"
 
     async def run(self) -> None:
-        """Run until cancelled."""
-        tasks = [
-            asyncio.create_task(work)
-            for work in (
-                self._follow_nodes(),
-                self._pod_watcher.run(),
-                self._policies.run(),
-                self._publish_pods(),
-                self._mark_available(),
-                self._renew_list(),
-                self._division.run(),
-            )
-        ]
+        """Run until cancelled. A job that fails does not affect the others."""
+        jobs = {
+            "watching the nodes": self._follow_nodes,
+            "watching the pods": self._pod_watcher.run,
+            "watching the policies": self._policies.run,
+            "publishing the pods": self._publish_pods,
+            "setting the node's condition": self._mark_available,
+            "listing the nodes": self._renew_list,
+            "dividing the range": self._division.run,
+        }
         try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            for task in done:
-                # These tasks never return, so this is a bug.
-                task.result()
+            async with asyncio.TaskGroup() as group:
+                for name, job in jobs.items():
+                    group.create_task(keep_running(name, job))
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
             await self._client.close()
 
     async def cluster_identity(self) -> str:

@@ -76,7 +76,12 @@ class RangeDivision:
             await self._is_doubted.wait()
             self._is_doubted.clear()
             if self._universe:
-                await self._settle()
+                try:
+                    await self._settle()
+                except Exception:
+                    # Try again when this job is restarted.
+                    self._is_doubted.set()
+                    raise
 
     async def _settle(self) -> None:
         """Retry until there is a division."""

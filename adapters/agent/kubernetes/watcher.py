@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from adapters.agent.kubernetes.api_client import GONE, ApiClient, ApiError, Json, pause, version_of
+from adapters.shared.jobs import report_failure
 
 RETRY_S, RETRY_MAX_S = 0.5, 15.0
 """The minimum and maximum of the exponential backoff between failed requests."""
@@ -78,8 +79,10 @@ class Watcher:
                         # The watch was working, so the backoff starts over.
                         wait_s = RETRY_S
                     wait_s = min(wait_s * 2, RETRY_MAX_S)
-            elif error is not None:
-                raise error
+            elif isinstance(error, Exception):
+                # The change that was being processed is lost, so all objects are listed again.
+                self._version, wait_s = "", min(wait_s * 2, RETRY_MAX_S)
+                report_failure(f"watching {self._path}", error, 2 * wait_s)
             else:
                 wait_s = RETRY_S
                 if time.monotonic() - begun_s >= RETRY_MAX_S:
