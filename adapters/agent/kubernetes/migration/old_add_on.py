@@ -18,6 +18,7 @@ from pathlib import Path
 from adapters.agent.kubernetes.container_runtime import PROCESSES
 from adapters.agent.runtimes.cni import install
 from adapters.shared.command_line import Failure
+from adapters.shared.pidfd import pidfd_open, pidfd_send_signal
 from adapters.shared.weave_net.api import RouterApi
 from adapters.shared.weave_net.router_options import RouterOptions
 
@@ -45,9 +46,9 @@ class Router:
 
     def stop(self) -> None:
         """Stop it, and wait until it has exited. Raises: Failure, OSError."""
-        with contextlib.suppress(ProcessLookupError), open(os.pidfd_open(self.pid), "rb") as process:
+        with contextlib.suppress(ProcessLookupError), open(pidfd_open(self.pid), "rb") as process:
             for number in (signal.SIGTERM, signal.SIGKILL):
-                signal.pidfd_send_signal(process.fileno(), number)
+                pidfd_send_signal(process.fileno(), number)
                 if select.select([process], [], [], STOP_S)[0]:
                     return
             raise Failure(f"Weave Net's router, process {self.pid}, does not exit")
