@@ -19,7 +19,7 @@ from core.types import Subnet, address_of, cidr_of, subnet_of
 
 OWN_IPAM_TYPES = ("", "weave-ipam")
 """The values of `ipam.type` that select the agent's IPAM."""
-BURST_MS, BURST_MIN, BURST_UNKNOWN = 50, 8 * 64 * 1024, 1 << 31
+BURST_MS, BURST_MIN, BURST_UNKNOWN = 50, 8 * 64 * 1024, (1 << 31) - 1
 """The default burst is `BURST_MS` of traffic at the configured rate. Every burst is at least 64 KiB, because a packet
 larger than the burst would never pass.
 """
@@ -129,7 +129,7 @@ def _limits(bandwidth: Json) -> tuple[int, ...]:
         if rate > NUMBER_MAX:
             raise CniError(BAD_CONFIGURATION, f"bandwidth: {direction}Rate exceeds {NUMBER_MAX} bits per second")
         if not 0 < burst < BURST_UNKNOWN:
-            # Kubernetes has no burst setting, so its runtimes pass the largest possible value.
+            # Kubernetes has no burst setting, so its runtimes pass the largest signed or unsigned 32-bit value.
             burst = rate * BURST_MS // 1000
         limits += (rate, max(burst, BURST_MIN)) if rate else (0, 0)
     return tuple(limits) if any(limits) else ()

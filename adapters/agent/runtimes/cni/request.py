@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -22,6 +22,15 @@ NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.\-]*")
 """The syntax of network names and container IDs in the specification."""
 IFNAME_SIZE_MAX = 15
 """In bytes: IFNAMSIZ without the terminating zero."""
+KEYS = (
+    *("cniVersion", "name", "bridge", "isGateway", "ipMasq", "mtu", "args", "cni", "runtimeConfig", "mac"),
+    *("ipam", "type", "subnet", "ips", "address", "gateway", "routes", "dst", "gw"),
+    *("dns", "nameservers", "domain", "search", "servers", "searches", "options"),
+    *("bandwidth", "ingressRate", "ingressBurst", "egressRate", "egressBurst"),
+    *("prevResult", "interfaces", "interface", "sandbox", "cni.dev/valid-attachments", "containerID", "ifname"),
+)
+"""The keys that the plugin reads. Plugins written in Go match keys in any case, and runtimes rely on it: containerd
+sends `IngressRate` and `Servers`."""
 
 INCOMPATIBLE, UNSUPPORTED, BAD_VARIABLE, BAD_JSON, BAD_CONFIGURATION = 1, 2, 4, 6, 7
 TRY_AGAIN, NOT_AVAILABLE = 11, 50
@@ -95,7 +104,7 @@ def parse(body: bytes) -> Call:
     command = variables.get("CNI_COMMAND", "")
     if not command:
         raise CniError(BAD_VARIABLE, "CNI_COMMAND is missing")
-    document = read_object(config)
+    document = read_object(config, KEYS)
     # Early configurations have no `cniVersion`.
     version = document.get("cniVersion") or OLDEST
     if version not in SUPPORTED:
@@ -110,10 +119,13 @@ def split(body: bytes) -> tuple[dict[str, str], bytes]:
     return {name: value for name, equals, value in pairs if equals}, config
 
 
-def read_object(config: bytes) -> dict[str, Any]:
-    """Parse the plugin's standard input as a JSON object. Raises: CniError."""
+def read_object(config: bytes, keys: Collection[str] = ()) -> dict[str, Any]:
+    """Parse the plugin's standard input as a JSON object; `keys` match in any case. Raises: CniError."""
+    spelling = {key.casefold(): key for key in keys}
     try:
-        document = json.loads(config)
+        document = json.loads(
+            config, object_pairs_hook=lambda pairs: {spelling.get(key.casefold(), key): value for key, value in pairs}
+        )
     except (ValueError, RecursionError) as error:
         raise CniError(BAD_JSON, f"the configuration on standard input is not valid JSON: {error}") from error
     if not isinstance(document, dict):

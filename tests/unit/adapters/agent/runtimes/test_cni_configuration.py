@@ -88,6 +88,7 @@ def test_unsupported_or_invalid_config_is_rejected_with_a_cni_error_code(
         ({"ingressRate": 0, "egressRate": 0}, ()),
         ({"ingressRate": 8_000_000, "ingressBurst": 1_000_000}, (8_000_000, 1_000_000, 0, 0)),
         ({"egressRate": 80_000_000, "egressBurst": (1 << 32) - 1}, (0, 0, 80_000_000, 4_000_000)),
+        ({"egressRate": 80_000_000, "egressBurst": (1 << 31) - 1}, (0, 0, 80_000_000, 4_000_000)),
         ({"egressRate": 1_000, "egressBurst": 1}, (0, 0, 1_000, 524_288)),
     ],
 )
@@ -98,3 +99,15 @@ def test_bandwidth_burst_is_clamped_to_a_usable_size(bandwidth: dict[str, int], 
 def test_non_numeric_bandwidth_is_rejected() -> None:
     with pytest.raises(CniError, match="ingressRate and ingressBurst must be numbers"):
         requested({"runtimeConfig": {"bandwidth": {"ingressRate": "8M"}}})
+
+
+def test_keys_match_in_any_case_as_in_plugins_written_in_go() -> None:
+    # As containerd sends them: its structs have no JSON tags.
+    bandwidth = {"IngressRate": 8_000_000, "IngressBurst": 4294967295, "EgressRate": 0, "EgressBurst": 0}
+    dns = {"Servers": ["10.96.0.10"], "Searches": ["cluster.local"], "Options": None}
+    interface = requested(
+        {"runtimeConfig": {"bandwidth": bandwidth, "dns": dns}, "MTU": 1300, "IPAM": {"Routes": [{"Dst": "::/0"}]}}
+    )
+    assert interface.limits == (8_000_000, 524_288, 0, 0)
+    assert interface.dns == {"nameservers": ["10.96.0.10"], "search": ["cluster.local"]}
+    assert (interface.mtu, interface.routes) == (1300, (("::/0", ""),))
