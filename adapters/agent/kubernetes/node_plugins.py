@@ -1,7 +1,8 @@
 """Keeps the CNI plugin installed where the container runtime finds it, and the network configuration up to date.
 
 Packages can add or remove plugin directories and the standard `portmap` plugin, so the agent checks every few seconds.
-If the configuration refers to a missing `portmap`, no pod starts; if it omits `portmap`, `hostPort` is ignored.
+If the configuration refers to a missing `portmap`, no pod starts; if it omits `portmap`, `hostPort` is ignored. Other
+programs append plugins to the configuration, and each of those must support the CNI versions that it offers.
 
 An agent that does not run in a pod leaves the installation to `weave setup-cni`.
 """
@@ -42,8 +43,8 @@ class NodePlugins(AgentPart):
         self._runtime: Runtime | None = None
         self._installed: dict[Path, None] = {}
         self._written_for: object = None
-        """The `portmap` for which the configuration was written."""
-        self._problem = self._port_problem = ""
+        """The configuration and the plugins at the last update."""
+        self._problem = self._port_problem = self._version_problem = ""
         self._is_offered = asyncio.Event()
 
     def alarm(self) -> str:
@@ -67,7 +68,7 @@ class NodePlugins(AgentPart):
             await asyncio.sleep(CHECK_S)
             try:
                 await asyncio.to_thread(self._update)
-            except InstallError as error:
+            except (InstallError, OSError) as error:
                 self._problem = f"the network configuration of pods is out of date: {error}"
 
     def _update(self) -> None:
@@ -75,18 +76,20 @@ class NodePlugins(AgentPart):
         failures = list(self._install()) if self._is_pod else []
         if self._is_pod and (self._runtime is None or not self._runtime.process.exists()):
             self._runtime = find_runtime() or self._runtime
-        portmap = self._find("portmap")
-        state = (portmap, portmap and portmap.stat().st_ctime_ns)
+        before = install.read_network(self._networks)
+        paths = map(self._find, ("portmap", *(str(plugin.get("type")) for plugin in before["plugins"])))
+        state = (before, [(path, path.stat().st_ctime_ns) for path in paths if path])
         if state != self._written_for:
-            install.update_network(self._networks, portmap)
+            self._version_problem = install.update_network(self._networks, self._find)
             self._written_for = state
+        portmap = self._find("portmap")
         named = [str(plugin.get("type")) for plugin in install.read_network(self._networks)["plugins"]]
         directories = " or ".join(self._runtime.plugins) if self._runtime else str(install.plugin_directory(self._env))
         advice = (
             f"add portmap to {self._networks / NETWORK}" if portmap else f"install the plugin portmap in {directories}"
         )
         self._port_problem = "" if "portmap" in named else advice
-        lack = self._missing(named, directories)
+        lack = self._missing(named, directories) or self._version_problem
         self._problem = "; ".join((f"new pods get no network: {lack}", *failures)) if lack else ""
 
     def _install(self) -> Iterator[str]:

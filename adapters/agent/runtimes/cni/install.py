@@ -7,9 +7,10 @@ does. To uninstall, remove the configuration before the binary, so that no runti
 from __future__ import annotations
 
 import json
+import os
 import platform
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -35,8 +36,13 @@ OLDEST_RUNTIME = "0.4.0"
 """The CNI version for runtimes that read only `cniVersion`; containerd 1.4 supports no later one."""
 VERSIONS = ("0.3.1", OLDEST_RUNTIME, "1.0.0", "1.1.0")
 """Runtimes that read `cniVersions` use the newest of these that they support."""
+OLD_VERSIONS = VERSIONS[:2]
+"""Assumed for a plugin that does not report its versions."""
 VERSION_TIMEOUT_S = 5.0
 """The timeout for a plugin's response to VERSION."""
+
+FindPlugin = Callable[[str], Path | None]
+"""Returns the plugin of a name that the runtime would run; None if there is none."""
 
 
 class InstallError(Exception):
@@ -63,23 +69,30 @@ def install_plugin(directory: Path) -> Path:
 
 
 def write_network(directory: Path, plugins: Path, runtime: str = "") -> Path:
-    """Call `update_network` with the `portmap` from `plugins` or the distribution. Raises: InstallError."""
-    candidates = (Path(path_text) / "portmap" for path_text in (plugins, *OTHER_PLUGINS))
-    return update_network(directory, next((path for path in candidates if path.exists()), None), runtime)
+    """Call `update_network` with the plugins in `plugins` and those of the distribution. Raises: InstallError."""
+
+    def find(name: str) -> Path | None:
+        return next(filter(os.path.isfile, (Path(path, name) for path in (plugins, *OTHER_PLUGINS))), None)
+
+    update_network(directory, find, runtime)
+    return directory / NETWORK
 
 
-def update_network(directory: Path, portmap: Path | None, runtime: str = "") -> Path:
-    """Write the network configuration, unless the user has edited it; return its path.
+def update_network(directory: Path, find: FindPlugin, runtime: str = "") -> str:
+    """Write the network configuration; return why runtimes cannot use it, or an empty string.
 
-    `portmap` is the standard plugin for published ports, if it is installed. `runtime` is the directory of the agent's
-    socket, if it is not the default. Raises: InstallError.
+    In a file that the user has edited, only `cniVersions` is changed: it loses the versions that a chained plugin does
+    not support. `runtime` is the directory of the agent's socket, if it is not the default. Raises: InstallError.
     """
-    target, text = directory / NETWORK, network_text(runtime, portmap)
-    existing, desired = read_network(directory), json.loads(text)
-    if not target.exists() or (existing != desired and _without_portmap(existing) == _without_portmap(desired)):
-        replace_file(target, text.encode(), 0o644)
+    target, network = directory / NETWORK, read_network(directory)
+    desired, problem = json.loads(network_text(runtime, find("portmap"))), ""
+    if target.exists() and _without_portmap(network) != _without_portmap(desired):
+        names = (str(plugin.get("type")) for plugin in network["plugins"] if plugin.get("type") != PLUGIN)
+        desired, problem = _narrowed(network, {name: _versions_of(path) for name in names if (path := find(name))})
+    if desired != network:
+        replace_file(target, _text(desired).encode(), 0o644)
     _remove(directory, *OLD_NETWORKS)
-    return target
+    return problem
 
 
 def read_network(directory: Path) -> dict[str, Any]:  # unvalidated user input
@@ -119,10 +132,34 @@ def network_text(runtime: str, portmap: Path | None) -> str:
     plugins = [first]
     if portmap is not None:
         plugins.append(PORTMAP)
-    supported = VERSIONS if portmap is None else _versions_of(portmap)
-    versions = [version for version in VERSIONS if version in supported]
-    text = {"cniVersion": OLDEST_RUNTIME, "cniVersions": versions, "name": "weave", "plugins": plugins}
-    return json.dumps(text, indent=4) + "\n"
+    supported = VERSIONS if portmap is None else _versions_of(portmap) or OLD_VERSIONS
+    versions = [version for version in VERSIONS if version in (OLDEST_RUNTIME, *supported)]
+    return _text({"cniVersion": OLDEST_RUNTIME, "cniVersions": versions, "name": "weave", "plugins": plugins})
+
+
+def _text(network: Mapping[str, Any]) -> str:
+    return json.dumps(network, indent=4) + "\n"
+
+
+def _narrowed(network: dict[str, Any], supported: Mapping[str, tuple[str, ...]]) -> tuple[dict[str, Any], str]:
+    """Return a configuration that offers only versions that all plugins support, and the problem that remains.
+
+    `supported` has the result of `_versions_of` for each plugin. Runtimes use the newest version on offer.
+    """
+    version, offered = network.get("cniVersion"), network.get("cniVersions")
+    common = []
+    if isinstance(offered, list):
+        common = [item for item in offered if all(item in (known or OLD_VERSIONS) for known in supported.values())]
+        network = {**network, "cniVersions": common}
+    newest = max(map(str, filter(None, (version, *common))), default="")
+    for name, known in supported.items():
+        if known and newest and newest not in known:
+            advice = "upgrade the plugin, or change cniVersion and cniVersions in that file"
+            return (
+                network,
+                f"{NETWORK} requests CNI {newest}, but the plugin {name} supports {' '.join(known)}; {advice}",
+            )
+    return network, ""
 
 
 def _without_portmap(network: Mapping[str, Any]) -> dict[str, Any]:
@@ -131,7 +168,7 @@ def _without_portmap(network: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _versions_of(plugin: Path) -> tuple[str, ...]:
-    """Return the CNI versions that a plugin supports; assume an old plugin if it cannot be run here."""
+    """Return the CNI versions that a plugin supports; none if it cannot be run here."""
     try:
         result = subprocess.run(
             (plugin,),
@@ -141,9 +178,9 @@ def _versions_of(plugin: Path) -> tuple[str, ...]:
             timeout=VERSION_TIMEOUT_S,
             check=True,
         )
-        return (OLDEST_RUNTIME, *json.loads(result.stdout)["supportedVersions"])
+        return tuple(map(str, json.loads(result.stdout)["supportedVersions"]))
     except (OSError, subprocess.SubprocessError, ValueError, LookupError, TypeError):
-        return VERSIONS[:2]
+        return ()
 
 
 def _remove(directory: Path, *names: str) -> None:

@@ -6,6 +6,7 @@ Temporary directories stand in for the node's file system and processes.
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 from pathlib import Path
 
@@ -89,3 +90,31 @@ def test_cri_o_plugin_directory_is_used_and_a_portmap_symlink_is_followed(root: 
     assert "hostPort of shop/web does nothing" in alarm(root, "shop/web")
     (root / "usr/libexec/cni/portmap").symlink_to("/srv/all")
     assert alarm(root, "shop/web") == ""
+
+
+def chain(root: Path, versions: list[str], **changes: object) -> Path:
+    """Append a plugin that supports these versions to the configuration; return the configuration's path."""
+    write(root, {"opt/cni/bin/mesh": f"#!/bin/sh\necho '{json.dumps({'supportedVersions': versions})}'\n"})
+    (root / "opt/cni/bin/mesh").chmod(0o755)
+    file = root / "etc/cni/net.d" / install.NETWORK
+    network = json.loads(file.read_text())
+    file.write_text(json.dumps({**network, "plugins": [*network["plugins"], {"type": "mesh"}], **changes}))
+    return file
+
+
+def test_versions_that_an_appended_plugin_lacks_are_no_longer_offered(root: Path) -> None:
+    alarm(root)
+    file = chain(root, ["0.3.1", "0.4.0", "1.0.0"])
+    edited = json.loads(file.read_text())
+    assert "1.1.0" in edited["cniVersions"]
+    assert alarm(root) == ""
+    assert json.loads(file.read_text()) == {**edited, "cniVersions": ["0.3.1", "0.4.0", "1.0.0"]}
+
+
+@pytest.mark.parametrize(("supported", "requested"), [("0.3.1", "0.4.0"), ("1.0.0", "1.1.0")])
+def test_appended_plugin_that_lacks_the_required_version_raises_an_alarm(
+    root: Path, supported: str, requested: str
+) -> None:
+    alarm(root)
+    chain(root, [supported], cniVersion=requested)
+    assert f"requests CNI {requested}, but the plugin mesh supports {supported};" in alarm(root)
