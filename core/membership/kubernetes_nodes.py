@@ -4,6 +4,9 @@ Each agent publishes which node it runs on, and connects to the other nodes in t
 and has been unreachable for a minute, one of the remaining nodes takes over its address ranges, as `weave rmpeer` does
 (`core.ipam.takeover`). Manually configured peers are not affected.
 
+When a migration from Weave Net finishes, the API server records the placeholder `WEAVE_NET` as the initial owner of the
+range. If all nodes lose their state afterwards, they treat the placeholder as a deleted node.
+
 Source: Weave Net's `kube-utils` does the same with locks in annotations.
 """
 
@@ -12,8 +15,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.component import Component
+from core.config import WEAVE_NET
 from core.context import Context
-from core.events import ClusterNode, NodesListed, RemovePeers
+from core.events import ClusterNode, NodesListed
 from core.facts.keys import node_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import NodeRecord, put
@@ -24,6 +28,7 @@ from core.ipam.quorum import TARGETS_MAX, required_voters, waits_indefinitely
 from core.ipam.takeover_votes import takeovers, unanswered
 from core.ipam.unreachable_peers import removal_caveat
 from core.log_level import LogLevel
+from core.membership.migration import progress, unclaimed
 from core.mesh.mesh import Mesh
 from core.types import CLUSTER, IPV4, PeerName, address_of, family_of
 
@@ -152,7 +157,7 @@ class ClusterNodes(Component):
             return ()
         if self._own(event) is None:
             return (f"the API server lists no node named {event.node}: set HOSTNAME to this host's node name",)
-        return (*self._address_alarms, *self._removal_alarm())
+        return (*self._address_alarms, *self._removal_alarm(), *self._placeholder_alarm(event))
 
     # Internal.
 
@@ -179,6 +184,33 @@ class ClusterNodes(Component):
             f"the nodes of {self._labels.listed(lost)} were deleted, but their addresses cannot be reclaimed until "
             f"{self._labels.listed(waits_for)} responds: start it or, if it is also gone, delete its node or run "
             f"'weave rmpeer {self._labels.typed((*lost, *waits_for))}'{removal_caveat(self._context, waits_for)}",
+        )
+
+    def _has_stale_placeholder(self, event: NodesListed) -> bool:
+        """Return whether Weave Net still owns ranges although this cluster's migration has finished.
+
+        Hosts outside the cluster may be part of another migration, so there must be none.
+        """
+        facts = self._context.facts
+        if event.divided_among != (WEAVE_NET,) or not unclaimed(self._allocator.ring) or progress(facts) is not None:
+            return False
+        records = self._records(event)
+        return self._context.in_sync and all(peer in records for peer in facts.peers())
+
+    def _absent_nodes(self, event: NodesListed) -> list[str]:
+        """Return the names of the listed nodes that have no reachable agent."""
+        me, records = self._context.me, self._records(event)
+        present = {record.uid: None for peer, record in records.items() if peer == me or self._mesh.reachable(peer)}
+        return [node.name for node in event.nodes if node.uid not in present]
+
+    def _placeholder_alarm(self, event: NodesListed) -> tuple[str, ...]:
+        absent = self._absent_nodes(event) if self._has_stale_placeholder(event) else []
+        if not absent:
+            return ()
+        more = f" and {len(absent) - SHOWN_MAX} more" if absent[SHOWN_MAX:] else ""
+        return (
+            "the migration from Weave Net has finished, but this node has no record of who owns the pod addresses, and "
+            f"waits for {', '.join(absent[:SHOWN_MAX])}{more}: connect those nodes, or delete them if they are gone",
         )
 
     def _own(self, event: NodesListed) -> ClusterNode | None:
@@ -231,7 +263,9 @@ class ClusterNodes(Component):
         seen = {record.uid: None for record in records.values()}
         awaited = {node.name: None for node in event.nodes if node.uid not in seen}
         removed = removed_peers(self._context)
-        return [
+        # Once every node is present, none can know of another owner of the placeholder's ranges.
+        placeholder = [WEAVE_NET] if self._has_stale_placeholder(event) and not self._absent_nodes(event) else []
+        return placeholder + [
             peer
             for peer, record in records.items()
             if record.uid not in listed
@@ -291,4 +325,4 @@ class ClusterNodes(Component):
         self._retry_at_ms = context.at.mono_ms + self._retry_ms
         self._retry_ms = min(self._retry_ms * 2, RETRY_MAX_MS)
         self._named.update(dict.fromkeys(due))
-        self._allocator.remove_peers(CLUSTER, RemovePeers(due))
+        self._allocator.take_over(CLUSTER, due, force=False)

@@ -41,7 +41,7 @@ class ApiServer:
         """The number of policy changes in each cluster."""
         self._policies_sent: dict[int, tuple[int, int]] = {}
         """Per host, the `Host.life` of the agent that last received the policies, and their revision."""
-        self._divisions: dict[str, tuple[str, ...]] = {}
+        self.divisions: dict[str, tuple[str, ...]] = {}
         """Per cluster, the peers among which the range is divided. The first proposal wins."""
         self._entropy = random.Random(f"{world.seed}/api-server")
         self._history: list[tuple[ClusterNode, ...]] = [()]
@@ -130,7 +130,7 @@ class ApiServer:
         cluster = self.clusters[host.index]
         # A node's name ends with the index of its machine.
         nodes = tuple(node for node in self._history[version] if self.clusters[int(node.name[5:])] == cluster)
-        division = self._divisions.get(cluster, ())
+        division = self.divisions.get(cluster, ())
         event = NodesListed(cluster, name_of(host.index), version, nodes, is_fresh=True, divided_among=division)
         delay_us = self._entropy.randint(*ANSWER_US) + (self._entropy.randint(0, self.slow_us) if self.slow_us else 0)
         self._world.later(host, delay_us, event)
@@ -149,12 +149,12 @@ class ApiServer:
         """Store an agent's proposal for the division of the range, unless another arrived first."""
         cluster, replica = self.clusters[host.index], host.replica
         names = replica.cluster_nodes.division() if isinstance(replica, Replica) else ()
-        if not names or cluster in self._divisions:
+        if not names or cluster in self.divisions:
             return
 
         def arrive() -> None:
             if not self.is_away:
-                self._divisions.setdefault(cluster, names)
+                self.divisions.setdefault(cluster, names)
                 self._list_nodes(host)
 
         self._world.schedule(self._entropy.randint(*ANSWER_US) + self.slow_us, arrive)

@@ -6,8 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from core.config import WEAVE_NET
 from core.facts.keys import read_retired_key
 from core.facts.types import RetiredRecord
+from core.membership.migration import unclaimed
 from core.replica import Replica
 from sim.actions import (
     Action,
@@ -24,6 +26,7 @@ from sim.actions import (
 )
 from sim.run import Run, play
 from sim.scenario import Scenario
+from sim.world.api_server import CLUSTER
 from sim.world.names import peer_name
 from tests.sim.rare import A, B, C, D, build_scenario
 
@@ -113,3 +116,15 @@ def test_policies_of_two_clusters_and_a_standalone_host_do_not_interfere() -> No
     report = play(replace(scenario, hosts=hosts))
     assert not report.violation
     assert report.actions["kubectl-apply"] == 4
+
+
+def test_migrated_cluster_that_has_lost_all_state_reclaims_its_range_once_every_node_is_present() -> None:
+    run = Run(cluster(3, 200, (7_000, CutPower(C)), (60_000, DeleteNode(C)), (61_000, Take(B, ("c1",)))))
+    run.simulation.api_server.divisions[CLUSTER] = (WEAVE_NET,)
+    run.until(55_000)
+    replica = run.world.hosts[B].replica
+    assert unclaimed(replica.allocator.ring)
+    assert "waits for node-2" in " ".join(replica.cluster_nodes.alarms())
+    run.until(190_000)
+    assert not unclaimed(replica.allocator.ring)
+    assert replica.cluster_nodes.alarms() == ()
