@@ -5,16 +5,19 @@ from __future__ import annotations
 import getpass
 import json
 import os
+import re
 import sys
 import time
 from collections.abc import Callable
 
-from adapters.command.common import UsageError, expect_no_args, request_or_fail
+from adapters.command.common import UsageError, request_or_fail
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 
 IN_FORCE_S, POLL_S = 8.0, 0.25
 """How long `apply` waits at a terminal for all hosts to enforce a change. Each reports it after two seconds."""
+DROPS_SHOWN = 50
+"""The kernel keeps thousands of drops."""
 
 
 def policy(args: list[str]) -> str:
@@ -65,8 +68,18 @@ def _rm(args: list[str]) -> str:
 
 
 def _drops(args: list[str]) -> str:
-    expect_no_args(args)
-    return request_or_fail("GET", "/policies/drops")
+    names = [arg for arg in args if arg != "--all"]
+    if len(names) > 1 or any(name.startswith("-") for name in names):
+        raise UsageError
+    lines = request_or_fail("GET", "/policies/drops").splitlines(keepends=True)
+    if names:
+        # A name is a whole word, or either half of NAMESPACE/NAME.
+        word = re.compile(rf"[ /]{re.escape(names[0])}(?:[/,; ]|$)")
+        lines = [line for line in lines if word.search(line)]
+    if "--all" in args or len(lines) <= DROPS_SHOWN:
+        return "".join(lines)
+    rest = f"{len(lines) - DROPS_SHOWN} older lines are not shown: name a container, namespace or policy, or pass --all"
+    return "".join(lines[:DROPS_SHOWN]) + f"{rest}\n"
 
 
 _ACTIONS: dict[str, Callable[[list[str]], str]] = {"apply": _apply, "ls": _ls, "rm": _rm, "drops": _drops}
