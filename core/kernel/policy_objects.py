@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import IntEnum
 from typing import NewType
 
 from core.kernel.stage import Stage
@@ -56,6 +57,8 @@ class PolicyPort:
     packets."""
     addresses: tuple[str, ...]
     """Its IP addresses without prefix lengths, IPv4 and IPv6, ascending as text."""
+    may_forward: bool = False
+    """It may also send from addresses that no container has; see `core.policy.forwarding`."""
 
     stage = Stage.ADDRESS
 
@@ -206,6 +209,16 @@ class PolicyChange:
         return ("policy-tables",)
 
 
+class DropReason(IntEnum):
+    """Why a packet was dropped without a verdict of a policy. The values are those of `enum why` in `bpf/policy.h`."""
+
+    FOREIGN_ADDRESS = 2
+    HOSTS_MAC = 3
+    NOT_IP = 4
+    UNREADABLE = 5
+    NO_CONNECTION = 6
+
+
 @dataclass(frozen=True, slots=True)
 class PolicyDrop:
     """A counter of packets dropped by policy, for one source, destination, protocol and port.
@@ -227,6 +240,10 @@ class PolicyDrop:
     packets: int
     age_ms: int
     """The time since the last drop."""
+    reason: int = 0
+    """A `DropReason`; 0 if the set has denied them."""
+    interface: str = ""
+    """With a reason, an address of the container at whose interface they were dropped; empty if it is unknown."""
 
 
 def verdict(rules: Mapping[Key, PolicyRule], set_id: SetId, class_id: ClassId, protocol: int, port: int) -> bool:

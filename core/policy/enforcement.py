@@ -34,6 +34,7 @@ from core.policy.containers import Containers, set_remote_pods
 from core.policy.drops import drops_text
 from core.policy.explain import AmbiguousTarget, explain
 from core.policy.external_egress import outside_rules
+from core.policy.forwarding import may_forward, requests_forwarding
 from core.policy.model import Policy
 from core.policy.registry import PolicyId, PolicyRegistry
 from core.policy.status import PolicyStatus, describe
@@ -131,6 +132,10 @@ class Enforcement(Component):
                 labels = content[1] if isinstance(content, tuple) else {}
                 self.tables.set_namespace(key.split("/")[1], labels, cluster)
         containers.refresh()
+        if any(key.endswith("/") for key, _ in changed):
+            # A namespace may have granted or revoked forwarding.
+            workloads = self.tables.classes.workloads
+            self.tables.moved.update((key, None) for key in self.tables.local() if requests_forwarding(workloads[key]))
         self._refresh(is_all=was_active != self.is_active)
 
     def applied(self, objects: Iterable[KernelObject]) -> Iterator[KernelObject]:
@@ -255,7 +260,8 @@ class Enforcement(Component):
         record = self._context.facts.get(self._context.me, key, AttachmentRecord)
         own = () if record is None else record.addresses
         addresses = tuple(sorted(address_text(cidr_of(text).address) for text in own))
-        return PolicyPort(item.container, item.ifname, item.host_ifname, sets.into, sets.out_of, addresses)
+        forwards = may_forward(self.tables.classes, workload)
+        return PolicyPort(item.container, item.ifname, item.host_ifname, sets.into, sets.out_of, addresses, forwards)
 
     def _build_firewall(self) -> EgressFirewall | None:
         sources = {

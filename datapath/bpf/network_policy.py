@@ -34,7 +34,7 @@ def observe_port(pair: tuple[KernelObject, ...], ifindex: int, maps: PolicyMaps)
     for item in pair[:1]:
         if policy is not None and isinstance(item, ContainerVeth | LibnetworkVeth):
             sets = (policy.into, policy.out_of)
-            yield PolicyPort(item.container, item.ifname, item.host_ifname, *sets, policy.addresses)
+            yield PolicyPort(item.container, item.ifname, item.host_ifname, *sets, policy.addresses, policy.may_forward)
 
 
 def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
@@ -44,7 +44,8 @@ def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
             if item.out_of != NO_SET:
                 # Add the rule first, so that no packet bypasses the egress check.
                 egress_policy.ensure_routing_rule(bridge)
-            maps.set_port(find_created(item.host_ifname).index, PortPolicy(item.into, item.out_of, item.addresses))
+            policy = PortPolicy(item.into, item.out_of, item.addresses, item.may_forward)
+            maps.set_port(find_created(item.host_ifname).index, policy)
             if item.out_of == NO_SET:
                 _drop_routing_rule(maps)
         case EgressFirewall():

@@ -39,6 +39,8 @@
 // `passed` in `struct flow`: the epoch in which the connection was allowed, with its initiator in the lowest bits.
 #define END_BITS 2
 #define END_MASK 3
+// A value of `is_alone` in `judge`: the packet is for a container that forwards it, and may be a reply.
+#define UNLESS_REPLY 2
 
 // A container's interface, by host-side ifindex, with its ingress and egress policy sets.
 struct side { __u32 ifindex; __u32 into; __u32 out_of; __u32 tag; };
@@ -46,12 +48,17 @@ struct side { __u32 ifindex; __u32 into; __u32 out_of; __u32 tag; };
 struct door { struct side side; struct address ip4; struct address ip6; };
 // Protocol and port are the last part of the prefix, so that one rule may cover several ports, or all protocols.
 struct rule_key { __u32 bits; __u32 set; __u32 class; __u8 protocol; __u8 zero; __be16 port; };
-struct refusal { struct address caller; struct address called; __u32 set; __be16 port; __u8 protocol; __u8 is_into; };
+// Why a packet was dropped, as `DropReason` in `core/kernel/policy_objects.py`.
+enum why { BY_EGRESS, BY_INGRESS, FOREIGN_ADDRESS, HOSTS_MAC, NOT_IP, UNREADABLE, NO_CONNECTION };
+// `set` is the policy set for the first two reasons, and otherwise the ifindex of the container's interface, or 0.
+struct refusal { struct address caller; struct address called; __u32 set; __be16 port; __u8 protocol; __u8 why; };
 struct refused { __u64 packets; __u64 last_ns; };
 
 MAP(doors, BPF_MAP_TYPE_HASH, __u32, struct door, DOORS_MAX, BPF_F_NO_PREALLOC);
 // The interface that a tag stands for.
 MAP(tags, BPF_MAP_TYPE_HASH, __u32, __u32, DOORS_MAX, BPF_F_NO_PREALLOC);
+// The interfaces that may forward packets for addresses that no container has.
+MAP(forwarders, BPF_MAP_TYPE_HASH, __u32, __u32, DOORS_MAX, BPF_F_NO_PREALLOC);
 // The local container that owns each address.
 MAP(owners, BPF_MAP_TYPE_HASH, struct address, struct side, OWNERS_MAX, BPF_F_NO_PREALLOC);
 MAP(classes, BPF_MAP_TYPE_HASH, struct address, __u32, CLASSES_MAX, BPF_F_NO_PREALLOC);
@@ -83,25 +90,62 @@ static __always_inline int is_owned_by(__u32 ifindex, const struct address *addr
 	return owner && owner->ifindex == ifindex;
 }
 
-// Anti-spoofing: a container may send only from its own addresses, or address-based policies would be meaningless.
-static __always_inline int is_forged(struct __sk_buff *skb, const struct home *host, const struct mac *from,
-				     const struct talk *talk)
+static __always_inline int is_forwarder(__u32 ifindex)
 {
-	if (is_for_host(host, from))
-		return 1;
+	return bpf_map_lookup_elem(&forwarders, &ifindex) != 0;
+}
+
+static __always_inline void note_refusal(const struct refusal *refusal)
+{
+	struct refused *before = bpf_map_lookup_elem(&refusals, refusal);
+	struct refused first = { 1, bpf_ktime_get_ns() };
+	if (before) {
+		__sync_fetch_and_add(&before->packets, 1);
+		before->last_ns = first.last_ns;
+	} else {
+		bpf_map_update_elem(&refusals, refusal, &first, BPF_ANY);
+	}
+}
+
+// Log a drop that no policy rule has decided.
+static __always_inline void note_drop(const struct talk *talk, __u32 ifindex, __u8 why)
+{
+	struct refusal refusal = { .caller = talk->from, .called = talk->to, .set = ifindex, .why = why };
+	note_refusal(&refusal);
+}
+
+static __always_inline int has_foreign_source(__u32 ifindex, const struct talk *talk)
+{
 	if (talk->kind == SILENT)
 		return 0;
 	struct side *owner = owner_of(&talk->from);
 	if (owner)
-		return owner->ifindex != skb->ifindex;
-	return (talk->from.high | talk->from.low) && !is_link_scope(&talk->from) && door_at(skb->ifindex);
+		return owner->ifindex != ifindex;
+	if (!(talk->from.high | talk->from.low) || is_link_scope(&talk->from) || !door_at(ifindex))
+		return 0;
+	// `classes` has the addresses of the containers on all hosts.
+	return !is_forwarder(ifindex) || bpf_map_lookup_elem(&classes, &talk->from);
+}
+
+// Anti-spoofing: a container may send only from its own addresses, or address-based policies would be meaningless.
+static __always_inline int is_forged(struct __sk_buff *skb, const struct home *host, const struct mac *from,
+				     const struct talk *talk)
+{
+	int has_hosts_mac = is_for_host(host, from);
+	if (!has_hosts_mac && !has_foreign_source(skb->ifindex, talk))
+		return 0;
+	note_drop(talk, skb->ifindex, has_hosts_mac ? HOSTS_MAC : FOREIGN_ADDRESS);
+	return 1;
 }
 
 // Policies cannot evaluate VLAN-tagged frames or frames other than IP and ARP, so interfaces with a policy drop them.
 static __always_inline int evades_policy(const struct home *host, __u32 ifindex, const struct talk *talk)
 {
 	struct door *door = talk->kind == SILENT && host && host->has_policy ? door_at(ifindex) : 0;
-	return door && (door->side.into | door->side.out_of);
+	if (!door || !(door->side.into | door->side.out_of))
+		return 0;
+	note_drop(talk, ifindex, NOT_IP);
+	return 1;
 }
 
 static __always_inline __u32 class_of(const struct address *address)
@@ -126,18 +170,6 @@ static __always_inline int is_allowed(__u32 set, const struct address *other, __
 		verdict = bpf_map_lookup_elem(&rules, &key);
 	}
 	return verdict && *verdict;
-}
-
-static __always_inline void note_refusal(const struct refusal *refusal)
-{
-	struct refused *before = bpf_map_lookup_elem(&refusals, refusal);
-	struct refused first = { 1, bpf_ktime_get_ns() };
-	if (before) {
-		__sync_fetch_and_add(&before->packets, 1);
-		before->last_ns = first.last_ns;
-	} else {
-		bpf_map_update_elem(&refusals, refusal, &first, BPF_ANY);
-	}
 }
 
 // Return whether a packet certainly opens a connection: a TCP SYN or an echo request. A fragment that ends before the
@@ -173,8 +205,24 @@ static __always_inline void set_caller(struct __sk_buff *skb, struct parties *of
 	of->from = skb->protocol == bpf_htons(ETH_P_IP) ? by->ip4 : by->ip6;
 }
 
+// Return the verdict of `judge` for a packet that it cannot evaluate.
+static __always_inline int refuse(const struct talk *talk, __u8 why, int is_only_noted)
+{
+	if (!is_only_noted)
+		note_drop(talk, 0, why);
+	return 0;
+}
+
+// Every IPv6 interface sends router solicitations (to ff02::2) and listener reports (to ff02::16) by itself. Their drops
+// would fill the log.
+static __always_inline int is_autoconfiguration(const struct talk *talk)
+{
+	return talk->to.high == bpf_htonl(0xff020000)
+	       && (talk->to.low == (__u64)bpf_htonl(0x02) << 32 || talk->to.low == (__u64)bpf_htonl(0x16) << 32);
+}
+
 // Return whether a packet is allowed. `is_alone` is for packets that get no replies and belong to no connection. With
-// `is_only_noted`, the packet is forwarded regardless and checked again later, so a drop is not logged.
+// `is_only_noted`, a drop is not logged: the packet is checked again later, or is a flooded copy for another container.
 static __always_inline int judge(struct __sk_buff *skb, const struct home *host, const struct talk *talk,
 				 const struct parties *of, int is_alone, int is_only_noted)
 {
@@ -182,15 +230,17 @@ static __always_inline int judge(struct __sk_buff *skb, const struct home *host,
 	if (!(of->sender.ifindex | of->receiver.ifindex | of->out_of))
 		return 1;
 	if (read_packet(skb, &packet) < 0)
-		return 0;
+		return refuse(talk, UNREADABLE, is_only_noted);
 	__u32 now = seconds(), first = NEITHER, is_later = packet.part == LATER_FRAGMENT;
-	struct flow *flow = is_alone ? 0 : bpf_map_lookup_elem(&flows, &packet.key);
+	struct flow *flow = is_alone && is_alone != UNLESS_REPLY ? 0 : bpf_map_lookup_elem(&flows, &packet.key);
 	if (is_later && !is_alone)
-		return flow && flow->passed && idle_for(flow, now) <= FRAGMENTS_AGE_MAX;
+		return (flow && flow->passed && idle_for(flow, now) <= FRAGMENTS_AGE_MAX) || refuse(talk, NO_CONNECTION, is_only_noted);
 	if (flow && idle_for(flow, now) <= (packet.key.protocol == IPPROTO_TCP ? TCP_IDLE_MAX : IDLE_MAX))
 		first = flow->passed & END_MASK;
 	if (packet.part == QUOTED)
-		return first != NEITHER;
+		return first != NEITHER || refuse(talk, NO_CONNECTION, is_only_noted);
+	if (is_alone && first != NEITHER && first != packet.sender && !is_opening(skb, &packet))
+		return 1;
 	__be16 from_port = packet.sender == END_A ? packet.key.ports : packet.key.ports >> 16;
 	__be16 port = packet.sender == END_A ? packet.key.ports >> 16 : packet.key.ports;
 	int is_first = is_alone || is_opening(skb, &packet);
@@ -213,10 +263,10 @@ static __always_inline int judge(struct __sk_buff *skb, const struct home *host,
 			refusal.set = out_of;
 		} else if (!is_allowed(into, &refusal.caller, refusal.protocol, refusal.port)) {
 			refusal.set = into;
-			refusal.is_into = 1;
+			refusal.why = BY_INGRESS;
 		}
 		if (refusal.set) {
-			if (!is_alone && !is_only_noted)
+			if (!is_only_noted)
 				note_refusal(&refusal);
 			return 0;
 		}
@@ -254,7 +304,7 @@ static __always_inline int may_send(struct __sk_buff *skb, const struct home *ho
 	of.out_of = of.sender.out_of;
 	if (!is_alone)
 		find_side(&talk->to, &of.receiver);
-	return judge(skb, host, talk, &of, is_alone, is_to_host) || is_to_host;
+	return judge(skb, host, talk, &of, is_alone, is_to_host || is_autoconfiguration(talk)) || is_to_host;
 }
 
 // Return whether a packet may pass from the host's stack to a remote container, or from a remote container to a local
@@ -274,10 +324,10 @@ static __always_inline int may_go_on(struct __sk_buff *skb, const struct home *h
 static __always_inline int may_receive(struct __sk_buff *skb, const struct home *host, const struct talk *talk)
 {
 	struct door *door = door_at(skb->ifindex), *by = door_of_tag(tag_of(skb));
-	struct mac from = {};
+	struct mac to = {}, from = {};
 	if (!door || (skb->mark & VOUCHED) || (by && by->side.ifindex == skb->ifindex))
 		return 1;
-	if (bpf_skb_load_bytes(skb, ETH_ALEN, from.octets, ETH_ALEN) < 0)
+	if (read_macs(skb, &to, &from) < 0)
 		return 0;
 	// A packet that the host itself originates has a socket and no tag. A bridged packet may also have a socket, but has a
  // different source MAC address.
@@ -289,5 +339,12 @@ static __always_inline int may_receive(struct __sk_buff *skb, const struct home 
 		find_side(&talk->from, &of.sender);
 		set_caller(skb, &of, by);
 	}
-	return judge(skb, host, talk, &of, is_alone, 0);
+	int is_quiet = is_autoconfiguration(talk);
+	if (is_alone && !is_group(&to)) {
+		struct place *place = bpf_map_lookup_elem(&macs, &to);
+		is_quiet = !place || place->peer || place->ifindex != skb->ifindex;
+		if (!is_quiet && is_forwarder(skb->ifindex))
+			is_alone = UNLESS_REPLY;
+	}
+	return judge(skb, host, talk, &of, is_alone, is_quiet);
 }

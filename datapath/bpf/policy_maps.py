@@ -22,6 +22,7 @@ from core.kernel.policy_objects import (
     AddressClass,
     BlockClass,
     ClassId,
+    DropReason,
     PolicyChange,
     PolicyDrop,
     PolicyEntry,
@@ -30,7 +31,7 @@ from core.kernel.policy_objects import (
 )
 from datapath.bpf import syscall
 
-NAMES = ("home", "flows", "doors", "tags", "owners", "classes", "blocks", "rules", "refusals")
+NAMES = ("home", "flows", "doors", "tags", "forwarders", "owners", "classes", "blocks", "rules", "refusals")
 """The maps that network policy uses; `home` holds the epoch."""
 KEY, ADDRESS_SIZE = struct.Struct("<I"), 16
 SIDE = struct.Struct("<IIII")
@@ -40,6 +41,8 @@ PREFIX = struct.Struct("<I16s")
 RULE = struct.Struct("<IIIBxH")
 """`struct rule_key`; the port, its last field, is in network byte order."""
 REFUSAL, REFUSED = struct.Struct("<16s16sIHBB"), struct.Struct("<QQ")
+BY_INGRESS = 1
+"""A value of `enum why`."""
 HOME_SIZE, STATE_AT, STATE = 32, 16, struct.Struct("<II")
 """The size of `struct home`, and the offset and layout of its fields `has_policy` and `epoch`."""
 EPOCH_MASK = (1 << 30) - 1
@@ -59,6 +62,7 @@ class PortPolicy:
     out_of: SetId
     addresses: tuple[str, ...]
     """The interface's IP addresses, sorted as strings."""
+    may_forward: bool = False
 
 
 class PolicyMaps:
@@ -100,7 +104,8 @@ class PolicyMaps:
             return None
         _, into, out_of, _ = SIDE.unpack_from(value)
         addresses = tuple(sorted(_address_text(key) for key, owner in self._addresses.items() if owner == ifindex))
-        return PortPolicy(SetId(into), SetId(out_of), addresses)
+        may_forward = syscall.map_lookup(self._maps["forwarders"], KEY.pack(ifindex), KEY.size) is not None
+        return PortPolicy(SetId(into), SetId(out_of), addresses, may_forward)
 
     def set_port(self, ifindex: int, policy: PortPolicy) -> None:
         """Set the policies of an interface. Raises: OSError (ENOSPC when a map is full)."""
@@ -113,6 +118,10 @@ class PolicyMaps:
         for key in keys:
             self._update("owners", key, side)
             self._addresses[key] = ifindex
+        if policy.may_forward:
+            self._update("forwarders", KEY.pack(ifindex), KEY.pack(1))
+        else:
+            syscall.map_delete(self._maps["forwarders"], KEY.pack(ifindex))
         self._update("doors", KEY.pack(ifindex), side + ipv4 + ipv6)
         self._tags[ifindex] = tag
         self._egress_interfaces.pop(ifindex, None)
@@ -128,6 +137,7 @@ class PolicyMaps:
         if tag is None:
             return False
         syscall.map_delete(self._maps["doors"], KEY.pack(ifindex))
+        syscall.map_delete(self._maps["forwarders"], KEY.pack(ifindex))
         syscall.map_delete(self._maps["tags"], KEY.pack(tag))
         self._forget_addresses(ifindex, ())
         self._bump_epoch()
@@ -169,19 +179,23 @@ class PolicyMaps:
         """Return the recent drops, newest first."""
         now = time.clock_gettime_ns(time.CLOCK_MONOTONIC)
         recent = []
+        addresses = {ifindex: _address_text(key) for key, ifindex in self._addresses.items()}
         for key, value in self._items("refusals", REFUSAL.size, REFUSED.size):
-            source, destination, set_id, port, protocol, is_into = REFUSAL.unpack(key)
+            source, destination, set_id, port, protocol, why = REFUSAL.unpack(key)
+            reason = why if why >= min(DropReason) else 0
             packets, last_ns = REFUSED.unpack(value)
             recent.append(
                 PolicyDrop(
-                    set_id=SetId(set_id),
-                    is_into=bool(is_into),
+                    set_id=NO_SET if reason else SetId(set_id),
+                    is_into=why == BY_INGRESS,
                     source=_address_text(source),
                     destination=_address_text(destination),
                     protocol=protocol,
                     port=int.from_bytes(port.to_bytes(2, "little"), "big"),
                     packets=packets,
                     age_ms=max(now - last_ns, 0) // 1_000_000,
+                    reason=reason,
+                    interface=addresses.get(set_id, "") if reason else "",
                 )
             )
         return tuple(sorted(recent, key=lambda drop: drop.age_ms))

@@ -119,7 +119,9 @@ class Programs:
     def _load_all(self, vxlan_ifindex: int | None) -> None:
         source = elf.read()
         inherited = {} if vxlan_ifindex is None else tc_filters.attached_maps(vxlan_ifindex)
-        inherited |= _maps_of_containers(mac_maps.NAMES if inherited else (*mac_maps.NAMES, *policy_maps.NAMES))
+        inherited |= _maps_of_containers(
+            (*mac_maps.NAMES, *(name for name in policy_maps.NAMES if name not in inherited))
+        )
         try:
             for spec in source.maps:
                 shape = (spec.kind, spec.key_size, spec.value_size, spec.max_entries)
@@ -447,8 +449,9 @@ def _maps_of_containers(names: Collection[str]) -> dict[str, int]:
     """Return file descriptors of the named maps, taken from the programs on container interfaces. The caller closes
     them.
 
-    Only those programs hold the MAC address maps. The network policy maps are needed from there if the VXLAN device was
-    deleted while no agent was running, or has no programs yet: with new maps, policies would briefly not be enforced.
+    Only those programs hold the MAC address maps and `forwarders`. The other network policy maps are needed from there
+    if the VXLAN device was deleted while no agent was running, or has no programs yet: with new maps, policies would
+    briefly not be enforced.
     """
     for link in interfaces.interfaces():
         if link.kind == "veth" and link.alias.startswith(OUR_ALIASES):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 import select
+import socket
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -17,6 +18,7 @@ from core.kernel.policy_objects import (
     NO_SET,
     BlockClass,
     ClassId,
+    DropReason,
     EgressFirewall,
     EgressRule,
     PolicyChange,
@@ -27,6 +29,7 @@ from core.kernel.scope import HOST_SCOPE, POLICY_SCOPE
 from datapath.bpf import elf
 from datapath.firewall import egress_policy
 from datapath.netlink.events import Monitor
+from datapath.netns import run_in
 from tests.kernel.datapath_world import PORT, Namespace, endpoint, sh
 from tests.kernel.packets_each_ms import Pings
 from tests.kernel.policy_world import (
@@ -47,6 +50,7 @@ from tests.kernel.policy_world import (
     rule,
 )
 from tests.kernel.services_world import GATEWAY
+from tests.support.waiting import eventually
 
 BIG = 5_000
 """The size in bytes of a datagram that needs fragmentation."""
@@ -282,6 +286,52 @@ def test_spoofed_source_addresses_are_dropped_and_counted(world: PolicyWorld) ->
         assert not world.pings(three, target, "-I", other)
         sh("ip", "-n", three.name, "addr", "del", f"{other}/32", "dev", "ethwe")
     assert world.a.run(world.a.driver.drops)["forged"] >= 2
+
+
+def test_forwarder_sends_for_outside_addresses_but_not_for_other_containers(world: PolicyWorld) -> None:
+    client, one, three = "192.168.255.6", world.containers[ONE], world.containers[THREE]
+    world.enforce({THREE: (DENY_ALL, NO_SET)})
+    sh("ip", "-n", one.name, "route", "add", client, "via", THREE)
+    for address in (client, TWO):
+        sh("ip", "-n", three.name, "addr", "add", f"{address}/32", "dev", "lo")
+    try:
+        assert not world.pings(three, ONE, "-I", client)
+        drops = world.a.run(world.a.driver.policy_drops)
+        assert (client, DropReason.FOREIGN_ADDRESS) in {(drop.source, drop.reason) for drop in drops}
+        assert {drop.interface for drop in drops if drop.source == client} <= {THREE, ipv6_of(THREE)}
+        forwarder = replace(world.port(THREE, DENY_ALL), may_forward=True)
+        world.apply(world.a, forwarder)
+        assert world.pings(three, ONE, "-I", client), "replies pass the forwarder's ingress policy"
+        assert not world.pings(one, client), "new connections do not"
+        world.upgrade(world.a)
+        assert forwarder in world.a.run(lambda: world.a.driver.observe())
+        world.pings(three, ONE, "-I", TWO)
+        drops = world.a.run(world.a.driver.policy_drops)
+        assert (TWO, DropReason.FOREIGN_ADDRESS) in {(drop.source, drop.reason) for drop in drops}
+        world.enforce({})
+        assert not world.pings(three, ONE, "-I", client)
+    finally:
+        sh("ip", "-n", one.name, "route", "del", client)
+        for address in (client, TWO):
+            sh("ip", "-n", three.name, "addr", "del", f"{address}/32", "dev", "lo")
+
+
+def test_dropped_multicast_and_non_ip_frames_are_reported(world: PolicyWorld) -> None:
+    group, one = "224.0.0.251", world.containers[ONE]
+
+    def is_reported(**fields: object) -> bool:
+        drops = world.a.run(world.a.driver.policy_drops)
+        return any(all(getattr(drop, name) == value for name, value in fields.items()) for drop in drops)
+
+    with run_in(one.path, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as sock:
+        sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton(ONE))
+        for sets, is_into in (({THREE: (DENY_ALL, NO_SET)}, True), ({ONE: (NO_SET, DENY_ALL)}, False)):
+            world.enforce(sets)
+            sock.sendto(b"all", (group, 5353))
+            eventually(functools.partial(is_reported, source=ONE, destination=group, port=5353, is_into=is_into))
+    with run_in(one.path, lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM)) as sock:
+        sock.sendto(bytes(46), ("ethwe", 0x88B5, 0, 0, b"\xff" * 6))
+    eventually(lambda: is_reported(reason=DropReason.NOT_IP))
 
 
 def test_policy_drops_are_reported_with_source_and_destination(world: PolicyWorld) -> None:

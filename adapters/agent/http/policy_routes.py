@@ -62,7 +62,11 @@ class PolicyRoutes(AgentPart):
         return await self._commands.carry_out(PolicyExplain(source, target, port))
 
     async def _show_drops(self, _request: web.Request) -> web.Response:
-        return await self._commands.carry_out(PolicyDropsExplain((await self._kernel.counters()).policy_drops))
+        try:
+            drops = await self._kernel.policy_drops()
+        except OSError as error:
+            return web.Response(status=503, text=f"cannot read the dropped packets from the kernel: {error}\n")
+        return await self._commands.carry_out(PolicyDropsExplain(drops))
 
     async def _apply(self, request: web.Request) -> web.Response:
         try:

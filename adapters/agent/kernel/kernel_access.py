@@ -13,6 +13,7 @@ from adapters.agent.http.request_scheduling import Shared
 from adapters.agent.loop import Loop
 from core.health.drop_counters import Counters
 from core.kernel.objects import KernelObject
+from core.kernel.policy_objects import PolicyDrop
 from core.kernel.scope import Part
 from core.types import ShortId
 
@@ -26,6 +27,9 @@ class Driver(Protocol):
 
     def counters(self) -> Counters:
         """Return how many frames were dropped, by reason."""
+
+    def policy_drops(self) -> tuple[PolicyDrop, ...]:
+        """Return the recent drops by network policy. Raises: OSError."""
 
     def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
         """Return the kernel objects of one part. Raises: OSError."""
@@ -44,10 +48,15 @@ class KernelAccess:
         self._loop = loop
         self._driver = driver
         self._counters = Shared(self._read_counters)
+        self._policy_drops = Shared(lambda: loop.run_on_kernel_thread(driver.policy_drops))
 
     async def counters(self) -> Counters:
         """Return how many frames the datapath has dropped, by reason."""
         return await self._counters.get()
+
+    async def policy_drops(self) -> tuple[PolicyDrop, ...]:
+        """Return the recent drops by network policy, in the eBPF programs and in nftables. Raises: OSError."""
+        return await self._policy_drops.get()
 
     async def traffic(self, peers: Sequence[ShortId]) -> Mapping[ShortId, tuple[int, int]]:
         """Return the bytes sent to and received from peers; empty if the kernel thread is busy for too long."""
