@@ -20,9 +20,10 @@ from adapters.dns_server.tcp_server import CLIENTS_MAX
 from adapters.dns_server.upstream import IN_FLIGHT_MAX
 from adapters.dns_server.worker import Worker
 from adapters.shared.children.control_socket import connection_of_parent, setup_of
+from adapters.shared.dns.relay import RELAYS_MAX, SOCKETS_PER_RELAY
 from adapters.shared.options.dns import options_of
 
-FILES = CLIENTS_MAX + IN_FLIGHT_MAX + 256
+FILES = CLIENTS_MAX + IN_FLIGHT_MAX + 2 * RELAYS_MAX * SOCKETS_PER_RELAY + 256
 """The open file limit. If the hard limit is lower, idle TCP clients are disconnected earlier."""
 NOBODY = 65_534
 PR_SET_NO_NEW_PRIVS = 38

@@ -14,8 +14,11 @@ from __future__ import annotations
 
 import heapq
 import random
+import struct
 from collections.abc import Sequence
 
+from adapters.dns_server.members import Member, Members, Membership, preferred
+from adapters.dns_server.truncation import udp_size
 from adapters.dns_server.wire import (
     AAAA,
     ANY,
@@ -23,6 +26,7 @@ from adapters.dns_server.wire import (
     OPT,
     OPT_HEAD_SIZE,
     PTR,
+    RECORD_HEAD_SIZE,
     SOA,
     SRV,
     TCP_SIZE_MAX,
@@ -34,8 +38,10 @@ from adapters.dns_server.wire import (
     A,
     authority,
     labels_of,
+    mapped_address,
     name_bytes,
     plain_address,
+    question_of,
     record,
     records_that_fit,
     reverse_name,
@@ -65,6 +71,7 @@ Entry = tuple[int, str, str, int]
 """Rank, lower-case name, name in its original case, TTL in seconds."""
 CACHE_MAX = 8_192
 """The size of the response cache, about 3 MB. It is cleared when it is full."""
+_NO_MEMBERSHIP = Membership()
 SLACK = 16
 """A heap is rebuilt when its deleted entries outnumber the live ones by more than this."""
 
@@ -72,7 +79,7 @@ SLACK = 16
 class Records:
     """An RRset: the records of one name and type. Those with the lowest rank come first in responses."""
 
-    __slots__ = ("_ranks", "_rotations_left", "body", "count", "kind")
+    __slots__ = ("_rank_numbers", "_ranks", "_rotations_left", "body", "count", "kind")
 
     def __init__(self, kind: bytes, ranked: Sequence[tuple[int, bytes]]) -> None:
         self.kind = kind
@@ -83,14 +90,23 @@ class Records:
         """All encoded records."""
         self._rotations_left = 0
         self._ranks: Sequence[list[bytes]] = ()
+        self._rank_numbers: int | list[int] = ranked[0][0] if ranked else 0
+        """The rank of a single record, or that of each list in `_ranks`."""
         if len(ranked) > 1:
             by_rank: dict[int, list[bytes]] = {}
             for rank, data in ranked:
                 by_rank.setdefault(rank, []).append(data)
-            self._ranks = [by_rank[rank] for rank in sorted(by_rank)]
+            self._rank_numbers = sorted(by_rank)
+            self._ranks = [by_rank[rank] for rank in self._rank_numbers]
 
     def __len__(self) -> int:
         return int.from_bytes(self.count)
+
+    def ranked(self) -> list[tuple[int, bytes]]:
+        """Return each encoded record with its rank."""
+        if isinstance(self._rank_numbers, int):
+            return [(self._rank_numbers, self.body)]
+        return [(rank, data) for rank, records in zip(self._rank_numbers, self._ranks, strict=True) for data in records]
 
     def shuffled(self) -> bytes:
         """Return all encoded records, reordered for round-robin."""
@@ -125,12 +141,14 @@ class Table:
 
     def __init__(self, domain: str, ttl_s: int, serial: int) -> None:
         """Create a table without names for `domain`, which must be absolute and in lower case."""
-        self._domain = name_bytes(domain)
-        self._depth = len(labels_of(self._domain) or ())
+        self.domain = name_bytes(domain)
+        """The encoded domain."""
+        self.members = Members()
+        self._depth = len(labels_of(self.domain) or ())
         data = authority(domain, ttl_s, serial)
-        self._negative_soa = record(SOA, ttl_s, data, self._domain)
+        self._negative_soa = record(SOA, ttl_s, data, self.domain)
         self._apex: Node = (Records(SOA, ((0, record(SOA, ttl_s, data)),)),)
-        self._names: dict[bytes, Node] = {self._domain: self._apex}
+        self._names: dict[bytes, Node] = {self.domain: self._apex}
         self._descendants: dict[bytes, int] = {}
         self._addresses: dict[bytes, tuple[bytes, ...]] = {}
         self._reverse = Reverse()
@@ -151,24 +169,29 @@ class Table:
         services: Sequence[ServiceRow],
         texts: Sequence[TextRow],
         aliased: Sequence[bytes] = (),
+        *,
+        membership: Membership = _NO_MEMBERSHIP,
     ) -> None:
         """Set all records of a name; without records the name is removed. `key` is the name in lower case.
 
         For the addresses in `aliased` the name is only an alias: reverse lookups prefer their other names.
+        `membership` is needed only if some client may receive other addresses than `hosts`.
         """
         name = name_bytes(key)
         self._remove(name, key)
         count = len(hosts) + len(services) + len(texts)
-        if not count:
+        is_full = bool(count) and self.records + count > RECORDS_MAX
+        self.left_out += is_full
+        self.members.set(name, _NO_MEMBERSHIP if is_full else membership)
+        if is_full or not count:
             return
-        if self.records + count > RECORDS_MAX:
-            self.left_out += 1
-            return
+        served = {member.address for member in preferred(membership.members)}
         by_kind: dict[bytes, list[tuple[int, bytes]]] = {}
         for _, address, ttl_s, rank in hosts:
             plain = plain_address(address)
             kind = A if len(plain) == 4 else AAAA
-            by_kind.setdefault(kind, []).append((rank, record(kind, ttl_s, plain)))
+            if not served or address in served:
+                by_kind.setdefault(kind, []).append((rank, record(kind, ttl_s, plain)))
         for target, port, priority, weight, ttl_s, rank in services:
             data = service_data(priority, weight, port, target)
             by_kind.setdefault(SRV, []).append((rank, record(SRV, ttl_s, data)))
@@ -208,11 +231,11 @@ class Table:
         if node is None:
             if query[HEADER_SIZE] + HEADER_SIZE + 1 == end:
                 # The domain is appended to a single label. Such a query is never forwarded.
-                node = self._names.get(name[:-1] + self._domain)
-            elif not name.endswith(self._domain):
+                node = self._names.get(name[:-1] + self.domain)
+            elif not name.endswith(self.domain):
                 # It is also appended to names such as `web.shop`, if the result exists, because musl does not apply
                 # search domains to names with a dot. The root name is excluded.
-                node = self._names.get(name[:-1] + self._domain) if name != b"\0" else None
+                node = self._names.get(name[:-1] + self.domain) if name != b"\0" else None
                 if not node:
                     return None
         kind = query[end + 1 : question_end]
@@ -233,6 +256,37 @@ class Table:
         if records.count == _ONE and not is_tcp:
             self._cache_response(query, question_end, node, answer)
         return answer
+
+    def membership(self, name: bytes) -> Membership:
+        """Return the addresses of an encoded name in lower case, with their containers as far as they are known."""
+        if (membership := self.members.by_name.get(name)) is not None:
+            return membership
+        members = [
+            Member(mapped_address(data[RECORD_HEAD_SIZE:]), int.from_bytes(data[6:10]), rank)
+            for records in self._names.get(name, ())
+            if records.kind in (A, AAAA)
+            for rank, data in records.ranked()
+        ]
+        return Membership(members)
+
+    def answer_with(self, query: bytes, members: Sequence[Member], *, is_tcp: bool) -> bytes | None:
+        """Return the response to a well-formed query, as if its name had exactly these addresses."""
+        question = question_of(query)
+        kind, end = question[-4:], HEADER_SIZE + len(question)
+        if members and kind not in (A, AAAA) and (reply := self.answer(query, is_tcp=is_tcp)) and any(reply[6:8]):
+            # Other records are the same for all clients.
+            return reply
+        rows = [(member.rank, member.ttl_s, plain_address(member.address)) for member in members]
+        size = {A: 4, AAAA: 16}.get(kind)
+        ranked = _unique([(rank, record(kind, ttl_s, data)) for rank, ttl_s, data in rows if len(data) == size])
+        query = query[:2] + bytes((query[2] & 1,)) + query[3:]
+        extra = OPT if any(query[10:12]) else b""
+        body = Records(kind, ranked).shuffled() or self._negative_soa
+        size_limit = TCP_SIZE_MAX if is_tcp else udp_size(query)
+        if ranked and end + len(body) + len(extra) > size_limit:
+            return _truncated(query, end, body, extra, size_limit)
+        counts = struct.pack("!3H", len(ranked), not ranked, bool(extra))
+        return b"".join((query[:2], (_OK if members else _NXDOMAIN)[query[2]], counts, question, body, extra))
 
     def _cache_response(self, query: bytes, question_end: int, node: Node | None, answer: bytes) -> None:
         """Cache a response, if an identical query is likely."""
@@ -257,9 +311,9 @@ class Table:
         # Host names also resolve without the domain, but a zone-level query for a single label is for an external zone,
         # such as `com`.
         may_be_external = (node is None and len(labels) > 1) or kind in ZONE_TYPES
-        if may_be_external and b"".join(labels[-self._depth :]).lower() + b"\0" != self._domain:
+        if may_be_external and b"".join(labels[-self._depth :]).lower() + b"\0" != self.domain:
             return None
-        is_reverse = name.lower().endswith(_ARPA) and not self._domain.endswith(_ARPA)
+        is_reverse = name.lower().endswith(_ARPA) and not self.domain.endswith(_ARPA)
         if is_reverse and kind not in (PTR, ANY):
             # The address may belong to an external zone, whose servers may have such records.
             return None
@@ -277,7 +331,7 @@ class Table:
 
     def _add(self, name: bytes, node: Node) -> None:
         self.records += sum(len(records) for records in node)
-        self._names[name] = self._apex + node if name == self._domain else node
+        self._names[name] = self._apex + node if name == self.domain else node
         for ancestor in self._ancestors(name):
             self._descendants[ancestor] = self._descendants.get(ancestor, 0) + 1
             self._names.setdefault(ancestor, ())
@@ -287,7 +341,7 @@ class Table:
         if not node or node is self._apex:
             return
         self.records -= sum(len(records) for records in node if records.kind != SOA)
-        if name == self._domain:
+        if name == self.domain:
             self._names[name] = self._apex
         elif name in self._descendants:
             self._names[name] = ()

@@ -46,9 +46,9 @@ class HeldQueries:
         return None
 
     def release(self) -> None:
-        """Resolve all held queries, because the records are complete."""
-        while self._held:
-            _, query, client, resolve = self._held.popleft()
+        """Resolve all held queries, because what they waited for has arrived."""
+        released, self._held = self._held, deque()
+        for _, query, client, resolve in released:
             if (response := resolve(query, client)) is not None:
                 client.reply(response)
 

@@ -14,6 +14,7 @@ import socket
 from collections import OrderedDict
 from collections.abc import Callable
 
+from adapters.dns_server.held_queries import Resolve
 from adapters.dns_server.wire import TCP_SIZE_MAX
 
 CLIENTS_MAX = 1_000
@@ -37,7 +38,11 @@ class TcpClient:
 
     is_tcp = True
 
-    def __init__(self, clients: TcpClients, connection: socket.socket, now_ms: int) -> None:
+    def __init__(
+        self, clients: TcpClients, connection: socket.socket, address: str, resolve: Resolve, now_ms: int
+    ) -> None:
+        self.address = address
+        self.resolve = resolve
         self.connection = connection
         self.fd = connection.fileno()
         self.is_open = True
@@ -59,25 +64,21 @@ class TcpClient:
 class TcpClients:
     """All TCP clients of the DNS server."""
 
-    def __init__(
-        self, poll: select.epoll, answer: Callable[[bytes, TcpClient], bytes | None], now_ms: Callable[[], int]
-    ) -> None:
-        """`answer` returns the response to a query: empty for none, None if it follows through `TcpClient.reply`."""
+    def __init__(self, poll: select.epoll, now_ms: Callable[[], int]) -> None:
         self._poll = poll
-        self._answer = answer
         self._now_ms = now_ms
         self._clients: OrderedDict[int, TcpClient] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._clients)
 
-    def accept(self, listener: socket.socket) -> None:
-        """Accept pending connections."""
+    def accept(self, listener: socket.socket, resolve: Resolve) -> None:
+        """Accept pending connections, whose queries go to `resolve`."""
         for _ in range(ACCEPTS_MAX):
             if len(self._clients) >= CLIENTS_MAX:
                 self._close_oldest()
             try:
-                connection, _ = listener.accept()
+                connection, source = listener.accept()
             except BlockingIOError:
                 return
             except OSError:
@@ -87,7 +88,7 @@ class TcpClients:
             connection.setblocking(False)
             with contextlib.suppress(OSError):
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self._clients[connection.fileno()] = TcpClient(self, connection, self._now_ms())
+            self._clients[connection.fileno()] = TcpClient(self, connection, source[0], resolve, self._now_ms())
             self._poll.register(connection, select.EPOLLIN)
 
     def handle(self, fd: int, events: int) -> bool:
@@ -169,7 +170,7 @@ class TcpClients:
             query = bytes(received[at + 2 : at + 2 + size])
             at += 2 + size
             client.waiting += 1
-            answer = self._answer(query, client)
+            answer = client.resolve(query, client)
             if answer is not None:
                 client.waiting -= 1
                 _queue(client, answer)

@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from adapters.dns_server.upstream_query import Exchange, Target
+from adapters.dns_server.upstream_sockets import HostSockets
 from adapters.dns_server.wire import NOTIMP, NXDOMAIN, RCODE_MASK, REFUSED, SERVFAIL, TRUNCATED, failure, question_of
 
 IN_FLIGHT_MAX = 1_024
@@ -51,6 +52,8 @@ class Client(Protocol):
 
     is_tcp: bool
     """The query came over TCP."""
+    address: str
+    """The source address of the query."""
 
     def reply(self, message: bytes) -> None:
         """Send the response to the client, truncated if necessary."""
@@ -78,16 +81,26 @@ class _Query:
 class Upstream:
     """The forwarder, with all pending queries."""
 
-    def __init__(self, poll: select.epoll, timeout_ms: int, now_ms: Callable[[], int]) -> None:
-        """`timeout_ms` is the timeout for each server."""
+    def __init__(
+        self,
+        poll: select.epoll,
+        timeout_ms: int,
+        now_ms: Callable[[], int],
+        sockets: HostSockets | None = None,
+        *,
+        duplicates_max: int = DUPLICATES_MAX,
+    ) -> None:
+        """`timeout_ms` is the timeout for each server. `sockets` are by default the host's."""
+        self._sockets = sockets or HostSockets(poll)
+        self._duplicates_max = duplicates_max
         self._poll = poll
         self._timeout_ms = timeout_ms
         self._now_ms = now_ms
         self._health = Silence()
         self._pending: dict[_Query, None] = {}
         self._same_questions: dict[bytes, int] = {}
-        self._exchanges: OrderedDict[int, tuple[Exchange, _Query]] = OrderedDict()
-        """By descriptor, oldest first.
+        self._exchanges: OrderedDict[Exchange, _Query] = OrderedDict()
+        """Oldest first.
 
         An exchange stays open after its query has been answered, so that a slow server is not considered down.
         """
@@ -95,10 +108,15 @@ class Upstream:
     def __len__(self) -> int:
         return len(self._pending)
 
+    @property
+    def has_exchanges(self) -> bool:
+        """Whether any server's response is outstanding."""
+        return bool(self._exchanges)
+
     def ask(self, message: bytes, client: Client, servers: tuple[tuple[str, int], ...]) -> None:
         """Forward a query. The client always gets a response: SERVFAIL if no server responds."""
         question, now_ms = question_of(message).lower(), self._now_ms()
-        if self._same_questions.get(question, 0) >= DUPLICATES_MAX:
+        if self._same_questions.get(question, 0) >= self._duplicates_max:
             client.reply(failure(message, SERVFAIL))
             return
         self._same_questions[question] = self._same_questions.get(question, 0) + 1
@@ -114,9 +132,10 @@ class Upstream:
 
     def handle(self, fd: int, events: int) -> bool:
         """Handle an epoll event; return False if the descriptor belongs to no exchange."""
-        if fd not in self._exchanges:
+        exchange = self._sockets.exchange_at(fd)
+        if exchange is None:
             return False
-        exchange, query = self._exchanges[fd]
+        query = self._exchanges[exchange]
         now_ms, before = self._now_ms(), exchange.events
         try:
             answer = exchange.handle(events)
@@ -140,7 +159,7 @@ class Upstream:
         """Abort exchanges that have timed out, and fail over to further servers."""
         now_ms = self._now_ms()
         while self._exchanges:
-            exchange, query = next(iter(self._exchanges.values()))
+            exchange, query = next(iter(self._exchanges.items()))
             if now_ms - exchange.sent_ms < self._timeout_ms:
                 break
             self._end_exchange(exchange, query)
@@ -171,21 +190,20 @@ class Upstream:
     def _try_next_server(self, query: _Query, now_ms: int) -> None:
         rank, target = query.targets.pop(0)
         if len(self._exchanges) >= IN_FLIGHT_MAX:
-            oldest, other = next(iter(self._exchanges.values()))
+            oldest, other = next(iter(self._exchanges.items()))
             self._end_exchange(oldest, other)
             if other is not query:
                 other.targets.clear()
                 self._advance(other, now_ms)
         try:
-            exchange = Exchange(target, query.message, rank, now_ms)
+            exchange = self._sockets.begin(target, query.message, rank, now_ms)
         except OSError:
             return
         # Do not wait for a server that is down: query the next one at the same time.
         is_silent = self._health.is_silent(target, now_ms)
         query.next_ms = now_ms if is_silent else now_ms + min(FAILOVER_MS, self._timeout_ms)
         self._health.note_query(target, now_ms)
-        self._poll.register(exchange.socket, exchange.events)
-        self._exchanges[exchange.socket.fileno()] = exchange, query
+        self._exchanges[exchange] = query
         query.exchanges.append(exchange)
 
     def _keep_best(self, query: _Query, exchange: Exchange, answer: bytes, now_ms: int) -> None:
@@ -204,10 +222,9 @@ class Upstream:
         query.client.reply(query.answer or failure(query.message, SERVFAIL))
 
     def _end_exchange(self, exchange: Exchange, query: _Query) -> None:
-        # Closing the socket also removes it from epoll.
-        del self._exchanges[exchange.socket.fileno()]
+        del self._exchanges[exchange]
         query.exchanges.remove(exchange)
-        exchange.socket.close()
+        self._sockets.end(exchange)
 
 
 def _quality(answer: bytes, *, is_tcp: bool) -> int:

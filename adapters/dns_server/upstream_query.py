@@ -1,8 +1,7 @@
 """Sends one query to one upstream DNS server, over UDP or TCP, and receives the response.
 
-To resist spoofing (RFC 5452), each exchange has a random message ID and its own socket, so the kernel picks a random
-source port. The socket is connected, so the kernel drops datagrams from other senders. Responses that do not match the
-ID and the question are ignored.
+To resist spoofing (RFC 5452), each exchange has a random message ID, and `upstream_sockets.py` gives it a random source
+port. Responses that do not match the server, the ID and the question are ignored.
 """
 
 from __future__ import annotations
@@ -11,46 +10,71 @@ import errno
 import os
 import select
 import socket
+from collections.abc import Container
 
 from adapters.dns_server.wire import HEADER_SIZE, RCODE_MASK, TCP_SIZE_MAX, question_of
 from adapters.shared.dns.sockets import socket_address
 
 Target = tuple[tuple[str, int], bool]
 """A server's address and port, and whether to use TCP."""
-RECEIVES_MAX = 8
-"""The maximum number of datagrams read per event, for fairness."""
+MAPPED = "::ffff:"
 
 
 class Exchange:
     """One query in flight to one server."""
 
-    def __init__(self, target: Target, query: bytes, rank: int, now_ms: int) -> None:
-        """Send a query. `rank` is the server's index in `resolv.conf`.
+    def __init__(
+        self,
+        target: Target,
+        query: bytes,
+        rank: int,
+        now_ms: int,
+        sock: socket.socket | None = None,
+        *,
+        ids_in_use: Container[bytes] | None = None,
+    ) -> None:
+        """Send a query, by default from a new socket. `rank` is the server's index in `resolv.conf`.
 
+        With `ids_in_use`, other exchanges share the UDP socket, and the caller must check the source of responses.
         Raises: OSError when the server cannot be reached.
         """
         self.target = target
         self.rank = rank
         self.sent_ms = now_ms
+        self.id = os.urandom(2)
+        while self.id in (ids_in_use or ()):
+            self.id = os.urandom(2)
         self._query = query
         self._question = question_of(query).lower()
-        self._id = os.urandom(2)
         self._received = bytearray()
-        message = self._id + query[2:]
-        server, self._is_tcp = target
+        message = self.id + query[2:]
+        self._server, self._is_tcp = target
         self._unsent = len(message).to_bytes(2) + message if self._is_tcp else b""
-        family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
+        family = socket.AF_INET6 if ":" in self._server[0] else socket.AF_INET
         kind = socket.SOCK_STREAM if self._is_tcp else socket.SOCK_DGRAM
-        self.socket = socket.socket(family, kind | socket.SOCK_NONBLOCK)
+        self.socket = sock or socket.socket(family, kind | socket.SOCK_NONBLOCK)
         try:
-            code = self.socket.connect_ex(socket_address(server))
-            if code not in (0, errno.EINPROGRESS):
-                raise OSError(code, os.strerror(code))
-            if not self._is_tcp:
-                self.socket.send(message)
+            self._send(message, is_shared=ids_in_use is not None)
         except OSError:
-            self.socket.close()
+            if sock is None:
+                self.socket.close()
             raise
+
+    def _send(self, message: bytes, *, is_shared: bool) -> None:
+        address = address_for(self.socket, self._server)
+        if is_shared:
+            self.socket.sendto(message, address)
+            return
+        code = self.socket.connect_ex(address)
+        if code not in (0, errno.EINPROGRESS):
+            raise OSError(code, os.strerror(code))
+        if not self._is_tcp:
+            self.socket.send(message)
+
+    def is_server(self, source: tuple[str, int]) -> bool:
+        """Return whether a datagram comes from the server."""
+        host, port = self._server
+        return source[1] == port and source[0].removeprefix(MAPPED).partition("%")[0] == host.partition("%")[0]
 
     @property
     def events(self) -> int:
@@ -73,11 +97,8 @@ class Exchange:
         return self._query[:2] + message[2:HEADER_SIZE] + self._query[HEADER_SIZE:end] + message[end:]
 
     def _receive_udp(self) -> bytes:
-        for _ in range(RECEIVES_MAX):
-            message = self.socket.recv(TCP_SIZE_MAX)
-            if self._is_response(message):
-                return message
-        return b""
+        message = self.socket.recv(TCP_SIZE_MAX)
+        return message if self._is_response(message) else b""
 
     def _advance_tcp(self, events: int) -> bytes:
         if self._unsent:
@@ -99,8 +120,14 @@ class Exchange:
         return message
 
     def _is_response(self, message: bytes) -> bool:
-        if len(message) < HEADER_SIZE or message[:2] != self._id or not message[2] & 0x80:
+        if len(message) < HEADER_SIZE or message[:2] != self.id or not message[2] & 0x80:
             return False
         # A server that refuses may omit the question.
         is_refusal = message[4:6] == b"\0\0" and message[3] & RCODE_MASK != 0
         return question_of(message).lower() == self._question or is_refusal
+
+
+def address_for(sock: socket.socket, server: tuple[str, int]) -> tuple[str, int] | tuple[str, int, int, int]:
+    """Return a server's address in the family of a socket. Raises: OSError."""
+    host, port = server
+    return (MAPPED + host, port) if sock.family == socket.AF_INET6 and ":" not in host else socket_address(server)

@@ -57,6 +57,11 @@ def plain_address(address: bytes) -> bytes:
     return address[12:] if address.startswith(b"\0" * 10 + b"\xff\xff") else address
 
 
+def mapped_address(address: bytes) -> bytes:
+    """Convert an address in the form of records to 16 bytes."""
+    return address if len(address) == 16 else b"\0" * 10 + b"\xff\xff" + address
+
+
 def record(kind: bytes, ttl_s: int, data: bytes, owner: bytes = OWNER) -> bytes:
     """Encode a record; `kind` contains type and class."""
     return owner + kind + struct.pack("!IH", ttl_s, len(data)) + data

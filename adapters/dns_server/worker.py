@@ -5,8 +5,8 @@ waits for the agent: while the agent is busy or restarting, the worker serves th
 all records again, and they replace the old ones atomically. While that agent is catching up with its peers, queries for
 unknown names are held (`held_queries.py`).
 
-Ordinary queries for our own names take the fast path (`answers.py`). All others are answered by `slow_path.py`, or
-forwarded (`upstream.py`).
+Ordinary queries for our own names take the fast path (`answers.py`). All others, and those that arrive at a
+container's relay (`relays.py`), go to `resolver.py`.
 """
 
 from __future__ import annotations
@@ -15,16 +15,21 @@ import contextlib
 import select
 import socket
 import time
+from collections.abc import Callable
+from functools import partial
+from typing import Any
 
 from adapters.dns_server.answers import Table
-from adapters.dns_server.held_queries import HeldQueries
+from adapters.dns_server.client_view import Subnets
+from adapters.dns_server.held_queries import HeldQueries, Resolve
 from adapters.dns_server.listeners import Listeners
-from adapters.dns_server.slow_path import reply_to
-from adapters.dns_server.tcp_server import TcpClient, TcpClients
+from adapters.dns_server.members import Member, Membership
+from adapters.dns_server.relays import Relays, RelaySockets
+from adapters.dns_server.resolver import Resolver
+from adapters.dns_server.tcp_server import TcpClients
 from adapters.dns_server.truncation import truncate, udp_size
 from adapters.dns_server.udp_batching import Datagrams, SocketAddress
-from adapters.dns_server.upstream import Client, Upstream
-from adapters.dns_server.wire import NXDOMAIN, RCODE_MASK, REFUSED, SERVFAIL, failure, labels_of, question_of
+from adapters.dns_server.upstream import Upstream
 from adapters.shared.children.control_socket import (
     END,
     LEAVE,
@@ -36,8 +41,8 @@ from adapters.shared.children.control_socket import (
     Setup,
 )
 from adapters.shared.dns.control import packed, unpacker
+from adapters.shared.dns.relay import client_of
 from adapters.shared.options.dns import ServerOptions
-from core.defaults import DNS_NO_RECURSION_ADDRESS
 
 TICK_MS = 100
 """How often the worker handles timeouts and sends its status."""
@@ -57,6 +62,7 @@ class UdpClient:
     def __init__(self, listener: socket.socket, source: SocketAddress, query: bytes) -> None:
         self._listener = listener
         self._source = source
+        self.address: str = source[0]
         self._query = query
 
     def reply(self, message: bytes) -> None:
@@ -73,7 +79,6 @@ class Worker:
         """`agent` is the connection to the agent. Without a `setup`, the worker exits when it is closed."""
         self._agent: socket.socket | None = None
         self._options = options
-        self._table = self._new_table()
         self._next_table: Table | None = None
         self._datagrams = {family: Datagrams(family) for family in (socket.AF_INET, socket.AF_INET6)}
         self._messages = unpacker()
@@ -81,11 +86,11 @@ class Worker:
         self._listeners = Listeners(self._poll)
         self._received: list[socket.socket] = []
         """Sockets that have arrived before the end of their message."""
-        self._servers: tuple[tuple[str, int], ...] = ()
         self._upstream = Upstream(self._poll, options.timeout_ms, _now_ms)
-        self._is_partial = False
         self._held = HeldQueries(_now_ms)
-        self._clients = TcpClients(self._poll, self._answer_client, _now_ms)
+        self._relays = Relays(self._poll, _now_ms)
+        self._resolver = Resolver(self._new_table(), self._upstream, self._held, self._relays)
+        self._clients = TcpClients(self._poll, _now_ms)
         self._sent_status = b""
         self._next_tick_ms = 0
         self._drain_deadline_ms = 0
@@ -100,6 +105,7 @@ class Worker:
     def run(self) -> None:
         """Serve queries until the agent stops this worker, or has replaced it and the pending queries are done."""
         self._run()
+        self._relays.close()
         if self._control is not None:
             self._control.close()
 
@@ -109,10 +115,10 @@ class Worker:
             rest_ms = 0 if self._has_open_queries() or self._drain_deadline_ms else REST_MS
             for fd, events in self._poll.poll(max(0, self._next_tick_ms + rest_ms - _now_ms()) / 1000):
                 listener = self._listeners.by_descriptor.get(fd)
-                if listener is not None and listener.type == socket.SOCK_DGRAM:
-                    self._read_datagrams(listener)
-                elif listener is not None:
-                    self._clients.accept(listener)
+                if listener is not None:
+                    self._read_listener(listener)
+                elif fd in self._relays.by_descriptor:
+                    self._read_relay(self._relays.by_descriptor[fd], fd, events)
                 elif self._agent is not None and fd == self._agent.fileno():
                     self._read_agent(self._agent)
                 elif fd == control:
@@ -123,48 +129,33 @@ class Worker:
             if _now_ms() >= self._next_tick_ms:
                 self._tick()
 
-    def _read_datagrams(self, listener: socket.socket) -> None:
-        resolve = self._answer_or_refuse if listener in self._listeners.names_only else self._answer_or_forward
+    def _read_listener(self, listener: socket.socket) -> None:
+        resolver, is_names_only = self._resolver, listener in self._listeners.names_only
+        resolve = resolver.answer_or_refuse if is_names_only else resolver.answer_or_forward
+        if listener.type != socket.SOCK_DGRAM:
+            self._clients.accept(listener, resolve)
+        elif is_names_only or resolver.is_partial:
+            self._read_datagrams(listener, resolver.answer_if_certain, resolve)
+        elif resolver.table.members.varying_labels:
+            self._read_datagrams(listener, resolver.answer_if_common, resolve)
+        else:
+            self._read_datagrams(listener, resolver.table.answer, resolve)
 
+    def _read_relay(self, relay: RelaySockets, fd: int, events: int) -> None:
+        if fd == relay.udp.fileno():
+            self._read_datagrams(relay.udp, lambda _: None, partial(self._resolver.answer_or_relay, relay))
+        elif fd == relay.tcp.fileno():
+            self._clients.accept(relay.tcp, partial(self._resolver.answer_or_relay, relay))
+        else:
+            relay.upstream.handle(fd, events)
+
+    def _read_datagrams(
+        self, listener: socket.socket, fast_path: Callable[[bytes], bytes | None], resolve: Resolve
+    ) -> None:
         def answer_on_slow_path(query: bytes, source: SocketAddress) -> bytes | None:
             return resolve(query, UdpClient(listener, source, query))
 
-        is_plain = not self._is_partial and listener not in self._listeners.names_only
-        answer = self._table.answer if is_plain else self._answer_unless_unknown
-        self._datagrams[listener.family].serve(listener, answer, answer_on_slow_path)
-
-    def _answer_unless_unknown(self, query: bytes) -> bytes | None:
-        """The fast path where NXDOMAIN may be wrong, and is left to the slow path."""
-        reply = self._table.answer(query)
-        return None if _is_nxdomain(reply) else reply
-
-    def _answer_client(self, query: bytes, client: TcpClient) -> bytes | None:
-        is_names_only = client.connection.getsockname()[0] == DNS_NO_RECURSION_ADDRESS
-        return self._answer_or_refuse(query, client) if is_names_only else self._answer_or_forward(query, client)
-
-    def _answer_or_refuse(self, query: bytes, client: Client) -> bytes | None:
-        """Answer a client that has fallback servers: refuse external names and unknown single-label names."""
-        reply = self._own_answer(query, client)
-        if self._is_partial and _is_nxdomain(reply):
-            return self._held.hold(query, client, self._answer_or_refuse)
-        is_unknown = _is_nxdomain(reply) and len(labels_of(question_of(query)[:-4]) or ()) == 1
-        return failure(query, REFUSED) if reply is None or is_unknown else reply
-
-    def _answer_or_forward(self, query: bytes, client: Client) -> bytes | None:
-        """Answer a query; return None if it is held or forwarded, so that its response comes later."""
-        reply = self._own_answer(query, client)
-        if self._is_partial and _is_nxdomain(reply):
-            return self._held.hold(query, client, self._answer_or_forward)
-        if reply is not None:
-            return reply
-        if not self._servers:
-            return failure(query, SERVFAIL)
-        self._upstream.ask(query, client, self._servers)
-        return None
-
-    def _own_answer(self, query: bytes, client: Client) -> bytes | None:
-        """Return the response from our own records; None for an external name."""
-        return self._table.answer(query, is_tcp=client.is_tcp) or reply_to(query, self._table, is_tcp=client.is_tcp)
+        self._datagrams[listener.family].serve(listener, fast_path, answer_on_slow_path)
 
     def _is_done(self) -> bool:
         if self._control is None:
@@ -172,7 +163,7 @@ class Worker:
         return bool(self._drain_deadline_ms) and (not self._has_open_queries() or _now_ms() >= self._drain_deadline_ms)
 
     def _has_open_queries(self) -> bool:
-        return bool(self._clients or self._upstream or self._held)
+        return bool(self._clients or self._upstream or self._held or self._relays)
 
     def _read_control(self) -> bool:
         """Handle commands on the control socket; return False if the worker must exit now."""
@@ -219,28 +210,42 @@ class Worker:
             return
         self._received += [socket.socket(fileno=fd) for fd in descriptors]
         self._messages.feed(data)
-        for message in self._messages:
-            kind = message[0]
-            if kind == "sockets":
-                self._listeners.replace({name: self._received.pop(0) for name in message[1]})
-            elif kind == "upstreams":
-                self._servers = tuple((host, port) for host, port in message[1])
-            elif kind == "begin":
+        for kind, *values in self._messages:
+            self._handle_message(kind, values)
+
+    def _handle_message(self, kind: str, values: list[Any]) -> None:  # see `adapters/shared/dns/control.py`
+        resolver = self._resolver
+        match kind:
+            case "sockets":
+                self._listeners.replace({name: self._received.pop(0) for name in values[0]})
+            case "upstreams":
+                resolver.servers = tuple((host, port) for host, port in values[0])
+            case "begin":
                 self._next_table = self._new_table()
-            elif kind == "names":
-                table = self._next_table or self._table
-                for row in message[1]:
-                    table.set(*row)
-            elif kind == "end":
+            case "names":
+                for *row, members, reserved_by in values[0]:
+                    membership = Membership([Member(*member) for member in members], reserved_by)
+                    (self._next_table or resolver.table).set(*row, membership=membership)
+            case "end":
                 assert self._next_table is not None, "the agent has sent 'begin'"
-                self._table, self._next_table = self._next_table, None
+                resolver.table, self._next_table = self._next_table, None
                 self._begin_serving()
-            elif kind == "partial":
-                self._is_partial = True
-            elif kind == "complete":
-                self._is_partial = False
+            case "partial":
+                resolver.is_partial = True
+            case "complete":
+                resolver.is_partial = False
                 self._held.release()
-            else:
+            case "relay":
+                key, count, servers = values
+                sockets, self._received = self._received[:count], self._received[count:]
+                # At the open file limit the kernel passes only some, and the container keeps its own DNS servers.
+                self._relays.open(key, sockets if len(sockets) == count else (), servers)
+            case "client":
+                self._relays.describe(values[0], values[1] and client_of(values[1]))
+            case "relays":
+                self._relays.keep_only(frozenset(values[0]))
+                self._relays.local.allocation_range = Subnets(values[1])
+            case _:
                 raise AssertionError(f"an agent does not send {kind}")
 
     def _begin_serving(self) -> None:
@@ -258,6 +263,7 @@ class Worker:
         self._upstream.expire()
         self._clients.expire()
         self._held.expire()
+        self._relays.expire()
         if self._control is not None and self._control.is_abandoned(has_agent=self._agent is not None):
             self._leave()
         if self._agent is None:
@@ -268,17 +274,14 @@ class Worker:
 
     def _send_status(self, agent: socket.socket) -> None:
         """Send the status to the agent if it has changed. Raises: OSError."""
-        status = packed(["status", self._control is None or self._control.state == SERVING, self._table.left_out])
+        is_serving = self._control is None or self._control.state == SERVING
+        status = packed(["status", is_serving, self._resolver.table.left_out])
         if status != self._sent_status:
             agent.send(status)
             self._sent_status = status
 
     def _new_table(self) -> Table:
         return Table(self._options.domain, self._options.ttl_s, int(time.time()))
-
-
-def _is_nxdomain(reply: bytes | None) -> bool:
-    return reply is not None and len(reply) > 3 and reply[3] & RCODE_MASK == NXDOMAIN
 
 
 def _now_ms() -> int:

@@ -11,3 +11,7 @@ DNS_SERVER_SUBNET = "169.254.53.52/30"
 """Contains both IPv4 addresses."""
 DNS_SERVER_HOST_PORT = 6753
 """The port of the DNS server's sockets at the host's own addresses. Clients see port 53."""
+DOCKER_DNS_SERVER = "127.0.0.11"
+"""The address of Docker's embedded DNS server in a container. The sockets of our DNS relay are bound to it, too."""
+DNS_RELAY_SOURCE = "127.0.0.12"
+"""The source address of the queries that the DNS relay forwards to Docker's embedded server."""

@@ -25,12 +25,14 @@ from adapters.agent.children.handover import NAMES, PersistentProcess, find_proc
 from adapters.agent.children.supervisor import Supervisor
 from adapters.agent.dns.host_addresses import HostAddresses, host_addresses
 from adapters.agent.dns.listeners import Listeners
+from adapters.agent.dns.relays import Relays
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.clock import until_tick_s
-from adapters.shared.dns.control import packed, send_sockets, unpacker
+from adapters.shared.dns.control import WithSockets, packed, send_sockets, unpacker
 from adapters.shared.dns.resolv_conf import ResolvConf
 from adapters.shared.dns.sockets import SocketAddress, host_port_text, open_sockets, socket_names
 from adapters.shared.options.dns import ServerOptions
+from core.defaults import DNS_NO_RECURSION_ADDRESS
 from core.dns.answer_types import NameAnswers
 from core.dns.status import STARTING, DnsServerStatus
 from core.effects import Effect, ServeNames
@@ -54,6 +56,8 @@ START_HOLD_S = 15.0
 plugin 30 s for a request."""
 NAMES_PER_MESSAGE = 64
 """Small enough that the DNS server answers queries between two messages."""
+Message = memoryview | WithSockets | Mapping[str, socket.socket]
+"""Encoded bytes, the sockets of a relay, or all listening sockets."""
 
 
 class DnsServerError(StartError):
@@ -108,6 +112,7 @@ class DnsServerProcess(AgentPart):
         *,
         report: Callable[[DnsServerStarted], None],
         note: WriteLog,
+        relays: Relays | None = None,
     ) -> None:
         """Create it on the asyncio thread, without a worker yet. `report` is called whenever a worker needs all names.
 
@@ -116,6 +121,7 @@ class DnsServerProcess(AgentPart):
         self._asyncio = asyncio.get_running_loop()
         self._report = report
         self._note = note
+        self.relays = relays
         self._process = PersistentProcess(
             NAMES, module_command("adapters.dns_server", options.to_text()), runtime, alone_s=ORPHAN_TIMEOUT_S
         )
@@ -123,7 +129,7 @@ class DnsServerProcess(AgentPart):
         self._has_worker_ended = asyncio.Event()
         self._end_reason = ""
         self._socket: socket.socket | None = None
-        self._unsent: deque[memoryview | Mapping[str, socket.socket]] = deque()
+        self._unsent: deque[Message] = deque()
         self._messages = unpacker()
         self._listeners = listeners
         self._is_update_due = asyncio.Event()
@@ -216,10 +222,18 @@ class DnsServerProcess(AgentPart):
                 self._note(
                     LogLevel.INFO, f"DNS server: {where}{f' ({listeners.problem})' if listeners.problem else ''}"
                 )
+            if is_serving and self._is_serving and self.relays is not None:
+                await self.relays.connect(self._send_to_relays, self._own_addresses)
             if is_serving and self._is_serving:
                 self._process.retire_predecessors()
                 self._is_ready.set()
             self._update_upstreams()
+
+    def _send_to_relays(self, message: bytes | WithSockets) -> None:
+        self._send(memoryview(message) if isinstance(message, bytes) else message)
+
+    def _own_addresses(self) -> tuple[str, ...]:
+        return (DNS_NO_RECURSION_ADDRESS, *(host for host, _ in self._listeners.addresses))
 
     async def _poll(self) -> None:
         """Check what the kernel sends no notifications for, until an update is due."""
@@ -240,7 +254,7 @@ class DnsServerProcess(AgentPart):
             self._upstreams = servers
             self._send(memoryview(packed(["upstreams", servers])))
 
-    def _send(self, *messages: memoryview | Mapping[str, socket.socket]) -> None:
+    def _send(self, *messages: Message) -> None:
         """Queue messages or sockets. Without a worker they are dropped, because the next one gets everything anyway."""
         if self._socket is None:
             return
@@ -286,7 +300,14 @@ class DnsServerProcess(AgentPart):
             self._asyncio.remove_writer(self._socket.fileno())
             self._socket.close()
             self._socket = None
-        self._unsent.clear()
+        self._drop_unsent()
+        if self.relays is not None:
+            self.relays.disconnect()
+
+    def _drop_unsent(self) -> None:
+        while self._unsent:
+            if isinstance(message := self._unsent.pop(), WithSockets):
+                message.close()
 
     def _on_worker_failure(self, why: str) -> None:
         self._end_reason = why
@@ -315,7 +336,9 @@ class DnsServerProcess(AgentPart):
         try:
             while self._unsent:
                 message = self._unsent[0]
-                if not isinstance(message, memoryview):
+                if isinstance(message, WithSockets):
+                    message.send(self._socket)
+                elif not isinstance(message, memoryview):
                     send_sockets(self._socket, message)
                 elif (sent := self._socket.send(message)) < len(message):
                     self._unsent[0] = message[sent:]
@@ -325,7 +348,7 @@ class DnsServerProcess(AgentPart):
             return
         except ConnectionError:
             # The reader notices the closed connection, too, and handles it.
-            self._unsent.clear()
+            self._drop_unsent()
         self._asyncio.remove_writer(self._socket.fileno())
 
 
@@ -344,9 +367,14 @@ def encode_effect(effect: ServeNames) -> Iterator[bytes]:
 
 
 def _row(answers: NameAnswers) -> tuple[object, ...]:
-    """Return the arguments of `Table.set`."""
+    """Return the arguments of `Table.set`, ending with the two fields of `Membership`."""
     hosts = [(host.name, host.address.to_bytes(16), host.ttl_s, host.rank) for host in answers.hosts]
     services = [(srv.target, srv.port, srv.priority, srv.weight, srv.ttl_s, srv.rank) for srv in answers.services]
     texts = [(text.text, text.ttl_s) for text in answers.texts]
     aliased = [host.address.to_bytes(16) for host in answers.hosts if host.is_alias]
-    return answers.key, hosts, services, texts, aliased
+    members = [
+        (host.address.to_bytes(16), host.ttl_s, host.rank, host.is_ready, host.is_starting, host.project, host.group)
+        for host in answers.hosts
+    ]
+    is_plain = not answers.reserved_by and all(member[3:] == (True, False, "", "") for member in members)
+    return answers.key, hosts, services, texts, aliased, () if is_plain else members, answers.reserved_by

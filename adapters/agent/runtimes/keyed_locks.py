@@ -21,6 +21,10 @@ class KeyedLocks:
     def __init__(self) -> None:
         self._turns: dict[tuple[str, ...], _CountedLock] = {}
 
+    def is_held(self, *key: str) -> bool:
+        """Return whether a request holds the lock for a key."""
+        return key in self._turns
+
     @asynccontextmanager
     async def at(self, *key: str) -> AsyncIterator[None]:
         """Hold the lock for a key within this context."""

@@ -7,6 +7,9 @@ The agent sends these types of message:
     names               The records of one or more DNS names.
     begin, end          Enclose the `names` messages of a full sync. The new table takes effect at `end`.
     partial, complete   Enclose a period in which the records of other hosts may still be missing.
+    relay               The key, sockets and servers of a relay (`relay.py`); without sockets it is removed.
+    client              The key and the container of a relay.
+    relays              The keys of all relays, after the agent has sent them again, and the allocation range.
 
 The DNS server sends only `status`: whether it is serving, and how many DNS names it has dropped at its record limit.
 Both ends run the same version, so an invalid message is a bug.
@@ -15,13 +18,30 @@ Both ends run the same version, so an invalid message is a bug.
 from __future__ import annotations
 
 import socket
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
 
 import msgpack
 
 MESSAGE_SIZE_MAX = 64 * 1024 * 1024
 """Bytes. A name with the maximum number of answers takes some 600,000."""
+
+
+class WithSockets(NamedTuple):
+    """A short encoded message that hands sockets over to the receiver."""
+
+    data: bytes
+    sockets: Sequence[socket.socket]
+
+    def send(self, connection: socket.socket) -> None:
+        """Send the message, and close the sockets. The kernel takes all of it or nothing. Raises: OSError."""
+        socket.send_fds(connection, [self.data], [sock.fileno() for sock in self.sockets])
+        self.close()
+
+    def close(self) -> None:
+        """Close this process's descriptors."""
+        for sock in self.sockets:
+            sock.close()
 
 
 def send_sockets(connection: socket.socket, sockets: Mapping[str, socket.socket]) -> None:

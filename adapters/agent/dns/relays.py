@@ -1,0 +1,277 @@
+"""Opens the sockets of the DNS relays (`adapters/shared/dns/relay.py`), and passes them to the DNS server.
+
+Only the DNS server keeps the sockets. Each connection to a server gets new ones, whose rules take precedence over those
+of its predecessor. The settings are saved in the runtime directory, so that the next agent can do the same.
+
+A relay lasts until it is removed or its network namespace is gone. Docker before 28 creates the namespace only after it
+has called the plugin, so a thread polls for it: the event loop might be too busy to win the race against the container.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import socket
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Protocol, TypeVar
+
+from aiohttp import web
+
+from adapters.agent.part import AgentPart, Audience, Route, routes_for
+from adapters.agent.runtimes.keyed_locks import KeyedLocks
+from adapters.shared.atomic_file import atomic_write
+from adapters.shared.container_ids import with_short_ids
+from adapters.shared.dns.control import WithSockets, packed
+from adapters.shared.dns.relay import RELAYS_MAX, TCP_FORWARDERS, Relay, relay_of
+from adapters.shared.dns.sockets import open_sockets
+from adapters.shared.docker.sandbox import is_namespace
+from adapters.shared.options.settings import Settings
+from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
+from core.log_level import LogLevel, WriteLog
+
+T = TypeVar("T")
+FILE = "dns-relays.json"
+POLL_S, WAIT_S = 0.002, 60.0
+"""How often and how long to look for a namespace. Docker takes some 50 ms from creating it to the entrypoint."""
+THREADS_MAX = 64
+"""How many containers can be awaited at once; further ones queue."""
+SWEEP_S = 3.0
+"""The interval for removing the relays of exited containers, whose sockets keep the namespace alive."""
+Send = Callable[[bytes | WithSockets], None]
+
+
+class Diverter(Protocol):
+    """The kernel's part of a relay: `datapath/firewall/dns_relay.py`."""
+
+    def run_in_container(self, netns: str, action: Callable[[], T]) -> T:
+        """Return the result of `action` in a container's network namespace. Raises: OSError."""
+
+    def divert(self, address: str, udp_port: int, tcp_port: int) -> socket.socket:
+        """Divert the queries for an address, as long as the returned socket is open. Raises: OSError."""
+
+
+@dataclass(slots=True)
+class _Entry:
+    relay: Relay
+    inode: int = 0
+    """Identifies the namespace; 0 until it exists."""
+    opened: tuple[object, ...] = ()
+    """The namespace, address and servers of the sockets that the current DNS server has."""
+    problem: str = ""
+    abort_wait: threading.Event = field(default_factory=threading.Event)
+
+
+class Relays(AgentPart):
+    """All relays of this host, by a key of the requester's choice."""
+
+    job = "maintaining the DNS relays"
+
+    def __init__(self, settings: Settings, kernel: Diverter, note: WriteLog) -> None:
+        self._file = settings.runtime / FILE
+        self._allocation_range = tuple(map(str, universe.parts)) if (universe := settings.config.universe) else ()
+        self._kernel = kernel
+        self._note = note
+        self._entries = _load(self._file)
+        self._send: Send | None = None
+        self._own_addresses: Callable[[], Collection[str]] = tuple
+        self._turns = KeyedLocks()
+        self._threads = ThreadPoolExecutor(THREADS_MAX, "dns-relay")
+        self._waits: dict[asyncio.Task[None], None] = {}
+        self._has_changed = asyncio.Event()
+
+    def routes(self) -> Iterable[Route]:
+        """Return the routes for the Docker plugin and the Docker proxy."""
+        path = "/dns-relays/{key}"
+        rows = [("GET", "/dns-relays", self._list), ("POST", path, self._post), ("DELETE", path, self._delete)]
+        return routes_for(Audience.ROOT, rows)
+
+    def alarm(self) -> str:
+        """Return an alarm about the relays that could not be opened."""
+        problems = [entry.problem for entry in self._entries.values() if entry.problem]
+        if not problems:
+            return ""
+        effect = f"{len(problems)} container(s) on Docker networks cannot resolve the names on other hosts"
+        remedy = "enable nftables in the kernel and restart them, or run 'weave set --plugin-dns=false'"
+        return f"{effect}, because the DNS relay cannot be installed: {problems[0]}; {remedy}"
+
+    async def set(self, key: str, relay: Relay) -> str:
+        """Create or change a relay; return why that failed. If its namespace is missing, this continues later."""
+        if key not in self._entries and len(self._entries) >= RELAYS_MAX:
+            return f"reached the limit of {RELAYS_MAX} DNS relays"
+        entry = self._entries.setdefault(key, _Entry(relay))
+        if relay.netns != entry.relay.netns:
+            entry.abort_wait.set()
+            entry.abort_wait = threading.Event()
+        entry.relay = relay
+        self._has_changed.set()
+        if is_namespace(relay.netns):
+            await self._update(key)
+        else:
+            task = asyncio.create_task(self._update(key))
+            self._waits[task] = None
+            task.add_done_callback(self._waits.pop)
+        return entry.problem
+
+    def remove(self, key: str) -> None:
+        """Remove a relay, if it exists."""
+        entry = self._entries.pop(key, None)
+        if entry is not None:
+            entry.abort_wait.set()
+            self._has_changed.set()
+            if self._send is not None:
+                self._send(packed(["relay", key, 0, ()]))
+                self._send(packed(["client", key, None]))
+
+    async def connect(self, send: Send, own_addresses: Callable[[], Collection[str]]) -> None:
+        """Pass all relays to a DNS server that has begun to serve. `own_addresses` returns where it listens."""
+        if self._send is not None:
+            return
+        self._sweep()
+        self._send, self._own_addresses = send, own_addresses
+        send(packed(["relays", list(self._entries), self._allocation_range]))
+        for key, entry in tuple(self._entries.items()):
+            if self._entries.get(key) is entry:
+                await self.set(key, entry.relay)
+
+    def disconnect(self) -> None:
+        """Record that the connection to the DNS server has closed."""
+        self._send = None
+        for entry in self._entries.values():
+            entry.opened = ()
+
+    async def run(self) -> None:
+        """Save the settings when they change, and remove the relays of exited containers. Raises: OSError."""
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(SWEEP_S if self._entries else None):
+                    await self._has_changed.wait()
+            self._sweep()
+            if self._has_changed.is_set():
+                self._has_changed.clear()
+                await asyncio.to_thread(self._save, self._saved_form())
+                # This coalesces the changes of containers that start together.
+                await asyncio.sleep(SWEEP_S / 3)
+
+    async def close(self, *, is_over: bool = False) -> None:
+        """Stop waiting for namespaces. The settings stay for the next agent, even after `weave stop`."""
+        for entry in self._entries.values():
+            entry.abort_wait.set()
+        self._threads.shutdown(wait=False)
+        if self._has_changed.is_set():
+            try:
+                self._save(self._saved_form())
+            except OSError as error:
+                self._note(LogLevel.WARNING, f"cannot save the DNS relays in {self._file}: {error.strerror}")
+
+    async def _update(self, key: str) -> None:
+        """Bring the DNS server's copy of a relay up to date."""
+        async with self._turns.at(key):
+            entry, send = self._entries.get(key), self._send
+            if entry is None or send is None:
+                return
+            relay, abort = entry.relay, entry.abort_wait
+            address = "" if any(server in self._own_addresses() for server in relay.unless_ours) else relay.address
+            if entry.opened != (_inode(relay.netns), address, relay.servers):
+                try:
+                    work = partial(self._wait_and_open, relay, address, abort)
+                    entry.inode, sockets = await asyncio.get_running_loop().run_in_executor(self._threads, work)
+                except (OSError, RuntimeError) as error:
+                    self._on_failure(key, entry, error, is_obsolete=abort.is_set())
+                    return
+                if self._entries.get(key) is not entry or self._send is not send:
+                    await asyncio.to_thread(WithSockets(b"", sockets).close)
+                    return
+                entry.opened, entry.problem = (entry.inode, address, relay.servers), ""
+                self._has_changed.set()
+                message = packed(["relay", key, len(sockets), relay.servers])
+                send(WithSockets(message, sockets) if sockets else message)
+            send(packed(["client", key, entry.relay.client and asdict(entry.relay.client)]))
+
+    def _on_failure(self, key: str, entry: _Entry, error: Exception, *, is_obsolete: bool) -> None:
+        if is_obsolete:
+            return
+        if not is_namespace(entry.relay.netns):
+            # The container has exited, or has never started.
+            self.remove(key)
+            return
+        entry.inode, entry.problem = _inode(entry.relay.netns), getattr(error, "strerror", "") or str(error)
+        self._note(LogLevel.WARNING, with_short_ids(f"cannot install the DNS relay of {key}: {entry.problem}"))
+
+    def _wait_and_open(self, relay: Relay, address: str, abort: threading.Event) -> tuple[int, list[socket.socket]]:
+        """Return the inode of the namespace and the sockets, once it exists. Raises: OSError."""
+        deadline_s = time.monotonic() + WAIT_S
+        while not is_namespace(relay.netns):
+            if abort.wait(POLL_S) or time.monotonic() >= deadline_s:
+                raise FileNotFoundError(relay.netns)
+        inode = _inode(relay.netns)
+        if not address:
+            return inode, []
+        return inode, self._kernel.run_in_container(relay.netns, partial(self._open, address, relay.servers))
+
+    def _open(self, address: str, servers: tuple[str, ...]) -> list[socket.socket]:
+        """Open the sockets in the calling thread's namespace, and divert the queries to them. Raises: OSError."""
+        family = socket.AF_INET6 if any(":" in server for server in servers) else socket.AF_INET
+        with contextlib.ExitStack() as on_error:
+            udp, tcp = map(on_error.enter_context, open_sockets((DOCKER_DNS_SERVER, 0)))
+            sockets = [udp, tcp]
+            for kind in (socket.SOCK_DGRAM, *[socket.SOCK_STREAM] * TCP_FORWARDERS):
+                sockets.append(on_error.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK)))
+                if family == socket.AF_INET6:
+                    sockets[-1].setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+                elif DOCKER_DNS_SERVER in servers:
+                    sockets[-1].bind((DNS_RELAY_SOURCE, 0))
+            owner = self._kernel.divert(address, udp.getsockname()[1], tcp.getsockname()[1])
+            on_error.pop_all()
+        return [owner, *sockets]
+
+    def _sweep(self) -> None:
+        for key, entry in tuple(self._entries.items()):
+            if entry.inode and entry.inode != _inode(entry.relay.netns) and not self._turns.is_held(key):
+                self.remove(key)
+
+    def _saved_form(self) -> bytes:
+        return json.dumps({key: [item.inode, item.relay.to_text()] for key, item in self._entries.items()}).encode()
+
+    def _save(self, content: bytes) -> None:
+        if content == b"{}":
+            self._file.unlink(missing_ok=True)
+        else:
+            atomic_write(self._file, content)
+
+    async def _list(self, _request: web.Request) -> web.Response:
+        return web.Response(text="".join(f"{key}\n" for key in self._entries))
+
+    async def _post(self, request: web.Request) -> web.Response:
+        try:
+            relay = relay_of(str((await request.post()).get("settings", "")))
+        except ValueError as error:
+            return web.Response(status=400, text=f"{error}\n")
+        problem = await self.set(request.match_info["key"], relay)
+        return web.Response(status=409, text=f"{problem}\n") if problem else web.Response(status=204)
+
+    async def _delete(self, request: web.Request) -> web.Response:
+        self.remove(request.match_info["key"])
+        return web.Response(status=204)
+
+
+def _load(file: Path) -> dict[str, _Entry]:
+    """Return the saved relays; none if the file is missing or damaged. The plugin and the proxy then repeat theirs."""
+    try:
+        return {key: _Entry(relay_of(text), int(inode)) for key, (inode, text) in json.loads(file.read_bytes()).items()}
+    except (OSError, ValueError, TypeError, AttributeError):
+        return {}
+
+
+def _inode(netns: str) -> int:
+    """Return the inode of a namespace; 0 if there is none at the path."""
+    with contextlib.suppress(OSError):
+        return os.stat(netns).st_ino if is_namespace(netns) else 0
+    return 0

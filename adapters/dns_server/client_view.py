@@ -1,0 +1,150 @@
+"""Decides which addresses of a name a particular client receives. Does no I/O.
+
+For every client:
+
+- A name of its DNS group never resolves to a container outside the group, even while the group's own is stopped.
+- Members that are not ready are omitted, unless none is ready, or the client is itself a member that is starting.
+
+On the Docker plugin's networks, the first of these rules that applies to a name decides:
+
+1. A name on another Docker network of the client belongs to that network.
+2. A name of the client's Compose project resolves within that project, on all hosts.
+3. The name of a local container resolves to that container alone.
+4. Any other name resolves to its containers on all hosts, except those in subnets that the client cannot reach.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable, Sequence
+from enum import Enum
+
+from adapters.dns_server.answers import Table
+from adapters.dns_server.members import LOCAL, Member, Membership, preferred
+from adapters.dns_server.wire import reverse_name
+from adapters.shared.dns.relay import RelayClient
+from core.types import address_of
+
+
+class Referral(Enum):
+    """Who answers a query for which no addresses are selected."""
+
+    TABLE = "table"
+    """The response is the same as for any other client."""
+    FORWARD = "forward"
+    """The client's own DNS server."""
+
+
+class Subnets:
+    """A list of subnets, which is searched for addresses in 16 bytes."""
+
+    def __init__(self, cidrs: Iterable[str] = ()) -> None:
+        networks = (ipaddress.ip_network(cidr, strict=False) for cidr in cidrs)
+        self._bounds = [(packed_address(str(network[0])), packed_address(str(network[-1]))) for network in networks]
+
+    def __contains__(self, address: bytes) -> bool:
+        return any(first <= address <= last for first, last in self._bounds)
+
+
+class Asker:
+    """A client, in the form in which queries are matched against it."""
+
+    def __init__(self, client: RelayClient) -> None:
+        self.addresses = tuple(packed_address(cidr.partition("/")[0]) for cidr in client.cidrs)
+        self.subnets = Subnets(client.cidrs)
+        self.name = _encoded(client.name) if client.name else b""
+        """Empty unless it is on a network of the plugin."""
+        self.project = client.project
+        self.private_names = {
+            _encoded(name): [Member(packed_address(address), 0, LOCAL) for address in addresses]
+            for name, addresses in client.private_names.items()
+        }
+
+
+class LocalContainers:
+    """This host's containers on the plugin's networks, which Docker's embedded server knows too."""
+
+    def __init__(self) -> None:
+        self.allocation_range = Subnets()
+        self._by_name: dict[bytes, dict[str, Asker]] = {}
+        """By container name and by the names of reverse lookups; then by the key of the relay."""
+
+    def add(self, key: str, container: Asker) -> None:
+        """Add a container under the key of its relay."""
+        for name in _own_names(container):
+            self._by_name.setdefault(name, {})[key] = container
+
+    def remove(self, key: str, container: Asker) -> None:
+        """Remove a container that was added."""
+        for name in _own_names(container):
+            del self._by_name[name][key]
+            if not self._by_name[name]:
+                del self._by_name[name]
+
+    def addresses(self, name: bytes, asker: Asker) -> list[bytes]:
+        """Return the addresses that the container with a name has on the networks of a client."""
+        containers = self._by_name.get(name, {}).values()
+        return [address for container in containers for address in container.addresses if address in asker.subnets]
+
+
+def select(table: Table, name: bytes, addresses: Sequence[bytes]) -> Sequence[Member] | Referral:
+    """Return the members of an encoded, lower-case name for a client with these addresses; none for NXDOMAIN."""
+    membership, _ = _membership(table, name, addresses)
+    if not membership.members and not membership.reserved_by:
+        return Referral.TABLE
+    return _by_readiness(membership.members, addresses)
+
+
+def select_on_plugin_network(
+    table: Table, name: bytes, asker: Asker, local: LocalContainers
+) -> Sequence[Member] | Referral:
+    """Do the same as `select`, for a container that also has Docker's embedded server."""
+    (members, reserved_by), is_of_group = _membership(table, name, asker.addresses)
+    if name in asker.private_names:
+        # Docker searches all networks of the client, so it may prefer a local container of ours with the same name.
+        is_ambiguous = any(member.rank == LOCAL for member in table.membership(name[:-1] + table.domain).members)
+        return asker.private_names[name] if is_ambiguous else Referral.FORWARD
+    named = local.addresses(name, asker)
+    own = [member for member in members if asker.project and member.project == asker.project]
+    if is_of_group or own or (asker.project and asker.project in reserved_by):
+        members = members if is_of_group else own
+        return [member for member in members if member.address in named] or _by_readiness(members, asker.addresses)
+    if named:
+        return Referral.FORWARD
+    if not members:
+        return Referral.TABLE
+    if not name.endswith(table.domain):
+        members = [it for it in members if it.address in asker.subnets or it.address not in local.allocation_range]
+    return _by_readiness(members, asker.addresses) or Referral.FORWARD
+
+
+def packed_address(text: str) -> bytes:
+    """Return an IP address in 16 bytes."""
+    return address_of(text.partition("%")[0]).to_bytes(16)
+
+
+def _membership(table: Table, name: bytes, addresses: Sequence[bytes]) -> tuple[Membership, bool]:
+    """Return the membership that a name refers to, and whether it is that of the client's DNS group."""
+    is_complete = name.endswith(table.domain)
+    labels = name.removesuffix(table.domain if is_complete else b"\0")
+    if group := table.members.group_of(addresses):
+        own = table.membership(labels + group)
+        # A resolver tries the complete name when its search finds nothing in the group.
+        if (own.members and not is_complete) or (own.reserved_by and not own.members):
+            return own, True
+    return table.membership(labels + table.domain), False
+
+
+def _by_readiness(members: Sequence[Member], addresses: Sequence[bytes]) -> Sequence[Member]:
+    is_starting = any(member.is_starting and member.address in addresses for member in members)
+    return members if is_starting else preferred(members)
+
+
+def _own_names(container: Asker) -> dict[bytes, None]:
+    return dict.fromkeys((container.name, *map(reverse_name, container.addresses))) if container.name else {}
+
+
+def _encoded(name: str) -> bytes:
+    """Encode a name of Docker's. One that is invalid in DNS matches no query."""
+    labels = (label.encode("utf-8", "replace")[:255] for label in name.rstrip(".").split("."))
+    return b"".join(bytes((len(label),)) + label for label in labels) + b"\0"

@@ -1,0 +1,146 @@
+"""Holds the sockets of the DNS relays (`adapters/shared/dns/relay.py`), and closes them when they are replaced.
+
+The agent sends the sockets, and the event loop (`worker.py`) answers the queries that arrive there. This process holds
+the only descriptors, so a container's queries are diverted exactly as long as it runs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from adapters.dns_server.client_view import Asker, LocalContainers
+from adapters.dns_server.held_queries import HeldQueries
+from adapters.dns_server.upstream import IN_FLIGHT_MAX, Upstream
+from adapters.dns_server.upstream_query import address_for
+from adapters.dns_server.upstream_sockets import ContainerSockets
+from adapters.shared.dns.relay import RelayClient
+from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS
+from core.defaults import DNS_PORT
+
+DRAIN_MS = 2 * FALLBACK_TIMEOUT_MS
+"""How long a replaced or removed relay may take to finish its queries."""
+
+
+class RelaySockets:
+    """The sockets of one relay, with its pending queries."""
+
+    def __init__(
+        self, poll: select.epoll, sockets: Sequence[socket.socket], servers: Sequence[str], now_ms: Callable[[], int]
+    ) -> None:
+        self._owner, self.udp, self.tcp, self._forwarder, *tcp_forwarders = self._sockets = sockets
+        self.descriptors = tuple(sock.fileno() for sock in sockets[1:])
+        self.servers = tuple((server, DNS_PORT) for server in servers)
+        forwarders = ContainerSockets(poll, self._forwarder, tcp_forwarders)
+        # One program may send many equal queries at once, and Docker's server accepts them.
+        self.upstream = Upstream(poll, FALLBACK_TIMEOUT_MS, now_ms, forwarders, duplicates_max=IN_FLIGHT_MAX)
+        self.held = HeldQueries(now_ms)
+        """The queries that wait until the container is identified."""
+        self.asker: Asker | None = None
+        self.is_removed = False
+        """It only forwards from now on."""
+        self.close_at_ms = 0
+        """The drain deadline; 0 while it is in use."""
+        for listener in (self.udp, self.tcp):
+            poll.register(listener, select.EPOLLIN)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a query awaits its response."""
+        return bool(self.held or self.upstream)
+
+    def close(self) -> None:
+        """Close all sockets. Blocks for milliseconds, while the kernel deletes the table."""
+        self._owner.close()
+        with contextlib.suppress(OSError):
+            address = self.udp.getsockname()
+            self.udp.close()
+            # A table without an owner disables itself when a datagram finds the port closed.
+            self._forwarder.sendto(b"", address_for(self._forwarder, address))
+        for sock in self._sockets:
+            sock.close()
+
+
+class Relays:
+    """All relays, by the key that the agent gives them."""
+
+    def __init__(self, poll: select.epoll, now_ms: Callable[[], int]) -> None:
+        self._poll = poll
+        self._now_ms = now_ms
+        self._by_key: dict[str, RelaySockets] = {}
+        self._askers: dict[str, Asker] = {}
+        self._active: dict[RelaySockets, None] = {}
+        """The relays that have exchanges or held queries, or that drain."""
+        self._closer = ThreadPoolExecutor(1)
+        self.by_descriptor: dict[int, RelaySockets] = {}
+        self.local = LocalContainers()
+
+    def __bool__(self) -> bool:
+        """Return whether `expire` has work to do."""
+        return bool(self._active)
+
+    def open(self, key: str, sockets: Sequence[socket.socket], servers: Sequence[str]) -> None:
+        """Serve a relay on new sockets; none if nothing is diverted any more."""
+        old = self._by_key.pop(key, None)
+        if sockets:
+            relay = self._by_key[key] = RelaySockets(self._poll, sockets, servers, self._now_ms)
+            relay.asker = self._askers.get(key)
+            self.by_descriptor.update(dict.fromkeys(relay.descriptors, relay))
+        if old is not None:
+            old.close_at_ms, old.is_removed = self._now_ms() + DRAIN_MS, not sockets or old.asker is None
+            old.held.release()
+            self.note_activity(old)
+
+    def describe(self, key: str, client: RelayClient | None) -> None:
+        """Set the container of a relay, and answer the queries that waited for it; None forgets it."""
+        if key in self._askers:
+            self.local.remove(key, self._askers.pop(key))
+        if client is not None:
+            asker = self._askers[key] = Asker(client)
+            self.local.add(key, asker)
+            if relay := self._by_key.get(key):
+                relay.asker = asker
+                relay.held.release()
+
+    def keep_only(self, keys: Collection[str]) -> None:
+        """Remove all other relays."""
+        for key in [key for key in {**self._by_key, **self._askers} if key not in keys]:
+            self.open(key, (), ())
+            self.describe(key, None)
+
+    def note_activity(self, relay: RelaySockets) -> None:
+        """Record that a relay has something that can time out."""
+        self._active[relay] = None
+
+    def expire(self) -> None:
+        """Handle timeouts, and close the relays that have drained."""
+        for relay in tuple(self._active):
+            relay.upstream.expire()
+            relay.held.expire()
+            if relay.close_at_ms and (not relay.is_busy or self._now_ms() >= relay.close_at_ms):
+                self._close(relay)
+            elif not relay.is_busy and not relay.upstream.has_exchanges:
+                del self._active[relay]
+
+    def close(self) -> None:
+        """Close all relays, because this process exits."""
+        for relay in dict.fromkeys(self.by_descriptor.values()):
+            self._close(relay)
+        self._closer.shutdown()
+
+    def _close(self, relay: RelaySockets) -> None:
+        self._active.pop(relay, None)
+        relay.servers = ()
+        for fd in relay.descriptors:
+            del self.by_descriptor[fd]
+            # An idle TCP forwarder is not registered.
+            with contextlib.suppress(FileNotFoundError):
+                self._poll.unregister(fd)
+        try:
+            self._closer.submit(relay.close)
+        except RuntimeError:
+            # The host has reached its process limit.
+            relay.close()

@@ -1,0 +1,133 @@
+"""Decides how a query is answered: from our records, after a wait for them, by another DNS server, or with an error.
+
+The event loop (`worker.py`) calls one method for each kind of socket. Each returns the response: empty for none, or
+None if it follows later through `Client.reply`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from adapters.dns_server.answers import Table
+from adapters.dns_server.client_view import Referral, packed_address, select, select_on_plugin_network
+from adapters.dns_server.held_queries import HeldQueries
+from adapters.dns_server.members import Member, first_label
+from adapters.dns_server.relays import Relays, RelaySockets
+from adapters.dns_server.slow_path import reply_to
+from adapters.dns_server.upstream import Client, Upstream
+from adapters.dns_server.wire import (
+    HEADER_SIZE,
+    NOERROR,
+    NXDOMAIN,
+    RCODE_MASK,
+    REFUSED,
+    SERVFAIL,
+    failure,
+    labels_of,
+    question_of,
+)
+
+
+class Resolver:
+    """The records, and the other servers."""
+
+    def __init__(self, table: Table, upstream: Upstream, held: HeldQueries, relays: Relays) -> None:
+        self.table = table
+        self.servers: tuple[tuple[str, int], ...] = ()
+        """The host's upstream servers."""
+        self.is_partial = False
+        """The records of other hosts may still be missing."""
+        self._upstream = upstream
+        self._held = held
+        self._relays = relays
+
+    def answer_if_certain(self, query: bytes) -> bytes | None:
+        """The fast path where NXDOMAIN may be wrong, and is left to the slow path."""
+        reply = self.answer_if_common(query)
+        return None if _is_nxdomain(reply) else reply
+
+    def answer_if_common(self, query: bytes) -> bytes | None:
+        """The fast path while some responses depend on the client, and are left to the slow path."""
+        return None if self._varies(query) else self.table.answer(query)
+
+    def answer_or_forward(self, query: bytes, client: Client) -> bytes | None:
+        """Answer a client that has no other server."""
+        reply = self._answer_by_source(query, client)
+        if self.is_partial and _is_nxdomain(reply):
+            return self._held.hold(query, client, self.answer_or_forward)
+        return _forward(query, client, self._upstream, self.servers) if reply is None else reply
+
+    def answer_or_refuse(self, query: bytes, client: Client) -> bytes | None:
+        """Answer a client that has fallback servers: refuse external names and unknown single-label names."""
+        reply = self._answer_by_source(query, client)
+        if self.is_partial and _is_nxdomain(reply):
+            return self._held.hold(query, client, self.answer_or_refuse)
+        return failure(query, REFUSED) if _is_for_others(query, reply) else reply
+
+    def answer_or_relay(self, relay: RelaySockets, query: bytes, client: Client) -> bytes | None:
+        """Answer at a container's relay: forward external names and unknown single-label names to its own servers."""
+        reply, again = self._answer(query, client), partial(self.answer_or_relay, relay)
+        if _is_rejected(reply):
+            return reply
+        selection = Referral.FORWARD if relay.is_removed else self._selection(relay, query, client)
+        if relay.asker is None and reply is not None and not relay.is_removed:
+            self._relays.note_activity(relay)
+            return relay.held.hold(query, client, again)
+        if not isinstance(selection, Referral):
+            reply = self.table.answer_with(query, selection, is_tcp=client.is_tcp)
+        if selection is not Referral.FORWARD and self.is_partial and _is_nxdomain(reply):
+            return self._held.hold(query, client, again)
+        if selection is Referral.FORWARD or (selection is Referral.TABLE and _is_for_others(query, reply)):
+            if relay.servers:
+                self._relays.note_activity(relay)
+            return _forward(query, client, relay.upstream, relay.servers)
+        return reply
+
+    def _selection(self, relay: RelaySockets, query: bytes, client: Client) -> Sequence[Member] | Referral:
+        asker, name = relay.asker, _name_of(query)
+        if asker is None:
+            return Referral.TABLE
+        if asker.name:
+            return select_on_plugin_network(self.table, name, asker, self._relays.local)
+        return select(self.table, name, asker.addresses or (packed_address(client.address),))
+
+    def _answer_by_source(self, query: bytes, client: Client) -> bytes | None:
+        reply = self._answer(query, client)
+        if reply is None or _is_rejected(reply) or not self._varies(query):
+            return reply
+        selection = select(self.table, _name_of(query), (packed_address(client.address),))
+        if isinstance(selection, Referral):
+            return reply
+        return self.table.answer_with(query, selection, is_tcp=client.is_tcp)
+
+    def _answer(self, query: bytes, client: Client) -> bytes | None:
+        """Return the response that is the same for all clients; None for an external name."""
+        return self.table.answer(query, is_tcp=client.is_tcp) or reply_to(query, self.table, is_tcp=client.is_tcp)
+
+    def _varies(self, query: bytes) -> bool:
+        return first_label(query[HEADER_SIZE:]).lower() in self.table.members.varying_labels
+
+
+def _forward(query: bytes, client: Client, upstream: Upstream, servers: tuple[tuple[str, int], ...]) -> bytes | None:
+    if not servers:
+        return failure(query, SERVFAIL)
+    upstream.ask(query, client, servers)
+    return None
+
+
+def _name_of(query: bytes) -> bytes:
+    return question_of(query)[:-4].lower()
+
+
+def _is_for_others(query: bytes, reply: bytes | None) -> bool:
+    return reply is None or (_is_nxdomain(reply) and len(labels_of(_name_of(query)) or ()) == 1)
+
+
+def _is_rejected(reply: bytes | None) -> bool:
+    """Return whether a response rejects the query itself. Those of the table, in contrast, have records."""
+    return reply is not None and (not any(reply[6:10]) or reply[3] & RCODE_MASK not in (NOERROR, NXDOMAIN))
+
+
+def _is_nxdomain(reply: bytes | None) -> bool:
+    return reply is not None and len(reply) > 3 and reply[3] & RCODE_MASK == NXDOMAIN
