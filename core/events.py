@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from core.containers.description import Description
 from core.facts.types import InterfaceRecord
 from core.health.problems import Problem
 from core.kernel.objects import KernelObject, Op, OpResult
@@ -198,6 +199,27 @@ class ContainerGone:
     container: str
     is_removed: bool = False
     """It was also removed, so it will never start again: its addresses are free as soon as no interface has them."""
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerInspected:
+    """Docker has described one of its containers, which may have changed."""
+
+    container: Description
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerMissing:
+    """Docker no longer has a container."""
+
+    container: str
+
+
+@dataclass(frozen=True, slots=True)
+class ContainersListed:
+    """Docker has listed all its containers, running or not."""
+
+    containers: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -511,6 +533,8 @@ class NameLookup:
 
     name: str
     """Absolute, or relative to the weave domain."""
+    only_ready: bool = field(default=False, repr=False)
+    """Return no address unless a container with that name is ready."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -656,6 +680,9 @@ Event = (
     | AttachRequested
     | DetachRequested
     | ContainerGone
+    | ContainerInspected
+    | ContainerMissing
+    | ContainersListed
     | KernelDumped
     | KernelChanged
     | PeerTrafficSeen

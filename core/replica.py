@@ -33,6 +33,7 @@ from core.attach.subnet_isolation import SubnetIsolation
 from core.attach.waiting_requests import WaitingRequests
 from core.component import Component
 from core.config import Config, Recovered
+from core.containers.inventory import Inventory
 from core.context import Context
 from core.dns.registry import Registry
 from core.dns.zone import Zone
@@ -46,6 +47,9 @@ from core.events import (
     CommandReceived,
     Connect,
     ContainerGone,
+    ContainerInspected,
+    ContainerMissing,
+    ContainersListed,
     DetachRequested,
     DialFailed,
     DnsServerStarted,
@@ -154,6 +158,7 @@ class Replica:
     | `core/membership/incarnations.py` | recovery after this host's journal was lost or rolled back |
     | `core/dns` | this host's DNS records, and the zone that its DNS server serves |
     | `core/ipam` | ownership of address ranges, and allocation of addresses to containers |
+    | `core/containers` | the readiness, Compose project and other interfaces of Docker containers |
     | `core/services` | service ports and their endpoints |
     | `core/attach` | container interfaces, their addresses, and subnet isolation |
     | `core/mesh/underlay_and_mtu.py` | the container MTU, and this host's underlay addresses |
@@ -216,6 +221,7 @@ class Replica:
         self.zone = Zone(context)
         self.names = Registry(context, self.zone, NameConflicts(context))
         self._workloads = Workloads(context)
+        self.inventory = Inventory(context)
         self._subnet_isolation = SubnetIsolation(context)
         self._address_conflicts = AddressConflicts(context)
         self._mac_owners = MacOwners(context)
@@ -270,6 +276,7 @@ class Replica:
             self.allocator,
             self._renumbering,
             self._changed_range,
+            self.inventory,
             self.services,
             self.zone,
             self._underlay,
@@ -330,6 +337,9 @@ class Replica:
                 self._workloads.container_gone,
                 attachments.container_removed,
             ),
+            ContainerInspected: (self.inventory.inspected,),
+            ContainerMissing: (self.inventory.missing,),
+            ContainersListed: (self.inventory.listed,),
             KernelDumped: (
                 mesh.kernel_dumped,
                 self._ipsec_rekey.find_lost,
@@ -508,6 +518,7 @@ class Replica:
         self.services.leave()
         self.names.clear()
         self._workloads.clear()
+        self.inventory.clear()
         self.attachments.detach_all(then)
 
     # Read-only accessors.

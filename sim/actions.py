@@ -49,6 +49,7 @@ from sim.faults.machines import Clone, CutPower, Doom, DriftClock, Kill, Pause, 
 from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost
 from sim.faults.passwords import SetPassword
 from sim.faults.policies import ApplyPolicy, LabelContainer, RemovePolicy
+from sim.faults.readiness import RemoveContainer, SetContainerState
 from sim.faults.reinstalls import Reinstall
 from sim.faults.removals import RemovePeers
 from sim.faults.services import BindService, Export, RemoveService, Sicken
@@ -111,6 +112,7 @@ __all__ = [
     "Pause",
     "Reinstall",
     "Relaunch",
+    "RemoveContainer",
     "RemoveName",
     "RemovePeers",
     "RemovePolicy",
@@ -120,6 +122,7 @@ __all__ = [
     "RestartNames",
     "RestartNat",
     "RollBack",
+    "SetContainerState",
     "SetPassword",
     "Sever",
     "ShutDown",

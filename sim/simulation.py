@@ -18,6 +18,7 @@ from sim.action import Action, action_name
 from sim.expected.state import ExpectedState, Pending, User
 from sim.scenario import Scenario
 from sim.world.api_server import ApiServer
+from sim.world.docker import DockerDaemons
 from sim.world.host import Host
 from sim.world.names import netns_of
 from sim.world.world import World
@@ -39,6 +40,7 @@ class Simulation:
         """IP addresses that were moved to already attached containers."""
         self.api_server = ApiServer(world, tuple(host.cluster for host in scenario.hosts)) if scenario.cluster else None
         """None unless the hosts are Kubernetes nodes."""
+        self.docker = DockerDaemons(world)
         self.called_dead: dict[str, None] = {}
         """Peers that operators have removed."""
         self.abandoned: dict[tuple[int, str], None] = {}

@@ -1,23 +1,27 @@
 """The commands `weave dns-add`, `dns-remove`, `dns-lookup` and `dns-args`.
 
-Their arguments and output match Weave Net's. `dns-add` also accepts `--ttl`, `--port` and `--txt`.
+Their arguments and output match Weave Net's. `dns-add` also accepts `--ttl`, `--port` and `--txt`, and
+`dns-lookup` accepts `--wait`.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import sys
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
-from adapters.command.common import Container, UsageError, ask_raw, container_of, request_or_fail
-from adapters.shared.agent_client import AgentError, RouteNotFound
+from adapters.command.common import Container, UsageError, ask_raw, container_of, control_socket, request_or_fail
+from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, ask
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 from core.defaults import DNS_DOMAIN, EXTERN
 
 OPTIONS = {"-h": "names", "--ttl": "ttls", "--port": "ports", "--txt": "texts"}
+WAIT_S, POLL_S, ANSWER_S = 60.0, 0.2, 5.0
+"""For `dns-lookup --wait`: the default timeout, the interval between requests, and the timeout of each."""
 
 
 @dataclass(slots=True)
@@ -78,9 +82,8 @@ def remove(args: list[str]) -> str:
 
 def lookup(args: list[str]) -> str:
     """Return the addresses of a name, one per line. Raises: UsageError, Failure."""
-    if len(args) != 1 or not args[0] or args[0].startswith("-"):
-        raise UsageError
-    addresses = request_or_fail("GET", f"/lookup/{quoted(args[0])}")
+    name, timeout_s = _lookup_args(args)
+    addresses = request_or_fail("GET", f"/lookup/{quoted(name)}") if timeout_s is None else _wait_for(name, timeout_s)
     return f"{addresses}\n" if addresses else ""
 
 
@@ -108,6 +111,39 @@ VERBS: dict[str, Callable[[list[str]], str]] = {
     "dns-lookup": lookup,
     "dns-args": args,
 }
+
+
+def _lookup_args(args: list[str]) -> tuple[str, float | None]:
+    """Return the name and, with `--wait`, the timeout in seconds."""
+    rest = [part for arg in args if arg != "--wait" for part in (arg.split("=", 1) if arg.startswith("--") else [arg])]
+    timeout_s = WAIT_S if "--wait" in args else None
+    if timeout_s is not None and "--timeout" in rest[:-1]:
+        at = rest.index("--timeout")
+        seconds = rest[at + 1].removesuffix("s")
+        if not (seconds.isascii() and seconds.replace(".", "", 1).isdigit()):
+            raise UsageError(f"weave dns-lookup: --timeout needs a number of seconds, not {rest[at + 1]!r}")
+        timeout_s, rest[at : at + 2] = float(seconds), []
+    if len(rest) != 1 or not rest[0] or rest[0].startswith("-"):
+        raise UsageError
+    return rest[0], timeout_s
+
+
+def _wait_for(name: str, timeout_s: float) -> str:
+    """Return the addresses of the ready containers with a name, once there is one. The agent may start meanwhile."""
+    route, until_s = f"/lookup/{quoted(name)}", time.monotonic() + timeout_s
+    while True:
+        try:
+            if addresses := ask(control_socket(), "GET", f"{route}?ready=true", timeout_s=ANSWER_S):
+                return addresses
+            exists = ask(control_socket(), "GET", route, timeout_s=ANSWER_S)
+            why = f"none of its containers is ready; see 'weave why {name}'" if exists else "it has no address"
+        except (PermissionDenied, Refused) as error:
+            raise Failure(str(error)) from error
+        except AgentError as error:
+            why = str(error)
+        if time.monotonic() >= until_s:
+            raise Failure(f"timed out after {timeout_s:g} s waiting for {name}: {why}")
+        time.sleep(POLL_S)
 
 
 def _parse_args(args: list[str]) -> _RecordArgs:

@@ -12,8 +12,9 @@ queries that take no lock, because any other query would block.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Any
 
 from adapters.docker_plugin.failed_starts import start_failed, stored_description
@@ -84,6 +85,8 @@ class Watch(EventWatcher):
         """
         try:
             await self._default.create()
+            # Containers may start as soon as the plugin is set up.
+            self.is_connected = True
         finally:
             self.is_set_up.set()
         self.free_later()
@@ -121,17 +124,42 @@ class Watch(EventWatcher):
             self.begin(self._register, container)
 
     async def name_before_start(self, network: str, endpoint: str) -> None:
-        """Register a container's names before its entrypoint runs. This delays Docker's start of the container."""
-        if not self._domain:
+        """Register a container's names before its entrypoint runs. This delays Docker's start of the container.
+
+        While the daemon is starting, its API does not respond, so nothing is done.
+        """
+        if not self._domain or not self.is_connected:
             return
+        async with self._before_start(endpoint):
+            stored, settings = await container_at_start(self._docker, network, endpoint)
+            if stored:
+                await self._register_stored(endpoint, stored, settings)
+
+    async def name_from_disk(self, endpoint: str, network: str, stored: Mapping[str, Any]) -> None:
+        """Register a container's names from its on-disk configuration, with `Id` added. `network` is an ID."""
+        networks = ((stored.get("NetworkSettings") or {}).get("Networks") or {}).items()
+        # A container that has never run has only the name of its network.
+        matches = [item for name, item in networks if network in (name, item.get("NetworkID"))]
+        matches += [item for name, item in networks if name == NAME]
+        if self._domain:
+            async with self._before_start(endpoint):
+                await self._register_stored(endpoint, stored, matches[0] if matches else {})
+
+    @contextlib.asynccontextmanager
+    async def _before_start(self, endpoint: str) -> AsyncIterator[None]:
         try:
             async with asyncio.timeout(START_S):
-                names = await names_at_start(self._docker, network, endpoint, self._domain)
-                if names:
-                    await self._agent.name(ENDPOINT + endpoint, names)
+                yield
         except (RequestError, TimeoutError) as error:
             # The names will be registered after the start event.
             self._note(LogLevel.DEBUG, f"cannot register DNS names for endpoint {endpoint[:12]} yet: {error}")
+
+    async def _register_stored(self, endpoint: str, stored: Mapping[str, Any], settings: Mapping[str, Any]) -> None:
+        # The state comes first, so that a shared name never resolves to a container that is starting.
+        if "Config" in stored:
+            await self._agent.starting(endpoint, stored)
+        if names := names_of(stored, settings, self._domain):
+            await self._agent.name(ENDPOINT + endpoint, names)
 
     async def _register(self, container: str) -> None:
         """Replace the DNS names of a container's endpoints with its current names."""
@@ -206,8 +234,10 @@ def names_of(container: Mapping[str, Any], settings: Mapping[str, Any], domain: 
     return dns_names(container, domain, aliases=map(str, settings.get("Aliases") or ()))
 
 
-async def names_at_start(docker: Docker, network: str, endpoint: str, domain: str) -> tuple[str, ...]:
-    """Return the names of the container to which a new endpoint belongs; none if Docker does not know it yet.
+async def container_at_start(
+    docker: Docker, network: str, endpoint: str
+) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+    """Return the container of a new endpoint, and its settings on the network; empty if Docker does not know it yet.
 
     Docker holds a container's lock while it starts it, so `inspect` blocks, and driver requests contain no name.
     However, inspecting the network shows the endpoint with its container's name. The hostname and aliases are in the
@@ -221,11 +251,11 @@ async def names_at_start(docker: Docker, network: str, endpoint: str, domain: st
     endpoints = (details.get("Containers") or {}).values()
     name = next((str(item.get("Name") or "") for item in endpoints if item.get("EndpointID") == endpoint), "")
     if not name:
-        return ()
+        return {}, {}
     identity = await docker.identity(name)
     container: Mapping[str, Any] = {"Id": identity, "Name": name}
     if identity:
         container = {**container, **await stored_description(docker, identity)}
     networks = (container.get("NetworkSettings") or {}).get("Networks") or {}
     settings = networks.get(str(details.get("Name"))) or networks.get(str(details.get("Id"))) or {}
-    return names_of(container, settings, domain)
+    return container, settings

@@ -7,7 +7,7 @@ imports this module, so asyncio and json are imported only in the functions that
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from adapters.shared.http_client import connected, exchange, exchange_async
@@ -256,6 +256,18 @@ class Agent:
     async def name(self, container: str, names: Iterable[str]) -> None:
         """Replace a container's automatic DNS names. Manually added names are kept."""
         await self._request("POST", f"/names/{quoted(container)}", [("name", name) for name in names])
+
+    async def starting(self, endpoint: str, stored: Mapping[str, Any]) -> None:
+        """Report the on-disk configuration of a container that is about to start with an endpoint on our network."""
+        import json
+
+        config = {key: value for key, value in (stored.get("Config") or {}).items() if key != "Env"}
+        form = [("container", json.dumps({**stored, "Config": config}))]
+        try:
+            await self._request("POST", f"/docker/starting/{quoted(endpoint)}", form)
+        except RouteNotFound:
+            # An agent of 0.7.0 does not follow the health of containers.
+            return
 
     async def name_server(self) -> str:
         """Return the DNS server address for attached containers; empty if DNS is disabled."""

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Protocol
 
 from core.component import Component
+from core.containers.index import ready_or_all
 from core.context import Context
 from core.defaults import EXTERN
 from core.dns.fqdn import TTL_MAX_S, InvalidDnsName, absolute, key_of
@@ -182,14 +183,15 @@ class Registry(Component):
         self._pending_removals.pop(event.request, None)
 
     def lookup(self, request: RequestId, command: NameLookup) -> None:
-        """Answer at once with the addresses of a name, one per line."""
+        """Answer at once with the addresses of a name, one per line: those that are ready, or else all."""
         try:
             name = absolute(command.name, self._context.config.domain)
         except InvalidDnsName as error:
             self._context.refuse(request, str(error))
             return
         answers = self._zone.answers(key_of(name))
-        hosts = () if answers is None else answers.hosts
+        candidates = () if answers is None else answers.hosts
+        hosts = ready_or_all((host, host.is_ready) for host in candidates if host.is_ready or not command.only_ready)
         text = "\n".join(dict.fromkeys(address_text(host.address) for host in hosts))
         self._context.emit(Answer(request, Ok(text)))
 

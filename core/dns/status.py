@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from core.containers.description import READY
 from core.types import Address, PeerName
 
 STARTING = "it is starting"
@@ -28,6 +29,8 @@ class NameStatus:
     """Why it exists, as text for users."""
     at_ms: int
     """When it was registered, on the wall clock of that host."""
+    state: str = READY
+    """The state of its container, if the record follows it."""
 
 
 @dataclass(frozen=True, slots=True)

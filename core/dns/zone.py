@@ -4,6 +4,9 @@ A name resolves to the records of all reachable hosts. An unreachable host's rec
 (`core.dns.reachability_hold`). If a host has lost its saved state, only the records that it has published since then
 count, so deleted records never reappear. A container's name or a manually added name shadows a service of that name.
 
+Records carry the readiness, Compose project and DNS group of their containers (`core.dns.record_owners`). The DNS
+server selects among them for each client.
+
 `core.replica` calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
 change affects are recomputed.
 """
@@ -14,10 +17,12 @@ from collections.abc import Collection, Iterable
 from typing import TypeGuard
 
 from core.component import Component
+from core.containers.description import READY, STARTING
 from core.context import Context
 from core.dns.answer_types import HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
 from core.dns.fqdn import TTL_MAX_S, is_within, key_of, problem_of
 from core.dns.reachability_hold import TIMER, ReachabilityHold
+from core.dns.record_owners import RecordOwners
 from core.dns.records import EXPORTED, IMPORTED, KINDS, NUMBER_MAX, TEXT_SIZE_MAX, Record, record_of
 from core.dns.status import NameStatus
 from core.effects import ServeNames
@@ -40,6 +45,7 @@ class Zone(Component):
         self._hold = ReachabilityHold(context)
         self._changed_keys = context.facts.watch_keys(KINDS)
         self._links = context.facts.watch(LinkRecord)
+        self._owners = RecordOwners(context)
         self._by_peer: dict[PeerName, dict[str, Record]] = {}
         self._by_name: dict[str, dict[tuple[PeerName, str], Record]] = {}
         self._served: dict[str, NameAnswers] = {}
@@ -82,6 +88,7 @@ class Zone(Component):
         for peer, keys in self._changed_keys.items():
             self._read(peer, keys)
         self._changed_keys.clear()
+        self._changed.update(dict.fromkeys(self._owners.refresh(self._by_peer)))
         self._send_changes()
 
     def timer(self, name: str) -> None:
@@ -109,6 +116,7 @@ class Zone(Component):
                 is_present=self._hold.is_present(peer),
                 why=str(record.why),
                 at_ms=record.at_ms,
+                state=self._owners.of(peer, record).state,
             )
             for (peer, _), record in self._records_of(key)
             if isinstance(record, NameRecord)
@@ -193,8 +201,11 @@ class Zone(Component):
             rank, ttl_s = int(peer != self._context.me), self._ttl_s(record)
             match record:
                 case NameRecord():
-                    host = HostAnswer(record.name, Address(record.address), ttl_s, rank, Mark.ALIAS in record.why.marks)
-                    hosts[rank, record.name, record.address] = host
+                    host, identity = self._host_answer(peer, record), (rank, record.name, record.address)
+                    # A name that was also added manually stays in responses, whatever the container's state.
+                    if identity in hosts:
+                        host = max(host, hosts[identity], key=lambda answer: answer.is_ready)
+                    hosts[identity] = host
                 case PortRecord():
                     service = ServiceAnswer(record.name, record.port, record.priority, record.weight, ttl_s, rank)
                     services[record.priority, rank, record.name, record.port] = service
@@ -209,6 +220,21 @@ class Zone(Component):
             tuple(once.values())[:ANSWERS_MAX],
             tuple(services[endpoint] for endpoint in sorted(services))[:ANSWERS_MAX],
             tuple(texts[text] for text in sorted(texts))[:ANSWERS_MAX],
+            self._owners.projects_reserving(key),
+        )
+
+    def _host_answer(self, peer: PeerName, record: NameRecord) -> HostAnswer:
+        owner = self._owners.of(peer, record)
+        return HostAnswer(
+            record.name,
+            Address(record.address),
+            self._ttl_s(record),
+            rank=int(peer != self._context.me),
+            is_alias=Mark.ALIAS in record.why.marks,
+            is_ready=owner.state == READY,
+            is_starting=owner.state == STARTING,
+            project=owner.project,
+            group=owner.group,
         )
 
     def _records_of(self, key: str) -> list[tuple[tuple[PeerName, str], Record]]:

@@ -15,6 +15,7 @@ from crdt.fact import KEY_SIZE_MAX
 ADDRESS_PREFIX = "ip/"
 ATTACHMENT_PREFIX = "att/"
 CLOSED_PREFIX = "closed/"
+CONTAINER_PREFIX = "container/"
 FENCE_PREFIX = "fence/"
 FORGOTTEN_PREFIX = "forgotten/"
 HOME_PREFIX = "home/"
@@ -256,6 +257,21 @@ def workload_key(container: str) -> str:
 def read_workload_key(key: str) -> str:
     """Return the container."""
     return _after(WORKLOAD_PREFIX, key)
+
+
+def inventory_key() -> str:
+    """Key of the version that maintains the writer's facts about Docker containers."""
+    return "inventory/self"
+
+
+def container_key(container: str) -> str:
+    """Key of a Docker container."""
+    return f"{CONTAINER_PREFIX}{container}"
+
+
+def read_container_key(key: str) -> str:
+    """Return the container's ID."""
+    return _after(CONTAINER_PREFIX, key)
 
 
 def migration_key() -> str:

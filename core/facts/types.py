@@ -417,6 +417,44 @@ class WorkloadRecord:
 
 
 @dataclass(frozen=True, slots=True)
+class InventoryRecord:
+    """`inventory/self`: the writer keeps its facts about Docker containers up to date."""
+
+    version: str
+    """Software version that wrote this. Those facts count only while the writer runs that version."""
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerRecord:
+    """`container/<ID>`: a Docker container on the writer's host that is attached, or is stopped and reserves names."""
+
+    name: str
+    """Its name in Docker."""
+    state: str
+    """`ready`, `starting`, `unhealthy`, `paused`, `stopping` or `stopped`."""
+    holders: tuple[str, ...]
+    """The identities under which it is attached: its ID, or those of its endpoints on networks of the plugin."""
+    addresses: Cidrs
+    """The addresses of these attachments."""
+    project: str
+    """Its Compose project; empty for none."""
+    service: str
+    """Its Compose service; empty for none."""
+    group: str
+    """Its DNS group, absolute and in lower case; empty for none."""
+    reserved: tuple[str, ...]
+    """The DNS names of its service and in its group, which must not resolve to another project while it is stopped."""
+    has_volume: bool
+    """It can write to a named volume that exists only on its host."""
+    other_networks: tuple[str, ...]
+    """Its interfaces on Docker's own networks: the network's name, and a space and the CIDR if that is known."""
+    default_route: str
+    """The one of these networks that has its default route; empty for none."""
+    at_ms: int
+    """When this was last changed, on the writer's wall clock; for display."""
+
+
+@dataclass(frozen=True, slots=True)
 class NodeRecord:
     """`node/self`: the writer is a node of a Kubernetes cluster."""
 
@@ -547,6 +585,8 @@ Body = (
     | EndpointRecord
     | KeptRecord
     | WorkloadRecord
+    | InventoryRecord
+    | ContainerRecord
     | InterfaceRecord
     | NodeRecord
     | PolicyRecord
@@ -584,6 +624,8 @@ KINDS: dict[str, type[Body]] = {
     "ep.1": EndpointRecord,
     "kept.1": KeptRecord,
     "workload.1": WorkloadRecord,
+    "inventory.1": InventoryRecord,
+    "container.1": ContainerRecord,
     "interface.1": InterfaceRecord,
     "node.1": NodeRecord,
     "policy.1": PolicyRecord,

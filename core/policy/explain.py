@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from core.containers.index import by_holder
 from core.context import Context
 from core.events import PolicyExplain
 from core.facts.keys import workload_key
 from core.facts.types import NameRecord, WorkloadRecord
+from core.policy.bypass import REMEDY, network_text, network_towards, networks_text
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.model import PROTOCOLS, Decision, evaluate, order
@@ -43,17 +45,35 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
     pairs = [(src, dst) for src in sources for dst in targets if is_v4(src.address) == is_v4(dst.address)]
     if not pairs:
         raise AmbiguousTarget(f"{command.source} and {command.target} have no addresses of the same family")
-    source, target = pairs[0]
+    containers = by_holder(context.facts)
+    sender, receiver = (containers.get(ends[0].key or ("", "")) for ends in (sources, targets))
+    source, target = min(pairs, key=lambda pair: bool(sender and network_towards(sender, pair[1].address)))
     to = f"{target.title} on {port}/{command.port.partition('/')[2] or 'tcp'}"
     if source.key is not None and source.key == target.key:
         return f"allowed: policies do not apply to traffic from {source.title} to itself\n"
+    if sender is not None and (network := network_towards(sender, target.address)):
+        return _bypass_text(source, to, network, is_to_overlay=target.key is not None)
     out = _decide(tables, (source, target), protocol, port, is_into=False)
     into = _decide(tables, (target, source), protocol, port, is_into=True)
     is_allowed = out.is_allowed and into.is_allowed
     lines = [f"{'allowed' if is_allowed else 'denied'}: {source.title} to {to}"]
     lines += _decision_lines(registry, source, out, "egress of")
     lines += _decision_lines(registry, target, into, "ingress of")
+    if receiver is not None and receiver.other_networks and not is_allowed:
+        lines.append(
+            f"  this covers only the address {address_text(target.address)}: {target.title} also has an interface on "
+            f"{networks_text(receiver)}, where policies do not apply, neither to its neighbours nor to published ports"
+        )
     return "".join(f"{line}\n" for line in lines)
+
+
+def _bypass_text(source: End, to: str, network: str, *, is_to_overlay: bool) -> str:
+    """Explain a connection that does not leave its source through the overlay."""
+    route = f"{source.title} sends it through {network_text(network)}, where policies do not apply"
+    if is_to_overlay:
+        # The host drops it unless it is exposed in the target's subnet, and then it is the source that policies see.
+        return f"not on the overlay: {source.title} to {to}\n  the target is in another subnet, so {route}\n"
+    return f"allowed: {source.title} to {to}\n  {route}\n  {REMEDY}\n"
 
 
 def title_at(context: Context, tables: Tables, address: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from types import MappingProxyType
 
+from core.containers.description import READY
 from core.facts.types import ServiceRecord
 from core.services.registry import IMPORT, ServiceRegistry
 from core.services.status import EndpointStatus, ServiceStatus
@@ -27,17 +28,15 @@ def describe(
     """
     statuses = []
     for record in registry.all():
-        own = silent.get(record.name, {})
+        reasons = {**silent.get(record.name, {})}
         healthy = {(Address(item.address), item.port): peer for peer, item in registry.endpoints(record.name)}
-        with_peers = sorted({**dict.fromkeys(own, me), **healthy}.items())
+        with_peers = sorted({**dict.fromkeys(reasons, me), **healthy}.items())
         problem = problems.get(record.name, "" if healthy else _no_endpoint_message(record))
         if record.name in conflicts:
             what = f"{record.name} resolves to {conflicts[record.name]}, not to this service"
             problem = f"{problem}; {what}" if problem else what
-        endpoints = tuple(
-            EndpointStatus(*endpoint, peer, "" if endpoint in healthy else own[endpoint])
-            for endpoint, peer in with_peers
-        )
+        reasons |= dict.fromkeys(healthy, "") | _unready(registry, record.name)
+        endpoints = tuple(EndpointStatus(*endpoint, peer, reasons[endpoint]) for endpoint, peer in with_peers)
         statuses.append(
             ServiceStatus(
                 name=record.name,
@@ -53,6 +52,16 @@ def describe(
             )
         )
     return tuple(statuses)
+
+
+def _unready(registry: ServiceRegistry, name: str) -> dict[tuple[Address, int], str]:
+    """Return why endpoints that pass their checks get no connections. They do get them if no container is ready."""
+    states = {
+        (Address(item.address), item.port): registry.state_of(peer, item) for peer, item in registry.endpoints(name)
+    }
+    if READY not in states.values():
+        return {}
+    return {endpoint: f"its container is {state}" for endpoint, state in states.items() if state != READY}
 
 
 def _no_endpoint_message(record: ServiceRecord) -> str:

@@ -10,6 +10,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from hashlib import blake2b
 
+from core.containers.description import READY
+from core.containers.index import ready_or_all
 from core.facts.types import EndpointRecord, ServiceRecord
 from core.kernel.nat_objects import Listener
 from core.services.local_endpoints import LocalEndpoints
@@ -66,14 +68,15 @@ class EndpointSelection:
     def of(self, name: str, reached: Collection[PeerName]) -> SelectedEndpoints:
         """Return a service's endpoints on reachable hosts.
 
-        If there are none, all endpoints are selected, in case their hosts are reachable after all.
+        If there are none, all endpoints are selected, in case their hosts are reachable after all. Of these, the
+        ones whose containers are ready are selected, or all if none is.
         """
         endpoints = self._registry.endpoints(name)
         known = self._known.get(name)
         if known is not None and known[0] is endpoints and known[1] is reached:
             return known[2]
-        near = [item for peer, item in endpoints if peer == self._me or peer in reached]
-        chosen = near or [item for _, item in endpoints]
+        near = [(peer, item) for peer, item in endpoints if peer == self._me or peer in reached]
+        chosen = ready_or_all((item, self._registry.state_of(peer, item) == READY) for peer, item in near or endpoints)
         if len(chosen) > TARGETS_MAX:
             ordered = sorted(chosen, key=self._preference)
             ipv4 = [item for item in ordered if is_v4(Address(item.address))]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.containers.index import ContainerIndex
 from core.context import Context
 from core.dns.fqdn import problem_of
 from core.facts.keys import service_key
@@ -37,6 +38,7 @@ class ServiceRegistry:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._changed_keys = context.facts.watch_keys((ServiceRecord, EndpointRecord))
+        self._containers = ContainerIndex(context.facts)
         self._records: dict[str, dict[PeerName, ServiceRecord]] = {}
         self._keys: dict[tuple[PeerName, str], str] = {}
         self._endpoints: dict[str, dict[tuple[PeerName, str], EndpointRecord]] = {}
@@ -65,6 +67,13 @@ class ServiceRegistry:
             self._changed_keys.clear()
             self._all = None
             self.revision += 1
+        if self._containers.refresh() and self._endpoints:
+            self._endpoints_by_name.clear()
+            self.revision += 1
+
+    def state_of(self, peer: PeerName, endpoint: EndpointRecord) -> str:
+        """Return the state of the container behind an endpoint."""
+        return self._containers.state_at(peer, endpoint.address)
 
     def get(self, name: str) -> ServiceRecord | None:
         """Return a service; None if there is none of that name, or if it was removed."""
@@ -109,7 +118,7 @@ class ServiceRegistry:
     def endpoints(self, name: str) -> Endpoints:
         """Return the healthy endpoints of a service's targets or, if there are none, of its former targets.
 
-        The same object is returned until the endpoints change.
+        The same object is returned until the endpoints or the states of containers change.
         """
         endpoints = self._endpoints_by_name.get(name)
         if endpoints is None:

@@ -17,7 +17,7 @@ class EndpointStatus:
     peer: PeerName
     """The host that it is on."""
     problem: str
-    """Why it is unhealthy, or empty if it is healthy. This is known only for local endpoints."""
+    """Why it is unhealthy, or empty if it is healthy. Failed checks are known only for local endpoints."""
 
 
 @dataclass(frozen=True, slots=True)

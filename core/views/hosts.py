@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from core.containers.index import by_holder, state_of
 from core.facts.index import FactIndex
 from core.facts.keys import read_attachment_key, read_retired_key
 from core.facts.types import AttachmentRecord, RetiredRecord
@@ -59,8 +60,11 @@ def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
     for peer, key, record in facts.all(AttachmentRecord):
         addresses.setdefault((peer, read_attachment_key(key)[0]), []).extend(record.addresses)
     by_peer: dict[PeerName, list[Item]] = {}
+    records = by_holder(facts)
     for (peer, container), cidrs in addresses.items():
         name = status.workloads.get(container) or container_names.name_of(peer, container)
         names = list(in_dns.get((peer, container), ()))
-        by_peer.setdefault(peer, []).append({"ID": container, "Name": name, "Addresses": cidrs, "DNSNames": names})
+        state = state_of(records.get((peer, container)))
+        item = {"ID": container, "Name": name, "Addresses": cidrs, "DNSNames": names, "State": state}
+        by_peer.setdefault(peer, []).append(item)
     return by_peer

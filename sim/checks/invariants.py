@@ -26,10 +26,11 @@ I17 No kernel forwards traffic that the policies known to its host deny.
 I18 After faults end, the links of a sparse graph are stable: both ends report each link, and at least one needs it.
 I19 Vanished ephemeral hosts are removed, and no others are. A partitioned one stops allocating first.
 I20 A reinstalled first host yields to the older ring, and only its own containers change address.
+I21 After faults end, all hosts know which Docker containers are ready, and which projects they belong to.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
-`reinstalls`, and the others here, in `rings` and in `replicas`.
+`reinstalls`, I21 in `readiness`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -52,7 +53,7 @@ from core.replica import Replica
 from core.types import address_of
 from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
-from sim.checks import reinstalls
+from sim.checks import readiness, reinstalls
 from sim.checks import services as serving
 from sim.checks.addresses import ForeignAddressChecks, leaked_addresses, misplaced_addresses
 from sim.checks.allowed_duplicates import AllowedDuplicates
@@ -166,6 +167,7 @@ class Checks:
         """Pass recovered facts to the observer, because a commit can be durable without having been acknowledged."""
         self._observe(host, recovered.streams)
         self._reachability.started(host, recovered)
+        self._simulation.docker.agent_started(host)
 
     def applied(self, host: Host, event: Event, effects: Sequence[Effect]) -> None:
         """Record the host's ring and the duplicates that it cannot avoid.
@@ -251,6 +253,7 @@ class Checks:
         problems.extend(self._ephemeral.unfinished(replicas))
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
         problems.extend(self._policies.unfinished(replicas))
+        problems.extend(readiness.unfinished(self._simulation, replicas))
         problems.extend(serving.unfinished(self._simulation, replicas))
         problems.extend(misplaced_addresses(members, self._expected))
         if (is_exhaustive or not problems) and (difference := view_difference(replicas)):

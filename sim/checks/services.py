@@ -1,7 +1,8 @@
 """Checks that simulated load-balanced ports (services) forward to their backends after faults end (invariant I13).
 
 On every host that listens for a service, the port forwards to all healthy backends (at most `TARGETS_MAX` per address
-family), and to nothing else. A removed service has no listener on any host.
+family), and to nothing else. Backends whose containers are not ready count only if none is. A removed service has no
+listener on any host.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from core.kernel.objects import ContainerAddress
 from core.replica import Replica
 from core.services.listeners import TARGETS_MAX
 from core.types import Address, address_text
+from sim.checks.readiness import is_ready
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import TOGETHER
@@ -31,9 +33,13 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
         if promised.host not in present:
             # The service may never have reached another host.
             continue
-        expected = dict.fromkeys(
-            target for host, replica in replicas for target in _healthy_endpoints(host, replica, promised.container)
-        )
+        healthy = [
+            (target, is_ready(simulation, host, holder))
+            for host, replica in replicas
+            for holder, target in _healthy_endpoints(host, replica, promised.container)
+        ]
+        is_any_ready = any(ready for _, ready in healthy)
+        expected = dict.fromkeys(target for target, ready in healthy if ready or not is_any_ready)
         for host, replica in replicas:
             service = next((item for item in replica.services.describe() if item.name == f"s{number}"), None)
             targets = _installed_targets(host, services.port_of(number))
@@ -64,8 +70,8 @@ def _is_complete(targets: Targets, expected: Targets) -> bool:
     return len(targets) == count and all(target in expected for target in targets)
 
 
-def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator[tuple[str, int]]:
-    """Yield a host's healthy endpoints: all addresses of one container, or those of the shared DNS name.
+def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator[tuple[str, tuple[str, int]]]:
+    """Yield a host's healthy endpoints with their containers: those of one container, or of the shared DNS name.
 
     They are read from the host's own facts, because the response to an attach request may have been lost.
     """
@@ -83,7 +89,7 @@ def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator
         # Another local container may have taken over the address.
         holders = {item.container: None for item in host.kernel.using(address) if isinstance(item, ContainerAddress)}
         if holder not in host.sick and holder in holders:
-            yield address, 80
+            yield holder, (address, 80)
 
 
 def _installed_targets(host: Host, port: int) -> Targets:

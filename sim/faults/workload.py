@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from sim.action import Action
-from sim.faults import addresses, containers, operators, policies, services
+from sim.faults import addresses, containers, operators, policies, readiness, services
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -23,6 +23,8 @@ SLOW_PROFILES = ("takeover", "ephemeral", "autoscaling")
 RUSH_MS = (100, 6_000)
 MOVE_MS = (500, 20_000)
 """Interval between moves of an address to an already attached container."""
+STATE_MS = (100, 4_000)
+"""Interval between changes of the states of Docker containers."""
 
 UserGenerator = Callable[[GeneratorContext, Host], Iterator[Action]]
 """Yields the actions of a user on a host."""
@@ -61,6 +63,9 @@ class Workload:
             # A separate random number generator keeps the seed's other choices unchanged.
             moves = GeneratorContext(simulation, schedule, random.Random(f"{seed}/moves"))
             schedule.every(0, MOVE_MS, moves.entropy, partial(containers.moves, moves))
+        if profile == "services":
+            states = GeneratorContext(simulation, schedule, random.Random(f"{seed}/states"))
+            schedule.every(0, STATE_MS, states.entropy, partial(readiness.changes, states))
 
     def _choose(self) -> Iterator[Action]:
         up, entropy = self._context.simulation.up(), self._context.entropy

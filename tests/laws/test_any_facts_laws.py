@@ -32,6 +32,7 @@ from core.facts.types import (
     FounderRecord,
     HomeRecord,
     InterfaceRecord,
+    InventoryRecord,
     KeptRecord,
     LinkRecord,
     MigrationRecord,
@@ -60,6 +61,7 @@ from core.facts.types import (
 from core.types import address_of
 from crdt.fact import Change, Origin
 from tests.unit.core.busy_host import DOMAIN, BusyHost
+from tests.unit.core.golden.record import CONTAINER
 from tests.unit.core.playbook import HIGH, LOW, ME
 
 RANGE = "10.32.0.0/24"
@@ -117,6 +119,8 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.endpoint_key("api", "api:80", WEB, 80), EndpointRecord("api", "api:80", WEB, 24, 80, 1)),
         (keys.node_key(), NodeRecord("cluster", "node-1", "u1", 7)),
         (keys.workload_key("c7"), WorkloadRecord("default", "web-0", "u1", ("app=web",), ("http=80/tcp",), 1)),
+        (keys.inventory_key(), InventoryRecord("1")),
+        (keys.container_key("c7"), CONTAINER),
         (keys.policy_key("default", "db"), PolicyRecord(1 << 40, POLICY, "anna", 1)),
         (keys.underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),
         (keys.ephemeral_key(), EphemeralRecord(600_000, "1")),

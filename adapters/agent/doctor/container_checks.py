@@ -9,6 +9,7 @@ from typing import Any
 
 from adapters.shared.agent_client import RouteNotFound, ask
 from adapters.shared.docker.client import DockerError, Missing, checked
+from adapters.shared.docker.findings import fetch_container_findings
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.docker.socket_activation import SocketHolders
@@ -22,6 +23,7 @@ from core.health.diagnostic import LOOK, Finding
 def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Finding]:
     """Yield the findings for the running agent at a control socket. Raises: AgentError."""
     yield from _shared_names(control)
+    yield from fetch_container_findings(control)
     if proxy is None:
         return
     kind, _, path = proxy.docker.partition("://")

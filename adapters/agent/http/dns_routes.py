@@ -80,7 +80,8 @@ class NameRoutes(AgentPart):
         return web.Response(text=text, content_type="application/json")
 
     async def _lookup(self, request: web.Request) -> web.Response:
-        return await self._commands.carry_out(NameLookup(request.match_info["name"]))
+        only_ready = request.query.get("ready") == "true"
+        return await self._commands.carry_out(NameLookup(request.match_info["name"], only_ready))
 
     async def _put(self, request: web.Request) -> web.Response:
         """Register one address for a name. A name outside the weave domain is silently ignored, as scripts expect."""

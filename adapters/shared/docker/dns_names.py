@@ -55,13 +55,36 @@ def dns_names(
         names.append(_completed(short, group, domain))
     if name and short == name:
         names.append(_completed(name, domain, domain))
-    labels = config.get("Labels") or {}
-    if labels.get(SERVICE) and labels.get(ONE_OFF) != "True":
-        names.append(f"{labels[SERVICE]}.{group}")
+    if service := service_of(container):
+        names.append(f"{service}.{group}")
     # The runtimes add these to the aliases themselves.
     implied = (name, config.get("Hostname"), str(container.get("Id"))[:SHORT_ID_SIZE])
     names += [alias.rstrip(".") if "." in alias else f"{alias}.{group}" for alias in aliases if alias not in implied]
     return tuple(dict.fromkeys(f"{candidate}." for candidate in names if _is_within(candidate, domain)))
+
+
+def reserved_names(container: Description, domain: str, aliases: Iterable[str] = ()) -> tuple[str, ...]:
+    """Return the names of a container's service and those in its group, absolute and in lower case.
+
+    While the container is stopped, they must not resolve to the containers of another project or group.
+    """
+    group, service = group_of(container, domain), service_of(container)
+    own = f"{service}.{group or domain}".lower()
+    names = (name.lower() for name in dns_names(container, domain, aliases=aliases))
+    return tuple(dict.fromkeys(name for name in names if name == own or (group and _is_within(name, group))))
+
+
+def group_of(container: Description, domain: str) -> str:
+    """Return a container's DNS group, absolute and in lower case; empty if it is in none."""
+    domain = domain.rstrip(".")
+    group = _group(container, domain)
+    return "" if group == domain else f"{group.lower()}."
+
+
+def service_of(container: Description) -> str:
+    """Return the Compose service that a container serves; empty for none."""
+    labels = (container.get("Config") or {}).get("Labels") or {}
+    return "" if labels.get(ONE_OFF) == "True" else str(labels.get(SERVICE) or "")
 
 
 def has_shared_hostname(container: Description, domain: str) -> bool:

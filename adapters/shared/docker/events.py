@@ -1,8 +1,8 @@
 """Watches Docker's event stream and runs a background job for each container that may have changed.
 
-The Docker proxy and the Docker plugin subclass `EventWatcher`. Their jobs are level-triggered: an event is only a hint,
-and the job acts on the container's current state. Each time the stream is opened, a full resync makes up for missed
-events.
+The agent, the Docker proxy and the Docker plugin subclass `EventWatcher`. Their jobs are level-triggered: an event is
+only a hint, and the job acts on the container's current state. Each time the stream is opened, a full resync makes up
+for missed events.
 
 Jobs are coalesced per container: one runs at a time and at most one more is pending, so an event storm builds no
 backlog. A job that fails because Docker or the agent does not respond is retried.
@@ -40,6 +40,8 @@ class EventWatcher:
     def __init__(self, docker: Docker, note: WriteLog) -> None:
         self._docker = docker
         self._is_down = False
+        self.is_connected = False
+        """Whether Docker has responded, and its event stream is open."""
         self._note = note
         self._pending: dict[tuple[Work, str], asyncio.Event] = {}
         """The jobs that are running or awaiting a retry. A job's event is set if it must run again."""
@@ -82,7 +84,7 @@ class EventWatcher:
         reading = asyncio.ensure_future(anext(events))
         try:
             await self.look()
-            self._is_down = False
+            self._is_down, self.is_connected = False, True
             daemon.close()
             while True:
                 self.on_event(await reading)
@@ -90,6 +92,7 @@ class EventWatcher:
         except (RequestError, StopAsyncIteration) as error:
             return error
         finally:
+            self.is_connected = False
             reading.cancel()
             await asyncio.gather(reading, return_exceptions=True)
             await events.aclose()  # type: ignore[attr-defined]  # it is a generator

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.containers.description import READY
+from core.containers.index import ready_or_all
+from core.dns.record_owners import RecordOwners
 from core.facts.keys import read_name_key
 from core.facts.types import NameRecord, PortRecord, TextRecord
 from core.types import Address, PeerName, address_text
@@ -36,9 +39,13 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     hosts = [fact for fact in evidence.live(NameRecord) if fact.body.name.lower() == name]
     ports = [fact for fact in evidence.live(PortRecord) if name in (fact.body.name.lower(), _service(fact.body))]
     texts = [fact for fact in evidence.live(TextRecord) if fact.body.name.lower() == name]
-    shown = [address_text(Address(fact.body.address)) for fact in hosts if not _withheld(evidence, fact.peer)]
-    withheld = len(hosts) - len(shown)
-    headline = f"{name} resolves to {', '.join(dict.fromkeys(shown)) or 'no address'}"
+    owners = RecordOwners(evidence.past.context)
+    owners.refresh({})
+    states = {fact: owners.of(fact.peer, fact.body).state for fact in hosts}
+    shown = ready_or_all((fact, states[fact] == READY) for fact in hosts if not _withheld(evidence, fact.peer))
+    withheld, is_any_ready = len(hosts) - len(shown), any(states[fact] == READY for fact in shown)
+    addresses = dict.fromkeys(address_text(Address(fact.body.address)) for fact in shown)
+    headline = f"{name} resolves to {', '.join(addresses) or 'no address'}"
     if withheld:
         headline += f"; {withheld} withheld"
     steps: list[Step] = []
@@ -47,6 +54,9 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
         why = str(fact.body.why) + evidence.heard(fact, fact.body.at_ms)
         text = f"{evidence.of(fact.peer)} registered {target} for {fact.body.container} ({why})"
         steps += [Step(text, fact.body.at_ms, fact.cited), *_why_withheld(evidence, fact.peer)]
+        if states[fact] != READY and not _withheld(evidence, fact.peer):
+            verdict = "withheld" if is_any_ready else "served, because no container with this name is ready"
+            steps.append(Step(f"{verdict}: its container is {states[fact]}", depth=1))
     for port in ports:
         record = port.body
         text = (

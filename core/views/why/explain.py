@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from difflib import get_close_matches
 
+from core.containers.index import all_containers
 from core.facts.keys import (
     ATTACHMENT_PREFIX,
     FENCE_PREFIX,
@@ -31,6 +32,7 @@ from core.types import Address, PeerName, address_of, address_text, cidr_of
 from core.views.past_status import Past
 from core.views.why.address import address_steps
 from core.views.why.dns_records import absolute, name_steps, names
+from core.views.why.docker_containers import docker_steps
 from core.views.why.evidence import Evidence, Step
 from core.views.why.history import HistoryFact
 from core.views.why.peers import peer_steps
@@ -166,6 +168,10 @@ def _containers(what: str, evidence: Evidence) -> tuple[str, ...]:
     pods = tuple(read_workload_key(fact.key) for fact in evidence.live(WorkloadRecord) if title_of(fact.body) == what)
     if pods:
         return pods
+    docker = all_containers(evidence.past.context.facts)
+    named = [holder for _, ident, record in docker if what in (ident, record.name) for holder in record.holders]
+    if named:
+        return tuple(named)
     by_prefix = [ident for ident in every if ident.startswith(what)] if len(what) >= PREFIX_MIN else []
     if by_prefix:
         return tuple(by_prefix) if len(by_prefix) == 1 else ()
@@ -189,6 +195,7 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
         if read_workload_key(pod.key) == ident:
             labels = f", with {', '.join(pod.body.labels)}" if pod.body.labels else ""
             steps.append(Step(f"{title_of(pod.body)} runs in it{labels}", pod.body.at_ms, pod.cited))
+    steps += docker_steps(evidence, ident)
     for lease in evidence.live(AddressRecord):
         if read_address_key(lease.key)[0] == ident:
             hosts[evidence.of(lease.peer)] = None

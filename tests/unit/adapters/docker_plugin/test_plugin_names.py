@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from adapters.docker_plugin.event_watcher import names_at_start
+from adapters.docker_plugin.event_watcher import container_at_start, names_of
 from tests.unit.adapters.docker_plugin.playback import PluginHarness
 
 DOMAIN = "weave.local."
@@ -34,7 +34,7 @@ class StartingDaemon:
 
 
 def names(daemon: Any, endpoint: str = "e1") -> tuple[str, ...]:
-    return asyncio.run(names_at_start(daemon, "n1", endpoint, DOMAIN))
+    return names_of(*asyncio.run(container_at_start(daemon, "n1", endpoint)), DOMAIN)
 
 
 def test_hostname_and_aliases_are_read_from_dockers_config_file(tmp_path: Path) -> None:

@@ -17,9 +17,11 @@ from unittest import mock
 import sim.run
 from core.facts.causes import Reason
 from core.facts.keys import (
+    container_key,
     enforced_key,
     forgotten_key,
     interface_key,
+    inventory_key,
     kept_key,
     migration_key,
     node_key,
@@ -32,9 +34,11 @@ from core.facts.keys import (
 )
 from core.facts.types import (
     KINDS,
+    ContainerRecord,
     EnforcedRecord,
     ForgottenRecord,
     InterfaceRecord,
+    InventoryRecord,
     KeptRecord,
     MigrationRecord,
     NodeRecord,
@@ -65,6 +69,20 @@ KEPT = KeptRecord("c0ffee", "txt/web.weave.local./c0ffee", "txt.1", b"\x80", Fal
 POD = WorkloadRecord("default", "web-0", "0c4e", ("app=web",), ("http=8080/tcp",), 1_700_000_000_000)
 SETTINGS = InterfaceRecord("pods", ("0.0.0.0/0 10.32.0.1",), 1300, (8_000_000, 64_000, 0, 0))
 CLOSED = PolicyRecord(3, '{"kind":"NetworkPolicy"}', "anna", 1_700_000_000_000)
+CONTAINER = ContainerRecord(
+    name="shop-web-1",
+    state="unhealthy",
+    holders=("c7",),
+    addresses=("10.32.0.7/24",),
+    project="shop",
+    service="web",
+    group="",
+    reserved=("web.weave.local.",),
+    has_volume=True,
+    other_networks=("bridge 172.17.0.2/16",),
+    default_route="bridge",
+    at_ms=1_700_000_000_000,
+)
 RARE = (EspOffer(7, 0xC0FFEE), EspTaken(7), NameTaken("a copy of host b has gone on in its name since 12:00"), Renew())
 """Messages that none of the seeds produces."""
 
@@ -96,6 +114,8 @@ def main() -> None:
         put(policy_key("default", "closed"), CLOSED),
         put(underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),
         put(target_list_key(0), TargetList(zlib.compress(b"host33\nhost34:6783\n"))),
+        put(inventory_key(), InventoryRecord("0.8.0")),
+        put(container_key("c7"), CONTAINER),
         put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),
     ):

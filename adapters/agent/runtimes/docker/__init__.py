@@ -1,0 +1,1 @@
+"""Watches Docker for the readiness, Compose project and other interfaces of its containers."""

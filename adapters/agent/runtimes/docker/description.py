@@ -1,0 +1,149 @@
+"""Derives the description of a Docker container (`core.containers.description`) from its inspect result. Pure.
+
+Docker's on-disk configuration of a container has the same fields, so it can be described before it has started.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from adapters.shared.container_ids import DOCKER_ID, ENDPOINT
+from adapters.shared.docker.dns_names import group_of, name_of, reserved_names, service_of
+from adapters.shared.docker.proxy import SHIM
+from adapters.shared.docker.workload import COMPOSE_PROJECT
+from core.containers.description import PAUSED, READY, STARTING, STOPPED, STOPPING, UNHEALTHY, Description, Endpoint
+
+IGNORE_HEALTH = "weave.ignore-health"
+"""The label with which a container counts as ready whenever it runs."""
+GATEWAY_NETWORK = "docker_gwbridge"
+"""Docker adds an interface on this network if no other has a gateway. Inspecting the container does not show it."""
+DEFAULT_BRIDGE_MODES = ("", "default", "bridge")
+RTMIN, RTMAX = 34, 64
+"""Docker's numbers of the real-time signals."""
+TEXT_MAX = 255
+"""The limit of names, in characters."""
+
+Inspected = Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """The properties of a Docker network that a container's description depends on."""
+
+    is_ours: bool = False
+    is_internal: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Describer:
+    """Describes containers under the options of one agent."""
+
+    domain: str
+    all_containers: bool = False
+
+    def describe(self, container: Inspected, networks: Mapping[str, Network], signals: Collection[int]) -> Description:
+        """Describe an inspected container. `signals` are those that Docker has sent it since it started."""
+        return self._description(container, _state(container, signals), tuple(_endpoints(container, networks)))
+
+    def describe_stored(self, stored: Inspected, endpoint: str) -> Description:
+        """Describe a container that is joining one of our networks, from its on-disk configuration.
+
+        Until it runs, its stored health is ignored, because that is `unhealthy` after every stop.
+        """
+        test = (stored["Config"].get("Healthcheck") or {}).get("Test") or ["NONE"]
+        state = READY if test[0] == "NONE" or _ignores_health(stored) else STARTING
+        if is_running(stored):
+            state = _state(stored, ())
+        return self._description(stored, state, (Endpoint("", ENDPOINT + endpoint, is_ours=True),))
+
+    def _description(self, container: Inspected, state: str, endpoints: tuple[Endpoint, ...]) -> Description:
+        config, mode = container["Config"], (container.get("HostConfig") or {}).get("NetworkMode")
+        is_proxied = (config.get("Entrypoint") or [""])[0] == SHIM
+        is_proxied |= self.all_containers and mode in DEFAULT_BRIDGE_MODES
+        ours = (networks_of(container).get(item.network) or {} for item in endpoints if item.is_ours)
+        aliases = [str(alias) for settings in ours for alias in settings.get("Aliases") or ()]
+        mounts = container.get("Mounts") or (container.get("MountPoints") or {}).values()
+        return Description(
+            id=str(container["Id"]),
+            name=_text(name_of(container)),
+            state=state,
+            is_member=is_proxied or any(item.is_ours for item in endpoints),
+            endpoints=endpoints,
+            project=_text((config.get("Labels") or {}).get(COMPOSE_PROJECT)),
+            service=_text(service_of(container)),
+            group=_text(group_of(container, self.domain)),
+            reserved=tuple(map(_text, reserved_names(container, self.domain, aliases))),
+            has_volume=any(map(_is_named_local_volume, mounts)),
+        )
+
+
+def is_running(container: Inspected) -> bool:
+    """Return whether a container has a process. One that waits for its restart has none."""
+    state = container.get("State") or {}
+    return bool(state.get("Running")) and not state.get("Restarting")
+
+
+def networks_of(container: Inspected) -> Mapping[str, Mapping[str, Any]]:
+    """Return a container's settings on each of its Docker networks, by name."""
+    return (container.get("NetworkSettings") or {}).get("Networks") or {}
+
+
+def stop_signal(container: Inspected) -> int:
+    """Return the number of the signal that `docker stop` sends to a container; 0 if it is not known."""
+    name = str(container["Config"].get("StopSignal") or "TERM").upper().removeprefix("SIG")
+    base, offset = {"RTMIN": RTMIN, "RTMAX": RTMAX}.get(name[:5]), name[5:] or "0"
+    try:
+        if base is not None:
+            return base + int(offset)
+        return int(name) if name.isdecimal() else signal.Signals[f"SIG{name}"]
+    except (KeyError, ValueError):
+        return 0
+
+
+def _state(container: Inspected, signals: Collection[int]) -> str:
+    state = container["State"]
+    if not is_running(container):
+        return STOPPED
+    if _ignores_health(container):
+        return READY
+    if stop_signal(container) in signals:
+        return STOPPING
+    if state.get("Paused"):
+        return PAUSED
+    health = (state.get("Health") or {}).get("Status")
+    return {"starting": STARTING, "unhealthy": UNHEALTHY}.get(str(health), READY)
+
+
+def _ignores_health(container: Inspected) -> bool:
+    return str((container["Config"].get("Labels") or {}).get(IGNORE_HEALTH)).lower() in ("true", "1", "yes", "")
+
+
+def _endpoints(container: Inspected, networks: Mapping[str, Network]) -> Iterator[Endpoint]:
+    """Yield a container's interfaces. Source: libnetwork, `needDefaultGW`."""
+    needs_gateway = has_gateway = False
+    for name, settings in sorted(networks_of(container).items()):
+        network, endpoint = networks.get(name, Network()), _text(settings.get("EndpointID"))
+        address = settings.get("IPAddress")
+        if not address and not network.is_ours:
+            continue
+        is_gateway = bool(settings.get("Gateway")) and not network.is_internal and not network.is_ours
+        has_gateway |= is_gateway
+        needs_gateway |= bool(address) and not network.is_internal
+        cidr = _text(f"{address}/{settings.get('IPPrefixLen')}") if address else ""
+        yield Endpoint(_text(name), endpoint and ENDPOINT + endpoint, cidr, network.is_ours, is_gateway)
+    if needs_gateway and not has_gateway:
+        yield Endpoint(GATEWAY_NETWORK, has_gateway=True)
+
+
+def _is_named_local_volume(mount: Mapping[str, Any]) -> bool:
+    is_local = mount.get("Type") == "volume" and mount.get("Driver") in ("local", "", None)
+    # Anonymous volumes have random names that look like container IDs.
+    return is_local and bool(mount.get("RW")) and not DOCKER_ID.fullmatch(str(mount.get("Name")))
+
+
+def _text(value: object) -> str:
+    """Return a short string that can be encoded, whatever the JSON contained."""
+    return str(value or "")[:TEXT_MAX].encode(errors="replace").decode()

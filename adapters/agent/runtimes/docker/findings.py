@@ -1,0 +1,32 @@
+"""Serves the findings about Docker containers to `weave doctor` and `weave policy apply`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import asdict
+
+from aiohttp import web
+
+from adapters.agent.part import AgentPart, Audience, Route
+from core.replica import Replica
+from core.views.container_findings import policy_bypasses, split_volumes, unpublished
+
+
+class ContainerFindings(AgentPart):
+    """The route `/docker/findings`."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+
+    def routes(self) -> Iterable[Route]:
+        """Return the route, which requires root."""
+        yield Route("GET", "/docker/findings", self._show, Audience.ROOT)
+
+    async def _show(self, _request: web.Request) -> web.Response:
+        replica = self._replica
+        findings = (
+            *split_volumes(replica.facts, replica.mesh.reached),
+            *policy_bypasses(replica.facts, replica.policy.tables),
+            *unpublished(replica.inventory.left_out),
+        )
+        return web.json_response([asdict(finding) for finding in findings])

@@ -1,0 +1,17 @@
+"""Lists the agent's components that follow Docker's containers."""
+
+from __future__ import annotations
+
+from adapters.agent.part import AgentPart
+from adapters.agent.runtimes.docker.findings import ContainerFindings
+from adapters.agent.runtimes.docker.watcher import DockerContainers, Report
+from adapters.shared.options.settings import Settings
+from core.facts.types import ContainerRecord
+from core.log_level import WriteLog
+from core.replica import Replica
+
+
+def container_parts(settings: Settings, replica: Replica, report: Report, note: WriteLog) -> list[AgentPart]:
+    """Return the components."""
+    has_facts = bool(replica.facts.of(settings.config.peer, ContainerRecord))
+    return [DockerContainers(settings, report, note, has_facts=has_facts), ContainerFindings(replica)]

@@ -1,0 +1,19 @@
+"""Fetches the agent's findings about Docker containers (`core.views.container_findings`)."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from adapters.shared.agent_client import RouteNotFound, ask
+from adapters.shared.problems import TIMEOUT_S
+from core.health.diagnostic import Finding
+
+
+def fetch_container_findings(control: Path | str) -> list[Finding]:
+    """Return the findings of the agent at a control socket. Raises: AgentError."""
+    try:
+        return [Finding(**item) for item in json.loads(ask(control, "GET", "/docker/findings", timeout_s=TIMEOUT_S))]
+    except RouteNotFound:
+        # The agent is older, which the doctor reports.
+        return []

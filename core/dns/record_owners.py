@@ -1,0 +1,101 @@
+"""Finds the container behind a DNS record, and the Compose projects that reserve a name. `core.dns.zone` calls it.
+
+The records that a container gets when it is attached follow its state, and so do those of services. Records from
+`weave dns-add` do not.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from core.containers.description import READY
+from core.containers.index import ContainerIndex, state_of
+from core.context import Context
+from core.dns.fqdn import is_within, key_of, problem_of
+from core.dns.records import EXPORTED, Record
+from core.facts.causes import Cause
+from core.facts.keys import read_workload_key, workload_key
+from core.facts.removed_peers import removed_peers
+from core.facts.types import ContainerRecord, LinkRecord, NameRecord, RetiredRecord, WorkloadRecord
+from core.types import PeerName
+
+PROJECT_LABEL = "com.docker.compose.project="
+
+
+class Owner(NamedTuple):
+    """What a record inherits from its container."""
+
+    state: str = READY
+    project: str = ""
+    group: str = ""
+
+
+class RecordOwners:
+    """The containers of all hosts, as far as DNS depends on them."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._index = ContainerIndex(context.facts)
+        self._workload_keys = context.facts.watch_keys((WorkloadRecord,))
+        self._removers = context.facts.watch(RetiredRecord)
+        self._linkers = context.facts.watch(LinkRecord)
+        self._reserved: dict[str, dict[tuple[PeerName, str], str]] = {}
+        """For each name, the projects of the containers that reserve it."""
+        self._removed: dict[PeerName, None] = removed_peers(context)
+
+    def refresh(self, records: Mapping[PeerName, Mapping[str, Record]]) -> list[str]:
+        """Process changed facts; return the names whose answers may have changed. `records` are those of all hosts."""
+        names: list[str] = []
+        holders = {peer: dict.fromkeys(map(read_workload_key, keys)) for peer, keys in self._workload_keys.items()}
+        self._workload_keys.clear()
+        for peer, ident, container in self._index.refresh():
+            holders.setdefault(peer, {}).update(dict.fromkeys((*container.holders, EXPORTED)))
+            for name in self._names_of(container):
+                self._reserve(name, peer, ident)
+                names.append(name)
+        for peer, changed in holders.items():
+            names += (key_of(record.name) for record in records.get(peer, {}).values() if record.container in changed)
+        # A removed host that returns publishes its links again.
+        if self._removers or any(peer in self._removed for peer in self._linkers):
+            self._removed = removed_peers(self._context)
+            names += self._reserved
+        self._removers.clear()
+        self._linkers.clear()
+        return names
+
+    def of(self, peer: PeerName, record: NameRecord) -> Owner:
+        """Return what a record of a host inherits from its container."""
+        if record.container == EXPORTED:
+            return Owner(self._index.state_at(peer, record.address))
+        if record.why.cause is not Cause.ATTACH:
+            return Owner()
+        container = self._index.of_holder(peer, record.container)
+        if container is not None:
+            return Owner(state_of(container), container.project, container.group)
+        # Hosts of version 0.7.0 publish only the labels for network policy.
+        workload = self._context.facts.get(peer, workload_key(record.container), WorkloadRecord)
+        labels = (label for label in (() if workload is None else workload.labels) if label.startswith(PROJECT_LABEL))
+        return Owner(project=next(labels, "").removeprefix(PROJECT_LABEL))
+
+    def projects_reserving(self, name: str) -> tuple[str, ...]:
+        """Return the projects that reserve a name, ascending. Unreachable hosts count until they are removed."""
+        if name not in self._reserved:
+            return ()
+        projects = (project for (peer, _), project in self._reserved[name].items() if peer not in self._removed)
+        return tuple(sorted(dict.fromkeys(projects)))
+
+    def _names_of(self, container: ContainerRecord) -> Iterator[str]:
+        """Yield the valid names among those that a container reserves. Any peer may have written them."""
+        domain = self._context.config.domain
+        return (key_of(name) for name in container.reserved if not problem_of(name) and is_within(name, domain))
+
+    def _reserve(self, name: str, peer: PeerName, ident: str) -> None:
+        """Record whether a container reserves a name at present."""
+        container, projects = self._index.get(peer, ident), self._reserved.setdefault(name, {})
+        if container is not None and name in self._names_of(container):
+            projects[peer, ident] = container.project
+        else:
+            projects.pop((peer, ident), None)
+        if not projects:
+            del self._reserved[name]

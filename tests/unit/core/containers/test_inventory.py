@@ -1,0 +1,110 @@
+"""Tests which Docker containers a host publishes, and how lookups, `weave ls` and `weave why` use their state."""
+
+from __future__ import annotations
+
+import pytest
+
+from core.containers.description import STARTING, STOPPED, UNHEALTHY, Endpoint
+from core.containers.index import ContainerIndex
+from core.events import ContainerGone, ContainersListed, NameAdd, NameLookup, SetWorkload
+from core.facts.index import FactIndex
+from core.facts.keys import container_key, inventory_key, peer_key
+from core.facts.types import Body, InventoryRecord, PeerRecord, put
+from core.types import Instant
+from core.views.hosts import hosts
+from crdt.fact import Fact, Origin
+from tests.unit.core.containers.docker_host import DockerHost
+from tests.unit.core.golden.record import CONTAINER
+from tests.unit.core.playbook import LOW, ME
+
+WEB = "web.weave.local."
+
+
+@pytest.fixture
+def host() -> DockerHost:
+    return DockerHost()
+
+
+def test_lookup_returns_the_ready_containers_or_else_all(host: DockerHost) -> None:
+    for name in "ab":
+        host.describe(name, STARTING)
+    a, b = (host.attach(name, name, "web") for name in "ab")
+    assert host.command(NameLookup("web")).split() == [a, b]
+    assert host.command(NameLookup("web", only_ready=True)) == ""
+    assert "served, because no container with this name is ready: its container is starting" in host.why("web")
+    host.describe("b")
+    assert [host.command(NameLookup(name)) for name in ("web", "a")] == [b, a]
+    assert host.command(NameLookup("web", only_ready=True)) == b
+    assert host.why("web").startswith(f"{WEB} resolves to {b}; 1 withheld")
+    assert "Docker's container name-a is starting" in host.why("name-a")
+    (me,) = hosts(host.replica.describe(Instant(0, 0)), host.replica.facts)
+    assert [container["State"] for container in me["Containers"]] == ["starting", "ready"]
+
+
+def test_name_that_was_also_added_manually_ignores_the_state(host: DockerHost) -> None:
+    host.describe("a", UNHEALTHY)
+    a, b = (host.attach(name, "web") for name in "ab")
+    host.command(NameAdd("", "web", (a,)))
+    assert host.command(NameLookup("web")).split() == [a, b]
+
+
+def test_container_that_is_not_on_the_network_is_published_only_while_it_is_attached(host: DockerHost) -> None:
+    host.describe("a", reserved=(WEB,))
+    assert host.record("a") is None
+    host.attach("a")
+    assert host.record("a").holders == ("a",)
+    host.happens(ContainerGone("a"))
+    assert host.record("a") is None
+
+
+def test_late_description_of_the_previous_run_keeps_the_new_endpoint(host: DockerHost) -> None:
+    host.attach("endpoint-1", "web")
+    host.describe("a", STARTING, is_member=True, project="shop", endpoints=(Endpoint("weave", "endpoint-1"),))
+    host.describe("a", STOPPED, is_member=True, project="shop")
+    assert [answer.project for answer in host.replica.zone.answers(WEB).hosts] == ["shop"]
+
+
+def test_container_that_docker_no_longer_lists_is_deleted(host: DockerHost) -> None:
+    for name in "ab":
+        host.describe(name, STOPPED, is_member=True, project=name, reserved=(WEB,))
+    host.happens(ContainersListed(("b",)))
+    assert host.replica.zone.answers(WEB).reserved_by == ("b",)
+
+
+def test_container_without_a_fact_has_the_project_of_its_policy_labels(host: DockerHost) -> None:
+    host.attach("a", "web")
+    host.command(SetWorkload("a", "shop", "a", "a", ("com.docker.compose.project=shop",)))
+    assert [(answer.project, answer.is_ready) for answer in host.replica.zone.answers(WEB).hosts] == [("shop", True)]
+
+
+def test_facts_of_a_downgraded_host_are_ignored() -> None:
+    facts = FactIndex(Origin(ME, 1))
+    index = ContainerIndex(facts)
+
+    def is_known_after(key: str, body: Body) -> bool:
+        change = put(key, body)
+        facts.absorb(Origin(LOW, 1), (Fact(facts.revision + 1, key, change.kind, change.body),))
+        index.refresh()
+        return index.of_holder(LOW, "c7") is not None
+
+    assert not is_known_after(peer_key(), PeerRecord("low", "0.8.0", 6783, 0))
+    assert not is_known_after(container_key("c7"), CONTAINER)
+    assert is_known_after(inventory_key(), InventoryRecord("0.8.0"))
+    assert not is_known_after(peer_key(), PeerRecord("low", "0.7.0", 6783, 0))
+
+
+def test_containers_give_up_their_room_to_names_and_return_when_it_is_free(host: DockerHost) -> None:
+    def fill(on: DockerHost) -> int:
+        texts = tuple(f"{number:250}" for number in range(32))
+        return next(count for count in range(200) if on.command(NameAdd("x", f"n{count}", (), texts=texts)))
+
+    reserved = tuple(f"{number:063}.weave.local." for number in range(100))
+    for number in range(120):
+        host.describe(f"c{number}", STOPPED, is_member=True, reserved=reserved)
+    left_out = len(host.replica.inventory.left_out)
+    assert 0 < left_out < 60
+    assert fill(host) == fill(DockerHost())
+    assert len(host.replica.inventory.left_out) == 120
+    host.happens(ContainerGone("x"))
+    host.command(NameLookup("web"))
+    assert len(host.replica.inventory.left_out) == left_out
