@@ -415,6 +415,7 @@ class Replica:
         """
         context = self._context
         context.at = at
+        self._ephemeral_hosts.count_sleep()
         context.following.append(event)
         while context.following:
             while context.following:

@@ -29,7 +29,7 @@ from sim.faults.disks import (
     SlowDisk,
     Wipe,
 )
-from sim.faults.ephemeral import ShutDown
+from sim.faults.ephemeral import ShutDown, Suspend
 from sim.faults.firewalls import Block, ForgetIdle, RestartNat, Unblock
 from sim.faults.kernels import (
     ClearAway,
@@ -135,6 +135,7 @@ __all__ = [
     "StartApiServer",
     "StepClock",
     "StopApiServer",
+    "Suspend",
     "Take",
     "Throttle",
     "Unblock",

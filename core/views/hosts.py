@@ -40,6 +40,7 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
                 "Name": name,
                 "NickName": nicknames[name],
                 "Version": peer.version,
+                "Ephemeral": peer.is_ephemeral,
                 "State": state,
                 "Address": "" if line is None else line.address.rpartition(":")[0].strip("[]"),
                 "Transport": attributes.get("name", ""),
