@@ -283,6 +283,18 @@ class Agent:
         except RouteNotFound:
             return
 
+    async def set_relay(self, key: str, settings: str) -> None:
+        """Create or change the DNS relay of a container; `settings` come from `adapters/shared/dns/relay.py`."""
+        await self._request("POST", f"/dns-relays/{quoted(key)}", [("settings", settings)])
+
+    async def remove_relay(self, key: str) -> None:
+        """Remove a DNS relay, if it exists."""
+        await self._request("DELETE", f"/dns-relays/{quoted(key)}")
+
+    async def relays(self) -> tuple[str, ...]:
+        """Return the keys of all DNS relays."""
+        return tuple((await self._request("GET", "/dns-relays")).split())
+
     async def connect(self, peer: str) -> None:
         """Connect to another host."""
         await self._request("POST", "/connect", [("peer", peer)])
