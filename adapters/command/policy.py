@@ -10,8 +10,9 @@ import sys
 import time
 from collections.abc import Callable
 
-from adapters.command.common import UsageError, request_or_fail
-from adapters.shared.command_line import Failure
+from adapters.command.common import UsageError, control_socket, request_or_fail
+from adapters.shared.agent_client import AgentError
+from adapters.shared.command_line import Failure, warn
 from adapters.shared.http_message import quoted
 
 IN_FORCE_S, POLL_S = 8.0, 0.25
@@ -51,6 +52,7 @@ def _apply(args: list[str]) -> str:
         raise Failure(f"there is no policy in {', '.join(args)}")
     form = [("document", json.dumps(document, separators=(",", ":"))) for document in parsed]
     request_or_fail("POST", "/policies", [*form, ("author", _author())])
+    _warn_about_bypasses()
     return _wait_for_enforcement() if sys.stdout is not None and sys.stdout.isatty() else ""
 
 
@@ -83,6 +85,20 @@ def _drops(args: list[str]) -> str:
 
 
 _ACTIONS: dict[str, Callable[[list[str]], str]] = {"apply": _apply, "ls": _ls, "rm": _rm, "drops": _drops}
+
+
+def _warn_about_bypasses() -> None:
+    """Name the selected containers that have an interface on which policies do not apply."""
+    from adapters.shared.docker.findings import fetch_container_findings
+
+    try:
+        findings = fetch_container_findings(control_socket())
+    except AgentError as error:
+        warn(f"the policies are applied, but it is unknown whether containers can bypass them: {error}")
+        return
+    for finding in findings:
+        if finding.what == "policy":
+            warn(f"{finding.result}. {finding.advice[0].upper()}{finding.advice[1:]}")
 
 
 def _author() -> str:

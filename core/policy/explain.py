@@ -13,6 +13,7 @@ from core.facts.types import NameRecord, WorkloadRecord
 from core.policy.bypass import REMEDY, network_text, network_towards, networks_text
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload, WorkloadId
+from core.policy.forwarding import GRANT_LABEL, REQUEST_LABEL
 from core.policy.model import PROTOCOLS, Decision, evaluate, order
 from core.policy.registry import PolicyRegistry
 from core.policy.verdicts import has_port, readings
@@ -59,6 +60,11 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
     lines = [f"{'allowed' if is_allowed else 'denied'}: {source.title} to {to}"]
     lines += _decision_lines(registry, source, out, "egress of")
     lines += _decision_lines(registry, target, into, "ingress of")
+    if is_allowed and source.key is None and tables.policies:
+        lines.append(
+            f"  if a container forwards it, that needs the label {REQUEST_LABEL}=true, and its namespace "
+            f"{GRANT_LABEL}=true"
+        )
     if receiver is not None and receiver.other_networks and not is_allowed:
         lines.append(
             f"  this covers only the address {address_text(target.address)}: {target.title} also has an interface on "

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from core.containers.description import Description
-from core.events import ContainerInspected, ContainerMissing, ContainersListed
+from core.events import ContainerInspected, ContainerMissing, ContainersListed, Event
 from sim.world.host import Host
 from sim.world.world import World
 
@@ -44,7 +44,8 @@ class DockerDaemons:
 
     def _resync(self, host: Host, life: int) -> None:
         containers = self.of(host)
-        for event in (ContainersListed(tuple(containers)), *map(ContainerInspected, containers.values())):
+        events: list[Event] = [ContainersListed(tuple(containers)), *map(ContainerInspected, containers.values())]
+        for event in events:
             if host.life == life:
                 self._connected_life[host.index] = life
                 self._world.apply(host, event)
