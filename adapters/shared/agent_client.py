@@ -231,6 +231,12 @@ class Agent:
         lines = (line.split() for line in (await self._request("GET", "/ps")).splitlines())
         return {name: tuple(rest) for name, *rest in lines}
 
+    async def container_addresses(self) -> dict[str, list[str]]:
+        """Return the CIDRs of the containers on the network. Unlike `attached`, this is cheap enough to poll."""
+        import json
+
+        return dict(json.loads(await self._request("GET", "/container-addresses")))
+
     async def holders(self) -> tuple[str, ...]:
         """Return the identifiers of everything on this host that has an interface, an address or a DNS name."""
         return tuple((await self._request("GET", "/holders")).splitlines())
