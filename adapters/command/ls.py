@@ -124,7 +124,9 @@ def _summary(hosts: list[Item]) -> Iterator[str]:
 def _heading(host: Item) -> str:
     encryption = {True: "encrypted", False: "not encrypted", None: ""}[host["Encrypted"]]
     state = f"{host['State']} through {host['Via']}" if host["Via"] else host["State"]
-    facts = (state, host["Address"], host["Transport"], encryption, host["Version"] and f"version {host['Version']}")
+    # An agent of an earlier version does not report this.
+    kind, version = "ephemeral" if host.get("Ephemeral") else "", host["Version"] and f"version {host['Version']}"
+    facts = (state, kind, host["Address"], host["Transport"], encryption, version)
     return f"{host['NickName']} ({', '.join(filter(None, facts))})"
 
 
