@@ -13,11 +13,17 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from adapters.shared.options import newer_options
+
 STOP_TIMEOUT_S = 20.0
 """The journal may have to finish a commit on a slow disk."""
 POLL_S = 0.02
 READY_FD, READY_FILE = "--ready-fd", "--ready-file"
 """Internal options: where the agent reports readiness or a startup error."""
+JOINED = "--joined"
+"""Internal option: the password comes from a join token."""
+MANAGED_PLUGIN = "--managed-plugin"
+"""Internal option: the agent runs in the Docker managed plugin."""
 EXIT_RUNNING = 3
 """Exit status when another agent runs on this host."""
 ALREADY_RUNNING = "weave is already running; you can stop it with 'weave stop'."
@@ -25,7 +31,8 @@ REPLACES = "--replaces"
 """Internal option: the PID of the agent that the new one replaces."""
 LOG = "weave.log"
 PID = "weave.pid"
-OPTIONS = "weave.options"
+OPTIONS, ALL_OPTIONS = "weave.options", "weave.all-options"
+"""Earlier releases read the first file after a downgrade, so only the second has the options that they lack."""
 MARKER = "weave.container"
 """The file that identifies the agent's Docker container."""
 MARKER_VARIABLE = "WEAVE_CONTAINER"
@@ -53,16 +60,15 @@ def write_pid(runtime: Path, name: str = PID, pid: int | None = None) -> None:
 
 def write_options(runtime: Path, args: Sequence[str]) -> None:
     """Save the options of this run, for later commands."""
-    (runtime / OPTIONS).write_text("\0".join(args))
+    (runtime / ALL_OPTIONS).write_text("\0".join(args))
+    (runtime / OPTIONS).write_text("\0".join(newer_options.split(args)[0]))
 
 
 def last_options(runtime: Path) -> list[str]:
     """Return the options of the last run; none if there was none."""
-    try:
-        text = (runtime / OPTIONS).read_text()
-    except OSError:
-        return []
-    return text.split("\0") if text else []
+    options, all_options = _read_options(runtime / OPTIONS), _read_options(runtime / ALL_OPTIONS)
+    # Otherwise an earlier release has run since.
+    return all_options if newer_options.split(all_options)[0] == options else options
 
 
 def remove_pid(runtime: Path) -> None:
@@ -92,6 +98,14 @@ def is_alive(pid: int) -> bool:
     """Return whether a process is running."""
     started = _start_time(pid)
     return started != "" and _state(pid) != "Z"
+
+
+def _read_options(file: Path) -> list[str]:
+    try:
+        text = file.read_text()
+    except OSError:
+        return []
+    return text.split("\0") if text else []
 
 
 def _start_time(pid: int) -> str:

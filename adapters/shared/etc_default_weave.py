@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import stat
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -42,6 +43,8 @@ class Defaults:
     """The contents of the file."""
 
     text: str = field(default="", repr=False)
+    is_readable_by_others: bool = False
+    """Users outside root's group may read the file."""
 
     @property
     def variables(self) -> dict[str, str]:
@@ -79,6 +82,12 @@ class Defaults:
         if any(_is_damaged_token(arg) for before, arg in pairs if "-password" not in f"{before} {arg}"):
             problems.append(f"{FILE}: the token in {ARGUMENTS} is incomplete or has other characters around it")
         return problems
+
+    def permission_warning(self) -> str:
+        """Return a warning if other users can read a password in the file; otherwise an empty string."""
+        if not self.is_readable_by_others or not (self.has_password or self.problems()):
+            return ""
+        return f"{FILE} contains a password or token, and other users can read it; run 'chmod 600 {FILE}'"
 
     def without_comment(self, args: Sequence[str], value_options: Collection[str]) -> list[str]:
         """Return the words of `$WEAVE_ARGS` without a trailing comment, which systemd treats as part of the value."""
@@ -121,9 +130,10 @@ class Defaults:
 def read() -> Defaults:
     """Return the contents of the file. Like systemd, treat a file that cannot be read as empty."""
     try:
-        return Defaults(FILE.read_bytes().decode("utf-8", "surrogateescape"))
+        text, status = FILE.read_bytes().decode("utf-8", "surrogateescape"), FILE.stat()
     except OSError:
         return Defaults()
+    return Defaults(text, bool(status.st_mode & stat.S_IROTH or (status.st_mode & stat.S_IRGRP and status.st_gid)))
 
 
 def _unquoted(text: str) -> str:

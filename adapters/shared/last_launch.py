@@ -8,16 +8,17 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
 from adapters.shared import saved_config
-from adapters.shared.agent_process import MARKER_VARIABLE, last_options
+from adapters.shared.agent_process import MARKER_VARIABLE, OPTIONS, last_options
 from adapters.shared.command_line import Failure
 from adapters.shared.etc_default_weave import ARGUMENTS, SECRETS
 from adapters.shared.options.settings import Settings, parse, runtime_directory
 from adapters.shared.options.values import SettingsError
-from adapters.shared.saved_config import Launch
+from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from core.defaults import DATA_DIRECTORY
 
 SAVED_VARIABLES = (
@@ -56,10 +57,42 @@ def data_directory(env: Mapping[str, str]) -> Path:
     return Path(option_value(last_options(runtime_directory(env)), "data-dir") or default)
 
 
+def last_data_directory(env: Mapping[str, str], *, otherwise: Path | None) -> Path:
+    """Return the data directory that the last agent used, even if `WEAVE_DATA_DIR` now names another.
+
+    An agent with its own runtime directory has nothing to do with the default one, so its first run gets `otherwise`.
+    """
+    if not env.get("WEAVE_RUNTIME_DIR"):
+        return data_directory({})
+    has_run = (runtime_directory(env) / OPTIONS).exists()
+    return data_directory(env) if has_run or otherwise is None else otherwise
+
+
 def record_data_directory(data: Path | None, env: Mapping[str, str]) -> None:
     """Let `data_directory` find the data of the host's own agent after a reboot; None to forget it. Raises: OSError."""
-    if not env.get("WEAVE_RUNTIME_DIR"):
+    if env.get("WEAVE_RUNTIME_DIR"):
+        return
+    if data is None:
+        saved_config.forget_pointer(Path(DATA_DIRECTORY))
+    else:
         saved_config.point_to(Path(DATA_DIRECTORY), data)
+
+
+def is_recorded(data: Path, env: Mapping[str, str]) -> bool:
+    """Return whether `record_data_directory` has recorded this directory, and it is not the default one."""
+    default = Path(DATA_DIRECTORY)
+    return not env.get("WEAVE_RUNTIME_DIR") and default != data == saved_config.pointed_to(default)
+
+
+def with_recorded_encryption(config: SavedConfig, data: Path, env: Mapping[str, str]) -> SavedConfig:
+    """Complete the configuration of the last agent with the recorded encryption, if its own file cannot be read."""
+    is_default = not env.get("WEAVE_RUNTIME_DIR") and data == Path(DATA_DIRECTORY)
+    if not is_default and not is_recorded(data, env):
+        return config
+    is_unknown = bool(saved_config.load(data).damage) if saved_config.exists(data) else not is_default
+    recorded = saved_config.last_encryption(Path(DATA_DIRECTORY)) if is_unknown else Encryption.OPTIONAL
+    is_stricter = recorded is Encryption.REQUIRED or (recorded is Encryption.EXPECTED and not config.expects_password)
+    return replace(config, encryption=recorded) if is_stricter else config
 
 
 def option_value(args: Sequence[str], name: str) -> str | None:
@@ -100,3 +133,8 @@ def with_detected(detected: Sequence[str], args: Sequence[str]) -> list[str]:
 def is_saved_variable(name: str) -> bool:
     """Return whether an environment variable is part of the saved configuration."""
     return (name.startswith("WEAVE_") or name in SAVED_VARIABLES) and name not in (*SECRETS, ARGUMENTS, MARKER_VARIABLE)
+
+
+def unsaved_variables(env: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that are not part of the saved configuration."""
+    return {name: value for name, value in env.items() if not is_saved_variable(name)}

@@ -45,6 +45,7 @@ NEWLINE_MARKER = b"\n"
 NEWLINES = {"\r\n": "CRLF", "\n": "LF", "\r": "CR, the carriage return of a file from Windows"}
 """A trailing newline is part of the password. Stripping it would lock out hosts of older versions that keep it."""
 PR_SET_DUMPABLE = 4
+RELAUNCH = "stop and launch again with the password and --resume"
 
 
 class PasswordError(Exception):
@@ -181,9 +182,9 @@ def from_key_file(path: str) -> bytes:
         with open(path, "rb") as file:
             key = file.read(SIZE_MAX)
     except OSError as error:
-        raise PasswordError(f"{path}: {error.strerror}; stop and launch again with the password") from error
+        raise PasswordError(f"{path}: {error.strerror}; {RELAUNCH}") from error
     if len(key) - has_trailing_newline(key) not in (KEY_SIZE, 2 * KEY_SIZE) or not any(keys_of(key)):
-        raise PasswordError(f"{path} does not contain a valid key; stop and launch again with the password")
+        raise PasswordError(f"{path} does not contain a valid key; {RELAUNCH}")
     return key
 
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass, field, replace
@@ -25,9 +26,10 @@ from typing import Any, NamedTuple
 
 from adapters.shared import join_token
 from adapters.shared.agent_process import LaunchError
-from adapters.shared.atomic_file import atomic_update, sync_directory
+from adapters.shared.atomic_file import atomic_update, sync_directory, temporary_name
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.tls import Tls
+from adapters.shared.options import newer_options
 from adapters.shared.password import PasswordError, from_key_file, keys_of, stretched
 from core.defaults import RUNTIME_DIRECTORY
 
@@ -36,6 +38,8 @@ FORMAT = 1
 CONFIG, KEY, TOKEN = "config.json", "key", "token"
 POINTER = "data-dir"
 """A symbolic link in the default data directory to the one that `--data-dir` selected."""
+LAST_ENCRYPTION = "encryption"
+"""A file next to that link, with the host's `Encryption`. It is read only if the configuration cannot be."""
 UNIT_LAUNCH, UNIT_KEY = "launch", "launch.key"
 """The files that pass the options and the key of the current launch to the systemd unit. `weave stop` deletes them.
 
@@ -70,7 +74,7 @@ class Encryption(StrEnum):
     EXPECTED = "expected"
     """It starts unencrypted with a warning and an alarm, unless it resumes."""
     REQUIRED = "required"
-    """It uses the saved key: the host was launched with `--secure` or `--join`."""
+    """It uses the saved key, or is refused: the host was launched with `--secure` or a join token."""
     LOST = "lost"
     """As `OPTIONAL`. The host was encrypted before its current launch, and raises an alarm until the next one."""
 
@@ -108,20 +112,13 @@ class SavedConfig:
         elif keys_of(key)[0] is None:
             state = Encryption.OPTIONAL
         else:
-            state = Encryption.REQUIRED if is_saved and self.encryption is Encryption.REQUIRED else Encryption.EXPECTED
+            state = Encryption.REQUIRED if self.encryption is Encryption.REQUIRED else Encryption.EXPECTED
         return replace(self.with_key(key if is_saved else None), encryption=state)
 
     @property
     def expects_password(self) -> bool:
         """Whether a start without a password would be an unannounced downgrade."""
         return self.encryption in (Encryption.EXPECTED, Encryption.REQUIRED)
-
-    def required_key(self, data: Path) -> bytes:
-        """Return the saved key. Raises: Failure, because the host must not start without it."""
-        if self.key is None:
-            text = f"this host is encrypted, but its key {data / KEY} is missing or damaged"
-            raise Failure(f"{text}; stop and launch again with the password or with --join")
-        return self.key
 
     def token_password(self) -> str:
         """Return the password in the token; empty if there is none, or it does not belong to the saved key."""
@@ -146,13 +143,18 @@ def load(data: Path, *, is_unit: bool = False) -> SavedConfig:
     elif config.has_key:
         # Without `config.json`, the key is a leftover: versions up to 0.6.0 kept the token of an unencrypted host.
         is_downgrade = config.expects_password and exists(data)
-        config = replace(config.with_key(None), encryption=Encryption.EXPECTED if is_downgrade else Encryption.OPTIONAL)
+        config = replace(config.with_key(None), encryption=config.encryption if is_downgrade else Encryption.OPTIONAL)
     return replace(config, launch=launch, damage="")
 
 
 def exists(data: Path) -> bool:
     """Return whether a configuration was saved by version 0.7.0 or later."""
     return os.path.exists(data / CONFIG)
+
+
+def has_files(data: Path) -> bool:
+    """Return whether a data directory has any part of a configuration."""
+    return any(os.path.exists(data / name) for name in (CONFIG, KEY, TOKEN))
 
 
 def update(data: Path, change: Callable[[SavedConfig], SavedConfig], *, is_unit: bool = False) -> None:
@@ -180,17 +182,33 @@ def docker_tls(data: Path) -> Tls | None:
     return _read(data).docker_tls if exists(data) else None
 
 
-def point_to(default: Path, data: Path | None) -> None:
-    """Record in the default data directory which one is in use; None for no other one. Raises: OSError."""
-    link = default / POINTER
-    if data is not None and data.resolve() == pointed_to(default).resolve():
+def point_to(default: Path, data: Path) -> None:
+    """Record in the default data directory which one is in use, and whether the host is encrypted. Raises: OSError."""
+    link, is_default = default / POINTER, data.resolve() == default.resolve()
+    default.mkdir(parents=True, exist_ok=True, mode=0o700)
+    _replace_files({default / LAST_ENCRYPTION: f"{_read(data).encryption}\n".encode()})
+    if data.resolve() == pointed_to(default).resolve():
         return
-    if link.is_symlink():
+    if is_default:
         link.unlink()
-    if data is not None and data.resolve() != default.resolve():
-        default.mkdir(parents=True, exist_ok=True, mode=0o700)
-        link.symlink_to(data.resolve())
-        sync_directory(default)
+    else:
+        temporary_name(link).unlink(missing_ok=True)
+        temporary_name(link).symlink_to(data.resolve())
+        temporary_name(link).replace(link)
+    sync_directory(default)
+
+
+def forget_pointer(default: Path) -> None:
+    """Undo `point_to`, and delete what an earlier launch has saved in the default data directory. Raises: OSError."""
+    delete(default)
+    for name in (LAST_ENCRYPTION, POINTER):
+        (default / name).unlink(missing_ok=True)
+
+
+def last_encryption(default: Path) -> Encryption:
+    """Return the encryption that `point_to` has recorded."""
+    text = (_read_bytes(default / LAST_ENCRYPTION) or b"").decode("ascii", "replace").strip()
+    return Encryption(text) if text in tuple(Encryption) else Encryption.OPTIONAL
 
 
 def pointed_to(default: Path) -> Path:
@@ -212,7 +230,7 @@ def unit_launch() -> Launch | None:
     except FileNotFoundError:
         return None
     except (OSError, ValueError, TypeError) as error:
-        raise LaunchError(f"{file} cannot be read: {error}; run 'weave stop', then launch again") from error
+        raise LaunchError(f"{file} cannot be read: {error}; stop and launch again with --resume") from error
 
 
 def unit_key_file() -> Path:
@@ -222,7 +240,7 @@ def unit_key_file() -> Path:
 
 def write_unit_launch(launch: Launch, key: bytes | None) -> str:
     """Pass a launch to the unit. Return a warning if it lasts only until the next boot. Raises: OSError."""
-    text = json.dumps(launch._replace(has_key=key is not None)._asdict()).encode()
+    text = json.dumps(_launch_to(launch._replace(has_key=key is not None))).encode()
     try:
         _replace_files({UNIT_DIRECTORY / UNIT_KEY: key, UNIT_DIRECTORY / UNIT_LAUNCH: text})
     except OSError as error:
@@ -306,7 +324,7 @@ def _from_json(text: str) -> SavedConfig:
 def _to_json(config: SavedConfig) -> bytes:
     values = {
         "format": FORMAT,
-        "launch": config.launch and config.launch._asdict(),
+        "launch": config.launch and _launch_to(config.launch),
         "encryption": config.encryption,
         "has_key": config.has_key,
         "has_new_peers": config.has_new_peers,
@@ -315,14 +333,23 @@ def _to_json(config: SavedConfig) -> bytes:
     return f"{json.dumps(values, indent=2)}\n".encode()
 
 
+def _launch_to(launch: Launch) -> dict[str, object]:
+    words, newer = newer_options.split(launch.words)
+    variables = {name: value for name, value in launch.variables.items() if name != newer_options.VARIABLE}
+    variables |= {newer_options.VARIABLE: shlex.join(newer)} if newer else {}
+    return launch._replace(words=words, variables=variables)._asdict()
+
+
 def _launch_from(values: dict[str, Any]) -> Launch:  # JSON of any kind
-    """Raises: TypeError."""
+    """Raises: TypeError, ValueError."""
     launch = Launch(**values)
     if tuple(map(type, launch)) != (list, list, dict, str, bool, bool):
         raise TypeError("a field has the wrong type")
     if not all(isinstance(text, str) for text in (*launch.words, *launch.found, *launch.variables.values())):
         raise TypeError("an option or variable is not a string")
-    return launch
+    variables = dict(launch.variables)
+    newer = newer_options.known(shlex.split(variables.pop(newer_options.VARIABLE, "")))
+    return launch._replace(words=[*newer, *launch.words], variables=variables)
 
 
 def _password_in(token: str) -> str:

@@ -55,8 +55,7 @@ def _alarm(status: Status, text: str, clash: NameClash | None) -> ReportedProble
     if clash.code is Problem.NAME_CONFLICT:
         advice = "'weave doctor' on the refused host prints the command that renames it"
         return ReportedProblem(WRONG, "agent", clash.summary, advice, code=clash.code)
-    advice = "with its --join or --password added" * status.config.has_password
-    return ReportedProblem(WRONG, PEER_NAME, clash.summary, advice, code=clash.code)
+    return ReportedProblem(WRONG, PEER_NAME, clash.summary, code=clash.code)
 
 
 def _dns_server(status: Status) -> Iterator[ReportedProblem]:

@@ -1,4 +1,4 @@
-"""Hosts that run the previous release are upgraded one by one, and lose no packet, DNS record or recording."""
+"""Hosts that run an earlier release are upgraded one by one, and lose no packet, DNS record or recording."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from core.formats.recording import Recording
 from core.version import VERSION
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab
-from tests.support.releases import VERSION_0_6_0, released_weave
+from tests.support.releases import VERSION_0_6_0, VERSION_0_7_0, released_weave
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -24,9 +24,9 @@ NAME = f"wnur{os.getpid()}"
 PASSWORDS = {"fastdp": "", "sleeve": "correct horse battery"}
 
 
-@pytest.fixture(scope="module")
-def old_weave(tmp_path_factory: pytest.TempPathFactory) -> str:
-    return released_weave(VERSION_0_6_0, tmp_path_factory.mktemp("0.6.0"))
+@pytest.fixture(scope="module", params=[VERSION_0_6_0, VERSION_0_7_0])
+def old_weave(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
+    return released_weave(request.param, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture
@@ -75,17 +75,19 @@ def test_a_rolling_upgrade_loses_nothing(lab: Lab, old_weave: str, tmp_path: Pat
     recording = Recording((tmp_path / "recording").read_bytes())
     assert {AttachRequested, OpsDone} <= {type(entry.told.event) for entry in recording.entries()}
 
+    run(lab, "A", "nft", "add", "table", "inet", "weave-notrack")
     pings = Pings(str(lab.namespace("A", "a").path), address)
     pings.begin()
     try:
         for host in "BA":
-            assert f"0.6.0 -> {VERSION}" in run(lab, host, *env, "weave", "upgrade")
+            assert f" -> {VERSION}" in run(lab, host, *env, "weave", "upgrade", "--force")
             wait_for_transport(lab, transport)
             assert run(lab, "A", "weave", "dns-lookup", "b") == address
     finally:
         pings.end()
     assert pings.sent > 100
     assert pings.lost == 0
+    eventually(lambda: "weave-notrack" not in run(lab, "A", "nft", "list", "tables"))
     for host in "AB":
         expected = ["adapters.agent", "adapters.dns_server", "datapath.sleeve"]
         eventually(lambda host=host, expected=expected: helper_modules(host) == expected, "no old process remains")

@@ -16,23 +16,19 @@ from aiohttp import web
 
 from adapters.agent.lifecycle.startup import Start
 from adapters.agent.part import AgentPart, Audience, Entry, Route
-from adapters.shared import password, saved_config
+from adapters.shared import etc_default_weave, password, saved_config
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.join_token import resembles_token
 from adapters.shared.last_launch import is_resume, record_data_directory
+from adapters.shared.launch.arguments import VARIABLES
 from adapters.shared.options.settings import split_peers
 from adapters.shared.saved_config import Encryption, SavedConfig
 from core.log_level import LogLevel, WriteLog
 
-SHOWN_VARIABLES = (
-    *("WEAVE_PORT", "WEAVE_MTU", "WEAVE_NO_FASTDP", "WEAVE_HTTP_ADDR", "WEAVE_STATUS_ADDR", "WEAVE_DATA_DIR"),
-    "DOCKER_BRIDGE",
-)
-"""The environment variables that are equivalent to options."""
 PASSWORD_LOST = (
     "this host had a password but was launched without one, so its traffic is not encrypted and anyone can join; "
-    "run 'weave stop' and launch again with the password, or without it to confirm the change"
+    "run 'weave set-password' with the password, or stop and launch again without it to confirm the change"
 )
 SYNC_POLL_S = 0.2
 
@@ -66,12 +62,14 @@ class Configuration(AgentPart):
         start = self._start
         options, _ = split_peers(password.split(start.args, {})[1])
         options = ["<redacted>" if resembles_token(arg) else arg for arg in options if not is_resume(arg)]
-        variables = {name: os.environ[name] for name in SHOWN_VARIABLES if name in os.environ}
+        variables = {name: os.environ[name] for name in VARIABLES if name in os.environ}
         source = "none" if start.key is None else "saved key" if start.saves_key else "supplied at every start"
         lines = [("Service", "configuration"), ("Options", _one_line(options) or "none")]
         if variables:
             lines.append(("Environment", _one_line(f"{name}={value}" for name, value in variables.items())))
         lines.append(("KeySource", source))
+        if start.is_unit and (warning := etc_default_weave.read().permission_warning()):
+            lines.append(("Warning", warning))
         return Entry(tuple(lines), "Configuration", {"Options": options, "Environment": variables, "KeySource": source})
 
     async def run(self) -> None:
@@ -93,6 +91,10 @@ class Configuration(AgentPart):
 
     def _after_start(self, saved: SavedConfig) -> SavedConfig:
         start = self._start
+        if start.is_moved and start.saved is not None:
+            saved = replace(start.saved, docker_tls=saved.docker_tls or start.saved.docker_tls)
+        if start.requires_encryption and start.key is not None:
+            saved = replace(saved, encryption=Encryption.REQUIRED)
         saved = saved.after_start(start.key, is_saved=start.saves_key, is_new_launch=start.is_new_launch)
         if start.is_standalone:
             return replace(saved, launch=None, has_new_peers=False)

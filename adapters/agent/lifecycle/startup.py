@@ -1,9 +1,6 @@
-"""Determines the options, peers and encryption key with which the agent starts.
+"""Prepares the start of the agent in its own process.
 
-The agent can be started by a command such as `weave launch`, by systemd, by Docker, by Kubernetes or by another
-supervisor. Depending on which of these starts it, the settings come from its arguments, from `/etc/default/weave`, or
-from the configuration that an earlier launch has saved (`adapters/shared/saved_config.py`). `resolve` picks the source,
-and lists the rules for each case.
+`resolve` gathers the inputs of `adapters/shared/launch/decide.py`, which has the rules, and applies its decision.
 """
 
 from __future__ import annotations
@@ -12,14 +9,16 @@ import contextlib
 import os
 from collections.abc import Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 from adapters.agent.lifecycle.service_managers import is_restarted_container
 from adapters.shared import etc_default_weave, saved_config, systemd_unit
-from adapters.shared.agent_process import READY_FD, READY_FILE, REPLACES, running_pid
+from adapters.shared.agent_process import JOINED, MANAGED_PLUGIN, READY_FD, READY_FILE, REPLACES, running_pid
 from adapters.shared.command_line import Failure, ensure_root
-from adapters.shared.join_token import resembles_token
-from adapters.shared.last_launch import data_directory, settings_of, with_detected
-from adapters.shared.options.settings import Settings, split_peers, value_options
+from adapters.shared.last_launch import settings_of
+from adapters.shared.launch.gather import data_directories, decide_or_fail
+from adapters.shared.launch.inputs import Inputs, Starter, Stored, UnitInputs
+from adapters.shared.options.settings import Settings, runtime_directory, split_peers, value_options
 from adapters.shared.password import (
     FD_OPTION,
     KEY_FD_OPTION,
@@ -31,12 +30,12 @@ from adapters.shared.password import (
     protect_process,
     stretched,
 )
-from adapters.shared.peer_name import JOURNAL_FILE
-from adapters.shared.saved_config import Encryption, Launch, SavedConfig
+from adapters.shared.saved_config import Launch, SavedConfig
 from core.mesh.passwords import with_passwords
 
 INTERNAL = (READY_FD, READY_FILE, REPLACES, FD_OPTION, KEY_FD_OPTION, KEY_FILE_OPTION)
 """The internal options, each with a value, that only weavenet's own programs pass. They precede the user's options."""
+INTERNAL_FLAGS = (JOINED, MANAGED_PLUGIN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +50,10 @@ class Start:
     saves_key: bool = False
     saved: SavedConfig | None = None
     """The configuration before this start; None for an agent that does not use one."""
+    is_moved: bool = False
+    """That configuration does not come from the data directory of this agent."""
+    requires_encryption: bool = False
+    """The host has, or has had, a join token."""
     is_unit: bool = False
     is_standalone: bool = False
     """The options do not come from a `weave launch`."""
@@ -66,6 +69,8 @@ def split_internal(args: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     internal, rest = dict[str, str](), list(args)
     while len(rest) > 1 and rest[0] in INTERNAL:
         internal[rest[0]], rest = rest[1], rest[2:]
+    while rest and rest[0] in INTERNAL_FLAGS:
+        internal[rest.pop(0)] = ""
     return internal, rest
 
 
@@ -96,98 +101,76 @@ def open_ready_fd(internal: Mapping[str, str], env: Mapping[str, str]) -> int | 
 def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool) -> Start:
     """Return how this agent starts, and apply the variables and the working directory of its launch.
 
-    The options and the key depend on what starts the agent:
-
-    - `weave launch`, `weave upgrade`, `weave set-password` or Docker: the options are the agent's arguments. The
-      command supplies the key, which is saved for later starts.
-    - The systemd unit: see `_unit_start`.
-    - Another supervisor that runs `weave agent`: the options are the agent's arguments. Without a password, the agent
-      uses the saved key if it resumes, or if the host was launched with `--secure` or `--join`.
-    - Kubernetes: the options come from the manifest, and the password from the Secret. The saved configuration is
-      neither read nor written.
-
     `is_awaited`: a command is waiting for the result. Raises: Failure, LaunchError, PasswordError, OSError.
     """
-    if is_unit(env):
-        return _unit_start(args, internal, env, is_awaited=is_awaited)
-    settings = settings_of(args, env)
-    ensure_root()
-    key, saves_key = _key(internal)
-    replaces = int(internal[REPLACES]) if REPLACES in internal else None
-    resumes = replaces is not None or is_restarted_container(env) or settings.config.resume
-    start = Start(settings, args, key, saves_key, is_standalone=not is_awaited, replaces=replaces)
-    if settings.config.is_node and not is_awaited:
-        return _completed(start, resumes=resumes)
-    saved = saved_config.load(settings.data)
-    if key is None and not is_awaited and (saved.encryption is Encryption.REQUIRED or (resumes and saved.has_key)):
-        start = replace(start, key=saved.required_key(settings.data), saves_key=True)
-    return _completed(replace(start, saved=saved, is_new_launch=is_awaited and not resumes), resumes=resumes)
-
-
-def _unit_start(
-    args: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool
-) -> Start:
-    """Return how the agent of the systemd unit starts.
-
-    After `weave launch`, the options are those in `/etc/default/weave`, followed by those that the launch has saved for
-    the unit. The agent uses the key of that launch, or else the password in `/etc/default/weave`.
-
-    Without `weave launch` (`systemctl enable --now weave`), the agent uses the options and the password in
-    `/etc/default/weave`. If that file sets no options, the saved options apply. If it sets no password, the saved key
-    applies.
-    """
-    defaults = etc_default_weave.read()
-    args = defaults.without_comment(args, value_options())
-    key, _ = _key(internal)
-    problems = defaults.problems()
-    if key is None and defaults.has_password and not problems:
-        problems = [
-            f"systemd did not pass the password from {etc_default_weave.FILE} to the agent; see 'systemctl cat weave'"
-        ]
-    launch = saved_config.unit_launch()
-    restored = saved_config.load(data_directory(env)).launch if launch is None and not args else None
-    args = _apply(launch or restored, args, env)
-    settings = settings_of(args, env)
-    saved = saved_config.load(settings.data, is_unit=True)
-    saves_key = launch.has_key if launch is not None else key is None and saved.has_key
-    if saves_key:
-        protect_process()
-        key = from_key_file(str(saved_config.unit_key_file())) if launch else saved.required_key(settings.data)
-    replaces = running_pid(settings.runtime) if is_awaited else None
-    # A host that already runs unencrypted with such a file must survive an upgrade or a reboot.
-    is_first_start = not (settings.data / JOURNAL_FILE).exists()
-    if problems and ((is_awaited and not replaces) or (key is None and (is_first_start or saved.expects_password))):
-        raise Failure("\n".join(problems))
-    if launch is None and (restored or saves_key):
-        launch = restored or Launch([], [], {}, os.getcwd(), has_key=True, resume=False)
-        problems += filter(None, [saved_config.write_unit_launch(launch, key if saves_key else None)])
-    resumes = settings.config.resume or bool(replaces) or (launch is not None and (launch.resume or not is_awaited))
-    start = Start(settings, args, key, saves_key, saved, is_unit=True, replaces=replaces, alarms=tuple(problems))
-    start = replace(start, is_standalone=launch is None, is_new_launch=is_awaited and not resumes)
-    return _completed(start, resumes=resumes)
-
-
-def _apply(launch: Launch | None, args: list[str], env: MutableMapping[str, str]) -> list[str]:
-    """Apply a launch's environment and working directory; return the unit's arguments merged with the launch's."""
-    if launch is not None:
-        env.update(launch.variables)
+    inputs, replaces = _gather(args, internal, env, is_awaited=is_awaited)
+    decision = decide_or_fail(inputs)
+    if decision.restored is not None:
+        env.update(decision.restored.variables)
         with contextlib.suppress(OSError):
-            os.chdir(launch.folder)
-        args = with_detected(launch.found, [*args, *launch.words])
-    # Versions up to 0.6.0 treated a malformed token as a peer, and so sent it to the resolver and showed it to all
-    # users.
-    leaked = [peer for peer in split_peers(args)[1] if resembles_token(peer)]
-    return [arg for arg in args if arg not in leaked]
+            os.chdir(decision.restored.folder)
+    settings, alarms = settings_of(decision.args, env), decision.warnings
+    launch = decision.restored
+    if inputs.unit is not None and inputs.unit.launch is None and (launch or decision.saves_key):
+        launch = launch or Launch([], [], {}, os.getcwd(), has_key=True, resume=False)
+        key = decision.key if decision.saves_key else None
+        alarms += tuple(filter(None, [saved_config.write_unit_launch(launch, key)]))
+    start = Start(
+        settings,
+        list(decision.args),
+        decision.key,
+        decision.saves_key,
+        saved=None if inputs.starter is Starter.POD else decision.stored.config,
+        is_moved=not decision.stored.has_config or decision.stored.directory.resolve() != settings.data.resolve(),
+        requires_encryption=decision.requires_encryption,
+        is_unit=decision.uses_unit,
+        is_standalone=launch is None if decision.uses_unit else not is_awaited,
+        is_new_launch=is_awaited and not decision.resumes,
+        replaces=replaces,
+        alarms=alarms,
+    )
+    return _completed(start, resumes=decision.resumes)
 
 
-def _key(internal: Mapping[str, str]) -> tuple[bytes | None, bool]:
-    """Return the key that the agent was given, and whether it may be saved. Raises: Failure, PasswordError, OSError.
+def _gather(
+    args: list[str], internal: Mapping[str, str], env: Mapping[str, str], *, is_awaited: bool
+) -> tuple[Inputs, int | None]:
+    """Return the inputs of the decision, and the PID of the agent to replace. Raises: as `resolve`."""
+    unit = None
+    if is_unit(env):
+        unit = UnitInputs(etc_default_weave.read(), saved_config.unit_launch())
+        starter, args = Starter.UNIT, unit.defaults.without_comment(args, value_options())
+        replaces = running_pid(runtime_directory(env)) if is_awaited else None
+    else:
+        starter = Starter.PLUGIN if MANAGED_PLUGIN in internal else Starter.SUPERVISED
+        is_node = settings_of(args, env).config.is_node
+        starter = Starter.LAUNCHED if is_awaited else Starter.POD if is_node else starter
+        ensure_root()
+        replaces = int(internal[REPLACES]) if REPLACES in internal else None
+    launch = unit.launch if unit is not None else None
+    words, variables = ([*args, *launch.words], {**env, **launch.variables}) if launch else (args, env)
+    if starter is Starter.POD:
+        directories: tuple[Stored, Stored | None] = (Stored(Path()), None)
+    else:
+        directories = data_directories(words, variables, has_unit=unit is not None)
+    inputs = Inputs(
+        starter,
+        *directories,
+        args=tuple(args),
+        key=_key(internal),
+        is_key_supplied=FD_OPTION in internal,
+        has_joined=JOINED in internal,
+        unit=unit,
+        is_awaited=is_awaited,
+        is_successor=replaces is not None or is_restarted_container(env),
+    )
+    return inputs, replaces
 
-    If systemd, another supervisor or Kubernetes passes a password directly, neither the password nor its key is saved,
-    because the password is passed again at every start.
-    """
+
+def _key(internal: Mapping[str, str]) -> bytes | None:
+    """Return the key that the agent was given. Raises: Failure, PasswordError, OSError."""
     if not {KEY_FILE_OPTION, KEY_FD_OPTION, FD_OPTION} & internal.keys():
-        return None, False
+        return None
     protect_process()
     if KEY_FILE_OPTION in internal:
         key = from_key_file(internal[KEY_FILE_OPTION])
@@ -197,7 +180,7 @@ def _key(internal: Mapping[str, str]) -> tuple[bytes | None, bool]:
         key = stretched(from_pipe(int(internal[FD_OPTION])))
     if not any(keys_of(key)):
         raise Failure("weave agent: the password was not received; launch again with the password")
-    return key, FD_OPTION not in internal
+    return key
 
 
 def _completed(start: Start, *, resumes: bool) -> Start:

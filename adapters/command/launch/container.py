@@ -25,12 +25,13 @@ from adapters.shared.agent_client import AgentError, NotRunning
 from adapters.shared.agent_process import MARKER, MARKER_VARIABLE, READY_FILE, STOP_TIMEOUT_S, LaunchError
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
+from adapters.shared.launch.arguments import CONTAINER
 from adapters.shared.options.settings import Settings
 from adapters.shared.password import KEY_FILE_OPTION, VARIABLE
 from core.defaults import DOCKER_ADDRESS, PROXY_SOCKET
 from core.version import VERSION
 
-OPTION = "--container"
+OPTION = CONTAINER
 NAME = "weave"
 READY = "weave.ready"
 BUILD = Path(__file__).parents[3] / "build"
@@ -108,7 +109,7 @@ def clear(runtime: Path) -> None:
         return
     state = _state(agent_container)
     if state in IN_USE:
-        text = f"Container {agent_container.name} is {state}; you can stop it with 'weave stop' and then launch again."
+        text = f"Container {agent_container.name} is {state}; you can stop it with 'weave stop'."
         raise LaunchError(text)
     _remove(agent_container, runtime)
 

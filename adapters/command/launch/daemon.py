@@ -13,6 +13,7 @@ from pathlib import Path
 
 from adapters.shared.agent_process import LOG, READY_FD, REPLACES, LaunchError
 from adapters.shared.command_line import AGENT
+from adapters.shared.last_launch import unsaved_variables
 from adapters.shared.password import KEY_FD_OPTION, to_pipe
 from adapters.shared.saved_config import Launch
 
@@ -107,7 +108,7 @@ def launch(
             stderr=log,
             pass_fds=fds,
             start_new_session=True,
-            env=None if like is None else {**os.environ, **like.variables},
+            env=None if like is None else {**unsaved_variables(os.environ), **like.variables},
             cwd=like.folder if like is not None and os.path.isdir(like.folder) else None,
         )
     for fd in fds:

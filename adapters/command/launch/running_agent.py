@@ -22,7 +22,7 @@ from adapters.shared.agent_process import last_options
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import warn
 from adapters.shared.host_network import listening_on
-from adapters.shared.last_launch import describe, settings_of
+from adapters.shared.last_launch import describe, settings_of, with_recorded_encryption
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 
 WEAVE_NET_DEVICE = "vethwe-bridge"
@@ -51,6 +51,8 @@ def is_weave_net_running(port: int) -> bool:
 def current_config(runtime: Path, data: Path, pid: int | None) -> SavedConfig:
     """Return the configuration of the agent `pid`, or of the last one if it is None. Raises: Failure, LaunchError."""
     saved = saved_config.load(data, is_unit=systemd_unit.find(os.environ) is not None)
+    if saved.launch is not None:
+        saved = with_recorded_encryption(saved, data, os.environ)
     if pid is None:
         return saved
     is_old = False

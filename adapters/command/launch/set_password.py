@@ -5,6 +5,8 @@ An agent's settings are immutable, so a new agent with the same options replaces
 
 from __future__ import annotations
 
+import contextlib
+import os
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,7 +14,7 @@ from adapters.command.launch import container, daemon, running_agent, systemd, t
 from adapters.command.launch.upgrade import RECONNECT_TIMEOUT_S, fetch_agent_state, wait_for_reconnect
 from adapters.shared import agent_process, saved_config
 from adapters.shared.command_line import Failure, warn
-from adapters.shared.last_launch import last_settings
+from adapters.shared.last_launch import last_settings, record_data_directory
 from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
 from adapters.shared.saved_config import Encryption
 
@@ -29,9 +31,9 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int
     password = "" if password == NONE else password
     pid = agent_process.running_pid(runtime)
     if pid is None:
-        raise Failure(f"weave is not running here; 'weave launch' also accepts {BOTH}")
+        raise Failure(f"weave is not running here; 'weave launch --resume' also accepts {BOTH}")
     if container.find(runtime) is not None:
-        raise Failure(f"the agent runs in a container: run 'weave stop', then 'weave launch --container' with {BOTH}")
+        raise Failure(f"the agent runs in a container: run 'weave stop', then 'weave launch --resume' with {BOTH}")
     options = agent_process.last_options(runtime)
     if any(option.startswith("--node=") for option in options) and not daemon.is_started_by_systemd(pid):
         raise Failure("this host is a Kubernetes node: change the Secret weave-passwd, and restart the DaemonSet")
@@ -58,6 +60,9 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int
         running_agent.save(
             settings.data, replace(saved.with_key(key), token=join_token, encryption=Encryption.REQUIRED)
         )
+        with contextlib.suppress(OSError):
+            # The next start records it too.
+            record_data_directory(settings.data, os.environ)
     after = wait_for_reconnect(before)
     has = "two passwords" if SEPARATOR in password else "one password" if after.has_password else "no password"
     print(f"this host has {has}; {after.established} of {before.established} connections are back")

@@ -17,6 +17,7 @@ from adapters.shared import agent_process, etc_default_weave, saved_config, syst
 from adapters.shared.command_line import Failure, is_terminal, protect_files, show, tell, warn
 from adapters.shared.docker.client import DockerError
 from adapters.shared.last_launch import last_settings, settings_of
+from adapters.shared.launch.dropped_options import dropped_warnings
 from adapters.shared.options.docker_access import warnings_of
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
@@ -26,18 +27,18 @@ from adapters.shared.peer_name import rename_warning
 
 NO_PLUGIN = """\
 'docker run --net=weave' will not work: the network plugin needs Docker's Unix socket, and cannot use {}.
-Add '-H unix:///var/run/docker.sock' to dockerd's options, or launch with --plugin=false."""
+Add '-H unix:///var/run/docker.sock' to dockerd's options, or run 'weave set --plugin=false'."""
 NO_UNIT = """\
 This agent will not start again when the host boots, because the systemd unit is not installed. To change that, run
 
   {}
   weave stop
-
-and launch again."""
+  weave launch --resume"""
 WEAVE_NET = "Weave Net is running on this host; migrate it with 'weave import'."
 NO_TOKEN = (
-    "this host has no join token: it was not launched with --secure or --join, or its password has changed since; "
-    "launch the next host with the password in WEAVE_PASSWORD, if there is one"
+    "this host has no join token: it was not launched with --secure or --join, it joined with version 0.6.0, or its "
+    "password has changed since; save the token with 'weave set-password --join TOKEN', or launch the next host with "
+    "the password in WEAVE_PASSWORD, if there is one"
 )
 
 
@@ -45,13 +46,15 @@ def launch(args: list[str], secret: str) -> int:
     """Launch an agent with a result of `password.split`; return the exit status. Raises: Failure, LaunchError."""
     protect_files()
     plan = plan_launch(args, secret, os.environ)
+    for warning in plan.warnings:
+        warn(warning)
     is_starting = plan.unit is not None and plan.unit.is_starting
     if agent_process.running_pid(plan.settings.runtime) is not None or is_starting:
         started: int | str | None = systemd.restarted_pid(plan.args, os.environ, plan.key) if plan.uses_unit else None
     else:
         started = _start(plan, secret)
     if started is None:
-        has_token = plan.prints_token and plan.previous.token
+        has_token = plan.prints_token and plan.previous.config.token
         tell(agent_process.ALREADY_RUNNING + (" 'weave token' prints the join line." if has_token else ""))
         return agent_process.EXIT_RUNNING
     env = _agent_environment(os.environ, is_unit=plan.uses_unit)
@@ -60,13 +63,15 @@ def launch(args: list[str], secret: str) -> int:
     settings = settings_of(args, env) if plan.uses_unit else plan.settings
     join_token = token.token_for(settings, plan.token_password) if plan.token_password else ""
     save(plan, join_token)
+    for warning in dropped_warnings(plan.previous.config.launch, plan.launch, args, env):
+        warn(warning)
     line = token.join_line(join_token, args, env) if plan.prints_token and join_token else ""
     if plan.prints_token and not line:
         warn("the host uses its saved key, but has no join token, because its password has changed")
     if is_terminal():
         from adapters.command.launch.summary import greeting
 
-        show(greeting(settings, plan.token_password if secret or plan.prints_token else "", line))
+        show(greeting(settings, line))
     else:
         print(line or started)
     return 0
@@ -95,7 +100,7 @@ def _start(plan: Plan, secret: str) -> int | str:
         check_defaults(etc_default_weave.read())
         warn(unused_password_warning(plan.key) if not secret else "")
     unknown_peers = start_lookups(settings.config.targets)
-    for warning in (*warnings_about(secret), rename_warning(settings.data, settings.config.peer)):
+    for warning in (*warnings_about(secret), rename_warning(plan.previous.directory, settings.config.peer)):
         warn(warning)
     try:
         docker_queries.check_client(os.environ)

@@ -20,16 +20,16 @@ SHOWN_MAX = 5
 """The maximum number of hosts, and of problems, that are listed."""
 
 
-def greeting(settings: Settings, password: str, join_line: str) -> str:
+def greeting(settings: Settings, join_line: str) -> str:
     """Return the summary for the running agent with these settings.
 
-    `password` is that of the host's token. `join_line` is the command for the next host; empty without `--secure`.
+    `join_line` is the command for the next host; empty without `--secure`.
     """
     lines, is_encrypted = [f"weave is running on {settings.config.nickname}."], None
     try:
         is_encrypted = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]["Encryption"]
         lines[0] += f" Traffic between hosts is {'encrypted' if is_encrypted else 'not encrypted'}."
-        lines += _connections(settings, password)
+        lines += _connections(settings)
     except AgentError as error:
         lines.append(f"It is not responding yet ({error}); see 'weave doctor'.")
     if settings.http and not settings.http.startswith("/"):
@@ -48,7 +48,7 @@ def greeting(settings: Settings, password: str, join_line: str) -> str:
     return "\n".join((*lines, f"  {sudo()}weave ls", ""))
 
 
-def _connections(settings: Settings, password: str) -> Iterator[str]:
+def _connections(settings: Settings) -> Iterator[str]:
     """Yield the peers that this host is connected to, or why it is not connected. Raises: AgentError."""
     end_s = time.monotonic() + CONNECT_S
     while True:
@@ -62,8 +62,7 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
     if names:
         more = f" and {len(names) - SHOWN_MAX} more" if names[SHOWN_MAX:] else ""
         yield f"It is connected to {', '.join(names[:SHOWN_MAX])}{more}."
-    # A user-chosen password is never shown. A generated one is already on the screen, in the token.
-    problems = fetch_problems(settings.socket, shown_password=password if token.GENERATED.fullmatch(password) else "")
+    problems = fetch_problems(settings.socket)
     problems = [problem for problem in problems if problem.verdict == WRONG or (problem.what == "peers" and not names)]
     if problems:
         is_waiting = not names and any(problem.what in ("peers", "peer name") for problem in problems)

@@ -20,10 +20,10 @@ from adapters.shared import systemd_unit as unit
 from adapters.shared.agent_process import LaunchError, running_pid, write_pid
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.last_launch import settings_of
+from adapters.shared.launch.arguments import NO_RESTART as NO_RESTART
 from adapters.shared.password import PasswordError, from_key_file
 from adapters.shared.saved_config import Launch
 
-NO_RESTART = "--no-restart"
 LAUNCHED = "launched.pid"
 """The PID file of the agent that `weave launch` started, to distinguish it from one that systemd has restarted."""
 POLL_S = 0.5
@@ -39,7 +39,11 @@ def launch(launch: Launch, key: bytes | None) -> int:
     unit.RUNTIME.mkdir(parents=True, exist_ok=True, mode=0o700)
     with saved_config.unit_launch_rollback():
         unsaved = saved_config.write_unit_launch(launch, key)
-        _start()
+        try:
+            _run_and_wait("start")
+        except BaseException:
+            unit.systemctl("stop", unit.UNIT)
+            raise
     state = unit.state()
     pid = state.pid if state is not None else 0
     write_pid(unit.RUNTIME, LAUNCHED, pid)
@@ -52,6 +56,15 @@ def launch(launch: Launch, key: bytes | None) -> int:
     except LaunchError as error:
         warn(f"the agent is running, but will not start at boot: {error}")
     return pid
+
+
+def relaunch(launch: Launch, key: bytes | None) -> None:
+    """Restart the running unit with another launch. Raises: LaunchError, OSError, after restoring the unit's files."""
+    with saved_config.unit_launch_rollback():
+        # An agent that a command waits for keeps its peers only if the launch resumes.
+        saved_config.write_unit_launch(launch._replace(resume=True), key)
+        _run_and_wait("restart")
+    warn(saved_config.write_unit_launch(launch, key))
 
 
 def restarted_pid(args: Sequence[str], env: Mapping[str, str], key: bytes | None) -> int | None:
@@ -85,6 +98,17 @@ def is_installed(env: Mapping[str, str]) -> bool:
     return state is not None and bool(state.file)
 
 
+def runs(pid: int) -> bool:
+    """Return whether an agent is that of the unit."""
+    state = unit.find(os.environ)
+    return state is not None and state.pid == pid
+
+
+def restart_unit() -> None:
+    """Restart the unit, and wait until its agent is ready. Raises: LaunchError."""
+    _systemctl_or_fail("restart", unit.UNIT)
+
+
 def restart(pid: int) -> None:
     """Restart the unit of a running agent, and wait until the new one is ready. Raises: LaunchError."""
     # The unit may have another name.
@@ -97,19 +121,16 @@ def restart(pid: int) -> None:
 # Helpers.
 
 
-def _start() -> None:
-    """Start the unit and wait until its agent is ready; stop the unit if that fails. Raises: LaunchError, OSError."""
+def _run_and_wait(verb: str) -> None:
+    """Start or restart the unit, and wait until its agent is ready. Raises: LaunchError, OSError."""
     pipe = unit.RUNTIME / unit.ANSWER
     pipe.unlink(missing_ok=True)
     os.mkfifo(pipe, 0o600)
     read_fd = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     try:
         # An interactive launch should not wait for the units that are needed only during boot.
-        _systemctl_or_fail("start", "--no-block", "--job-mode=ignore-requirements", unit.UNIT)
+        _systemctl_or_fail(verb, "--no-block", "--job-mode=ignore-requirements", unit.UNIT)
         _wait_until_ready(read_fd)
-    except BaseException:
-        unit.systemctl("stop", unit.UNIT)
-        raise
     finally:
         os.close(read_fd)
         pipe.unlink(missing_ok=True)

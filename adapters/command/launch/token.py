@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from adapters.shared.agent_process import JOINED as JOINED
 from adapters.shared.command_line import Failure
 from adapters.shared.host_network import ipv4_of
 from adapters.shared.join_token import DAMAGED, FORM, decode, encode, resembles_token
@@ -27,10 +28,6 @@ if TYPE_CHECKING:
     from adapters.shared.options.settings import Settings
 
 SECURE, OPTION, VARIABLE = "--secure", "--join", "WEAVE_JOIN"
-JOINED = "--joined"
-"""Internal option: the password comes from a token."""
-GENERATED = re.compile(r"w\.[\w-]{22}")
-"""A password of `--secure`: 128 random bits."""
 ADDRESS = re.compile(
     r"(?:[\w-]+(?:\.[\w-]+)*|(?:[\w-]+\.)+[a-zA-Z][\w-]*\.|\[[\w:.%-]+\])(?::\d+)?|[0-9a-fA-F:]+", re.ASCII
 )
@@ -76,11 +73,8 @@ def check_peers(peers: Iterable[str]) -> None:
         raise Failure(DAMAGED)
 
 
-def new_password(*, has_peers: bool) -> str:
-    """Return a password for `--secure`. Raises: Failure on a host that is joining an existing network."""
-    if has_peers:
-        text = f"{SECURE} would generate a new password, which the other hosts do not have"
-        raise Failure(f"{text}: paste the line that 'weave token' prints on one of them, or pass their {PASSWORD}")
+def new_password() -> str:
+    """Return a password for `--secure`: 128 random bits."""
     return f"w.{secrets.token_urlsafe(16)}"
 
 

@@ -8,7 +8,6 @@ kernel keeps forwarding. The command then waits for the connections to be re-est
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 import time
 from dataclasses import dataclass
@@ -22,8 +21,9 @@ from adapters.shared.agent_client import AgentError
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.last_launch import last_settings
-from adapters.shared.password import SEPARATOR, fingerprints, stretched
-from adapters.shared.saved_config import SavedConfig
+from adapters.shared.launch.gather import decide_or_fail
+from adapters.shared.launch.inputs import Inputs, RunningAgent, Starter, Stored, UnitInputs
+from adapters.shared.password import stretched
 from core.config import Config
 from core.types import PeerName
 from core.version import VERSION
@@ -31,8 +31,6 @@ from core.version import VERSION
 RECONNECT_TIMEOUT_S = 60.0
 """Peers reconnect within about ten seconds, but some may be permanently down."""
 POLL_S = 0.2
-NOT_REPLACED = "the agent was not replaced"
-WRONG_PASSWORD = f"{NOT_REPLACED}: this is not its password; to change the password, use 'weave set-password'"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +64,9 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     """
     pid = agent_process.running_pid(runtime)
     if pid is None:
-        raise Failure("weave is not running here, so there is nothing to replace; start it with 'weave launch'")
+        raise Failure(
+            "weave is not running here, so there is nothing to replace; start it with 'weave launch --resume'"
+        )
     if container.find(runtime) is not None:
         text = "the agent runs in a container: load the new image with 'docker load', then run 'weave stop' and"
         raise Failure(f"{text} 'weave launch --resume'; the kernel keeps forwarding in the meantime")
@@ -78,7 +78,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     # This also checks that the installed version accepts the options.
     data = last_settings().data
     saved = running_agent.current_config(runtime, data, pid)
-    key, is_verified = _checked_key(secret, saved, before, is_unit=daemon.is_started_by_systemd(pid))
+    key, is_verified = key_of_successor(secret, Stored(data, saved), before, pid)
     running_agent.save(data, saved)
     warn(unused_password_warning(key) if systemd.is_installed(os.environ) else "")
     _progress(f"starting {VERSION} to replace {before.version}; the kernel keeps forwarding ...")
@@ -96,41 +96,18 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     return 0
 
 
-def _checked_key(secret: str, saved: SavedConfig, before: Running, *, is_unit: bool) -> tuple[bytes | None, bool]:
-    """Return the key for the new agent, and whether it is known to be that of the old one. Raises: Failure."""
-    if is_unit and not saved.has_key:
-        _check_defaults_file(secret, saved, before)
-        return None, True
-    new_key = stretched(secret) if secret else None
-    if not before.has_password:
-        if new_key is not None:
-            raise Failure(f"{NOT_REPLACED}: it has no password; to encrypt the network, use 'weave set-password'")
-        return None, True
-    actual = running_agent.key_fingerprints()
-    # A saved key is out of date if saving has failed since.
-    known = saved.key if actual is None or actual == fingerprints(saved.key) else None
-    if new_key is None and known is None:
-        text = "this network has a password, and its key is not saved on this host: pass it as for 'weave launch',"
-        raise Failure(f"{text} in WEAVE_PASSWORD or with --password, or pass its token with --join")
-    if new_key is not None and known is not None and not set(fingerprints(new_key)) <= set(fingerprints(known)):
-        raise Failure(WRONG_PASSWORD)
-    if known is None and actual is not None and fingerprints(new_key) != actual:
-        raise Failure(WRONG_PASSWORD)
-    return known or new_key, known is not None or actual is not None
-
-
-def _check_defaults_file(secret: str, saved: SavedConfig, before: Running) -> None:
-    """Raise Failure if a restart of the unit would turn encryption off, or not use the given password."""
-    if not systemd.is_installed(os.environ) or systemd_unit.has_other_environment():
-        return
-    defaults = etc_default_weave.read()
-    configured, _ = split_defaults(defaults)
-    if before.has_password and not configured and (saved.expects_password or defaults.problems()):
-        text = f"{NOT_REPLACED}: {etc_default_weave.FILE} has no password any more, so the new agent would not encrypt"
-        advice = "To turn encryption off, run 'systemctl restart weave'."
-        raise Failure("\n".join((text, *(defaults.problems() or [advice]))))
-    if secret and not set(secret.split(SEPARATOR)) <= set(configured.split(SEPARATOR)):
-        raise Failure(f"{NOT_REPLACED}: the password is not the one in {etc_default_weave.FILE}; none is needed here")
+def key_of_successor(secret: str, stored: Stored, before: Running, pid: int) -> tuple[bytes | None, bool]:
+    """Return the key for an agent that replaces `pid`, and whether it is known to be the same. Raises: Failure."""
+    running = RunningAgent(before.has_password, running_agent.key_fingerprints(), daemon.is_started_by_systemd(pid))
+    unit = None
+    if running.is_unit and systemd.is_installed(os.environ):
+        defaults = etc_default_weave.read()
+        configured = split_defaults(defaults)[0] if secret or not stored.config.has_key else ""
+        default_key = stretched(configured) if secret and configured else None
+        unit = UnitInputs(defaults, None, systemd_unit.has_other_environment(), default_key)
+    given = stretched(secret) if secret else None
+    key = decide_or_fail(Inputs(Starter.REPLACEMENT, stored, key=given, unit=unit, running=running)).key
+    return key, key is None or running.fingerprints is not None or stored.config.key is not None
 
 
 def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> None:
@@ -150,15 +127,14 @@ def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> Non
     except (agent_process.LaunchError, OSError) as error:
         if agent_process.running_pid(runtime) == pid:
             raise Failure(f"{VERSION} did not start: {error}\n{before.version} is still running.") from error
-        again = "systemctl restart weave" if is_unit else shlex.join(["weave", "launch", *options])
+        again = "systemctl restart weave" if is_unit else "weave launch --resume"
         text = f"{VERSION} did not start: {error}\nContainers keep their connections."
-        with_password = ", with the password" if key is not None and not is_unit else ""
-        raise Failure(f"{text} Reinstall {before.version}, then run{with_password}: {again}") from error
+        raise Failure(f"{text} Reinstall {before.version}, then run: {again}") from error
 
 
-def wait_for_reconnect(before: Running) -> Running:
-    """Wait until the connections are back, for at most `RECONNECT_TIMEOUT_S`. Raises: Failure."""
-    deadline = time.monotonic() + RECONNECT_TIMEOUT_S
+def wait_for_reconnect(before: Running, timeout_s: float = RECONNECT_TIMEOUT_S) -> Running:
+    """Wait until the connections are back, or until the timeout. Raises: Failure."""
+    deadline = time.monotonic() + timeout_s
     while True:
         state = fetch_agent_state()
         if state.is_back(before) or time.monotonic() > deadline:

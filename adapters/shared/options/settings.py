@@ -12,6 +12,7 @@ import re
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from itertools import islice
 from pathlib import Path
 from typing import TypeVar
@@ -136,6 +137,11 @@ class _Parser(argparse.ArgumentParser):
     def values(self) -> tuple[str, ...]:
         """Options with a value."""
         return tuple(name for action in self._actions if action.nargs != 0 for name in action.option_strings)
+
+    @property
+    def placeholders(self) -> dict[str, str]:
+        """What the help shows for each option's value."""
+        return {name: str(action.metavar or "") for action in self._actions for name in action.option_strings}
 
 
 def runtime_directory(env: Mapping[str, str]) -> Path:
@@ -300,9 +306,15 @@ def help_text(verb: str = "launch") -> str:
     return _parser(verb).format_help()
 
 
+@cache
 def value_options() -> tuple[str, ...]:
     """Return the options that take a value, with their dashes."""
     return _parser().values
+
+
+def known_options() -> dict[str, str]:
+    """Return the placeholder of each option's value, by the option's name; empty for a flag."""
+    return _parser().placeholders
 
 
 def split_peers(args: Sequence[str]) -> tuple[list[str], list[str]]:

@@ -61,13 +61,13 @@ def test_a_damaged_or_newer_file_keeps_the_host_encrypted(data: Path, text: byte
     (data / "config.json").write_bytes(text)
     saved = saved_config.load(data)
     assert "config.json" in saved.damage
-    assert (saved.encryption, saved.required_key(data)) == (Encryption.REQUIRED, KEY)
+    assert (saved.encryption, saved.key) == (Encryption.REQUIRED, KEY)
 
 
-def test_a_missing_key_is_an_error(data: Path) -> None:
+def test_a_missing_key_is_still_expected(data: Path) -> None:
     (data / "key").unlink()
-    with pytest.raises(Failure, match="launch again with the password"):
-        saved_config.load(data).required_key(data)
+    saved = saved_config.load(data)
+    assert (saved.has_key, saved.key) == (True, None)
 
 
 def test_the_token_of_an_earlier_version_provides_the_key(tmp_path: Path) -> None:

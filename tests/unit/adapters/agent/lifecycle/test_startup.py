@@ -15,7 +15,7 @@ from adapters.shared.agent_process import LaunchError
 from adapters.shared.command_line import Failure
 from adapters.shared.join_token import encode
 from adapters.shared.last_launch import describe, settings_of
-from adapters.shared.password import FD_OPTION, PasswordError, stretched, to_pipe
+from adapters.shared.password import FD_OPTION, stretched, to_pipe
 from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 
@@ -60,7 +60,7 @@ def test_the_unit_gets_options_and_variables_but_no_password(env: dict[str, str]
     assert (start.key, start.settings.config.resume, start.settings.config.mtu) == (KEY, True, 1400)
 
     (tmp_path / "etc/launch.key").unlink()
-    with pytest.raises(PasswordError, match="launch again with the password"):
+    with pytest.raises(Failure, match="launch again with the password"):
         startup.resolve([], {}, env, is_awaited=False)
     del env["NOTIFY_SOCKET"]
     assert startup.resolve([], {}, env, is_awaited=False).args == [], (

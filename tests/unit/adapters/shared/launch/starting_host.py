@@ -109,10 +109,12 @@ class StartingHost:
 
     def _agent(self, args: Sequence[str], variables: dict[str, str], *, is_awaited: bool) -> startup.Start:
         env = self._shell(variables)
-        secret, rest = password.split(token.expanded(args, env, with_peer=True, is_strict=False), env)
+        secret, rest = password.split(token.expanded(args, env, with_peer=True, is_strict=False, mark=True), env)
         env.pop(password.VARIABLE, None)
         env.pop(password.OLD_VARIABLE, None)
-        internal = {password.FD_OPTION: str(password.to_pipe(secret))} if secret else {}
+        internal, rest = startup.split_internal(
+            [*([password.FD_OPTION, str(password.to_pipe(secret))] if secret else []), *rest]
+        )
         return self._started(startup.resolve(rest, internal, env, is_awaited=is_awaited))
 
     def _started(self, start: startup.Start) -> startup.Start:
