@@ -21,6 +21,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from adapters.shared.agent_process import MANAGED_PLUGIN
+from adapters.shared.children.environment import helper_environment
 from adapters.shared.docker.plugin_listener import ListenError, open_listener
 from adapters.shared.password import FD_OPTION, VARIABLE, PasswordError, split, to_pipe, without_passwords
 from core.defaults import CONTROL_SOCKET, METRICS_ADDRESS
@@ -124,12 +126,21 @@ def main() -> int:
     def start_driver() -> subprocess.Popen[bytes]:
         number = listener.fileno()
         command = (sys.executable, "-P", "-m", "adapters.docker_plugin", driver_options(env, number).to_text())
-        return subprocess.Popen(command, env=env, pass_fds=(number,))
+        return subprocess.Popen(command, env=helper_environment(env), pass_fds=(number,))
 
     def start_agent() -> subprocess.Popen[bytes]:
         fds = (to_pipe(password),) if password else ()
         fd_args = [arg for fd in fds for arg in (FD_OPTION, str(fd))]
-        command = (sys.executable, "-P", "-m", "adapters.command.cli", "agent", *fd_args, *agent_args(env))
+        command = (
+            sys.executable,
+            "-P",
+            "-m",
+            "adapters.command.cli",
+            "agent",
+            *fd_args,
+            MANAGED_PLUGIN,
+            *agent_args(env),
+        )
         try:
             return subprocess.Popen(command, env=env, pass_fds=fds)
         finally:

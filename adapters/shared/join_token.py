@@ -21,6 +21,7 @@ DAMAGED = (
     "the token is incomplete or mistyped: copy it again, without quotation marks or punctuation around it; "
     "'weave token' prints it on a host that has joined"
 )
+MISPLACED = "a token is not a peer or a name: pass only the address after its '@', or launch with --join"
 
 
 def encode(password: str, address: str) -> str:

@@ -36,6 +36,7 @@ from pathlib import Path
 
 from adapters.shared.agent_process import running_pid
 from adapters.shared.children.control_socket import END, LEAVE, LEAVING, SERVE, SERVING, SOCKETS_MAX, STARTING, Setup
+from adapters.shared.children.environment import helper_environment
 from adapters.shared.pidfd import pidfd_open
 from core.version import VERSION
 
@@ -112,7 +113,7 @@ class ChildProcess:
                 stdin=child_end.fileno(),
                 stdout=subprocess.DEVNULL,
                 pass_fds=inherited,
-                env={**os.environ, "PYTHONPATH": path},
+                env={**helper_environment(os.environ), "PYTHONPATH": path},
                 # A separate session shields it from the signals that a terminal sends to the agent.
                 start_new_session=True,
             )

@@ -13,6 +13,7 @@ from adapters.agent.http.commands import Commands, answer
 from adapters.agent.http.listener import LIST_SIZE_MAX, parameters
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.requests import Requests
+from adapters.shared.join_token import MISPLACED, resembles_token
 from adapters.shared.peer_address import parse_target
 from core.effects import Ok, Refusal
 from core.events import Connect, Forget, Leave, Prime, RemovePeers
@@ -47,7 +48,7 @@ class PeerRoutes(AgentPart):
 
     async def _connect(self, request: web.Request) -> web.Response:
         form = await parameters(request, size_max=LIST_SIZE_MAX)
-        errors = await _check_targets(form.get("peer", []))
+        errors = await _check_targets(_without_tokens(form.get("peer", [])))
         problems, valid = (
             [reason for reason in errors.values() if reason],
             tuple(peer for peer in errors if not errors[peer]),
@@ -61,7 +62,7 @@ class PeerRoutes(AgentPart):
 
     async def _forget(self, request: web.Request) -> web.Response:
         peers = (await parameters(request, size_max=LIST_SIZE_MAX)).get("peer", [])
-        reply = await self._requests.command(Forget(tuple(peers)))
+        reply = await self._requests.command(Forget(tuple(_without_tokens(peers))))
         return web.Response(status=400, text=f"{reply.why}\n") if isinstance(reply, Refusal) else web.Response()
 
     async def _prime(self, _request: web.Request) -> web.Response:
@@ -73,7 +74,7 @@ class PeerRoutes(AgentPart):
 
     async def _remove_peers(self, request: web.Request) -> web.Response:
         """Remove a peer, together with those named in `also`. With `force=true`, do not wait for all other peers."""
-        names = (request.match_info["id"], *request.query.getall("also", []))
+        names = tuple(_without_tokens([request.match_info["id"], *request.query.getall("also", [])]))
         return answer(await self._when_caught_up(RemovePeers(names, request.query.get("force") == "true")))
 
     async def _when_caught_up(self, command: Leave | RemovePeers) -> Ok | Refusal:
@@ -86,6 +87,13 @@ class PeerRoutes(AgentPart):
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._requests.command(Prime()), CATCH_UP_TIMEOUT_S)
         return await self._requests.command(command)
+
+
+def _without_tokens(peers: list[str]) -> list[str]:
+    """Return the peers. Raises: HTTPBadRequest for a token, which must reach neither the status nor a recording."""
+    if any(map(resembles_token, peers)):
+        raise web.HTTPBadRequest(text=f"{MISPLACED}\n")
+    return peers
 
 
 async def _check_targets(targets: list[str]) -> dict[str, str]:

@@ -61,8 +61,9 @@ def test_the_second_half_of_a_token_does_not_become_a_peer() -> None:
         token.check_peers([GENERATED[20:]])
 
 
-def test_a_token_is_not_accepted_as_a_target(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["connect", GENERATED]) == 1
+@pytest.mark.parametrize("verb", ["connect", "forget", "rmpeer", "why", "dns-lookup", "ls"])
+def test_token_is_refused_wherever_a_peer_or_a_name_is_expected(verb: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([verb, GENERATED]) == 1
     assert capsys.readouterr().err.startswith("a token is not a peer")
 
 
