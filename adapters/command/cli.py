@@ -20,6 +20,7 @@ ROOT_COMMANDS = (
     "stop",
     "reset",
     "upgrade",
+    "set",
     "set-password",
     "token",
     "attach",
@@ -29,8 +30,10 @@ ROOT_COMMANDS = (
     "attach-bridge",
 )
 """Commands that require root, checked here for a clear error. `launch` and `agent` validate their options first."""
-WITH_PASSWORD = ("launch", "agent", "upgrade", "set-password")
+WITH_PASSWORD = ("launch", "agent", "upgrade", "set", "set-password")
 """Commands whose arguments may contain a password, which need not be UTF-8."""
+WITH_TOKEN = (*WITH_PASSWORD, "lab")
+"""Commands whose arguments may contain a join token. Others would pass it to the log, the status or a recording."""
 OWN_HELP = ("launch", "agent", "lab", "sim")
 """Commands that print their own help, with all options."""
 WITH_HINTS = ("dns-lookup", "forget", "hide", "ps")
@@ -67,6 +70,8 @@ def _run(args: list[str]) -> int:
             ensure_root()
         if verb not in WITH_PASSWORD:
             check_utf8(rest)
+        if verb not in WITH_TOKEN:
+            _refuse_tokens(rest)
         return int(action(rest) or 0)
     except UsageError as error:
         return _usage(str(error), 1, verb)
@@ -114,15 +119,6 @@ def _lifecycle_command(verb: str) -> Callable[[list[str]], int]:
         return lifecycle.VERBS[verb](args)
 
     return run
-
-
-def _connect(args: list[str]) -> int:
-    from adapters.shared.join_token import resembles_token
-
-    if any(map(resembles_token, args)):
-        # Every local user can read the targets.
-        raise Failure("a token is not a peer: pass only the address after its '@', or launch with --join")
-    return _lazy_command("peers", "connect")(args)
 
 
 def _ipam(args: list[str]) -> int:
@@ -177,6 +173,15 @@ def _completion(args: list[str]) -> int:
 # Helpers.
 
 
+def _refuse_tokens(args: list[str]) -> None:
+    # Most commands never need this import.
+    if any("weave1" in arg.lower() for arg in args):
+        from adapters.shared.join_token import MISPLACED, resembles_token
+
+        if any(map(resembles_token, args)):
+            raise Failure(MISPLACED)
+
+
 def _hint_for(verb: str, args: list[str]) -> Callable[[str], str]:
     from adapters.command import hints
 
@@ -220,6 +225,7 @@ _VERBS = {
     "stop": _lifecycle_command("stop"),
     "reset": _lifecycle_command("reset"),
     "upgrade": _lifecycle_command("upgrade"),
+    "set": _lifecycle_command("set"),
     "set-password": _lifecycle_command("set-password"),
     "token": _lifecycle_command("token"),
     "prime": _lazy_command("peers", "prime"),
@@ -252,7 +258,7 @@ _VERBS = {
     "env": _env,
     "config": _config,
     "completion": _completion,
-    "connect": _connect,
+    "connect": _lazy_command("peers", "connect"),
     "forget": _lazy_command("peers", "forget"),
     "rmpeer": _lazy_command("peers", "rmpeer"),
     "lab": _lab,

@@ -65,7 +65,7 @@ complete -c weave -f -a '(__weave_words)'
 complete -c weave -n '__fish_seen_subcommand_from import lab sim' -F
 """
 SCRIPTS = {"bash": BASH, "zsh": ZSH, "fish": FISH}
-WITH_SETTINGS = ("launch", "agent")
+WITH_SETTINGS = ("launch", "agent", "set")
 """Commands that take the agent's options."""
 
 Word = tuple[str, str]

@@ -20,6 +20,7 @@ weave launch        [options] [<peer> ...]
       reset         [--force]
       prime
       upgrade       [--force]
+      set           [options] [--unset <option>] ...
       set-password  [--password <text>] [--old-password <text>]
       token         [<peer>]
 
@@ -98,6 +99,10 @@ VERBS = {
     "upgrade": (
         "Replace the running agent with the installed version, without interrupting containers.",
         "weave upgrade",
+    ),
+    "set": (
+        "Change or reset some options of `weave launch`, and keep the others, the peers and the password.",
+        "weave set --log-level debug --unset mtu",
     ),
     "set-password": (
         "Set or rotate the password of the running agent, without interrupting containers.",

@@ -1,4 +1,4 @@
-"""The entry points of `weave launch`, `agent`, `stop`, `reset`, `upgrade`, `set-password` and `token`.
+"""The entry points of `weave launch`, `agent`, `stop`, `reset`, `upgrade`, `set`, `set-password` and `token`.
 
 Each function takes the command's arguments, prints its own output, and returns the exit status.
 """
@@ -139,6 +139,15 @@ def upgrade(args: list[str]) -> int:
         return upgrade.upgrade(runtime_directory(), password, force=bool(args))
 
 
+def set_options(args: list[str]) -> int:
+    """Change some options of the agent, and keep the others. Raises: Failure."""
+    from adapters.command.launch.set_options import set_options
+
+    password, args = _password("set", args)
+    with _as_failure():
+        return set_options(runtime_directory(), args, password)
+
+
 def set_password(args: list[str]) -> int:
     """Replace the agent with one that has other passwords. Raises: Failure."""
     from adapters.command.launch.set_password import set_password
@@ -234,7 +243,7 @@ def _without_password(module: str, verb: str, args: list[str]) -> list[str]:
 
     # The unit's agent must still start with a defaults file that an earlier version accepted. It raises an alarm.
     is_strict = verb != "agent" or not systemd_unit.is_inside()
-    with_peer, mark = verb in ("launch", "agent"), verb in ("launch", "set-password")
+    with_peer, mark = verb in ("launch", "agent"), verb in ("launch", "agent", "set-password")
     args = token.expanded(args, os.environ, with_peer=with_peer, is_strict=is_strict, mark=mark)
     try:
         secret, args = password.split(args, os.environ)
@@ -254,3 +263,4 @@ def _show_options(verb: str) -> int:
 
 
 VERBS = {verb.__name__.replace("_", "-"): verb for verb in (launch, agent, stop, reset, upgrade, set_password, token)}
+VERBS["set"] = set_options

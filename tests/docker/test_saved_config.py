@@ -37,6 +37,7 @@ def run(host: SystemdHost, *args: str) -> str:
 
 def write_defaults(host: SystemdHost, text: str) -> None:
     (host.disk / "etc/default/weave").write_bytes(text.encode("utf-8", "surrogateescape"))
+    (host.disk / "etc/default/weave").chmod(0o600)
 
 
 def key_in_use(host: SystemdHost) -> list[str]:
@@ -186,6 +187,55 @@ def test_defaults_file_mistakes_never_disable_encryption_silently(host: SystemdH
     assert re.search("Alarm: /etc/default/weave, line 2.*WEAVE_JOIN is empty", run(host, "weave", "status"))
 
 
+def test_the_unit_waits_for_a_defaults_file_that_is_missing_at_boot(host: SystemdHost) -> None:
+    write_defaults(host, f"WEAVE_JOIN={TOKEN}\n")
+    (host.disk / "etc/default/weave").chmod(0o644)
+    assert "other users can read it" in host.do("weave", "launch", *NO_DOCKER).stderr
+    assert "chmod 600" in run(host, "weave", "status")
+    (host.disk / "etc/default/weave").unlink()
+    host.crash()
+    host.boot()
+    eventually(lambda: "WEAVE_JOIN in /etc/default/weave" in (host.disk / "log").read_text())
+    assert host.run("systemctl", "is-active", "weave") != "active"
+    write_defaults(host, f"WEAVE_JOIN={TOKEN}\n")
+    eventually(lambda: host.run("systemctl", "is-active", "weave") == "active")
+    assert key_in_use(host) == fingerprints(stretched(PASSWORD))
+    assert "network.target" in run(host, "systemctl", "show", "--property=After", "--value", "weave").split()
+
+
+def test_set_changes_one_option_of_the_unit_or_restores_the_previous_ones(host: SystemdHost) -> None:
+    write_defaults(host, "WEAVE_ARGS=--dns-ttl 5\n")
+    launch(host, *NO_DOCKER, "--nickname", "shop", "--join", TOKEN, env=("WEAVE_MTU=1300",))
+    run(host, "weave", "connect", "198.18.0.9")
+    run(host, "weave", "set", "--nickname", "blog", "--unset", "mtu")
+    assert "is set in /etc/default/weave" in host.do("weave", "set", "--unset", "dns-ttl").stderr
+    failed = host.do("weave", "set", "--nickname", "other", "--host", "198.18.9.9")
+    assert failed.returncode == 1
+    assert re.search("198.18.9.9.*running with the previous options", failed.stderr, re.DOTALL)
+    for restart in (lambda _: None, reboot, stop_and_resume):
+        restart(host)
+        assert (report(host)["NickName"], sorted(targets(host))) == ("blog", [PEER, "198.18.0.9"])
+        assert "WEAVE_MTU" not in run(host, "weave", "status")
+    assert TOKEN.partition("@")[0] in run(host, "weave", "token")
+
+
+def test_another_data_directory_keeps_the_key_until_a_reset(host: SystemdHost) -> None:
+    launch(host, *NO_DOCKER, "--join", TOKEN)
+    run(host, "weave", "stop")
+    launch(host, *NO_DOCKER, "--no-restart", "--data-dir=/var/lib/other")
+    assert key_in_use(host) == fingerprints(stretched(PASSWORD))
+    run(host, "weave", "stop")
+    run(host, "mv", "/var/lib/other", "/var/lib/unmounted")
+    for args in (("--resume",), ("--data-dir=/var/lib/other",), ()):
+        assert "/var/lib/other" in host.do("weave", "launch", *args).stderr
+        assert host.do("weave", "status").returncode != 0
+    run(host, "mv", "-T", "/var/lib/unmounted", "/var/lib/other")
+    launch(host, "--resume")
+    assert TOKEN.partition("@")[0] in run(host, "weave", "token")
+    run(host, "weave", "reset", "--force")
+    assert run(host, "find", "/var/lib/weave", "/var/lib/other", "-name", "key", "-o", "-name", "token") == ""
+
+
 def test_the_defaults_file_is_read_as_systemd_reads_it(host: SystemdHost) -> None:
     command = f"{sys.executable} -IS -c \"import json, os; json.dump(dict(os.environ), open('/run/env', 'w'))\""
     host.add_unit("env.service", f"[Service]\nType=oneshot\nEnvironmentFile=-/etc/default/weave\nExecStart={command}\n")
@@ -274,6 +324,7 @@ def test_upgrade_from_0_6_0_loses_no_packets_and_a_downgrade_stays_encrypted(
 
     stop_and_resume(host)
     eventually(lambda: is_connected(host))
+    run(host, "weave", "set", "--ephemeral")
     host.install(old_weave)
     assert f"{VERSION} -> 0.6.0; 1 of 1 connections are back" in run(host, "weave", "upgrade")
     reboot(host)
