@@ -21,7 +21,7 @@ NOTHING = (
     "in this shell."
 )
 
-NO_PROXY = "the agent has no Docker proxy: start Docker, then 'weave stop' and 'weave launch' without --proxy=false"
+NO_PROXY = "the agent has no Docker proxy: start Docker, then run 'weave set --proxy=true --plugin=true'"
 
 
 def env(control: Path, *, is_undoing: bool) -> int:

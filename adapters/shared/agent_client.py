@@ -340,9 +340,9 @@ class Agent:
 
     def _unreachable_message(self) -> str:
         if not self._timeouts.restart_s:
-            return "the weave agent is not running; start it with 'weave launch'"
+            return "the weave agent is not running; start it with 'weave launch --resume'"
         unreachable = f"the weave agent has been unreachable for {self._timeouts.restart_s:g} s"
-        return f"{unreachable}: see 'weave status', or start it with 'weave launch'"
+        return f"{unreachable}: see 'weave status', or start it with 'weave launch --resume'"
 
 
 def _body_of(form: Sequence[tuple[str, str]]) -> tuple[bytes, str]:

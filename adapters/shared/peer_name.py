@@ -85,7 +85,7 @@ def keep_name(data: Path, name: str, *, is_given: bool = False, machine: str | N
             return (
                 f"this host keeps its name {name}, although its hardware UUID or /etc/machine-id has changed. "
                 "If its disk is a copy of another host's, run 'weave reset --force' here and launch again; if not, "
-                f"confirm the name once with 'weave launch --name {name}'",
+                f"confirm the name once with 'weave set --name {name}'",
             )
         elif stored_digest != digest:
             atomic_write(data / MACHINE_FILE, f"{digest}\n".encode())

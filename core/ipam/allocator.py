@@ -74,8 +74,8 @@ START_MS = 30_000
 """Time for an ephemeral host to reach the others after its start."""
 CUT_OFF = (
     "this ephemeral host assigns no new addresses, because it is cut off from the permanent hosts (or from most "
-    "hosts, if none is permanent), which may remove it; see 'weave status connections', or launch it without "
-    "--ephemeral"
+    "hosts, if none is permanent), which may remove it; see 'weave status connections', or run "
+    "'weave set --unset ephemeral'"
 )
 SHUTTING_DOWN = "this ephemeral host has handed its addresses back, because its machine is shutting down"
 

@@ -195,7 +195,7 @@ class Bootstrap:
         return (
             f"the hosts cannot agree how to divide {self.universe}: the quorum is {quorum}, and these hosts lost "
             f"their journal and can no longer vote: {listed}. Start hosts that still have their journal; if there are "
-            f"none, run 'weave stop' and 'weave launch --ipalloc-init seed={names}' on one host: all others will "
+            f"none, run 'weave set --ipalloc-init seed={names}' on one host: all others will "
             "follow"
         )
 

@@ -271,7 +271,7 @@ class AddressFinder:
             remedies.append(f"wait for them or run 'weave rmpeer {self._labels.typed(lost)}'{caveat}")
         if other_ring:
             problem += f", {len(other_ring)} launched with other settings since ({self._labels.listed(other_ring)})"
-            remedies.append("launch them with --ipalloc-range and --ipalloc-init as here")
+            remedies.append("use 'weave set' to give them the --ipalloc-range and --ipalloc-init of this host")
         if not remedies:
             return Delay(Obstacle.FULL, f"{problem}, none has any: {RANGE_FULL_HINT}")
         obstacle = Obstacle.UNREACHABLE if lost or not other_ring else Obstacle.ELSEWHERE

@@ -106,7 +106,7 @@ class RingMembership:
         ]
         if any(universe != self._universe for universe, _ in sides):
             cause = "because hosts were launched with different --ipalloc-range"
-            remedy = "'weave stop', then 'weave launch' with the right one"
+            remedy = "'weave set --ipalloc-range' with the right one"
         elif founder := self._lone_founder(sides):
             cause = (
                 f"probably because {labels.of(founder)} was launched without peers, for example after it was "

@@ -24,7 +24,7 @@ DISPUTE_MS = 600_000
 targets."""
 DISPUTES_MAX = 64
 """Disputes remembered at a time. One is an accident; more than a few mean that an installation script is broken."""
-REMEDY = "give one of them another name: run 'weave stop' there, then 'weave launch' with another --name"
+REMEDY = "give one of them another name: run 'weave set --name' there with an unused one"
 
 
 @dataclass(slots=True)

@@ -8,14 +8,14 @@ from core.defaults import MTU_OVERHEAD
 from core.health.problems import Problem
 
 SEE_CONNECTIONS = "see 'weave status connections' on both hosts"
-SAME_PASSWORD = "launch all hosts with the same password or token"
+SAME_PASSWORD = "give all hosts the same password or token with 'weave set-password'"
 FIND_PATH_MTU = "find the path MTU with 'ping -M do -s SIZE {host}'"
 ADVICE = {
     Problem.LOOKUP_FAILED: "check the spelling of the host name, and DNS on this host",
     Problem.NETWORK_UNREACHABLE: "this host has no route there: see 'ip route'",
     Problem.HOST_UNREACHABLE: "if that host answers pings, a firewall rejects the connection: open {ports} there",
     Problem.PROHIBITED: "a firewall rejects the connection: open {ports} there",
-    Problem.CONNECTION_REFUSED: "run 'weave launch' on that host; if it runs, open {ports} in its firewall",
+    Problem.CONNECTION_REFUSED: "run 'weave launch --resume' on that host; if it runs, open {ports} in its firewall",
     Problem.CONNECT_TIMEOUT: "if that host is up, a firewall drops the packets: open {ports} on the way",
     Problem.CONNECTION_STALLED: (
         "the connection was established, so the port is open; if that host is still up, large packets may be "
@@ -31,7 +31,7 @@ ADVICE = {
         "wait a minute, the connection is retried; if this persists, 'weave status connections' on the accepting "
         "host shows which handshakes fail"
     ),
-    Problem.CONNECTION_LIMIT: "raise --conn-limit on the host that reports the limit",
+    Problem.CONNECTION_LIMIT: "raise the limit with 'weave set --conn-limit' on the host that reports it",
     Problem.PROTOCOL_VIOLATION: "see the agent's log on both hosts",
     Problem.FORMER_CLUSTER: "run 'kubectl delete node' for this host in its previous cluster",
     Problem.NOT_PROBED: "wait a few seconds",
@@ -48,8 +48,8 @@ ADVICE = {
     Problem.SLEEVE_BLOCKED: "allow UDP {port} between the hosts, in both directions",
     Problem.STREAM_FAILED: "allow more than one connection to TCP {port}",
     Problem.PATH_MTU: (
-        f"the MTU is too large for the path, or differs between the hosts: {FIND_PATH_MTU}, and launch all hosts "
-        f"with the same --mtu, at least {MTU_OVERHEAD} below it"
+        f"the MTU is too large for the path, or differs between the hosts: {FIND_PATH_MTU}, and run 'weave set --mtu' "
+        f"on all hosts with the same value, at least {MTU_OVERHEAD} below it"
     ),
     Problem.BEHIND_NAT: "VXLAN needs a path without NAT: connect to that host by the address that its VXLAN comes from",
 }

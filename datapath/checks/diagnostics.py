@@ -159,15 +159,15 @@ def _devices(case: Case) -> Iterator[Finding]:
     bridge, overlay = find(case.bridge), find(f"vxlan-{case.port}")
     if bridge is not None and not bridge_and_vxlan.is_bridge(bridge):
         text = f"{case.bridge} is {bridge.kind or 'a physical device'}, not a bridge"
-        yield Finding(WRONG, "devices", text, "remove or rename it, or launch with --weave-bridge")
+        yield Finding(WRONG, "devices", text, "remove or rename it, or use 'weave set --weave-bridge'")
     if overlay is not None and not bridge_and_vxlan.is_overlay(overlay):
         text = f"vxlan-{case.port} exists but is not weavenet's VXLAN device"
-        yield Finding(WRONG, "devices", text, "remove it, or launch with another --port")
+        yield Finding(WRONG, "devices", text, "remove it, or choose another port with 'weave set --port'")
     for link in interfaces():
         is_other_vxlan = link.kind == "vxlan" and link.name != f"vxlan-{case.port}"
         if is_other_vxlan and bridge_and_vxlan.vxlan_port(link) == case.port:
             text = f"{link.name} uses UDP port {case.port}, which weavenet's VXLAN device needs"
-            yield Finding(WRONG, "devices", text, "change its port, or launch with another --port")
+            yield Finding(WRONG, "devices", text, "change its port, or choose another with 'weave set --port'")
     leftovers = [name for name in WEAVE_NET_DEVICES if find(name) is not None]
     if leftovers:
         text = f"devices from Weave Net still exist: {', '.join(leftovers)}"
@@ -202,14 +202,14 @@ def _mtu(case: Case) -> Finding:
             WRONG,
             "MTU",
             f"{text}: VXLAN adds {vxlan_overhead}",
-            f"launch with --mtu {link_mtu - case.overhead} on all hosts, and reattach the containers",
+            f"run 'weave set --mtu {link_mtu - case.overhead}' on all hosts, and reattach the containers",
         )
     if case.has_password and mtu + case.overhead > link_mtu:
         return Finding(
             LOOK,
             "MTU",
             f"{text}: encrypted VXLAN may add {case.overhead}",
-            f"launch with --mtu {link_mtu - case.overhead}",
+            f"run 'weave set --mtu {link_mtu - case.overhead}'",
         )
     return Finding(OK, "MTU", text)
 
@@ -241,7 +241,10 @@ def _forwarding(case: Case) -> Iterator[Finding]:
         )
     elif not rules.is_whole:
         yield Finding(
-            WRONG, "forwarding", "the NAT and forwarding rules are incomplete", "run 'weave launch' to repair them"
+            WRONG,
+            "forwarding",
+            "the NAT and forwarding rules are incomplete",
+            "'weave launch --resume' repairs them",
         )
     else:
         yield Finding(

@@ -39,7 +39,7 @@ def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bo
             problem = f"{program} drops forwarded packets by default"
             if has_edge and not is_accepted:
                 commands = " && ".join(f"{program} -A FORWARD {rule.text}" for rule in missing)
-                advice = f"run 'weave launch', which appends its rules, or run: {commands}"
+                advice = f"run 'weave launch --resume', which appends its rules, or run: {commands}"
                 yield Finding(WRONG, "firewall", f"{problem}, including the traffic of this exposed host", advice)
             else:
                 remedy = (
@@ -51,7 +51,7 @@ def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bo
     for program in iptables_accept.missing(iptables_accept.within(bridge), iptables_accept.filtered_versions()):
         text = f"{program} drops broadcast and multicast between containers, because this host filters bridged traffic"
         advice = (
-            f"run 'weave launch', which appends a rule, or run: {program} -A FORWARD "
+            f"run 'weave launch --resume', which appends a rule, or run: {program} -A FORWARD "
             f"{iptables_accept.within(bridge).text}"
         )
         yield Finding(LOOK, "firewall", text, advice)

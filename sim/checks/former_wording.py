@@ -1,8 +1,8 @@
 """Translates the agent's messages into their wording in earlier versions, so that old scenario files still pass.
 
 Stored simulation scenarios assert that certain messages appear, and quote them as they were worded at the time.
-`former_wording.json` maps each reworded message to its text in version 0.6.0. Add an entry there when you reword an
-alarm, an error response or a status line.
+`former_wording_0_7_0.json` maps each reworded message to its text in version 0.7.0, and `former_wording.json` maps
+those to version 0.6.0. Add an entry to the first when you reword an alarm, an error response or a status line.
 """
 
 from __future__ import annotations
@@ -17,20 +17,25 @@ from core.ipam.unreachable_peers import CAVEAT
 
 def former_wordings(line: str) -> tuple[str, ...]:
     """Return the forms that a line had in earlier versions. The oldest advise `weave rmpeer` without a caveat."""
-    former = line
-    for pattern, old in _translations():
-        if match := pattern.search(former):
-            former = former[: match.start()] + old.format(*match.groups()) + former[match.end() :]
-    return former, former.partition(CAVEAT)[0], line.partition(CAVEAT)[0]
+    in_0_7_0 = _translated(line, "former_wording_0_7_0.json")
+    former = _translated(in_0_7_0, "former_wording.json")
+    return former, former.partition(CAVEAT)[0], in_0_7_0, in_0_7_0.partition(CAVEAT)[0]
+
+
+def _translated(line: str, file: str) -> str:
+    for pattern, old in _translations(file):
+        if match := pattern.search(line):
+            line = line[: match.start()] + old.format(*match.groups()) + line[match.end() :]
+    return line
 
 
 @cache
-def _translations() -> tuple[tuple[re.Pattern[str], str], ...]:
+def _translations(file: str) -> tuple[tuple[re.Pattern[str], str], ...]:
     """Return the table, longest message first, because a short one may be part of a longer one.
 
     In both texts of an entry, `{}` stands for a value. In the old text, `{N}` stands for the Nth value of the new one.
     """
-    table: dict[str, str] = json.loads(Path(__file__).with_suffix(".json").read_text("utf-8"))
+    table: dict[str, str] = json.loads(Path(__file__).with_name(file).read_text("utf-8"))
     return tuple((_pattern(new), table[new]) for new in sorted(table, key=len, reverse=True))
 
 

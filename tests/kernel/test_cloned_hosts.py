@@ -32,7 +32,7 @@ def test_duplicate_peer_name_is_reported_and_fixed_by_renaming_one_host() -> Non
             refused = world.try_to(host, "weave", "attach", world.path(f"{host}.web"))
             assert (refused.returncode, refused.stdout) == (1, "")
             assert refused.stderr.startswith(error)
-            assert "'weave launch' with another --name" in refused.stderr
+            assert "'weave set --name'" in refused.stderr
         advice = world.try_to("B", "weave", "doctor").stdout.partition("run this: ")[2].splitlines()[0]
         launched = world.try_to("B", "sh", "-c", advice.replace("sudo ", ""))
         assert "rmpeer" not in launched.stderr, "the old name belongs to a running host"

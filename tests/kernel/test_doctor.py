@@ -67,7 +67,7 @@ def test_doctor_counts_passed_checks_and_lists_them_in_json(lab: Lab) -> None:
         assert what in good
     assert result.stdout.endswith(f"\n{len(good)} checks are ok\n")
     assert "look   agent: weave is not running" in result.stdout
-    assert "→ start it with 'weave launch'" in result.stdout
+    assert "→ start it with 'weave launch --resume'" in result.stdout
 
 
 @pytest.mark.parametrize(

@@ -21,13 +21,15 @@ from pathlib import Path
 from adapters.agent.doctor import ping
 from adapters.agent.doctor.container_checks import container_findings
 from adapters.agent.runtimes.cni import install
-from adapters.shared import systemd_unit
+from adapters.shared import etc_default_weave, systemd_unit
 from adapters.shared.agent_client import AgentError, PermissionDenied, RouteNotFound, ask
-from adapters.shared.agent_process import MARKER, running_pid
+from adapters.shared.agent_process import MARKER, last_options, running_pid
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.resolv_conf import servers_of
 from adapters.shared.dns.sockets import socket_address
+from adapters.shared.launch.arguments import NO_RESTART, in_effect
+from adapters.shared.launch.dropped_options import relaunch_command
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
 from adapters.shared.problems import TIMEOUT_S, fetch_problems
@@ -45,6 +47,7 @@ TIMEX_SIZE, STATUS_OFFSET, UNSYNCHRONISED = 208, 40, 0x40
 linux/timex.h."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
+RESTART = "run 'weave stop', then 'weave launch --resume'"
 
 
 def effective_settings(settings: Settings) -> Settings:
@@ -68,13 +71,15 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
     except AgentError as error:
         if running_pid(settings.runtime) is not None:
             text = f"the process is running, but does not respond on {settings.socket}"
-            yield Finding(WRONG, "agent", text, "unless it is still starting, run 'weave stop', then 'weave launch'")
+            yield Finding(WRONG, "agent", text, f"unless it is still starting, {RESTART}")
         else:
-            yield Finding(LOOK, "agent", str(error), "start it with 'weave launch'")
+            yield Finding(LOOK, "agent", str(error), "start it with 'weave launch --resume'")
             yield from _ports(settings)
             yield from _sockets(settings.proxy.listen if settings.proxy else (), is_running=False)
     if settings.config.is_node:
         yield check_pod_network(Path(install.NETWORKS))
+    if warning := etc_default_weave.read().permission_warning():
+        yield Finding(LOOK, "configuration", warning)
     yield from _dns(settings)
     yield _clock()
     yield _disk(settings)
@@ -108,7 +113,7 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
     yield from _sockets(listen, is_running=True)
     yield from container_findings(settings.socket, settings.proxy if listen else None)
     if not settings.config.is_node and not (settings.runtime / MARKER).exists():
-        yield from _next_boot()
+        yield from _next_boot(settings)
 
 
 def _proxy_addresses(settings: Settings) -> list[str]:
@@ -124,13 +129,13 @@ def _sockets(listen: Iterable[str], *, is_running: bool) -> Iterator[Finding]:
     for path in (Path(address.removeprefix("unix://")) for address in listen if address.startswith("unix://")):
         if os.path.isdir(path):
             text = f"{path} is a directory: Docker creates one when a container mounts a socket that does not exist"
-            yield Finding(WRONG, "sockets", text, f"rmdir {path}, then launch again")
+            yield Finding(WRONG, "sockets", text, f"rmdir {path}, then {RESTART}")
         elif is_running and not path.is_socket():
             text = f"{path} was removed or replaced, so Docker clients cannot reach the proxy"
-            yield Finding(WRONG, "sockets", text, "run 'weave stop', then launch again")
+            yield Finding(WRONG, "sockets", text, RESTART)
 
 
-def _next_boot() -> Iterator[Finding]:
+def _next_boot(settings: Settings) -> Iterator[Finding]:
     """Check that systemd starts the agent at boot, and with this version's unit."""
     unit = systemd_unit.find(os.environ)
     if unit is None:
@@ -142,7 +147,8 @@ def _next_boot() -> Iterator[Finding]:
     if unit.is_enabled:
         yield Finding(OK, "systemd", "the agent starts at boot")
     else:
-        advice = "run 'weave stop', then 'weave launch' without --no-restart"
+        options = in_effect(last_options(settings.runtime), {})
+        advice = f"run: {relaunch_command([option for option in options if option.name != NO_RESTART])}"
         if not unit.file:
             advice = f"{' && '.join(systemd_unit.install_commands())}; {advice}"
         yield Finding(LOOK, "systemd", "the agent does not start at boot", advice)
@@ -155,9 +161,7 @@ def _ports(settings: Settings) -> Iterator[Finding]:
         why = _bind_error(socket.SOCK_STREAM if name == "TCP" else socket.SOCK_DGRAM, host, port)
         if why:
             is_in_use = True
-            advice = (
-                f"find the process with 'ss -ln{name[0].lower()}p sport = :{port}', or launch with another {option}"
-            )
+            advice = f"find the process with 'ss -ln{name[0].lower()}p sport = :{port}', or use 'weave set {option}'"
             yield Finding(WRONG, "ports", f"{name} {host or '*'}:{port}: {why}", advice)
     if not is_in_use:
         yield Finding(
@@ -244,7 +248,7 @@ def _dns(settings: Settings) -> Iterator[Finding]:
             WRONG,
             "names",
             f"peer {name}: {why}",
-            "launch with the peer's IP address, or fix DNS resolution on this host",
+            "run 'weave connect' with the peer's IP address, or fix DNS resolution on this host",
         )
 
 

@@ -17,7 +17,7 @@ LISTENING = {"tcp": "0A", "udp": "07"}
 """The state of a server's socket in /proc/net. Source: proc_net(5)."""
 REMEDY = (
     "make the server listen on 0.0.0.0 (for Next.js and others that listen on $HOSTNAME: -e HOSTNAME=0.0.0.0), "
-    "or launch with --no-rewrite-hosts"
+    "or run 'weave set --no-rewrite-hosts'"
 )
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address

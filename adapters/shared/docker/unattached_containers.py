@@ -72,7 +72,7 @@ def _reason(name: str, mode: str, config: Mapping[str, Any]) -> tuple[str, str, 
     if mode == "none":
         return "it was created with --net=none and without the proxy", attach, True
     why = "it was created without the proxy (sudo, cron and new shells lack the DOCKER_HOST of 'weave env')"
-    return why, f"{attach}; 'weave launch --all-containers' attaches all such containers", False
+    return why, f"{attach}; 'weave set --all-containers' attaches all such containers", False
 
 
 def _is_attached(inspected: Mapping[str, Any], attached: Collection[str]) -> bool:

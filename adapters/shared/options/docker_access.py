@@ -10,7 +10,7 @@ from ipaddress import IPv6Address, ip_address
 
 from adapters.shared.options.docker_proxy import ProxyOptions
 
-ADVICE = "launch with --tlsverify --tlscacert FILE --tlscert FILE --tlskey FILE"
+ADVICE = "run 'weave set --tlsverify --tlscacert FILE --tlscert FILE --tlskey FILE'"
 
 
 def warnings_of(options: ProxyOptions) -> list[str]:
@@ -26,7 +26,7 @@ def alarm_of(options: ProxyOptions) -> str:
     public = [address for address in over_tcp if not _is_loopback(address)]
     if public:
         text = f"anyone who can reach {' or '.join(public)} controls Docker at {options.docker} as root"
-        return f"{text}: {ADVICE}, or without this -H"
+        return f"{text}: {ADVICE}, or set another -H"
     # A client certificate means that the daemon authenticates its clients, unless it is merely the listeners' own.
     has_certificate = options.docker_tls is not None and options.docker_tls[1] and options.docker_tls != options.tls
     if over_tcp and has_certificate:

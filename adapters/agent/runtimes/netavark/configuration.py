@@ -61,7 +61,7 @@ def created(network: Json, config: Config) -> dict[str, Any]:
             raise _config_error(f"--subnet {subnet}: {why}")
     has_ipv6 = any(not is_v4(subnet.lo) for subnet in subnets or config.subnets)
     if network.get("ipv6_enabled") and not has_ipv6:
-        raise _config_error("--ipv6 requires an IPv6 --subnet, or an IPv6 range in 'weave launch --ipalloc-range'")
+        raise _config_error("--ipv6 requires an IPv6 --subnet, or an IPv6 range from 'weave set --ipalloc-range'")
     # Report invalid routes and options now, rather than when the first container starts.
     _routes(network, options, subnets)
     _mtu(options)

@@ -71,9 +71,9 @@ def test_request_fails_with_launch_advice_if_the_agent_stays_down(tmp_path: Path
     async def nothing() -> None:
         return
 
-    with pytest.raises(NotRunning, match=r"has been unreachable for 0.2 s: .*'weave launch'"):
+    with pytest.raises(NotRunning, match=r"has been unreachable for 0.2 s: .*'weave launch --resume'"):
         query_agent(tmp_path / "control.sock", nothing, restart_s=0.2)
-    with pytest.raises(NotRunning, match="is not running; start it with 'weave launch'"):
+    with pytest.raises(NotRunning, match="is not running; start it with 'weave launch --resume'"):
         query_agent(tmp_path / "control.sock", nothing, restart_s=0)
 
 

@@ -61,7 +61,7 @@ def test_changed_machine_id_keeps_the_peer_name_and_warns_until_confirmed(tmp_pa
     for _ in range(2):
         (warning,) = keep_name(tmp_path, NAME, machine="two")
         assert "weave reset --force" in warning
-        assert f"weave launch --name {NAME}" in warning
+        assert f"weave set --name {NAME}" in warning
     assert keep_name(tmp_path, NAME, is_given=True, machine="two") == (), "an explicit name confirms the change"
     assert keep_name(tmp_path, NAME, machine="two") == ()
     assert keep_name(tmp_path, NAME, machine="two") == ()

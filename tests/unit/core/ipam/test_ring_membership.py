@@ -95,7 +95,7 @@ def test_mismatched_ip_ranges_raise_an_alarm_before_a_ring_exists() -> None:
         "IP allocation is split, because hosts were launched with different --ipalloc-range: "
         f"h1 has 10.32.0.0/26, not divided yet; h2 has {OTHER}, not divided yet. "
     )
-    assert "'weave stop', then 'weave launch' with the right one" in alarm
+    assert "'weave set --ipalloc-range' with the right one" in alarm
 
 
 def test_hosts_of_another_ring_are_not_asked_for_space() -> None:
@@ -107,7 +107,7 @@ def test_hosts_of_another_ring_are_not_asked_for_space() -> None:
     assert h1.reply(allocation) is None
     assert pending_reason(h1) == (
         "no free address in 10.32.0.0/26: 1 other owner, 1 launched with other settings since (h2); "
-        "launch them with --ipalloc-range and --ipalloc-init as here"
+        "use 'weave set' to give them the --ipalloc-range and --ipalloc-init of this host"
     )
     assert h1.reply(claim) == (
         "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - "

@@ -153,7 +153,7 @@ def host_with_duplicate_peer() -> Playbook:
     (rejection,) = sent(effects, NameTaken)
     assert rejection.why == (
         f"another host with the name {HIGH} is connected from 10.0.0.9: "
-        "give one of them another name: run 'weave stop' there, then 'weave launch' with another --name"
+        "give one of them another name: run 'weave set --name' there with an unused one"
     )
     return host
 
@@ -163,7 +163,7 @@ def test_duplicate_of_a_connected_peer_name_is_rejected_with_the_reason() -> Non
     assert host.replica.mesh.sessions.links[HIGH] == 1
     assert host.replica.mesh.alarms() == (
         f"two hosts have the name {HIGH}: the one at 10.0.0.9 keeps it here, n9 at 10.0.0.77 was refused; "
-        "give one of them another name: run 'weave stop' there, then 'weave launch' with another --name",
+        "give one of them another name: run 'weave set --name' there with an unused one",
     )
 
 

@@ -24,3 +24,9 @@ def test_every_entry_translates_its_own_message() -> None:
     values = [f"<{number}>" for number in range(9)]
     wrong = [new for new, old in TABLE.items() if former_wordings(new.format(*values))[0] != old.format(*values)]
     assert wrong == []
+
+
+def test_wording_of_version_0_7_0_is_among_the_former_ones() -> None:
+    line = "give one of them another name: run 'weave set --name' there with an unused one"
+    released = "give one of them another name: run 'weave stop' there, then 'weave launch' with another --name"
+    assert released in former_wordings(line)
