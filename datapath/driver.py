@@ -359,8 +359,7 @@ class KernelDriver:
         translated = _if_readable(lambda: self._programs.translated_connections().count, 0)
         sleeve = self._sleeve
         sleeve_counters, deaths = ({}, 0) if sleeve is None else (sleeve.counters, sleeve.deaths)
-        refused: tuple[PolicyDrop, ...] = _if_readable(lambda: self._programs.policy.drops(), ())
-        return Counters(programs, firewall_drops, sleeve_counters, deaths, failure, translated, refused)
+        return Counters(programs, firewall_drops, sleeve_counters, deaths, failure, translated)
 
     @property
     def _port_name(self) -> str:

@@ -48,7 +48,7 @@ weave service       export <service> <port>[/udp] [--on <host>|all ...] [--to <t
                     ls [<service>] [--json]
                     rm <service> ...
 
-weave policy        apply <file> ... | ls [--json] | rm <policy> ... | drops
+weave policy        apply <file> ... | ls [--json] | rm <policy> ... | drops [--all] [<name>]
 
 weave dns-add       [<ip> ...] <container> [-h <name>] | <ip> ... -h <name>
                     [--ttl <seconds>] [--port _<service>._<protocol>=<port>] [--txt <text>]

@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from core.kernel.policy_objects import PolicyDrop
-
 
 @dataclass(frozen=True, slots=True)
 class Counters:
@@ -28,5 +26,3 @@ class Counters:
     """Why a counter is missing; empty if none is."""
     translated_connections: int = 0
     """A gauge of container connections that passed through the host's NAT in the last five minutes."""
-    policy_drops: tuple[PolicyDrop, ...] = ()
-    """The most recent drops by network policy."""
