@@ -41,7 +41,7 @@ class DockerProcess(AgentPart):
         self._process = process
         self._sockets: Sockets = {}
         self._is_ready = asyncio.Event()
-        self._job_alarm = ""
+        self._alarm = ""
         self._supervisor = Supervisor(
             process, name, log, connect=lambda: process.connect(self._sockets), follow=self._follow
         )
@@ -51,8 +51,8 @@ class DockerProcess(AgentPart):
         raise NotImplementedError
 
     def alarm(self) -> str:
-        """Return the alarm about the process's failing jobs."""
-        return self._job_alarm and f"in {self.name}, {self._job_alarm}"
+        """Return the alarm that the process has sent."""
+        return self._alarm and f"in {self.name}, {self._alarm}"
 
     async def start(self) -> None:
         """Open the listening sockets, and start the process. Raises: StartError."""
@@ -85,13 +85,13 @@ class DockerProcess(AgentPart):
                 for line in lines:
                     await self._on_line(line)
         self._is_ready.clear()
-        self._job_alarm = ""
+        self._alarm = ""
         return "its process died"
 
     async def _on_line(self, line: bytes) -> None:
         """Handle `ALARM` or `READY`, the only messages of such a process."""
         if line.startswith(ALARM):
-            self._job_alarm = line.removeprefix(ALARM).decode(errors="replace")
+            self._alarm = line.removeprefix(ALARM).decode(errors="replace")
         else:
             await asyncio.to_thread(self._process.retire_predecessors)
             self._is_ready.set()

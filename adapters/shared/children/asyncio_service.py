@@ -49,6 +49,7 @@ class HelperService:
         self._on_new_agent = on_new_agent
         self._agent: socket.socket | None = None
         self._failures: JobFailures | None = None
+        self._own_alarm = ""
         self.leaving = asyncio.Event()
         """Set when this process must stop accepting clients, drain its requests and exit."""
         self.ending = asyncio.Event()
@@ -68,6 +69,11 @@ class HelperService:
         """Log the failures of this process's jobs from now on, and send their alarm to the agent."""
         self._failures = JobFailures(log, self._send_alarm)
         self._loop.set_exception_handler(self._failures.handle)
+
+    def set_alarm(self, text: str) -> None:
+        """Raise an alarm of this process in the agent's status. An empty text clears it."""
+        self._own_alarm = text
+        self._send_alarm()
 
     def begin(self) -> None:
         """Report readiness to the agent, which then instructs the previous process to drain and exit."""
@@ -100,12 +106,15 @@ class HelperService:
 
     def _report_ready(self) -> None:
         self._send(READY)
-        if self._failures is not None and self._failures.alarm():
+        if self._alarm():
             self._send_alarm()
 
+    def _alarm(self) -> str:
+        of_jobs = "" if self._failures is None else self._failures.alarm()
+        return ". Also, ".join(filter(None, (self._own_alarm, of_jobs)))
+
     def _send_alarm(self) -> None:
-        assert self._failures is not None, "job failures must be tracked"
-        text = " ".join(self._failures.alarm().split())
+        text = " ".join(self._alarm().split())
         self._send(ALARM + text.encode(errors="replace")[:ALARM_SIZE_MAX] + b"\n")
 
     def _send(self, line: bytes) -> None:

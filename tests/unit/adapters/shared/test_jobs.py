@@ -122,6 +122,8 @@ def test_alarm_of_a_helper_process_reaches_the_agent(tmp_path: Path, monkeypatch
         await until(part.alarm)
         assert part.alarm().startswith("in the Docker proxy, watching Docker failed unexpectedly: KeyError")
         await until(lambda: not part.alarm())
+        service.set_alarm("two\nlines")
+        await until(lambda: part.alarm() == "in the Docker proxy, two lines")
         following.cancel()
         service.close()
 
