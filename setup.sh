@@ -24,6 +24,22 @@ step() {
     return $status
 }
 
+# apt_get ARGUMENT...: run apt-get, and wait up to ten minutes while another apt holds a lock, as on a cloud machine that
+# has just booted. DPkg::Lock::Timeout is not enough: it covers neither the package lists nor the download directory.
+apt_get() {
+    tries=0
+    until errors=$(LC_ALL=C apt-get "$@" 2>&1 >/dev/null); do
+        case $errors in
+        *"Could not get lock"*) tries=$((tries + 1)) ;;
+        *) tries=300 ;;
+        esac
+        [ $tries -lt 300 ] || { printf '\n%s\n' "$errors" >&2 && return 1; }
+        [ $tries != 1 ] || printf '(waiting for another apt process to finish)' >&2
+        sleep 2
+    done
+    [ -z "$errors" ] || printf '\n%s\n' "$errors" >&2
+}
+
 # Each entry is PROGRAM:PACKAGE or PATH:PACKAGE.
 agent="ip:iproute2 ping:iputils-ping nft:nftables"
 build="clang:clang llvm-strip:llvm /usr/include/linux/bpf.h:linux-libc-dev /usr/include/bpf/bpf_helpers.h:libbpf-dev"
@@ -58,9 +74,9 @@ done
 
 if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     export DEBIAN_FRONTEND=noninteractive DEBCONF_NOWARNINGS=yes
-    step "updating the package lists" apt-get update -qq
+    step "updating the package lists" apt_get update -qq
     # shellcheck disable=SC2086  # one word per package
-    step "installing$missing" apt-get install -y -qq --no-install-recommends $missing
+    step "installing$missing" apt_get install -y -qq --no-install-recommends $missing
 elif [ -n "$missing" ]; then
     echo "setup: some Debian packages are missing; to install them, run as root: apt-get install$missing" >&2
     case $missing in *python3-venv*) exit 1 ;; esac
