@@ -29,7 +29,9 @@ from adapters.agent.children.handover import NAMES, SLEEVE, ChildProcess, module
 from adapters.agent.children.preloaded import PreloadedProcess
 from adapters.agent.dns.listeners import Listeners
 from adapters.agent.dns.process import DnsServerProcess, check_address
+from adapters.agent.dns.relays import Relays
 from adapters.agent.health_checks.checker import Checker
+from adapters.agent.http.address_routes import AddressRoutes
 from adapters.agent.http.attach_routes import AttachRoutes
 from adapters.agent.http.commands import Commands
 from adapters.agent.http.dns_routes import NameRoutes
@@ -65,6 +67,7 @@ from adapters.agent.runtimes.bridges import RuntimeBridges
 from adapters.agent.runtimes.cni.install import READY
 from adapters.agent.runtimes.cni.plugin import CniPlugin
 from adapters.agent.runtimes.connector import Connector
+from adapters.agent.runtimes.docker.parts import container_parts
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
 from adapters.agent.stale_flows import StaleFlows
@@ -104,7 +107,7 @@ from datapath.devices.duplicate_address_detection import Prober
 from datapath.devices.neighbour_table import raise_limits
 from datapath.devices.routes import UnderlayCache, overlapping_route, underlay_mtu
 from datapath.driver import KernelDriver
-from datapath.firewall import agent_ports, dns_redirect, published_ports, retired_tables
+from datapath.firewall import agent_ports, dns_redirect, dns_relay, published_ports, retired_tables
 from datapath.firewall.dns_redirect import RedirectTable
 from datapath.firewall.iptables_accept import legacy_fingerprint
 from datapath.firewall.overlay_firewall import unsupported_reason as why_no_guard
@@ -241,6 +244,7 @@ async def _serve(
         PeriodicJob("raising the neighbour cache limits", raise_limits, 5, log.write),
         PeriodicJob("removing the firewall tables of older versions", retired_tables.check, 3600, log.write),
         Alarm(loop.job_failures.alarm),
+        Alarm(driver.udp_flows.alarm),
     ]
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
     parts: list[AgentPart] = [
@@ -300,9 +304,11 @@ def user_facing_parts(
     if config.dns:
         options, namespace = settings.name_server, driver.name_server_namespace
         listeners = Listeners(options, config.name_server_addresses, namespace, redirect, host_addresses)
-        name_server = DnsServerProcess(options, settings.runtime, listeners, report=report, note=note)
+        relays = Relays(settings, dns_relay, note)
+        name_server = DnsServerProcess(options, settings.runtime, listeners, report=report, note=note, relays=relays)
+        more = (*more, relays)
     others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
-    others += more
+    others += [*more, *container_parts(settings, replica, report, note)]
     others.append(MigrationPart(settings, replica, requests, partial(gateway_link.ensure, driver.program_fds), note))
     if config.runs_gateway:
         others.append(StaleFlows(gateway_socket(settings.data), replica.facts.peers, run_in, note))
@@ -321,6 +327,7 @@ def user_facing_parts(
         PeerRoutes(requests),
         AttachRoutes(settings, requests, kernel, report),
         IpRoutes(settings, status, commands),
+        AddressRoutes(replica),
         NameRoutes(settings, status, commands),
         ServiceRoutes(status, commands),
         PolicyRoutes(status, commands, containers, kernel),
