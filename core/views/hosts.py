@@ -10,7 +10,7 @@ from core.facts.keys import read_attachment_key, read_retired_key
 from core.facts.types import AttachmentRecord, RetiredRecord
 from core.types import PeerName
 from core.views.status import Status
-from core.views.topology_map.container_names import ContainerNames
+from core.views.topology_map.container_names import HASH, ContainerNames
 
 Item = dict[str, Any]  # JSON of any kind
 
@@ -56,7 +56,9 @@ def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
     container_names = ContainerNames(status, facts)
     in_dns: dict[tuple[PeerName, str], dict[str, None]] = {}
     for entry in status.names:
-        in_dns.setdefault((entry.peer, entry.container), {})[entry.name.removesuffix(".")] = None
+        # A hostname that Docker generated says nothing about its container.
+        if not HASH.fullmatch(entry.name.partition(".")[0]):
+            in_dns.setdefault((entry.peer, entry.container), {})[entry.name.removesuffix(".")] = None
     addresses: dict[tuple[PeerName, str], list[str]] = {}
     for peer, key, record in facts.all(AttachmentRecord):
         addresses.setdefault((peer, read_attachment_key(key)[0]), []).extend(record.addresses)

@@ -24,6 +24,8 @@ ONE_OFF = "com.docker.compose.oneoff"
 """Label of a container of `docker compose run`, which has the label of its service but does not serve."""
 GENERATED = re.compile("[0-9a-f]{12}")
 """A hostname that Docker derived from an ID. Tools that recreate a container copy it from the old one."""
+TEMPORARY = re.compile("[0-9a-f]{12}_.+")
+"""The name that Compose gives a container while it recreates it. Proxies up to 0.7.0 made that its hostname."""
 
 Description = Mapping[str, Any]
 
@@ -60,6 +62,8 @@ def dns_names(
     # The runtimes add these to the aliases themselves.
     implied = (name, config.get("Hostname"), str(container.get("Id"))[:SHORT_ID_SIZE])
     names += [alias.rstrip(".") if "." in alias else f"{alias}.{group}" for alias in aliases if alias not in implied]
+    if _has_generated_hostname(container, domain):
+        names.append(f"{config['Hostname']}.{domain}")
     return tuple(dict.fromkeys(f"{candidate}." for candidate in names if _is_within(candidate, domain)))
 
 
@@ -108,6 +112,15 @@ def _user_hostname(container: Description, domain: str) -> str:
         if uses_host_uts or GENERATED.fullmatch(hostname) or _is_set_by_proxy(config, domain)
         else hostname.strip(".")
     )
+
+
+def _has_generated_hostname(container: Description, domain: str) -> bool:
+    """Return whether the hostname was derived from an ID, and `hostname -f` does not put it into another domain."""
+    config = container.get("Config") or {}
+    hostname, own = str(config.get("Hostname") or ""), str(config.get("Domainname") or "").strip(".")
+    if (container.get("HostConfig") or {}).get("UTSMode") == "host" or not _is_within(f"x.{own or domain}", domain):
+        return False
+    return bool(GENERATED.fullmatch(hostname) or (TEMPORARY.fullmatch(hostname) and _is_set_by_proxy(config, domain)))
 
 
 def _is_set_by_proxy(config: Description, domain: str) -> bool:

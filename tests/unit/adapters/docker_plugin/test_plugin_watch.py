@@ -192,12 +192,18 @@ def test_docker_errors_for_the_default_network_are_logged(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("name", "host", "domain", "aliases", "names"),
     [
-        ("/web", "0123456789ab", "", None, ["web.weave.local."]),
+        ("/web", "0123456789ab", "", None, ["web.weave.local.", "0123456789ab.weave.local."]),
         ("/web", "abc", "", ["abc", "01"], ["abc.weave.local.", "web.weave.local.", "01.weave.local."]),
         ("/web", "h", "a.weave.local", ["api"], ["h.a.weave.local.", "web.weave.local.", "api.a.weave.local."]),
         ("/web", "h", "weave.local", [], ["h.weave.local.", "web.weave.local."]),
         ("/web", "h.weave.local", "", ["api.weave.local"], ["h.weave.local.", "web.weave.local.", "api.weave.local."]),
-        ("/p_web_1", "0123456789ab", "", ["web", "0123456789ab"], ["p_web_1.weave.local.", "web.weave.local."]),
+        (
+            "/p_web_1",
+            "0123456789ab",
+            "",
+            ["web", "0123456789ab"],
+            ["p_web_1.weave.local.", "web.weave.local.", "0123456789ab.weave.local."],
+        ),
         ("/web", "h", "elsewhere", ["api.weave.local."], ["web.weave.local.", "api.weave.local."]),
     ],
 )
