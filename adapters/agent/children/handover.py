@@ -42,9 +42,9 @@ from core.version import VERSION
 
 ROOT = Path(__file__).parents[3]
 """The directory that contains the packages."""
-NAMES, PROXY, PLUGIN, SLEEVE = "names", "proxy", "plugin", "sleeve"
-KINDS = (NAMES, PROXY, PLUGIN, SLEEVE)
-"""The kinds of helper process: DNS server, Docker proxy, Docker plugin, sleeve."""
+NAMES, PROXY, PLUGIN, SLEEVE, DISCOVERY = "names", "proxy", "plugin", "sleeve", "discovery"
+KINDS = (NAMES, PROXY, PLUGIN, SLEEVE, DISCOVERY)
+"""The kinds of helper process: DNS server, Docker proxy, Docker plugin, sleeve, discovery socket."""
 GREETING_S = 10.0
 """The timeout for a process's greeting. A process that exceeds it is considered hung, and is killed."""
 BLOCKED_MAX_S = 30

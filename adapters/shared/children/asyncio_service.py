@@ -39,14 +39,18 @@ class HelperService:
         setup: Setup,
         sockets: Callable[[], Mapping[str, socket.socket]],
         on_new_agent: Callable[[], None] = lambda: None,
+        on_data: Callable[[bytes], None] = lambda _: None,
     ) -> None:
         """`agent` is the connection to the agent that started this process; `on_new_agent` is called for later ones.
 
-        `sockets` returns the sockets on which clients connect, by name. Raises: OSError.
+        `sockets` returns the sockets on which clients connect, by name. `on_data` gets what the agent sends.
+
+        Raises: OSError.
         """
         self._loop = asyncio.get_running_loop()
         self._control = ControlSocket(setup, sockets)
         self._on_new_agent = on_new_agent
+        self._on_data = on_data
         self._agent: socket.socket | None = None
         self._failures: JobFailures | None = None
         self._own_alarm = ""
@@ -124,7 +128,8 @@ class HelperService:
 
     def _read_agent(self, agent: socket.socket) -> None:
         with contextlib.suppress(BlockingIOError, ConnectionError):
-            if agent.recv(4096):
+            if data := agent.recv(65_536):
+                self._on_data(data)
                 return
         self._disconnect()
         self._next_check = self._loop.call_later(CHECK_S, self._check_abandoned)
