@@ -1,11 +1,13 @@
 """Runs a real Docker daemon behind weavenet's Docker API proxy on a test host. `conftest.py` shares one instance.
 
-The daemon listens on its Unix socket and on TCP with TLS. The proxy listens on a Unix socket and on plain TCP.
+The daemon listens on its Unix socket and on TCP with TLS, which is set in its configuration file. The proxy listens on
+a Unix socket and on plain TCP.
 """
 
 from __future__ import annotations
 
 import io
+import json
 import os
 import signal
 import socket
@@ -31,7 +33,9 @@ class Proxied(Docker):
 
     def __init__(self, lab: Lab, host: str, directory: Path) -> None:
         self.tls_options = certificates(directory)
-        tls_listener = ("-H", TLS_ADDRESS, "--tlsverify", *self.tls_options)
+        tls_files = dict(option.removeprefix("--").split("=", 1) for option in self.tls_options)
+        (directory / "daemon.json").write_text(json.dumps({"tlsverify": True, **tls_files}))
+        tls_listener = ("-H", TLS_ADDRESS, f"--config-file={directory}/daemon.json")
         super().__init__(lab, host, directory, "--bridge=none", "--iptables=false", *tls_listener)
         self.directory = directory
         self.proxy = f"unix://{directory}/proxy.sock"

@@ -9,6 +9,8 @@ DOCKER_TLS, DOCKER_TLS_VERIFY and DOCKER_CERT_PATH.
 
 from __future__ import annotations
 
+import codecs
+import json
 import os
 import ssl
 from collections.abc import Mapping, Sequence
@@ -19,6 +21,10 @@ from typing import NamedTuple
 DAEMON = "dockerd"
 DEFAULT_NAMES = {"tlscacert": "ca.pem", "tlscert": "cert.pem", "tlskey": "key.pem"}
 """The default file names in DOCKER_CERT_PATH or `~/.docker`."""
+SWITCHES = ("tls", "tlsverify")
+TRUE = ("1", "t", "T", "true", "TRUE", "True")
+"""What Go's `strconv.ParseBool` reads as true."""
+CONFIG_FILE = "/etc/docker/daemon.json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,21 +68,32 @@ class Tls:
 
 
 def of_daemon(args: Sequence[str], directory: str) -> Tls | None:
-    """Parse a daemon's command line; `directory` contains the default files. Return None without TLS."""
-    flags: dict[str, str] = {}
+    """Parse the TLS flags of a Docker command line; `directory` contains the default files. Return None without TLS."""
+    return _of_settings(_flags(args), directory)
+
+
+def _flags(args: Sequence[str]) -> dict[str, object]:
+    """Return the flags that concern TLS, with the names and types that they have in `daemon.json`."""
+    flags: dict[str, object] = {}
     for index, arg in enumerate(args):
         name, equals, value = arg.lstrip("-").partition("=")
-        if not arg.startswith("-") or not name.startswith("tls"):
+        if not arg.startswith("-"):
             continue
-        if name in DEFAULT_NAMES:
+        if name in (*DEFAULT_NAMES, "config-file"):
             flags[name] = value if equals else "".join(args[index + 1 : index + 2])
-        elif name in ("tls", "tlsverify"):
-            flags[name] = value if equals else "true"
-    is_verifying = flags.get("tlsverify") == "true"
-    if not is_verifying and flags.get("tls") != "true":
+        elif name in SWITCHES:
+            flags[name] = not equals or value in TRUE
+    return flags
+
+
+def _of_settings(settings: Mapping[str, object], directory: str) -> Tls | None:
+    # In Docker, any value of `tlsverify` turns TLS on.
+    if settings.get("tlsverify") is None and not settings.get("tls"):
         return None
-    cacert, cert, key = (flags.get(name) or os.path.join(directory, file) for name, file in DEFAULT_NAMES.items())
-    return Tls((cacert, cert, key), is_verifying)
+    cacert, cert, key = (
+        str(settings.get(name) or os.path.join(directory, file)) for name, file in DEFAULT_NAMES.items()
+    )
+    return Tls((cacert, cert, key), bool(settings.get("tlsverify")))
 
 
 def of_client(env: Mapping[str, str]) -> Tls | None:
@@ -99,7 +116,7 @@ class Daemon(NamedTuple):
 
 
 def running_daemon() -> Daemon | None:
-    """Return the daemon in our network namespace; None if none is running."""
+    """Return the daemon in our network namespace; None if none is running, or if its settings are unreadable."""
     own = os.readlink("/proc/self/ns/net")
     for process in Path("/proc").iterdir():
         if not process.name.isdigit():
@@ -107,12 +124,43 @@ def running_daemon() -> Daemon | None:
         try:
             if (process / "comm").read_text().strip() != DAEMON or os.readlink(process / "ns/net") != own:
                 continue
-            args = (process / "cmdline").read_bytes().decode("utf-8", "surrogateescape").split("\0")
-            variables = (process / "environ").read_bytes().decode("utf-8", "surrogateescape").split("\0")
-        except OSError:
-            # The process has exited in the meantime.
+            return Daemon(int(process.name), of_process(process))
+        except (OSError, ValueError):
+            # The process has exited in the meantime, or its configuration file was damaged after it had started.
             continue
-        environment = dict(item.partition("=")[::2] for item in variables)
-        home = os.path.join(environment.get("HOME", "/root"), ".docker")
-        return Daemon(int(process.name), of_daemon(args[1:], environment.get("DOCKER_CERT_PATH") or home))
     return None
+
+
+def of_process(process: Path) -> Tls | None:
+    """Return the TLS settings of the daemon at `/proc/PID`, from its flags and its configuration file.
+
+    Source: `loadDaemonCliConfig` in moby's cmd/dockerd/daemon.go. Raises: OSError, ValueError.
+    """
+    flags = _flags(os.fsdecode((process / "cmdline").read_bytes()).split("\0")[1:])
+    variables = os.fsdecode((process / "environ").read_bytes()).split("\0")
+    environment = dict(item.partition("=")[::2] for item in variables)
+    settings = {**_read_config(process, flags), **flags}
+    if settings.get("tls") and settings.get("tlsverify") is None:
+        # Since 20.10, the daemon verifies clients unless that is turned off explicitly.
+        settings["tlsverify"] = True
+    # This comes last, because it fails if the file was missing only because the process has exited.
+    cwd = os.readlink(process / "cwd")
+    home = os.path.join(environment.get("HOME", "/root"), ".docker")
+    tls = _of_settings(settings, environment.get("DOCKER_CERT_PATH") or home)
+    if tls is None:
+        return None
+    cacert, cert, key = (os.path.join(cwd, file) for file in tls.files)
+    return Tls((cacert, cert, key), tls.is_verifying)
+
+
+def _read_config(process: Path, flags: Mapping[str, object]) -> dict[str, object]:
+    """Read a daemon's configuration file as the daemon sees it, also in a snap. Raises: OSError, ValueError."""
+    name = str(flags.get("config-file", CONFIG_FILE))
+    file = process / ("root" if name.startswith("/") else "cwd") / name.lstrip("/")
+    if not name or ("config-file" not in flags and not os.path.lexists(file)):
+        return {}
+    content = file.read_bytes()
+    config = json.loads(content) if content.removeprefix(codecs.BOM_UTF8).strip() else None
+    if not isinstance(config, dict | None):
+        raise ValueError(f"{name} does not contain a JSON object")
+    return config or {}
