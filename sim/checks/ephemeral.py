@@ -4,7 +4,7 @@ A host that is launched with `--ephemeral` is removed from the network if it sta
 over its IP addresses. The checks are:
 
 - Only ephemeral hosts are removed automatically, and only if all remaining hosts agree.
-- A host that is merely partitioned stops allocating addresses before it is removed.
+- A host that is merely partitioned or suspended stops allocating addresses before it is removed.
 - No address is used twice, in scenarios that never run out of addresses (`Scenario.plenty`).
 - After faults end, ephemeral hosts that are gone own no addresses.
 """

@@ -134,6 +134,8 @@ class FaultInjector:
             context.later(ephemeral.PARTITIONS_MS, partial(ephemeral.partitions, context))
         if profile == "ephemeral":
             schedule.every(0, ephemeral.DEPARTURES_MS, entropy, partial(ephemeral.departures, context))
+            sleepers = GeneratorContext(simulation, schedule, random.Random(f"{seed}/suspends"))
+            schedule.every(0, ephemeral.SUSPENDS_MS, sleepers.entropy, partial(ephemeral.suspends, sleepers))
         if profile == "reinstall":
             schedule.every(0, reinstalls.REINSTALLS_MS, entropy, partial(reinstalls.reinstalls, context))
         if profile == "takeover":
