@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
 import random
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -12,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from adapters.agent import main
 from adapters.agent.loop import Loop
 from adapters.agent.mesh.transport import Transport
 from adapters.agent.part import AgentPart
@@ -21,6 +23,7 @@ from adapters.agent.storage.journal_file import JournalFile
 from adapters.agent.watchers.underlay_watch import PeriodicJob
 from adapters.shared.clock import now
 from adapters.shared.jobs import keep_running
+from adapters.shared.log import Log
 from core.config import Config, SeedMode
 from core.effects import (
     Announce,
@@ -468,6 +471,25 @@ def test_failed_job_raises_an_alarm_and_does_not_stop_the_loop(tmp_path: Path, e
             running.cancel()
             harness.loop.stop()
             await harness.loop.run()
+
+    run(test)
+
+
+def test_agent_restarts_a_failed_component(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("adapters.shared.jobs.RETRY_MIN_S", 0.001)
+
+    async def test() -> None:
+        async with loop_harness(tmp_path, {}) as (harness, _):
+            errors = [AttributeError("odd")]
+
+            class Watch(AgentPart):
+                async def run(self) -> None:
+                    if errors:
+                        raise errors.pop()
+                    harness.loop.stop()
+
+            await main._run((Watch(),), harness.loop, Log(None, io.StringIO()), host(1), print)
+            assert harness.loop.job_failures.alarm().startswith("Watch failed unexpectedly")
 
     run(test)
 
