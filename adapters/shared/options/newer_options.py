@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 VARIABLE = "WEAVE_NEWER_OPTIONS"
-TAKES_VALUE = {"ephemeral": False}
+TAKES_VALUE = {"ephemeral": False, "plugin-dns": True, "share-labels": True}
 """Every option that version 0.6.0 lacks."""
 
 

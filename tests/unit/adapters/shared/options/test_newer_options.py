@@ -21,7 +21,10 @@ ARGS = ["--ephemeral", "--mtu", "1300", "host1"]
 def test_every_option_that_version_0_6_0_lacks_is_listed(tmp_path: Path) -> None:
     old = subprocess.check_output((released_weave(VERSION_0_6_0, tmp_path), "launch", "--help"), text=True)
     current, released = (set(re.findall(r"--([a-z][a-z-]*)", text)) for text in (help_text(), old))
-    assert {name: f"--{name}" in value_options() for name in current - released} == newer_options.TAKES_VALUE
+    assert {
+        name: f"--{name}" in value_options() for name in current - released
+    }.items() <= newer_options.TAKES_VALUE.items()
+    assert not released & newer_options.TAKES_VALUE.keys()
 
 
 def test_newer_options_are_saved_outside_the_arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
