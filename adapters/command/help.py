@@ -53,7 +53,7 @@ weave policy        apply <file> ... | ls [--json] | rm <policy> ... | drops [--
 weave dns-add       [<ip> ...] <container> [-h <name>] | <ip> ... -h <name>
                     [--ttl <seconds>] [--port _<service>._<protocol>=<port>] [--txt <text>]
       dns-remove    [<ip> ...] <container> [-h <name>] | <ip> ... [-h <name>]
-      dns-lookup    <name>
+      dns-lookup    [--wait [--timeout <seconds>]] <name>
       dns-args
 
 weave ipam gc       [--dry-run] [<ident> ...]
@@ -154,7 +154,10 @@ VERBS = {
     ),
     "dns-add": ("Add a DNS record for a container or for addresses.", "weave dns-add web -h shop.weave.local"),
     "dns-remove": ("Remove DNS records.", "weave dns-remove web -h shop.weave.local"),
-    "dns-lookup": ("Resolve a DNS name, and print its addresses.", "weave dns-lookup web"),
+    "dns-lookup": (
+        "Resolve a DNS name, and print its addresses. --wait waits up to 60 seconds for a container that is ready.",
+        "weave dns-lookup --wait db",
+    ),
     "dns-args": (
         "Print the options that make a Docker container use weave's DNS server.",
         "docker run $(weave dns-args) nginx",

@@ -144,4 +144,6 @@ def _lines(host: Item, widths: list[int]) -> Iterator[str]:
 
 
 def _row(container: Item) -> tuple[str, str, str]:
-    return container["Name"], " ".join(container["Addresses"]), " ".join(container["DNSNames"])
+    state = container.get("State", "ready")
+    names = [*container["DNSNames"], *([] if state == "ready" else [f"({state})"])]
+    return container["Name"], " ".join(container["Addresses"]), " ".join(names)
