@@ -13,6 +13,7 @@ import re
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,7 @@ from core.facts.index import FactIndex
 from core.formats.serialization import codec_of
 from core.formats.stored_names import stored_name
 from core.types import Instant
+from crdt.fact import Delta
 from crdt.store import Joined, Pool, Store
 
 REPOSITORY = Path(__file__).parents[1]
@@ -41,22 +43,24 @@ class Release:
             for path in package.rglob("*.py"):
                 path.write_text(re.sub(r"(?m)^from (core|crdt)\b", rf"from {self._package}.\1", path.read_text()))
             sys.path.insert(0, directory)
-            for name in ("core.replica", "core.serialization"):
+            is_moved = (package / "core/formats/serialization.py").exists()
+            serialization = "core.formats.serialization" if is_moved else "core.serialization"
+            for name in ("core.replica", serialization):
                 importlib.import_module(f"{self._package}.{name}")
             sys.path.remove(directory)
-        self._codec_of = self._find("core.serialization.codec_of")
+        self._codec_of = self._find(f"{serialization}.codec_of")
         self._pool, self.pool_of_today = self._find("crdt.store.Pool")(), Pool()
 
     def start(self, config: Config, recovered: Recovered, entropy: random.Random) -> ReleasedAgent:
-        """Create an agent of this release, with an empty journal."""
-        assert not recovered.streams
+        """Create an agent of this release."""
         settings = self.its(config, without="version")
         replica = self._find("core.replica.Replica")(settings, self.its(recovered), entropy, self._pool)
         return ReleasedAgent(self, replica, recovered)
 
     def its(self, value: Any, without: str = "") -> Any:
         """Convert a current dataclass to the release's type, omitting fields that the release lacks."""
-        kind = self._find(f"{type(value).__module__}.{stored_name(type(value))}")
+        module = sys.modules[f"{self._package}.{type(value).__module__}"]
+        kind = getattr(module, type(value).__name__, None) or getattr(module, stored_name(type(value)))
         plain = codec_of(type(value)).plain(value)
         assert isinstance(plain, dict)
         if isinstance(value, Config):
@@ -65,7 +69,8 @@ class Release:
 
     def of_today(self, effect: Any) -> Effect:
         """Convert an effect of the release to the current type."""
-        converted: Effect = codec_of(Effect).typed([type(effect).__name__, self._codec_of(type(effect)).plain(effect)])
+        plain = self._codec_of(type(effect)).plain(effect)
+        converted: Effect = codec_of(Effect).typed([stored_name(type(effect)), plain])
         return converted
 
     def _find(self, name: str) -> Any:
@@ -80,13 +85,17 @@ class ReleasedAgent:
         self._release, self._replica = release, replica
         self.mesh, self.marks = replica.mesh, replica.marks
         self.store, self.facts = Store(release.pool_of_today), FactIndex(recovered.origin)
+        self._absorb(recovered.streams)
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         """Handle an event, and return its effects."""
         release = self._release
         effects = list(map(release.of_today, self._replica.apply(release.its(event), release.its(at))))
-        for delta in (delta for effect in effects if isinstance(effect, Persist) for delta in effect.deltas):
+        self._absorb(delta for effect in effects if isinstance(effect, Persist) for delta in effect.deltas)
+        return effects
+
+    def _absorb(self, deltas: Iterable[Delta]) -> None:
+        for delta in deltas:
             if isinstance(joined := self.store.join(delta), Joined):
                 shared = None if delta.origin == self.facts.me else self.store.stream(delta.origin)
                 self.facts.absorb(delta.origin, joined.changed, joined.removed, shared)
-        return effects

@@ -19,7 +19,7 @@ from core.defaults import (
     PORT,
 )
 from core.ipam.address_range import Universe
-from core.types import PeerName, Subnet
+from core.types import SHORT_ID_MAX, PeerName, Subnet
 from core.version import VERSION
 from crdt.fact import Delta, Origin
 
@@ -133,6 +133,8 @@ class Config:
     may_give_way: bool = False
     """It was launched without peers and without `--ipalloc-init`, so a ring that it founds may be a mistake
     (`core.ipam.reinstalled_founder`)."""
+    hosts_max: int = SHORT_ID_MAX
+    """The number of streams at which the network admits no new host (`core.mesh.capacity`). Each needs a short ID."""
 
     @property
     def vxlan_port(self) -> int:

@@ -30,9 +30,10 @@ from core.facts.pod_names import with_pod_names
 from core.kernel.objects import KernelObject
 from core.kernel.plan import AttachmentId
 from core.log_level import LogLevel
+from core.mesh.capacity import refusal
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import CLUSTER, NOBODY, Instant, PeerName, RequestId
-from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, Change, Delta, Origin, size_of
+from crdt.fact import STORE_ORIGINS_MAX, STREAM_FACTS_MAX, STREAM_SIZE_MAX, Change, Delta, Origin, size_of
 from crdt.store import Joined, JoinResult, Stale, Store
 
 KEPT = 16
@@ -164,6 +165,11 @@ class Context:
         return len(self.facts.peers()) > self.config.full_mesh_max
 
     @property
+    def is_shut_out(self) -> bool:
+        """Whether the network is full, and this host has never published a fact in it."""
+        return self.store.count >= self.config.hosts_max and not self.store.incarnations(self.config.peer)
+
+    @property
     def room(self) -> int:
         """The bytes that may be written in reaction to other hosts' facts and messages.
 
@@ -196,6 +202,8 @@ class Context:
 
         Requests that depend on the network would wait forever, so they are rejected with this message.
         """
+        if self.is_shut_out:
+            return refusal(self.config, self.store.count)
         why, until_ms = self._barred
         return why if self.at.mono_ms < until_ms else ""
 
@@ -214,6 +222,12 @@ class Context:
         self.count_left -= 1
         self.facts.preview(change)
 
+    def accepts(self, origin: Origin) -> bool:
+        """Return whether this host stores a stream: no later incarnation has adopted it, and there is room for it."""
+        if origin.incarnation <= self.facts.adopted(PeerName(origin.peer)):
+            return False
+        return self.store.count < STORE_ORIGINS_MAX or self.store.stream(origin) is not None
+
     def learn(self, delta: Delta) -> JoinResult:
         """Join a delta of another host into the store, and have it saved.
 
@@ -222,7 +236,7 @@ class Context:
         facts, origin = self.facts, delta.origin
         peer = PeerName(origin.peer)
         assert peer != self.config.peer or origin.incarnation != facts.incarnation(peer), "our own stream is ours"
-        if origin.incarnation <= facts.adopted(peer):
+        if not self.accepts(origin):
             return Stale(origin)
         result = self.store.join(delta)
         if isinstance(result, Joined):

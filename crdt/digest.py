@@ -53,7 +53,7 @@ class Digest:
         return Digest(self._buckets)
 
 
-@lru_cache(2 * STORE_ORIGINS_MAX)
+@lru_cache(STORE_ORIGINS_MAX)
 def bucket_of(origin: Origin) -> int:
     """Return the index of an origin's bucket, the same on every host."""
     return blake2b(f"{origin.peer}\0{origin.incarnation}".encode(), digest_size=1).digest()[0] % BUCKET_COUNT

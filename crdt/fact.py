@@ -23,8 +23,8 @@ STREAM_FACTS_MAX = 16_384
 """Facts of one origin. A host runs hundreds of containers, each with a handful of facts."""
 STREAM_SIZE_MAX = 1024 * 1024
 """Bytes of keys, kinds and bodies of one origin: a whole stream must fit into one frame."""
-STORE_ORIGINS_MAX = 4096
-"""Origins in one store. The datapath has short IDs for 4,095 peers."""
+STORE_ORIGINS_MAX = 8192
+"""Origins that a host accepts from its peers, as a guard against floods: twice as many as a network has hosts."""
 SEQ_MAX = 1 << 62
 """Never reached in practice. The limit keeps sequence numbers within a signed 64-bit integer."""
 FINGERPRINT_MASK = (1 << 128) - 1

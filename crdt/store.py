@@ -15,7 +15,7 @@ from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from crdt.digest import Digest
-from crdt.fact import STORE_ORIGINS_MAX, Change, Delta, Fact, Origin, StreamHead
+from crdt.fact import Change, Delta, Fact, Origin, StreamHead
 from crdt.stream import NOTHING, Stream, is_well_formed
 
 
@@ -125,7 +125,8 @@ class Store:
 
         The result is verified against the checksum (fingerprint) in the delta's header, so corruption, incorrect
         compaction and reused sequence numbers are detected at the first exchange. A merge never depends on the type of
-        a fact. If a feature seems to need that, change the fact's key or writer instead.
+        a fact. If a feature seems to need that, change the fact's key or writer instead. The number of origins is not
+        limited here, so that whatever a host has accepted or written can be read back from its journal.
 
         A delta holds the facts after sequence number `since`, up to `head.seq`. With `held` as the newest sequence
         number of the local stream, the result is:
@@ -137,13 +138,10 @@ class Store:
             head.seq > held, 0 < since <= held         Joined: the delta extends the stream
             head.seq > held, since > held              Gap
             malformed delta, or verification fails     Corrupt
-            a new origin beyond `STORE_ORIGINS_MAX`    Corrupt
         """
         origin, head = delta.origin, delta.head
         old = self._streams.get(origin)
         held = 0 if old is None else old.head.seq
-        if old is None and len(self._streams) >= STORE_ORIGINS_MAX:
-            return Corrupt(origin, f"more than {STORE_ORIGINS_MAX} origins")
         if head.seq < held:
             return Stale(origin)
         if head.seq == held:

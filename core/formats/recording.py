@@ -196,8 +196,9 @@ class Recording:
             yield Entry(*waiting, None)
 
     def _read_streams(self, count: int) -> Iterator[Delta]:
-        if not 0 <= count <= STORE_ORIGINS_MAX:
-            raise RecordingError(f"record 1: Begun.stream_count: not from 0 to {STORE_ORIGINS_MAX}")
+        # A host's own incarnations come on top of the streams that it accepts.
+        if not 0 <= count <= 2 * STORE_ORIGINS_MAX:
+            raise RecordingError(f"record 1: Begun.stream_count: not from 0 to {2 * STORE_ORIGINS_MAX}")
         for index in range(count):
             number, record = next(self._records, (index + 2, None))
             if not isinstance(record, Found):

@@ -48,6 +48,8 @@ class Problem(StrEnum):
     FORMER_CLUSTER = "former-cluster"
     """A node of this host's previous Kubernetes cluster still dials it."""
     PEER_DEPARTED = "peer-departed"
+    NEARLY_FULL = "nearly-full"
+    """The network is close to its limit of hosts."""
 
     # The transports that carry container traffic to a neighbour.
     NOT_PROBED = "not-probed"

@@ -23,7 +23,7 @@ Source: Scuttlebutt (van Renesse et al., 2008), push-pull by version; Dynamo's a
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
 from core.component import Component
 from core.context import Context
@@ -41,6 +41,7 @@ from core.mesh.stalled_neighbours import is_silent
 from core.mesh.topology import Topology, reports_failure
 from core.mesh.topology_throttle import Throttle
 from core.protocol.messages import Buckets, Deltas, Digest, Have, Message, Need
+from core.protocol.wire import HEADS_MAX
 from core.types import LinkId, PeerName
 from crdt.digest import bucket_of
 from crdt.fact import SEQ_MAX, Delta, Origin, size_of
@@ -221,7 +222,12 @@ class Gossip(Component):
         heads = [(origin, store.seq(origin)) for origin in store.origins() if bucket_of(origin) in differing]
         if answer_wanted:
             self._context.emit(Send(link, Buckets(store.digest.buckets, False)))
-        self._context.emit(Send(link, Have(tuple(heads))))
+        self._send_heads(link, Have, heads)
+
+    def _send_heads(self, link: LinkId, kind: type[Have | Need], heads: Sequence[tuple[Origin, int]]) -> None:
+        """Send a list of streams, even an empty one, in as many messages as it takes."""
+        for start in range(0, len(heads) or 1, HEADS_MAX):
+            self._context.emit(Send(link, kind(tuple(heads[start : start + HEADS_MAX]))))
 
     def _schedule_announcement(self, delta: Delta, known: dict[LinkId, int]) -> None:
         """Announce new facts soon. `known` has the neighbours that know their origin, and up to which number."""
@@ -274,7 +280,7 @@ class Gossip(Component):
             )
             # Facts are gossiped over links only, so their cost does not grow with the number of direct paths.
             if unknown and self._is_link(peer):
-                self._context.emit(Send(link, Have(unknown)))
+                self._send_heads(link, Have, unknown)
 
     @property
     def _is_dense(self) -> bool:
@@ -337,10 +343,10 @@ class Gossip(Component):
                 if origin in to_relay:
                     to_relay[origin][link] = seq
                 continue
-            if self._is_adopted(origin):
-                self._context.mark("gossip.previous-incarnation-offered")
-                continue
             if origin.peer == me and self._is_own_stream(origin, seq):
+                continue
+            if not self._context.accepts(origin):
+                self._context.mark("gossip.previous-incarnation-offered")
                 continue
             if to_catch_up is not None:
                 to_catch_up[origin] = max(seq, to_catch_up.get(origin, 0))
@@ -351,7 +357,7 @@ class Gossip(Component):
 
     def _request(self, link: LinkId, needs: list[tuple[Origin, int]]) -> None:
         if needs:
-            self._context.emit(Send(link, Need(tuple(needs))))
+            self._send_heads(link, Need, needs)
             self._arm_retry()
 
     def _request_from_others(self, retries: Iterable[tuple[Origin, LinkId | None]]) -> bool:
@@ -433,7 +439,7 @@ class Gossip(Component):
         if to_catch_up is None:
             return
         for origin in tuple(to_catch_up):
-            if self._is_adopted(origin) or self._context.store.seq(origin) >= to_catch_up[origin]:
+            if not self._context.accepts(origin) or self._context.store.seq(origin) >= to_catch_up[origin]:
                 del to_catch_up[origin]
         if not to_catch_up:
             self._caught_up()
@@ -441,10 +447,6 @@ class Gossip(Component):
     def _caught_up(self) -> None:
         self.has_caught_up = True
         self._to_catch_up.clear()
-
-    def _is_adopted(self, origin: Origin) -> bool:
-        """Return whether a later incarnation of that peer has adopted the facts, which makes them obsolete."""
-        return origin.incarnation <= self._context.facts.adopted(PeerName(origin.peer))
 
     def _is_own_stream(self, origin: Origin, seq: int) -> bool:
         """Return whether a stream is this host's own, and record if others hold more of it."""

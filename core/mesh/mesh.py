@@ -25,6 +25,7 @@ from core.facts.types import Body, LinkRecord, PeerRecord, parse, put
 from core.kernel.objects import Identity, Tunnel
 from core.kernel.scope import EVERYTHING
 from core.mesh.build_status import describe
+from core.mesh.capacity import full_alarm
 from core.mesh.configured_targets import targets_in
 from core.mesh.dialler import Dialler
 from core.mesh.gossip import Gossip
@@ -157,9 +158,10 @@ class Mesh(Component):
     def in_sync(self) -> bool:
         """Whether this host has caught up with a neighbour, or no neighbour responds.
 
-        Once true, it stays true, unless all neighbours refuse this host because another one has its name.
+        Once true, it stays true, unless all neighbours refuse this host because another one has its name. It is false
+        while the network has no room for this host.
         """
-        if not self._has_started or self.sessions.is_refused:
+        if not self._has_started or self.sessions.is_refused or self._context.is_shut_out:
             return False
         if not self._is_alone and not self.gossip.has_caught_up:
             self._is_alone = not self.dialler.has_untried_targets and self.sessions.count() == 0
@@ -193,7 +195,9 @@ class Mesh(Component):
         """Return the current alarms, one line each."""
         of_passwords = password_alarms(self._context.config, self.sessions.all())
         of_names = tuple(clash.alarm for clash in self.sessions.duplicate_peers.clashes())
-        return self.gossip.alarms + of_names + of_passwords
+        context = self._context
+        full = context.barred if context.is_shut_out else full_alarm(context.config, context.store.count)
+        return self.gossip.alarms + of_names + of_passwords + ((full,) if full else ())
 
     def describe(self) -> MeshStatus:
         """Return the status of the mesh. O(facts of peers and links)."""

@@ -42,7 +42,6 @@ from crdt.fact import (
     KEY_SIZE_MAX,
     KIND_SIZE_MAX,
     SEQ_MAX,
-    STORE_ORIGINS_MAX,
     STREAM_FACTS_MAX,
     Delta,
     Fact,
@@ -62,7 +61,9 @@ REASON_SIZE_MAX = 1024
 """Bytes of UTF-8, enough for a paragraph of human-readable text."""
 TTL_MAX = 64
 """The maximum hop count of a routed message. No reasonable network has a larger diameter."""
-DELTAS_MAX = STORE_ORIGINS_MAX
+HEADS_MAX = 4096
+"""Streams in one `Have` or `Need`."""
+DELTAS_MAX = HEADS_MAX
 """Deltas in one message: one per origin at most."""
 EXTRAS_MAX = 16
 """The maximum number of values that a newer version may append. More is treated as an attack."""
@@ -305,7 +306,7 @@ def _pack_heads(heads: Iterable[tuple[Origin, int]]) -> list[object]:
 
 
 def _read_heads(fields: _Fields) -> tuple[tuple[Origin, int], ...]:
-    flat, count = fields.group(PAIR, STORE_ORIGINS_MAX)
+    flat, count = fields.group(PAIR, HEADS_MAX)
     return tuple((_read_origin(flat), flat.integer(0, SEQ_MAX)) for _ in range(count))
 
 

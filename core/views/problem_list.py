@@ -14,6 +14,7 @@ from dataclasses import replace
 from core.defaults import NAME_SERVER
 from core.health.diagnostic import LOOK, PEER_NAME, WRONG, ReportedProblem
 from core.health.problems import Problem
+from core.mesh.capacity import REMEDY, nearly_full_warning
 from core.mesh.status import ConnectionStatus, NameClash, PeerLink
 from core.views.advice import advice_for
 from core.views.advice import ports_text as ports_text
@@ -36,6 +37,8 @@ def alarms(status: Status) -> tuple[str, ...]:
 def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
     """Return all problems, those with the verdict `wrong` first."""
     problems = [*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
+    if warning := nearly_full_warning(status.config, status.origins):
+        problems.append(ReportedProblem(LOOK, "peers", warning, REMEDY, code=Problem.NEARLY_FULL))
     known = {problem.result: None for problem in problems}
     known |= {f"{item.what}: {item.why}": None for item in status.kernel}
     clashes = {clash.alarm: clash for clash in status.mesh.name_clashes}
