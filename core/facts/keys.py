@@ -28,6 +28,7 @@ PEER_PREFIX = "peer/"
 POLICY_PREFIX = "policy/"
 PORT_PREFIX = "srv/"
 RETIRED_PREFIX = "retired/"
+PURGED_PREFIX = "purged/"
 RING_PREFIX = "ring/"
 SEED_PREFIX = "seed/"
 SERVICE_PREFIX = "svc/"
@@ -166,6 +167,11 @@ def fence_key(peer: str) -> str:
 def read_fence_key(key: str) -> PeerName:
     """Return the peer that is fenced."""
     return PeerName(_after(FENCE_PREFIX, key))
+
+
+def purged_key(entries: bytes) -> str:
+    """Key of a part of the purge list. It follows from the content, so the parts of two incarnations never collide."""
+    return f"{PURGED_PREFIX}{blake2b(entries, digest_size=8).hexdigest()}"
 
 
 def retired_key(peer: str) -> str:

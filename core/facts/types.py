@@ -259,6 +259,15 @@ class RetiredRecord:
 
 
 @dataclass(frozen=True, slots=True)
+class PurgedRecord:
+    """`purged/<hash>`: part of the purge list, the departed peers whose streams every host drops."""
+
+    entries: bytes
+    """One line for each peer: its last incarnation, its last sequence number and its name, separated by spaces;
+    compressed with zlib (RFC 1950)."""
+
+
+@dataclass(frozen=True, slots=True)
 class TakeoverRecord:
     """`takeover/self`: the writer is taking over the addresses of dead peers, and requests fences from all hosts."""
 
@@ -576,6 +585,7 @@ Body = (
     | TargetList
     | ForgottenRecord
     | RetiredRecord
+    | PurgedRecord
     | TakeoverRecord
     | FenceRecord
     | NameRecord
@@ -615,6 +625,7 @@ KINDS: dict[str, type[Body]] = {
     "targets.1": TargetList,
     "forgotten.1": ForgottenRecord,
     "retired.2": RetiredRecord,
+    "purged.1": PurgedRecord,
     "takeover.1": TakeoverRecord,
     "fence.1": FenceRecord,
     "dns.1": NameRecord,

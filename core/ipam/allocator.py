@@ -233,6 +233,14 @@ class Allocator(Component):
         """The message that explains why this host is suspended."""
         return SHUTTING_DOWN if self._is_shutting_down else CUT_OFF
 
+    # For `core.membership.purge`.
+
+    @property
+    def space(self) -> Space | None:
+        """This host's ranges; None while it must not change them, or is about to hand them over."""
+        parts = self._ready()
+        return None if parts is None or parts.decommission.is_in_progress or self._is_shutting_down else parts.space
+
     # For `reinstalled_founder`.
 
     @property

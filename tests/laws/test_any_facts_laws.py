@@ -41,6 +41,7 @@ from core.facts.types import (
     PeerRecord,
     PolicyRecord,
     PortRecord,
+    PurgedRecord,
     RetiredRecord,
     RingClaim,
     SeedAccepted,
@@ -74,6 +75,7 @@ POLICY = (
     '{"podSelector": {}, "ingress": [{"from": [{"podSelector": {"matchLabels": {"app": "web"}}}], '
     '"ports": [{"port": 80}]}]}}'
 )
+PURGED = zlib.compress(b"1 9 02:00:00:00:00:63\n")
 SOUND: dict[type[Body], tuple[str, Body]] = {
     type(body): (key, body)
     for key, body in (
@@ -125,6 +127,7 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),
         (keys.ephemeral_key(), EphemeralRecord(600_000, "1")),
         (keys.founder_key(), FounderRecord("{ring}", 1, False)),
+        (keys.purged_key(PURGED), PurgedRecord(PURGED)),
         (keys.migration_key(), MigrationRecord(("host2",), 1)),
         (keys.enforced_key(), EnforcedRecord("c7" * 16)),
         (keys.interface_key("c7", "ethwe"), InterfaceRecord("pods", ("0.0.0.0/0 10.32.0.1",), 1300, ())),

@@ -27,6 +27,7 @@ from core.facts.keys import (
     node_key,
     policy_key,
     port_key,
+    purged_key,
     target_list_key,
     turn_key,
     underlay_key,
@@ -44,6 +45,7 @@ from core.facts.types import (
     NodeRecord,
     PolicyRecord,
     PortRecord,
+    PurgedRecord,
     TargetList,
     TurnRecord,
     UnderlayRecord,
@@ -117,6 +119,7 @@ def main() -> None:
         put(inventory_key(), InventoryRecord("0.8.0")),
         put(container_key("c7"), CONTAINER),
         put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
+        put(purged_key(b""), PurgedRecord(bytes.fromhex("789c030000000001"))),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),
     ):
         before = store.seq(origin)
