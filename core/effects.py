@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from core.containers.description import ListedContainer
 from core.dns.answer_types import NameAnswers
 from core.kernel.objects import Op
 from core.kernel.scope import Part
@@ -126,6 +127,15 @@ class ServeNames:
 
 
 @dataclass(frozen=True, slots=True)
+class ListContainers:
+    """Push changed containers to the discovery socket. The first push has all of them, even if there are none."""
+
+    updated: tuple[ListedContainer, ...]
+    removed: tuple[str, ...]
+    """IDs."""
+
+
+@dataclass(frozen=True, slots=True)
 class CheckEndpoints:
     """Replace the set of health checks. Report `EndpointsChecked` once, and after every change."""
 
@@ -179,6 +189,7 @@ Effect = (
     | ProbeAddresses
     | Announce
     | ServeNames
+    | ListContainers
     | CheckEndpoints
     | Answer
     | Note

@@ -272,6 +272,11 @@ class DnsServerStarted:
 
 
 @dataclass(frozen=True, slots=True)
+class ListingRequested:
+    """This host has a discovery socket, which needs the containers of all hosts from now on (`ListContainers`)."""
+
+
+@dataclass(frozen=True, slots=True)
 class EndpointsChecked:
     """Endpoints of services were checked, and something has changed."""
 
@@ -689,6 +694,7 @@ Event = (
     | OpsDone
     | AddressesProbed
     | DnsServerStarted
+    | ListingRequested
     | EndpointsChecked
     | UnderlayChanged
     | NodesListed

@@ -34,6 +34,7 @@ from core.attach.waiting_requests import WaitingRequests
 from core.component import Component
 from core.config import Config, Recovered
 from core.containers.inventory import Inventory
+from core.containers.listing import Listing
 from core.context import Context
 from core.dns.registry import Registry
 from core.dns.zone import Zone
@@ -65,6 +66,7 @@ from core.events import (
     Leave,
     LinkDown,
     LinkUp,
+    ListingRequested,
     Lookup,
     LookupSavedSettings,
     NameAdd,
@@ -158,7 +160,7 @@ class Replica:
     | `core/membership/incarnations.py` | recovery after this host's journal was lost or rolled back |
     | `core/dns` | this host's DNS records, and the zone that its DNS server serves |
     | `core/ipam` | ownership of address ranges, and allocation of addresses to containers |
-    | `core/containers` | the readiness, Compose project and other interfaces of Docker containers |
+    | `core/containers` | the state of Docker containers, and the list of the discovery socket |
     | `core/services` | service ports and their endpoints |
     | `core/attach` | container interfaces, their addresses, and subnet isolation |
     | `core/mesh/underlay_and_mtu.py` | the container MTU, and this host's underlay addresses |
@@ -219,6 +221,7 @@ class Replica:
         self._ephemeral_hosts = EphemeralHosts(context, self.mesh, self.allocator)
         self._absences = Absences(context)
         self.zone = Zone(context)
+        self._listing = Listing(context, self.zone)
         self.names = Registry(context, self.zone, NameConflicts(context))
         self._workloads = Workloads(context)
         self.inventory = Inventory(context)
@@ -279,6 +282,7 @@ class Replica:
             self.inventory,
             self.services,
             self.zone,
+            self._listing,
             self._underlay,
             self.policy,
         )
@@ -364,6 +368,7 @@ class Replica:
             EndpointsChecked: (self.services.checked,),
             UnderlayChanged: (self._underlay.seen,),
             DnsServerStarted: (self.zone.asked,),
+            ListingRequested: (self._listing.requested,),
             NodesListed: (self.cluster_nodes.listed,),
             PoliciesListed: (self.policy.registry.listed,),
             RemotePodsListed: (self.policy.remote_pods_listed,),

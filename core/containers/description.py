@@ -1,4 +1,4 @@
-"""Defines the data types in which the agent reports a Docker container to its state machine (`ContainerInspected`)."""
+"""Defines the data types in which Docker containers enter and leave the agent's state machine."""
 
 from __future__ import annotations
 
@@ -53,7 +53,23 @@ class Description:
     """The DNS names of its service and in its group, absolute and in lower case."""
     has_volume: bool = False
     """It can write to a named volume that exists only on this host."""
-    labels: tuple[tuple[str, str], ...] = ()
-    """Key and value of the labels that `--share-labels` selects, ascending."""
+    labels: tuple[tuple[str, str], ...] | None = None
+    """Key and value of the labels that `--share-labels` selects, ascending; None without that option."""
     ports: tuple[str, ...] = ()
     """Its exposed ports, `80/tcp` each, if it has such labels."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListedContainer:
+    """A container of any host, as the discovery socket shows it."""
+
+    id: str
+    """Unique in the network; see `core.containers.listing.listed_id`."""
+    name: str
+    state: str
+    addresses: tuple[str, ...]
+    """CIDRs."""
+    labels: tuple[tuple[str, str], ...]
+    """Key and value of each. A container without any can be inspected, but is not in the list."""
+    ports: tuple[str, ...]
+    """As in `Description`."""

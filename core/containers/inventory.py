@@ -13,8 +13,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 
 from core.component import Component
+from core.containers import shared_labels
 from core.containers.description import STOPPED, Description
 from core.containers.flap_damping import FlapDamping
+from core.containers.shared_labels import DISABLED, NO_ROOM
 from core.context import Context
 from core.defaults import IFNAME
 from core.events import ContainerInspected, ContainerMissing, ContainersListed
@@ -53,14 +55,16 @@ class Inventory(Component):
         """The container of each holder."""
         self._changed: dict[str, None] = {}
         self._left_out: dict[str, None] = {}
+        """The containers whose state or labels wait for room in the stream."""
         self._left_out_at_size = 0
         """The free bytes of the stream when a container was last left out."""
         self._is_over = False
 
     @property
     def left_out(self) -> tuple[str, ...]:
-        """The names of the containers for which the stream has no room."""
-        descriptions = (self._containers[container].description for container in self._left_out)
+        """The names of the containers for whose state the stream has no room."""
+        missing = (ident for ident in self._left_out if self._published(ident) is None)
+        descriptions = (self._containers[ident].description for ident in missing)
         return tuple(sorted(description.name for description in descriptions if description is not None))
 
     def inspected(self, event: ContainerInspected) -> None:
@@ -108,18 +112,17 @@ class Inventory(Component):
                 self._changed[ident] = None
         if self._left_out and context.size_left > max(RESERVED_SIZE, self._left_out_at_size):
             self._changed.update(self._left_out)
+        if context.size_left < EVICT_BELOW_SIZE:
+            self._make_room()
         changed, self._changed = self._changed, {}
         for ident in changed:
             self._publish(ident)
-        if context.size_left < EVICT_BELOW_SIZE:
-            self._make_room()
         if changed:
             self._write_version()
         self._changed_keys.clear()
 
     def _publish(self, ident: str) -> None:
-        context = self._context
-        before = context.facts.get(context.me, container_key(ident), ContainerRecord)
+        context, before = self._context, self._published(ident)
         if before is None and ident not in self._containers:
             return
         container = self._containers.setdefault(ident, _Container())
@@ -129,8 +132,13 @@ class Inventory(Component):
         described = () if description is None else (ident, *(item.holder for item in description.endpoints))
         self._watch(ident, tuple(filter(None, dict.fromkeys((*described, *known)))))
         attached = self._attached(container.holders)
+        if not attached:
+            shared_labels.withdraw(context, ident)
         if description is not None:
-            self._write(ident, before, _record(description, container.damping.state, attached, context.at.wall_ms))
+            sharing = shared_labels.share(context, description) if attached else DISABLED
+            self._write(
+                ident, before, _record(description, container.damping.state, sharing, attached, context.at.wall_ms)
+            )
             if description.state == STOPPED and not (description.is_member or attached):
                 self._forget(ident)
         elif before is not None:
@@ -141,6 +149,8 @@ class Inventory(Component):
     def _write(self, ident: str, before: ContainerRecord | None, record: ContainerRecord | None) -> None:
         context, key = self._context, container_key(ident)
         self._left_out.pop(ident, None)
+        if record is not None and record.sharing == NO_ROOM:
+            self._retry_later(ident)
         if record is None:
             self._delete(ident)
         elif before is None or replace(before, at_ms=record.at_ms) != record:
@@ -152,9 +162,15 @@ class Inventory(Component):
                 self._leave_out(ident)
 
     def _make_room(self) -> None:
-        """Withdraw facts until requests have room again; those of stopped containers first."""
+        """Withdraw facts until requests have room again; shared labels first, then those of stopped containers."""
         context = self._context
         missing = EVICT_BELOW_SIZE - context.size_left
+        for size, ident in shared_labels.largest_first(context):
+            if missing <= 0:
+                return
+            missing -= size
+            shared_labels.withdraw(context, ident)
+            self._changed[ident] = None
         for key, record in sorted(
             context.facts.of(context.me, ContainerRecord), key=lambda item: bool(item[1].holders)
         ):
@@ -165,6 +181,9 @@ class Inventory(Component):
 
     def _leave_out(self, ident: str) -> None:
         self._delete(ident)
+        self._retry_later(ident)
+
+    def _retry_later(self, ident: str) -> None:
         self._containers.setdefault(ident, _Container())
         self._left_out[ident], self._left_out_at_size = None, self._context.size_left
 
@@ -196,13 +215,16 @@ class Inventory(Component):
         self._delete(ident)
 
     def _delete(self, ident: str) -> None:
-        context = self._context
-        if context.facts.get(context.me, container_key(ident), ContainerRecord) is not None:
-            context.write(gone(container_key(ident), ContainerRecord))
+        shared_labels.withdraw(self._context, ident)
+        if self._published(ident) is not None:
+            self._context.write(gone(container_key(ident), ContainerRecord))
+
+    def _published(self, ident: str) -> ContainerRecord | None:
+        return self._context.facts.get(self._context.me, container_key(ident), ContainerRecord)
 
 
 def _record(
-    description: Description, state: str, attached: dict[str, AttachmentRecord], at_ms: int
+    description: Description, state: str, sharing: str, attached: dict[str, AttachmentRecord], at_ms: int
 ) -> ContainerRecord | None:
     """Return the fact of a container; None if it needs none."""
     if not attached and not (description.is_member and description.reserved):
@@ -218,6 +240,7 @@ def _record(
         has_volume=description.has_volume,
         other_networks=tuple(f"{item.network} {item.cidr}".rstrip() for item in others),
         default_route=next((item.network for item in others if item.has_gateway), ""),
+        sharing=sharing,
         at_ms=at_ms,
         holders=tuple(attached),
         addresses=_addresses(attached),

@@ -57,7 +57,7 @@ class Zone(Component):
         self.connected: frozenset[PeerName] = frozenset()
         """The peers that messages reached then."""
         self._is_server_ready = False
-        self._has_caught_up = False
+        self.has_caught_up = False
         """This host has known all names at least once. Until then, a name without records may exist elsewhere."""
         self._is_partial_at_server = False
 
@@ -65,6 +65,10 @@ class Zone(Component):
     def is_starting(self) -> bool:
         """Whether the records of all connected peers are served because this agent has just started."""
         return self._hold.is_starting
+
+    def is_present(self, peer: PeerName) -> bool:
+        """Return whether the records of a host are served."""
+        return self._hold.is_present(peer)
 
     def answers(self, key: str) -> NameAnswers | None:
         """Return the answers for a name, given in lower case; None if there are none."""
@@ -169,10 +173,10 @@ class Zone(Component):
             else:
                 self._served[key] = answers
         self._changed.clear()
+        self.has_caught_up = self.has_caught_up or self._knows_all_names()
         if not self._context.config.dns:
             return
-        self._has_caught_up = self._has_caught_up or self._knows_all_names()
-        is_whole, is_partial = self._is_server_ready, not self._has_caught_up
+        is_whole, is_partial = self._is_server_ready, not self.has_caught_up
         if is_whole:
             updates = [self._served[key] for key in sorted(self._served)]
         if is_whole or updates or (self._is_partial_at_server and not is_partial):

@@ -22,6 +22,7 @@ HOME_PREFIX = "home/"
 INTERFACE_PREFIX = "interface/"
 KEPT_PREFIX = "kept"
 """Without a slash, so that it also matches hashed keys, which keep only the first four characters."""
+LABELS_PREFIX = "labels/"
 LINK_PREFIX = "link/"
 NAME_PREFIX = "dns/"
 PEER_PREFIX = "peer/"
@@ -278,6 +279,16 @@ def container_key(container: str) -> str:
 def read_container_key(key: str) -> str:
     """Return the container's ID."""
     return _after(CONTAINER_PREFIX, key)
+
+
+def labels_key(container: str) -> str:
+    """Key of the shared labels of a Docker container."""
+    return f"{LABELS_PREFIX}{container}"
+
+
+def read_labels_key(key: str) -> str:
+    """Return the container's ID."""
+    return _after(LABELS_PREFIX, key)
 
 
 def migration_key() -> str:

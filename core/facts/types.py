@@ -459,8 +459,22 @@ class ContainerRecord:
     """Its interfaces on Docker's own networks: the network's name, and a space and the CIDR if that is known."""
     default_route: str
     """The one of these networks that has its default route; empty for none."""
+    sharing: str
+    """`shared` if its labels are; otherwise `unlabelled`, `too large`, `no room`, or empty without `--share-labels`."""
     at_ms: int
     """When this was last changed, on the writer's wall clock; for display."""
+
+
+@dataclass(frozen=True, slots=True)
+class LabelsRecord:
+    """`labels/<ID>`: the labels of an attached Docker container that `--share-labels` selects on the writer's host."""
+
+    keys: tuple[str, ...]
+    """Ascending."""
+    values: tuple[str, ...]
+    """The value of each key."""
+    ports: tuple[str, ...]
+    """The container's exposed ports, `80/tcp` each."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -597,6 +611,7 @@ Body = (
     | WorkloadRecord
     | InventoryRecord
     | ContainerRecord
+    | LabelsRecord
     | InterfaceRecord
     | NodeRecord
     | PolicyRecord
@@ -637,6 +652,7 @@ KINDS: dict[str, type[Body]] = {
     "workload.1": WorkloadRecord,
     "inventory.1": InventoryRecord,
     "container.1": ContainerRecord,
+    "labels.1": LabelsRecord,
     "interface.1": InterfaceRecord,
     "node.1": NodeRecord,
     "policy.1": PolicyRecord,

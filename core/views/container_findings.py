@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 
 from core.containers.description import STOPPED
 from core.containers.index import all_containers
+from core.containers.shared_labels import NO_ROOM, TOO_LARGE, WHY_NOT_SHARED
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
@@ -58,6 +59,15 @@ def unpublished(names: tuple[str, ...]) -> Iterator[Finding]:
     if names:
         result = f"this host has no room to publish the state of {_listed(list(names))}, so they always count as ready"
         yield Finding(LOOK, "containers", result, "remove stopped containers, or spread containers over more hosts")
+
+
+def unshared_labels(facts: FactIndex) -> Iterator[Finding]:
+    """Yield the containers of all hosts whose labels should be shared, but do not fit. O(containers)."""
+    for peer, _, record in all_containers(facts):
+        if record.sharing in (TOO_LARGE, NO_ROOM):
+            why, _, advice = WHY_NOT_SHARED[record.sharing].partition("; ")
+            result = f"{record.name} on {_nickname(facts, peer)} is not listed for reverse proxies: {why}"
+            yield Finding(LOOK, "discovery", result, advice)
 
 
 def _nickname(facts: FactIndex, peer: PeerName) -> str:

@@ -26,7 +26,7 @@ I17 No kernel forwards traffic that the policies known to its host deny.
 I18 After faults end, the links of a sparse graph are stable: both ends report each link, and at least one needs it.
 I19 Vanished ephemeral hosts are removed, and no others are. A partitioned one stops allocating first.
 I20 A reinstalled first host yields to the older ring, and only its own containers change address.
-I21 After faults end, all hosts know which Docker containers are ready, and which projects they belong to.
+I21 After faults end, all hosts know the states and projects of Docker containers, and list those with labels.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
@@ -40,7 +40,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from core.config import Recovered
-from core.effects import Answer, Effect, Persist
+from core.effects import Answer, Effect, ListContainers, Persist
 from core.events import Event
 from core.facts.index import FactIndex
 from core.facts.keys import RETIRED_PREFIX
@@ -175,6 +175,9 @@ class Checks:
         Effects are checked when they are executed.
         """
         self._foreign_addresses.applied(host, self._facts, effects, self._world.now_us)
+        for effect in effects:
+            if isinstance(effect, ListContainers):
+                self._simulation.docker.push(host, effect)
         self._rings.applied(host)
         self._policies.applied(host)
         self._duplicates.note_decisions(host, effects)

@@ -29,7 +29,7 @@ class SetContainerState(HostAction):
     state: str = READY
     """`ready`, `starting`, `unhealthy`, `paused`, `stopping` or `stopped`."""
     project: str = ""
-    """Its Compose project."""
+    """Its Compose project. A container that has one also shares a label."""
     tone = ActionCategory.USE
     phrases = ("a container changes its state", "containers change their state {} times")
 
@@ -37,7 +37,8 @@ class SetContainerState(HostAction):
         if self.state not in STATES:
             return False
         name, reserved = self.container, (name_of(SERVICE),) if self.project else ()
-        description = Description(name, name, self.state, is_member=True, project=self.project, reserved=reserved)
+        labels = (("route", name),) if self.project else ()
+        description = Description(name, name, self.state, True, project=self.project, reserved=reserved, labels=labels)
         simulation.docker.change(simulation.world.hosts[self.host], name, description)
         return True
 

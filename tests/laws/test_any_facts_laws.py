@@ -62,7 +62,7 @@ from core.facts.types import (
 from core.types import address_of
 from crdt.fact import Change, Origin
 from tests.unit.core.busy_host import DOMAIN, BusyHost
-from tests.unit.core.golden.record import CONTAINER
+from tests.unit.core.golden.record import CONTAINER, LABELS
 from tests.unit.core.playbook import HIGH, LOW, ME
 
 RANGE = "10.32.0.0/24"
@@ -123,6 +123,7 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.workload_key("c7"), WorkloadRecord("default", "web-0", "u1", ("app=web",), ("http=80/tcp",), 1)),
         (keys.inventory_key(), InventoryRecord("1")),
         (keys.container_key("c7"), CONTAINER),
+        (keys.labels_key("c7"), LABELS),
         (keys.policy_key("default", "db"), PolicyRecord(1 << 40, POLICY, "anna", 1)),
         (keys.underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),
         (keys.ephemeral_key(), EphemeralRecord(600_000, "1")),

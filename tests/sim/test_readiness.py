@@ -106,3 +106,30 @@ def test_project_reserves_its_service_until_its_last_container_is_removed(networ
     assert reserved_by(network) == ("shop",)
     network.do(Start(H1), then_s=40)
     assert reserved_by(network) == ()
+
+
+def listed(network: Network) -> dict[str, str]:
+    """Return the states of the containers that the first host's discovery socket lists, by name."""
+    return {item.name: item.state for item in network.run.simulation.docker.listed[H0].values() if item.labels}
+
+
+def test_discovery_socket_lists_labelled_containers_of_present_hosts(network: Network) -> None:
+    network.do(SetContainerState(H0, "proxy"), Attach(H0, "proxy"), SetContainerState(H1, "a", "stopping", "shop"))
+    assert listed(network) == {"a": "stopping", "b": "ready"}
+    network.do(EndContainer(H1, "a"))
+    assert listed(network) == {"b": "ready"}
+    network.do(CutPower(H1), then_s=15)
+    assert listed(network) == {}
+
+
+def test_discovery_socket_keeps_its_list_until_a_restarted_agent_has_heard_from_all_hosts() -> None:
+    network, late = Network("ppp", kernels=True), HostIndex(2)
+    for host, name in ((H0, "a"), (H1, "b"), (late, "c")):
+        network.do(SetContainerState(host, name, "ready", "shop"), Attach(host, name))
+    network.do(Kill(H0), Kill(late), then_s=8)
+    network.do(Start(H0), then_s=0)
+    for step in range(200):
+        network.do(*[Start(late)] * (step == 100), then_s=0.1)
+        assert sorted(listed(network)) == ["a", "b", "c"]
+    network.do(EndContainer(late, "c"))
+    assert sorted(listed(network)) == ["a", "b"]

@@ -1,4 +1,4 @@
-"""Explains what Docker reports about an attached container: whether it is ready, and what follows from that."""
+"""Explains what Docker reports about an attached container: whether it is ready, and whether it is listed."""
 
 from __future__ import annotations
 
@@ -6,14 +6,30 @@ from collections.abc import Iterator
 
 from core.containers.description import READY
 from core.containers.index import all_containers, state_of
+from core.containers.shared_labels import SHARED, WHY_NOT_SHARED
+from core.facts.types import ContainerRecord
+from core.types import PeerName
 from core.views.why.evidence import Evidence, Step
 
 
 def docker_steps(evidence: Evidence, holder: str) -> Iterator[Step]:
     """Yield the steps for the container that is attached under an identity; none if Docker does not run it."""
-    for _, _, record in all_containers(evidence.past.context.facts):
+    for peer, _, record in all_containers(evidence.past.context.facts):
         if holder not in record.holders:
             continue
         state = state_of(record)
         effect = "" if state == READY else ", so shared DNS names and services omit it while another container is ready"
         yield Step(f"Docker's container {record.name} is {state}{effect}", record.at_ms)
+        yield Step(_listing(evidence, peer, record), depth=1)
+
+
+def _listing(evidence: Evidence, peer: PeerName, record: ContainerRecord) -> str:
+    """Explain whether this host's discovery socket lists a container."""
+    why = "" if record.sharing == SHARED else WHY_NOT_SHARED.get(record.sharing, record.sharing)
+    if not why and peer != evidence.me and not evidence.past.reachable(peer):
+        why = f"{evidence.of(peer)} is unreachable from this host"
+    if why:
+        return f"not listed for reverse proxies: {why}"
+    return "listed for reverse proxies" + (
+        "" if state_of(record) == READY else ", which do not use it until it is ready"
+    )

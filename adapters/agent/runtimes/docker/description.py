@@ -13,7 +13,7 @@ from typing import Any
 from adapters.shared.container_ids import DOCKER_ID, ENDPOINT
 from adapters.shared.docker.dns_names import group_of, name_of, reserved_names, service_of
 from adapters.shared.docker.proxy import SHIM
-from adapters.shared.docker.workload import COMPOSE_PROJECT
+from adapters.shared.docker.workload import CHANGES, COMPOSE_PROJECT
 from core.containers.description import PAUSED, READY, STARTING, STOPPED, STOPPING, UNHEALTHY, Description, Endpoint
 
 IGNORE_HEALTH = "weave.ignore-health"
@@ -43,6 +43,7 @@ class Describer:
 
     domain: str
     all_containers: bool = False
+    label_prefixes: tuple[str, ...] = ()
 
     def describe(self, container: Inspected, networks: Mapping[str, Network], signals: Collection[int]) -> Description:
         """Describe an inspected container. `signals` are those that Docker has sent it since it started."""
@@ -66,6 +67,7 @@ class Describer:
         ours = (networks_of(container).get(item.network) or {} for item in endpoints if item.is_ours)
         aliases = [str(alias) for settings in ours for alias in settings.get("Aliases") or ()]
         mounts = container.get("Mounts") or (container.get("MountPoints") or {}).values()
+        labels = self._shared_labels(container)
         return Description(
             id=str(container["Id"]),
             name=_text(name_of(container)),
@@ -77,7 +79,18 @@ class Describer:
             group=_text(group_of(container, self.domain)),
             reserved=tuple(map(_text, reserved_names(container, self.domain, aliases))),
             has_volume=any(map(_is_named_local_volume, mounts)),
+            labels=labels,
+            ports=tuple(sorted(map(_text, config.get("ExposedPorts") or ()))) if labels else (),
         )
+
+    def _shared_labels(self, container: Inspected) -> tuple[tuple[str, str], ...] | None:
+        """Return the labels to share. A container that does not run yet must not receive requests, so it has none."""
+        if not self.label_prefixes:
+            return None
+        labels = (container["Config"].get("Labels") or {}).items() if is_running(container) else ()
+        # The proxy's own label records the container's original command.
+        shared = ((key, value) for key, value in labels if key.startswith(self.label_prefixes) and key != CHANGES)
+        return tuple(sorted((_encodable(key), _encodable(value)) for key, value in shared))
 
 
 def is_running(container: Inspected) -> bool:
@@ -145,5 +158,9 @@ def _is_named_local_volume(mount: Mapping[str, Any]) -> bool:
 
 
 def _text(value: object) -> str:
-    """Return a short string that can be encoded, whatever the JSON contained."""
-    return str(value or "")[:TEXT_MAX].encode(errors="replace").decode()
+    return _encodable(value)[:TEXT_MAX]
+
+
+def _encodable(value: object) -> str:
+    """Return a string that can be encoded as UTF-8, whatever the JSON contained."""
+    return str(value or "").encode(errors="replace").decode()

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route
 from core.replica import Replica
-from core.views.container_findings import policy_bypasses, split_volumes, unpublished
+from core.views.container_findings import policy_bypasses, split_volumes, unpublished, unshared_labels
 
 
 class ContainerFindings(AgentPart):
@@ -28,5 +28,6 @@ class ContainerFindings(AgentPart):
             *split_volumes(replica.facts, replica.mesh.reached),
             *policy_bypasses(replica.facts, replica.policy.tables),
             *unpublished(replica.inventory.left_out),
+            *unshared_labels(replica.facts),
         )
         return web.json_response([asdict(finding) for finding in findings])

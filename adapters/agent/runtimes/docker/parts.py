@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from adapters.agent.children.discovery import discovery
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.docker.findings import ContainerFindings
 from adapters.agent.runtimes.docker.watcher import DockerContainers, Report
@@ -14,4 +15,8 @@ from core.replica import Replica
 def container_parts(settings: Settings, replica: Replica, report: Report, note: WriteLog) -> list[AgentPart]:
     """Return the components."""
     has_facts = bool(replica.facts.of(settings.config.peer, ContainerRecord))
-    return [DockerContainers(settings, report, note, has_facts=has_facts), ContainerFindings(replica)]
+    return [
+        DockerContainers(settings, report, note, has_facts=has_facts),
+        ContainerFindings(replica),
+        discovery(settings, report, note),
+    ]

@@ -19,6 +19,7 @@ from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Docker, DockerEvent, Missing
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
+from adapters.shared.options.discovery import DiscoveryOptions
 from adapters.shared.options.docker_plugin import DRIVER, MESH_DRIVER, PluginOptions
 from adapters.shared.options.settings import Settings
 from core.defaults import DOCKER_NETWORK
@@ -49,7 +50,9 @@ class DockerContainers(AgentPart):
         settings, proxy = self._settings, self._settings.proxy
         docker = _docker_of(settings)
         if docker is not None:
-            describer = Describer(settings.config.domain, proxy is not None and proxy.all_containers)
+            discovery = settings.of(DiscoveryOptions)
+            prefixes = () if discovery is None else discovery.prefixes
+            describer = Describer(settings.config.domain, proxy is not None and proxy.all_containers, prefixes)
             self._watcher = ContainerWatcher(docker, describer, self._report, self._note)
         elif self._has_facts:
             self._report(ContainersListed(()))

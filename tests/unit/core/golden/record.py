@@ -23,6 +23,7 @@ from core.facts.keys import (
     interface_key,
     inventory_key,
     kept_key,
+    labels_key,
     migration_key,
     node_key,
     policy_key,
@@ -41,6 +42,7 @@ from core.facts.types import (
     InterfaceRecord,
     InventoryRecord,
     KeptRecord,
+    LabelsRecord,
     MigrationRecord,
     NodeRecord,
     PolicyRecord,
@@ -83,8 +85,10 @@ CONTAINER = ContainerRecord(
     has_volume=True,
     other_networks=("bridge 172.17.0.2/16",),
     default_route="bridge",
+    sharing="shared",
     at_ms=1_700_000_000_000,
 )
+LABELS = LabelsRecord(("traefik.enable",), ("true",), ("80/tcp",))
 RARE = (EspOffer(7, 0xC0FFEE), EspTaken(7), NameTaken("a copy of host b has gone on in its name since 12:00"), Renew())
 """Messages that none of the seeds produces."""
 
@@ -118,6 +122,7 @@ def main() -> None:
         put(target_list_key(0), TargetList(zlib.compress(b"host33\nhost34:6783\n"))),
         put(inventory_key(), InventoryRecord("0.8.0")),
         put(container_key("c7"), CONTAINER),
+        put(labels_key("c7"), LABELS),
         put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
         put(purged_key(b""), PurgedRecord(bytes.fromhex("789c030000000001"))),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),

@@ -106,3 +106,12 @@ def test_service_and_names_in_a_group_are_reserved(config: Any, reserved: tuple[
 def test_only_writable_named_local_volumes_count(change: Any, has_volume: bool) -> None:
     mount = {"Type": "volume", "Name": "shop_data", "Driver": "local", "RW": True, **change}
     assert DESCRIBER.describe(container(more={"Mounts": [mount]}), {}, ()).has_volume == has_volume
+
+
+def test_only_labels_with_a_prefix_are_shared_and_only_while_the_container_runs() -> None:
+    describer = Describer("weave.local.", label_prefixes=("traefik.", "works."))
+    config = {"Labels": {"traefik.a": "1", "secret": "2", "works.weave.changes": "3"}, "ExposedPorts": {"80/tcp": {}}}
+    description = describer.describe(container(**config), {}, ())
+    assert (description.labels, description.ports) == ((("traefik.a", "1"),), ("80/tcp",))
+    assert describer.describe_stored(container({"Running": False}, **config), "e1").labels == ()
+    assert DESCRIBER.describe(container(**config), {}, ()).labels is None

@@ -1,0 +1,52 @@
+"""The option `--share-labels`, which shares the labels of containers and opens the discovery socket."""
+
+from __future__ import annotations
+
+import argparse
+import os
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
+from adapters.shared.options.values import SettingsError
+
+DIRECTORY_MODE = 0o750
+
+
+@dataclass(frozen=True, slots=True)
+class DiscoveryOptions(FeatureOptions):
+    """The options of the discovery socket."""
+
+    prefixes: tuple[str, ...]
+    """Labels whose keys begin with one of these are shared."""
+    socket: Path
+
+    def directories(self) -> Iterable[str]:
+        """Create and return the directory of the socket."""
+        os.makedirs(self.socket.parent, DIRECTORY_MODE, exist_ok=True)
+        return (os.path.realpath(self.socket.parent),)
+
+
+class Discovery(Feature):
+    """The discovery socket, as a launch feature."""
+
+    def add_options(self, parser: argparse.ArgumentParser) -> None:
+        """Add the option to those of `weave launch`."""
+        help_text = "share container labels with this prefix, and list such containers of all hosts for reverse proxies"
+        parser.add_argument("--share-labels", metavar="PREFIX", action="append", help=help_text)
+
+    def read_options(
+        self, parsed: argparse.Namespace, _env: Mapping[str, str], context: FeatureContext
+    ) -> DiscoveryOptions | None:
+        """Return the options; None if there is no prefix. Raises: SettingsError."""
+        prefixes = tuple(dict.fromkeys(",".join(parsed.share_labels or ()).replace(",", " ").split()))
+        for prefix in prefixes:
+            if "*" in prefix or "=" in prefix:
+                raise SettingsError(f"--share-labels needs the beginning of a key, such as 'traefik.', not {prefix!r}")
+        return DiscoveryOptions(prefixes, discovery_socket(context.runtime)) if prefixes else None
+
+
+def discovery_socket(runtime: Path) -> Path:
+    """Return the path of the socket. Containers mount its directory, so that is outside the runtime directory."""
+    return Path(f"{os.path.abspath(runtime)}-discovery") / "docker.sock"
