@@ -21,11 +21,11 @@ DOWN_MS = ((5_000, 60_000), (300_000, 600_000))
 PARTITIONS_MS = (60_000, 240_000)
 """Interval from the end of one partition to the start of the next."""
 PARTITION_MS = ((5_000, 100_000), (200_000, 500_000))
-SUSPENDS_MS = (60_000, 400_000)
-ASLEEP_MS = ((2_000, 140_000), (300_000, 600_000))
+SUSPENDS_MS = (20_000, 300_000)
+ASLEEP_MS = ((2_000, 140_000), (400_000, 700_000))
 """Duration of a suspend that is shorter than the lease, and of one that exceeds the timeout."""
-AWAKE_MS = (0, 45_000)
-"""Interval from the end of a suspend to an allocation. For most of it, the dead connections still look alive."""
+AWAKE_MS = ((0, 1), (0, 45_000))
+"""Interval from the end of a suspend to an allocation: none, or about as long as the dead connections look alive."""
 GRACEFUL = 0.4
 """Probability that a departing machine shuts down cleanly instead of losing power."""
 LIFE_MS = (10_000, 60_000)
@@ -77,7 +77,7 @@ class Suspend(HostAction):
 
 def departures(context: GeneratorContext) -> Iterator[Action]:
     """Take one or two machines down together, and restart them before or after the timeout."""
-    up = context.simulation.up()
+    up = [host for host in context.simulation.up() if not host.clock.is_stopped]
     for host in context.entropy.sample(up, min(len(up), context.entropy.choice((1, 1, 2)))):
         yield from _depart(context, host)
         context.later(context.entropy.choice(DOWN_MS), starting(host))
@@ -90,7 +90,8 @@ def suspends(context: GeneratorContext) -> Iterator[Action]:
         host = context.entropy.choice(ephemeral)
         for_ms = context.entropy.randint(*context.entropy.choice(ASLEEP_MS))
         yield Suspend(HostIndex(host.index), for_ms)
-        context.later((for_ms + AWAKE_MS[0], for_ms + AWAKE_MS[1]), partial(taken, context, host))
+        for lo_ms, hi_ms in AWAKE_MS:
+            context.later((for_ms + lo_ms, for_ms + hi_ms), partial(taken, context, host))
 
 
 def partitions(context: GeneratorContext) -> Iterator[Action]:

@@ -99,7 +99,12 @@ class TcpHandshakes:
 
     def _receive_syn(self, attempt: Call) -> None:
         other = attempt.other
-        if attempt.is_over or other.is_powered_off or self._network.nat(other.index) is not None:
+        if (
+            attempt.is_over
+            or other.is_powered_off
+            or other.clock.is_stopped
+            or self._network.nat(other.index) is not None
+        ):
             return
         life = other.life
         is_there = other.replica is not None
