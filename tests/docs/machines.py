@@ -11,6 +11,8 @@ import subprocess
 import sys
 import threading
 import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import combinations
 from pathlib import Path
 
@@ -38,6 +40,11 @@ SETTLED = """settled() {
 }
 """
 """A shell function for `first` comments. It waits for the network, which is up by the time a human reader moves on."""
+SILENCE = """table ip silence {
+    chain inbound { type filter hook prerouting priority -400; ip saddr { OTHERS } drop; }
+    chain outbound { type filter hook postrouting priority 400; ip daddr { OTHERS } drop; }
+}
+"""
 BLOCK_TIMEOUT_S = 180.0
 """The timeout for one block of commands, allowing for a busy machine."""
 
@@ -106,7 +113,21 @@ class Machines:
         machine.spawn("dockerd", log=self._directory / host / "dockerd.log")
         eventually(lambda: machine.succeeds("docker", "version"), f"Docker on {host}", timeout_s=SLOW_TIMEOUT_S)
         for name, program in IMAGES.items():
-            machine("docker", "import", "-c", f"CMD {program}", "-", name, data=busybox_image())
+            self.add_image(host, name, busybox_image(), f"CMD {program}")
+
+    def add_image(self, host: str, name: str, archive: bytes, *instructions: str) -> None:
+        """Import an image from a tar archive, and apply Dockerfile instructions to it."""
+        self._hosts[host]("docker", "import", *(f"--change={line}" for line in instructions), "-", name, data=archive)
+
+    @contextmanager
+    def silenced(self, host: str) -> Iterator[None]:
+        """Drop all packets to and from a host while the body runs. To its peers, it seems to have lost power."""
+        others = ", ".join(self._lab.address(other, host) for other in HOSTS if other != host)
+        self._hosts[host]("nft", "-f", "-", data=SILENCE.replace("OTHERS", others).encode())
+        try:
+            yield
+        finally:
+            self._hosts[host]("nft", "delete table ip silence")
 
 
 class Shell:
