@@ -6,7 +6,7 @@
         chain output {
             type route hook output priority raw
             (ICMP port unreachable for UDP_PORT, or a refusal from TCP_PORT) add @closed { ADDRESS }
-            ip daddr @closed accept
+            th dport 53 ip daddr @closed accept
             ip daddr ADDRESS ip saddr != 127.0.0.12 udp dport 53 notrack ip daddr set 127.0.0.11 udp dport set UDP_PORT
             ip saddr 127.0.0.11 udp sport UDP_PORT notrack ip saddr set ADDRESS udp sport set 53
             (the same two rules for TCP)
@@ -62,6 +62,12 @@ PROTOCOL, SOURCE, DESTINATION = (NETWORK, 9), (NETWORK, 12), (NETWORK, 16)
 SOURCE_PORT, DESTINATION_PORT = (TRANSPORT, 0), (TRANSPORT, 2)
 TCP_SEQUENCE, TCP_FLAGS, RST_ACK = (TRANSPORT, 4), (TRANSPORT, 13), b"\x14"
 ICMP_KIND, ICMP_QUOTED_PORT, PORT_UNREACHABLE = (TRANSPORT, 0), (TRANSPORT, 8 + 20 + 2), b"\3\3"
+ICMP_QUOTED_DESTINATION = (TRANSPORT, 8 + 16)
+Attributes = dict[int, int | str]
+TRANSPORT_CHECKSUM: Attributes = {8: 1}
+BOTH_CHECKSUMS: Attributes = {6: 1, 7: 10, 8: 1}
+ICMP_CHECKSUM: Attributes = {6: 1, 7: 2}
+"""`NFTA_PAYLOAD_CSUM_TYPE`, `_OFFSET` and `_FLAGS`."""
 RELAY, PORT_53 = socket.inet_aton(DOCKER_DNS_SERVER), DNS_PORT.to_bytes(2)
 
 
@@ -183,9 +189,18 @@ def _table(name: str, chains: list[Chain], flags: int) -> bytes:
 
 
 def _rewriting_chains(address: bytes, udp_port: bytes, tcp_port: bytes) -> list[Chain]:
-    rules, notrack = [*_close_if_refused(address, udp_port, tcp_port), _accept_if_closed()], _expression("notrack", b"")
+    (unreachable, reset), notrack = _close_if_refused(address, udp_port, tcp_port), _expression("notrack", b"")
+    # The errors must match what the client has sent, or it would wait for its timeout.
+    unreachable += _set(ICMP_QUOTED_DESTINATION, address, ICMP_CHECKSUM) + _set(
+        ICMP_QUOTED_PORT, PORT_53, ICMP_CHECKSUM
+    )
+    rules = [unreachable, reset, _accept_if_closed()]
     # With Docker's own address, only the ports change.
-    to_relay, from_address = (_set(DESTINATION, RELAY), _set(SOURCE, address)) if address != RELAY else (b"", b"")
+    to_relay, from_address = (
+        (_set(DESTINATION, RELAY, BOTH_CHECKSUMS), _set(SOURCE, address, BOTH_CHECKSUMS))
+        if address != RELAY
+        else (b"", b"")
+    )
     for protocol, port in ((UDP, udp_port), (TCP, tcp_port)):
         response = _is(SOURCE, RELAY) + _is(PROTOCOL, protocol) + _is(SOURCE_PORT, port)
         rules.append(_is_query(address, protocol) + notrack + to_relay + _set(DESTINATION_PORT, port))
@@ -219,7 +234,8 @@ def _close_if_refused(address: bytes, udp_port: bytes, tcp_port: bytes) -> list[
 
 def _accept_if_closed() -> bytes:
     accept = _expression("immediate", _attributes({1: VERDICT}) + _nested(2, _nested(2, _attributes({1: ACCEPT}))))
-    return _load(DESTINATION, len(RELAY)) + _expression("lookup", _attributes({1: CLOSED, 2: REGISTER})) + accept
+    is_closed = _load(DESTINATION, len(RELAY)) + _expression("lookup", _attributes({1: CLOSED, 2: REGISTER}))
+    return _is(DESTINATION_PORT, PORT_53) + is_closed + accept
 
 
 def _is(field: Field, value: bytes, *, is_negated: bool = False) -> bytes:
@@ -231,9 +247,8 @@ def _load(field: Field, size: int) -> bytes:
     return _expression("payload", _attributes({1: REGISTER, 2: field[0], 3: field[1], 4: size}))
 
 
-def _set(field: Field, value: bytes) -> bytes:
-    """Overwrite a field. The transport checksum of a packet on the loopback interface is never verified."""
-    checksums = {6: 1, 7: 10, 8: 1} if field[0] == NETWORK else {}
+def _set(field: Field, value: bytes, checksums: Attributes = TRANSPORT_CHECKSUM) -> bytes:
+    """Overwrite a field, and update the checksums that cover it."""
     write = _attributes({5: REGISTER, 2: field[0], 3: field[1], 4: len(value), **checksums})
     return _constant(value) + _expression("payload", write)
 
@@ -246,7 +261,7 @@ def _expression(name: str, data: bytes) -> bytes:
     return _nested(1, _attributes({1: name}) + _nested(2, data))
 
 
-def _attributes(values: dict[int, int | str]) -> bytes:
+def _attributes(values: Attributes) -> bytes:
     return b"".join(
         client.attribute(kind, f"{value}\0".encode() if isinstance(value, str) else value.to_bytes(4, signed=True))
         for kind, value in values.items()
