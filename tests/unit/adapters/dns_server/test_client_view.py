@@ -1,0 +1,138 @@
+"""Which addresses of a name a client receives."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Sequence
+
+import pytest
+from dnslib import RCODE, DNSRecord
+
+from adapters.dns_server.answers import Table
+from adapters.dns_server.client_view import (
+    Asker,
+    LocalContainers,
+    Referral,
+    Subnets,
+    packed_address,
+    select,
+    select_on_plugin_network,
+)
+from adapters.dns_server.members import Member, Membership
+from adapters.dns_server.wire import name_bytes, plain_address
+from adapters.shared.dns.relay import RelayClient
+
+OWN = "10.32.0.9"
+GROUP = "shop.weave.local."
+
+
+def member(address: str, *, rank: int = 1, state: str = "ready", project: str = "", group: str = "") -> Member:
+    return Member(packed_address(address), 1, rank, state == "ready", state == "starting", project, group)
+
+
+def put(table: Table, name: str, *members: Member, reserved_by: tuple[str, ...] = ()) -> None:
+    key = f"{name}.weave.local."
+    hosts = [(key, item.address, item.ttl_s, item.rank) for item in members]
+    table.set(key, hosts, (), (), membership=Membership(members, reserved_by))
+
+
+def shown(selection: Sequence[Member] | Referral) -> list[str] | Referral:
+    if isinstance(selection, Referral):
+        return selection
+    return [str(ipaddress.ip_address(plain_address(item.address))) for item in selection]
+
+
+def seen_by(table: Table, address: str, name: str) -> list[str] | Referral:
+    return shown(select(table, name_bytes(name), (packed_address(address),)))
+
+
+def on_plugin_network(table: Table, name: str, *neighbours: RelayClient, **fields: object) -> list[str] | Referral:
+    local = LocalContainers()
+    local.allocation_range = Subnets(("10.32.0.0/12",))
+    for neighbour in neighbours:
+        local.add(neighbour.name, Asker(neighbour))
+    asker = Asker(RelayClient((f"{OWN}/24",), "app", **fields))  # type: ignore[arg-type]
+    return shown(select_on_plugin_network(table, name_bytes(name), asker, local))
+
+
+def question(name: str, kind: str = "A") -> bytes:
+    return bytes(DNSRecord.question(name, kind).pack())
+
+
+def addresses_in(response: bytes | None) -> list[str]:
+    return sorted(str(record.rdata) for record in DNSRecord.parse(response).rr)
+
+
+@pytest.fixture
+def table() -> Table:
+    return Table("weave.local.", 1, 1)
+
+
+def test_only_ready_members_are_served_unless_none_is_or_the_client_is_starting(table: Table) -> None:
+    query, starting = question("web"), member(OWN, rank=0, state="starting")
+    put(table, "web", starting, member("10.32.0.2"), member("10.32.0.3", state="unhealthy"))
+    assert addresses_in(table.answer(query)) == seen_by(table, "10.32.0.7", "web") == ["10.32.0.2"]
+    assert seen_by(table, OWN, "web") == [OWN, "10.32.0.2", "10.32.0.3"]
+    assert addresses_in(table.answer(question("3.0.32.10.in-addr.arpa", "PTR"))) == ["web.weave.local."]
+    put(table, "web", starting, member("10.32.0.3", state="unhealthy"))
+    assert addresses_in(table.answer(query)) == ["10.32.0.3", OWN]
+    put(table, "web")
+    assert not table.members.varying_labels
+    assert not table.members.by_name
+
+
+def test_a_stopped_member_of_a_group_hides_the_same_name_outside_it(table: Table) -> None:
+    put(table, "app.shop", member(OWN, rank=0, group=GROUP))
+    put(table, "db", member("10.32.0.1"))
+    put(table, "db.shop", member("10.32.0.2", group=GROUP), reserved_by=("",))
+    assert (seen_by(table, OWN, "db"), seen_by(table, OWN, "db.weave.local")) == (["10.32.0.2"], ["10.32.0.1"])
+    put(table, "db.shop", reserved_by=("",))
+    assert seen_by(table, OWN, "db") == seen_by(table, OWN, "db.weave.local") == on_plugin_network(table, "db") == []
+    assert seen_by(table, "10.32.0.7", "db") == ["10.32.0.1"]
+
+
+def test_the_project_is_chosen_before_readiness(table: Table) -> None:
+    blog = member("10.32.0.1", rank=0, project="blog")
+    named = RelayClient(("10.32.0.1/24",), "db", "blog")
+    put(table, "db", blog, member("10.32.0.2", project="shop", state="unhealthy"))
+    assert on_plugin_network(table, "db", named, project="shop") == ["10.32.0.2"]
+    assert on_plugin_network(table, "db", project="other") == ["10.32.0.1"]
+    put(table, "db", blog, reserved_by=("blog", "shop"))
+    for name in ("db", "db.weave.local"):
+        assert on_plugin_network(table, name, named, project="shop") == []
+
+
+def test_the_name_of_a_local_container_resolves_to_it_alone(table: Table) -> None:
+    put(table, "db", member("10.32.0.1", rank=0, project="shop"), member("10.32.0.2", project="shop"))
+    named = RelayClient(("10.32.0.1/24",), "db", "shop")
+    assert on_plugin_network(table, "db", named) is Referral.FORWARD
+    assert on_plugin_network(table, "1.0.32.10.in-addr.arpa", named) is Referral.FORWARD
+    assert on_plugin_network(table, "db", named, project="shop") == ["10.32.0.1"]
+    assert len(on_plugin_network(table, "db", RelayClient(("10.40.0.1/24",), "db"))) == 2  # type: ignore[arg-type]
+
+
+def test_a_private_name_is_left_to_docker_unless_docker_could_confuse_it(table: Table) -> None:
+    private = {"cache": ("172.18.0.2",)}
+    put(table, "cache", member("10.32.0.1"))
+    assert on_plugin_network(table, "cache", private_names=private) is Referral.FORWARD
+    table.set("cache.weave.local.", [("cache.weave.local.", packed_address("10.32.0.1"), 1, 0)], (), ())
+    assert on_plugin_network(table, "cache", private_names=private) == ["172.18.0.2"]
+    assert on_plugin_network(table, "cache", private_names={"cache": ()}) == []
+
+
+def test_a_short_name_omits_the_subnets_of_other_networks(table: Table) -> None:
+    put(table, "db", member("10.40.0.1"))
+    put(table, "printer", member("192.0.2.1"))
+    assert on_plugin_network(table, "db") is Referral.FORWARD
+    assert on_plugin_network(table, "db.weave.local") == ["10.40.0.1"]
+    assert on_plugin_network(table, "printer") == ["192.0.2.1"]
+
+
+def test_a_response_with_selected_members_is_well_formed(table: Table) -> None:
+    def ask(kind: str, members: list[Member], *, is_tcp: bool = False) -> DNSRecord:
+        return DNSRecord.parse(table.answer_with(question("Db", kind), members, is_tcp=is_tcp))
+
+    many = [member(f"10.32.1.{number}") for number in range(100)]
+    assert (ask("A", many).header.tc, len(ask("A", many, is_tcp=True).rr)) == (1, 100)
+    assert (ask("AAAA", many).header.rcode, ask("AAAA", many).rr, len(ask("AAAA", many).auth)) == (RCODE.NOERROR, [], 1)
+    assert ask("A", []).header.rcode == RCODE.NXDOMAIN
