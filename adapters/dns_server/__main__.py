@@ -8,7 +8,6 @@ SETUP, as in tests, the process exits when the connection is closed.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import encodings.idna  # noqa: F401  # sockets load it late, when this process may no longer read Python's files
 import gc
 import os
@@ -20,13 +19,12 @@ from adapters.dns_server.tcp_server import CLIENTS_MAX
 from adapters.dns_server.upstream import IN_FLIGHT_MAX
 from adapters.dns_server.worker import Worker
 from adapters.shared.children.control_socket import connection_of_parent, setup_of
+from adapters.shared.children.privileges import become_nobody
 from adapters.shared.dns.relay import RELAYS_MAX, SOCKETS_PER_RELAY
 from adapters.shared.options.dns import options_of
 
 FILES = CLIENTS_MAX + IN_FLIGHT_MAX + 2 * RELAYS_MAX * SOCKETS_PER_RELAY + 256
 """The open file limit. If the hard limit is lower, idle TCP clients are disconnected earlier."""
-NOBODY = 65_534
-PR_SET_NO_NEW_PRIVS = 38
 
 
 def main() -> int:
@@ -43,21 +41,9 @@ def main() -> int:
         resource.setrlimit(resource.RLIMIT_NOFILE, (FILES if hard_limit < 0 else min(FILES, hard_limit), hard_limit))
     setup = setup_of(sys.argv[2]) if len(sys.argv) > 2 else None
     worker = Worker(connection_of_parent(), options_of(sys.argv[1]), setup)
-    if os.geteuid() == 0:
-        _become_nobody()
+    become_nobody("the DNS server")
     worker.run()
     return 0
-
-
-def _become_nobody() -> None:
-    """Drop all privileges permanently, before any untrusted input is read."""
-    ctypes.CDLL(None).prctl(PR_SET_NO_NEW_PRIVS, *map(ctypes.c_ulong, (1, 0, 0, 0)))
-    try:
-        os.setgroups([])
-        os.setgid(NOBODY)
-        os.setuid(NOBODY)
-    except OSError as error:
-        print(f"WARN: the DNS server cannot drop root: {error.strerror}; allow SETUID and SETGID", file=sys.stderr)
 
 
 if __name__ == "__main__":
