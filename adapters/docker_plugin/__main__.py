@@ -1,6 +1,6 @@
 """Entry point of the Docker plugin: `python -m adapters.docker_plugin OPTIONS [SETUP]`.
 
-It wires up the drivers, their HTTP servers and the event watcher. When the agent starts it, SETUP has the parameters of
+It wires up the drivers, their HTTP servers and the watchers. When the agent starts it, SETUP has the parameters of
 its control socket, standard input is the connection to the agent, and the process outlives agent restarts
 (`adapters/shared/children/control_socket.py`). Inside a Docker managed plugin (`managed_plugin.py`), it gets no SETUP
 and exits on a signal.
@@ -20,15 +20,19 @@ from typing import Any
 from adapters.docker_plugin.event_watcher import Watch
 from adapters.docker_plugin.ipam_driver import IpamDriver
 from adapters.docker_plugin.network_driver import NetworkDriver
+from adapters.docker_plugin.network_watcher import NetworkWatch
 from adapters.docker_plugin.networks import DefaultNetwork, Networks
+from adapters.docker_plugin.relay_watcher import RelayWatch
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.docker_plugin.server import PluginServer, methods_of
 from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts
 from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of
 from adapters.shared.docker.client import Docker
+from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.plugin_listener import ListenError, open_listener
 from adapters.shared.http_client import RequestError
+from adapters.shared.jobs import JobFailures, keep_running
 from adapters.shared.log import ChildLog
 from adapters.shared.options.docker_plugin import LOCAL, PluginOptions, from_text
 from core.log_level import LogLevel
@@ -73,25 +77,47 @@ class Plugin:
                 listeners[driver.socket] = socket.socket(fileno=driver.fd) if driver.fd >= 0 else open_listener(path)
         agent = Agent(options.agent, MANAGED_AGENT_TIMEOUTS if parent is None else AGENT_TIMEOUTS)
         docker = Docker(options.docker or "unix:///", timeout_s=DOCKER_TIMEOUT_S, only_if_running=True)
-        networks = Networks(Path(options.state) if options.state else None, _note)
+        networks = Networks(
+            Path(options.state) if options.state else None, _note, relay_on_default=options.relay_on_default
+        )
         subnet = options.subnet if options.network else ""
         drivers = tuple(driver.name for driver in options.drivers)
-        default = DefaultNetwork(docker, _note, drivers=drivers, subnet=subnet)
+        default = DefaultNetwork(docker, _note, drivers=drivers, subnet=subnet, ip_range=options.ip_range)
         watch = Watch(docker, agent, networks, _note, default=default, domain=options.domain)
+        relays = RelayWatch(docker, agent, networks, watch.name_from_disk, _note)
+        # Without Docker's API, the names of the containers are unknown.
+        watchers: list[EventWatcher] = [watch, relays] if options.domain and options.docker else [watch]
         service = None
+
+        def on_new_agent() -> None:
+            watch.on_new_agent()
+            if relays in watchers:
+                relays.on_new_agent()
+
+        def on_networks_read(alarm: str) -> None:
+            relays.on_networks_changed()
+            if service is not None:
+                service.set_alarm(alarm)
+
         if parent is not None and setup is not None:
-            service = HelperService(parent, setup, lambda: listeners, watch.on_new_agent)
-        servers = self._servers(agent, docker, networks, watch)
+            service = HelperService(parent, setup, lambda: listeners, on_new_agent)
+            service.report_job_failures(_note)
+            watchers.append(NetworkWatch(docker, networks, default, _note, on_change=on_networks_read))
+        else:
+            asyncio.get_running_loop().set_exception_handler(JobFailures(_note).handle)
+        servers = self._servers(agent, docker, networks, watch, default, relays if relays in watchers else None)
         for server, listener in zip(servers, listeners.values(), strict=True):
             await server.start(listener)
         tasks: list[Coroutine[Any, Any, object]] = [self._ending.wait()]
         if service is not None:
             tasks += [service.leaving.wait(), self._begin(service, watch)]
         if options.docker:
-            tasks += [watch.run(), *([self._find_peers(agent, docker)] if options.find_peers else [])]
+            tasks += [watcher.run() for watcher in watchers]
+            if options.find_peers:
+                tasks.append(keep_running("finding the swarm's nodes", lambda: self._find_peers(agent, docker)))
         try:
             await first_of(*tasks)
-            await watch.close()
+            await asyncio.gather(*(watcher.close() for watcher in watchers))
             if service is not None and service.ending.is_set() and options.docker:
                 await default.remove()
         finally:
@@ -109,7 +135,15 @@ class Plugin:
         service.begin()
         await service.leaving.wait()
 
-    def _servers(self, agent: Agent, docker: Docker, networks: Networks, watch: Watch) -> list[PluginServer]:
+    def _servers(
+        self,
+        agent: Agent,
+        docker: Docker,
+        networks: Networks,
+        watch: Watch,
+        default: DefaultNetwork,
+        relays: RelayWatch | None,
+    ) -> list[PluginServer]:
         options = self._options
 
         async def ask_options(network: str) -> Body:
@@ -145,9 +179,12 @@ class Plugin:
                 on_discovered=on_discovered,
                 name=name,
                 note=_note,
+                relays=relays,
             )
-            ipam = IpamDriver(agent, options.subnet, watch.free_later, networks) if driver.scope == LOCAL else None
-            servers.append(PluginServer(Path(driver.socket), methods_of(network, ipam), _note))
+            ipam = IpamDriver(agent, options.subnet, watch.free_later, networks, default.remedy)
+            servers.append(
+                PluginServer(Path(driver.socket), methods_of(network, ipam if driver.scope == LOCAL else None), _note)
+            )
         return servers
 
     async def _find_peers(self, agent: Agent, docker: Docker) -> None:

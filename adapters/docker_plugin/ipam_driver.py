@@ -38,17 +38,23 @@ class IpamDriver:
     """The IPAM driver for one Docker daemon."""
 
     def __init__(
-        self, agent: Agent, default_subnet: str, free_later: Callable[[str], None], networks: Networks
+        self,
+        agent: Agent,
+        default_subnet: str,
+        free_later: Callable[[str], None],
+        networks: Networks,
+        remedy: Callable[[str], str] = lambda _: "",
     ) -> None:
         """`default_subnet` is used for networks without a subnet; it is empty if allocation is disabled.
 
         `free_later` is called with each address that could not be released. `networks` are those that Docker has
-        created.
+        created. `remedy` returns why no address can be allocated in a subnet, if that is known.
         """
         self._agent = agent
         self._default_subnet = default_subnet
         self._free_later = free_later
         self._networks = networks
+        self._remedy = remedy
         self._created_count = 0
         """The number of created networks when the default subnet was last offered."""
         self._offers = 0
@@ -105,6 +111,8 @@ class IpamDriver:
         wanted = text(body, "Address")
         if wanted and address(wanted, "Address") == subnet.network_address:
             return {"Address": str(subnet), "Data": {}}
+        if remedy := self._remedy(str(subnet)):
+            raise PluginError(remedy)
         holder = HOLDER + secrets.token_hex(8)
         if wanted:
             ip = address(wanted, "Address")

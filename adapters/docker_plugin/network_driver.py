@@ -11,7 +11,8 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Awaitable, Callable
 
-from adapters.docker_plugin.networks import GENERIC, Networks, wants_multicast
+from adapters.docker_plugin.networks import GENERIC, Networks, wants_multicast, wants_relay
+from adapters.docker_plugin.relay_watcher import RelayWatch
 from adapters.docker_plugin.request_fields import Body, PluginError, identity, mapping, text
 from adapters.shared.agent_client import Agent, AgentError
 from adapters.shared.container_ids import ENDPOINT
@@ -49,6 +50,7 @@ class NetworkDriver:
         on_discovered: Callable[[str], Awaitable[None]],
         name: Callable[[str, str], Awaitable[None]],
         note: WriteLog,
+        relays: RelayWatch | None = None,
     ) -> None:
         """`multicast` is the default for networks without that option. `on_discovered` gets a new host's address.
 
@@ -64,6 +66,9 @@ class NetworkDriver:
         self._on_discovered = on_discovered
         self._register_names = name
         self._note = note
+        self._relays = relays
+        self._addresses: dict[str, str] = {}
+        """The CIDR of each endpoint, from its creation until it joins a container."""
 
     async def capabilities(self, _body: Body) -> Body:
         """Return the scope of the driver's networks: this host, or the swarm."""
@@ -88,7 +93,7 @@ class NetworkDriver:
             raise PluginError("this driver does not support IPv6: remove --ipv6 and any IPv6 subnets")
         self._warn_about_builtin_ipam(body)
         options = mapping(mapping(body, "Options"), GENERIC)
-        self._networks.add(network, multicast=wants_multicast(options, self._multicast, self._note))
+        self._store(network, options)
         return {}
 
     async def delete_network(self, body: Body) -> Body:
@@ -109,12 +114,17 @@ class NetworkDriver:
         is_wanted = await self._wants_multicast(network)
         addresses = (address,) if address else ()
         await self._agent.attach(ENDPOINT + endpoint, "", addresses, multicast=is_wanted, mac=mac or own_mac)
+        self._addresses[endpoint] = address
         # Docker fails if the response repeats a MAC address that Docker itself has chosen.
         return {"Interface": {"MacAddress": own_mac} if own_mac else {}}
 
     async def delete_endpoint(self, body: Body) -> Body:
         """Remove the interface of an endpoint. Raises: PluginError."""
         endpoint = identity(body, "EndpointID")
+        self._addresses.pop(endpoint, None)
+        if self._relays is not None:
+            # This request follows `Leave`, and also a failed `Join`.
+            self._relays.leave(endpoint)
         try:
             await self._agent.gone(ENDPOINT + endpoint)
         except AgentError:
@@ -135,6 +145,8 @@ class NetworkDriver:
         if self._networks.claim_dns_route(endpoint, text(body, "SandboxKey")):
             routes.append(NAME_SERVER_ROUTE)
         await self._register_names(network, endpoint)
+        if self._relays is not None:
+            await self._relays.join(network, endpoint, text(body, "SandboxKey"), self._addresses.pop(endpoint, ""))
         return {
             "InterfaceName": {"SrcName": inner_ifname(ENDPOINT + endpoint, IFNAME), "DstPrefix": IFNAME},
             "Gateway": "",
@@ -172,12 +184,16 @@ class NetworkDriver:
             return known
         # Another swarm node created the network, or the state file was lost.
         try:
-            is_wanted = wants_multicast(await self._fetch_options(network), self._multicast, self._note)
+            self._store(network, await self._fetch_options(network))
         except RequestError as error:
             self._note(LogLevel.WARNING, f"options of network {network[:12]} are unknown, using the defaults: {error}")
             return self._multicast
-        self._networks.add(network, multicast=is_wanted)
-        return is_wanted
+        return bool(self._networks.multicast(network))
+
+    def _store(self, network: str, options: Body) -> None:
+        """Store a network with its options. Raises: PluginError."""
+        multicast = wants_multicast(options, self._multicast, self._note)
+        self._networks.add(network, multicast=multicast, relay=wants_relay(options))
 
 
 def mac_of(address: str) -> str:

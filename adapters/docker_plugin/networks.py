@@ -11,6 +11,7 @@ Source: moby, daemon/container_operations.go, getNetworkID.
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -24,6 +25,8 @@ from core.log_level import LogLevel, WriteLog
 
 MULTICAST = "works.weave.multicast"
 """The network option that adds a multicast route to containers."""
+DNS = "works.weave.dns"
+"""The network option that, if false, leaves DNS to Docker alone: containers get no relay."""
 GENERIC = "com.docker.network.generic"
 NETWORKS_MAX = 4_096
 """More networks than Docker can have."""
@@ -35,6 +38,9 @@ TRUE = ("", "1", "t", "T", "true", "TRUE", "True")
 FALSE = ("0", "f", "F", "false", "FALSE", "False")
 """The values that Go's ParseBool accepts. An option without a value counts as true."""
 NAME = DOCKER_NETWORK
+DOCKER_DIRECTORY = "/var/lib/docker"
+SHOWN_MAX = 5
+"""How many containers or networks a message names."""
 KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
 """The user-defined endpoint settings."""
 
@@ -42,8 +48,14 @@ KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
 class Networks:
     """The networks that Docker has created on this host, and the failed releases."""
 
-    def __init__(self, path: Path | None, note: WriteLog) -> None:
+    def __init__(self, path: Path | None, note: WriteLog, *, relay_on_default: bool = True) -> None:
         """Load the state file, if there is one. `note` logs a message, given its level and text."""
+        self._relay_on_default = relay_on_default
+        self._without_relay: dict[str, None] = {}
+        self._names: dict[str, str] = {}
+        """The names of Docker's networks, by ID. They are saved because the API is down while the daemon starts."""
+        self.docker_directory = DOCKER_DIRECTORY
+        """The daemon's data directory, which is saved for the same reason."""
         self._path = path
         self._multicast: dict[str, bool] = {}
         self._to_be_freed: dict[str, float] = {}
@@ -58,22 +70,28 @@ class Networks:
             self._multicast = {str(network): bool(is_on) for network, is_on in state["multicast"].items()}
             self._to_be_freed = {str(resource): float(at_s) for resource, at_s in state["owed"].items()}
             self._routed = dict(state.get("routed", {}))
+            self._without_relay = dict.fromkeys(state.get("without_relay", ()))
+            self._names = dict(state.get("names", {}))
+            self.docker_directory = str(state.get("directory", DOCKER_DIRECTORY))
         except FileNotFoundError:
             pass
         except (OSError, ValueError, AttributeError, TypeError, KeyError) as error:
             note(LogLevel.WARNING, f"cannot read {path}, so the saved network options are ignored: {error!r}")
 
-    def add(self, network: str, *, multicast: bool) -> None:
+    def add(self, network: str, *, multicast: bool, relay: bool = True) -> None:
         """Store a network. Raises: PluginError."""
         self.created_count += 1
         if len(self._multicast) >= NETWORKS_MAX and network not in self._multicast:
             raise PluginError(f"reached the limit of {NETWORKS_MAX} networks: remove some with 'docker network rm'")
-        if self._multicast.get(network) != multicast:
+        if not relay:
+            self._without_relay[network] = None
+        if self._multicast.get(network) != multicast or not relay:
             self._multicast[network] = multicast
             self._save()
 
     def remove(self, network: str) -> None:
         """Delete a network, if it is stored. Raises: PluginError."""
+        self._without_relay.pop(network, None)
         if self._multicast.pop(network, None) is not None:
             self._save()
 
@@ -81,13 +99,35 @@ class Networks:
         """Return whether a network has multicast; None if the network is not stored."""
         return self._multicast.get(network)
 
+    def has_relay(self, network: str) -> bool:
+        """Return whether a network is ours, and its containers get a DNS relay."""
+        is_disabled = network in self._without_relay or (
+            self._names.get(network) == NAME and not self._relay_on_default
+        )
+        return network in self._multicast and not is_disabled
+
+    def names_with_relay(self) -> dict[str, None]:
+        """Return the names and IDs of those networks. Docker's descriptions of containers may use either."""
+        networks = [network for network in self._multicast if self.has_relay(network)]
+        return dict.fromkeys((*networks, *(self._names[network] for network in networks if network in self._names)))
+
+    def set_names(self, names: Mapping[str, str]) -> None:
+        """Store the names of all networks, by ID."""
+        if names != self._names:
+            self._names = dict(names)
+            self._save_if_possible()
+
+    def set_docker_directory(self, directory: str) -> None:
+        """Store the daemon's data directory."""
+        if directory and directory != self.docker_directory:
+            self.docker_directory = directory
+            self._save_if_possible()
+
     def claim_dns_route(self, endpoint: str, sandbox: str) -> bool:
         """Return whether this endpoint carries its container's route to the DNS server. Docker rejects a duplicate."""
         if sandbox not in self._routed.values():
             self._routed = dict((*self._routed.items(), (endpoint, sandbox))[-ROUTED_MAX:])
-            with contextlib.suppress(PluginError):
-                # A full disk must not keep containers from starting; the state is still in memory.
-                self._save()
+            self._save_if_possible()
         return self._routed.get(endpoint) == sandbox
 
     def forget_route(self, endpoint: str) -> None:
@@ -110,40 +150,82 @@ class Networks:
         if released:
             self._save()
 
+    def _save_if_possible(self) -> None:
+        # A full disk must not keep containers from starting; the state is still in memory.
+        with contextlib.suppress(PluginError):
+            self._save()
+
     def _save(self) -> None:
         if self._path is None:
             return
         try:
             content = {"multicast": self._multicast, "owed": self._to_be_freed, "routed": self._routed}
-            atomic_write(self._path, json.dumps(content).encode())
+            more = {
+                "without_relay": list(self._without_relay),
+                "names": self._names,
+                "directory": self.docker_directory,
+            }
+            atomic_write(self._path, json.dumps({**content, **more}).encode())
         except OSError as error:
             raise PluginError(f"{self._path}: {error.strerror}", 500) from error
 
 
 def wants_multicast(options: Body, default: bool, note: WriteLog) -> bool:
     """Return whether the options of a network (`docker network create -o`) enable multicast. Raises: PluginError."""
-    is_wanted = default
-    for name, value in options.items():
-        if name != MULTICAST:
+    for name in options:
+        if name not in (MULTICAST, DNS):
             note(LogLevel.WARNING, f"ignoring unrecognized network option {name[:80]!r}")
-        elif str(value) in TRUE:
-            is_wanted = True
-        elif str(value) in FALSE:
-            is_wanted = False
-        else:
-            raise PluginError(f"{MULTICAST} must be true or false, not {value!r:.80}")
-    return is_wanted
+    return _flag(options, MULTICAST, default)
+
+
+def wants_relay(options: Body) -> bool:
+    """Return whether the options of a network leave the DNS relay enabled. Raises: PluginError."""
+    return _flag(options, DNS, True)
+
+
+def _flag(options: Body, name: str, default: bool) -> bool:
+    if name not in options:
+        return default
+    if str(options[name]) not in (*TRUE, *FALSE):
+        raise PluginError(f"{name} must be true or false, not {options[name]!r:.80}")
+    return str(options[name]) in TRUE
 
 
 class DefaultNetwork:
     """The default network of one Docker daemon."""
 
-    def __init__(self, docker: Docker, note: WriteLog, *, drivers: tuple[str, ...], subnet: str) -> None:
-        """`drivers` are our driver names; the network uses the last one. An empty `subnet` disables the network."""
+    def __init__(
+        self, docker: Docker, note: WriteLog, *, drivers: tuple[str, ...], subnet: str, ip_range: str = ""
+    ) -> None:
+        """`drivers` are our driver names; the network uses the last one. An empty `subnet` disables the network.
+
+        `ip_range` is the IPv4 allocation range, if it is larger than the subnet.
+        """
+        self._range = ip_range or subnet
         self._docker = docker
         self._note = note
         self._drivers = drivers
         self._subnet = subnet
+        self.outdated: Mapping[str, Any] | None = None
+        """The network, while it has the subnet of an earlier range."""
+
+    def is_outdated(self, network: Mapping[str, Any]) -> bool:
+        """Return whether the network is ours, but no container can start on it since a change of the range."""
+        subnet, is_ours = _subnet_of(network), network.get("Driver") == self._drivers[-1]
+        if not self._subnet or not is_ours or (network.get("IPAM") or {}).get("Driver") != self._drivers[-1]:
+            return False
+        return bool(subnet) and not ipaddress.IPv4Network(subnet).subnet_of(ipaddress.IPv4Network(self._range))
+
+    def remedy(self, subnet: str = "") -> str:
+        """Return the message about an outdated network; empty if there is none, or it has not the given subnet."""
+        network = self.outdated
+        if network is None or subnet not in ("", _subnet_of(network)):
+            return ""
+        names = sorted(str(item.get("Name")) for item in (network.get("Containers") or {}).values())
+        shown = ", ".join(names[:SHOWN_MAX]) + (", …" if len(names) > SHOWN_MAX else "")
+        problem = f"the Docker network {NAME} still has the subnet {_subnet_of(network)} of an earlier --ipalloc-range"
+        remedy = f"stop its containers ({shown or 'none left'}), and start them again once it is replaced automatically"
+        return f"{problem}, so no container can start on it: {remedy}"
 
     async def create(self) -> None:
         """Create the network if Docker does not have it. Raises: DockerError."""
@@ -160,8 +242,7 @@ class DefaultNetwork:
             self._note(LogLevel.INFO, f"created the Docker network {NAME} with subnet {self._subnet}")
             await self._move_stopped_containers()
             return
-        config = (network.get("IPAM") or {}).get("Config") or [{}]
-        if network.get("Driver") != driver or config[0].get("Subnet") != self._subnet:
+        if (network.get("Driver") != driver or _subnet_of(network) != self._subnet) and not self.is_outdated(network):
             text = f"the Docker network {NAME} exists with another driver, or a subnet other than {self._subnet}"
             self._note(LogLevel.WARNING, f"{text}: remove it with 'docker network rm {NAME}', and it will be recreated")
 
@@ -188,6 +269,10 @@ class DefaultNetwork:
             except DockerError as error:
                 text = f"cannot move container {container[:12]} to the recreated network {NAME}"
                 self._note(LogLevel.WARNING, f"{text}: {error}; try 'docker network connect {NAME} {container[:12]}'")
+
+
+def _subnet_of(network: Mapping[str, Any]) -> str:
+    return str(((network.get("IPAM") or {}).get("Config") or [{}])[0].get("Subnet") or "")
 
 
 def settings_to_keep(container: str, settings: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -28,6 +28,7 @@ class InstalledDockerHost(DockerHost):
 
     def _boot(self) -> None:
         self._machine = ClusterMachine(self._directory / "disk", self.name, str(Path(sys.executable).parent))
+        self.pid = self._machine.pid
 
     def _halt(self) -> None:
         self._machine.die()
@@ -39,6 +40,12 @@ class InstalledDockerHost(DockerHost):
 @contextmanager
 def docker_host(kind: str, directory: Path) -> Iterator[DockerHost]:
     """Run a host with one of `DOCKERS`, without an agent; skip the test if that Docker is not available."""
+    with unstarted_host(kind, directory) as host:
+        yield host
+
+
+def unstarted_host(kind: str, directory: Path) -> DockerHost:
+    """Return the same host before it has booted."""
     if kind == "installed":
         if not shutil.which("dockerd") or not shutil.which("docker-compose"):
             pytest.skip("dockerd or docker-compose is not installed")
@@ -49,5 +56,4 @@ def docker_host(kind: str, directory: Path) -> Iterator[DockerHost]:
             host = DockerHost(root, python_packages.newest_for(python_version(root)), directory)
         except UnavailableError as error:
             pytest.skip(f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {error}")
-    with host:
-        yield host
+    return host

@@ -52,6 +52,10 @@ class PluginOptions(FeatureOptions):
     """Create the default network."""
     domain: str = ""
     """The DNS domain, with a trailing dot; empty if DNS is disabled."""
+    ip_range: str = ""
+    """The IPv4 allocation range."""
+    relay_on_default: bool = True
+    """Whether containers on the default network get a DNS relay."""
     multicast: bool = False
     """Whether networks without the option have multicast."""
     find_peers: bool = False
@@ -94,6 +98,11 @@ class DockerPlugin(Feature):
             choices=("true", "false"),
             help="run the Docker network plugin, for `docker run --net=weave` (true if Docker is running)",
         )
+        add(
+            "--plugin-dns",
+            choices=("true", "false"),
+            help="resolve the names on other hosts in containers on the Docker network `weave` (true)",
+        )
         add("--plugin-socket", metavar="PATH", default=f"{SOCKETS}/{DRIVER}.sock", help=argparse.SUPPRESS)
         add("--plugin-mesh-socket", metavar="PATH", default=f"{SOCKETS}/{MESH_DRIVER}.sock", help=argparse.SUPPRESS)
 
@@ -107,6 +116,7 @@ class DockerPlugin(Feature):
             # The plugin talks only to the local Docker daemon, on its Unix socket.
             docker = docker_options.daemon(parsed, {**env, "DOCKER_HOST": DOCKER_ADDRESS}, runtime)
         subnet = next((str(subnet) for subnet in config.subnets if subnet.family == IPV4), "")
+        parts = () if config.universe is None else config.universe.parts
         is_local = docker.startswith("unix://")
         if parsed.plugin == "false" or not (parsed.plugin == "true" or (is_local and docker_options.is_there(docker))):
             return None
@@ -121,5 +131,7 @@ class DockerPlugin(Feature):
             subnet=subnet,
             network=bool(subnet),
             domain="" if parsed.no_dns else config.domain,
+            ip_range=next((str(part) for part in parts if part.family == IPV4), ""),
+            relay_on_default=parsed.plugin_dns != "false",
             log_level=context.level,
         )

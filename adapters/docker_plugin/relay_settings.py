@@ -1,0 +1,117 @@
+"""Derives the settings of the DNS relays from Docker's descriptions of its containers. Does no I/O.
+
+A description is the output of `docker inspect`, or the stored configuration, which has the same fields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from adapters.shared.dns.relay import RelayClient
+from adapters.shared.docker.dns_names import SERVICE, name_of
+
+PROJECT = "com.docker.compose.project"
+WITHOUT_NAMES = ("bridge", "host", "none")
+"""Docker's predefined networks, on which it resolves no names."""
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """A container on one Docker network."""
+
+    identity: str
+    """Empty while the container is stopped, as are the addresses."""
+    cidr: str
+    addresses: tuple[str, ...]
+    names: tuple[str, ...]
+    """The container's name and aliases, in lower case."""
+    links: tuple[tuple[str, str], ...]
+    """The name of each linked container, and its alias."""
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """What the relays depend on, of one container."""
+
+    name: str
+    project: str
+    service: str
+    dns_servers: tuple[str, ...]
+    endpoints: Mapping[str, Endpoint]
+    """By the name of the network."""
+
+    def without(self, endpoint: str) -> Container:
+        """Return the container after an endpoint, given by its ID, has left it."""
+        endpoints = {
+            name: replace(item, identity="", cidr="", addresses=()) if item.identity == endpoint else item
+            for name, item in self.endpoints.items()
+        }
+        return replace(self, endpoints=endpoints)
+
+
+def container_of(description: Mapping[str, Any]) -> Container:
+    """Extract the relevant parts of a description."""
+    labels, name = (description.get("Config") or {}).get("Labels") or {}, name_of(description).lower()
+    is_running = bool((description.get("State") or {}).get("Running"))
+    endpoints = {}
+    for network, settings in ((description.get("NetworkSettings") or {}).get("Networks") or {}).items():
+        current = settings if is_running and settings else {}
+        address, links = current.get("IPAddress"), (settings or {}).get("Links") or ()
+        endpoints[str(network)] = Endpoint(
+            str(current.get("EndpointID") or ""),
+            f"{address}/{current.get('IPPrefixLen') or 32}" if address else "",
+            tuple(filter(None, (address, current.get("GlobalIPv6Address")))),
+            (name, *(str(alias).lower() for alias in (settings or {}).get("Aliases") or ())),
+            tuple(_link(str(link).lower()) for link in links),
+        )
+    servers = tuple(map(str, (description.get("HostConfig") or {}).get("Dns") or ()))
+    return Container(name, str(labels.get(PROJECT) or ""), str(labels.get(SERVICE) or "").lower(), servers, endpoints)
+
+
+def by_network(containers: Iterable[Container]) -> dict[str, dict[str, Container]]:
+    """Return the containers of each network, by name."""
+    index: dict[str, dict[str, Container]] = {}
+    for container in containers:
+        for network in container.endpoints:
+            index.setdefault(network, {})[container.name] = container
+    return index
+
+
+def client_for(
+    container: Container,
+    index: Mapping[str, Mapping[str, Container]],
+    relayed: Collection[str],
+    joining: Iterable[str] = (),
+) -> RelayClient:
+    """Describe a container to its relay.
+
+    `index` is the result of `by_network`. `relayed` has the names of the networks with relays. `joining` are the
+    container's addresses that its description does not have yet.
+    """
+    shared = [network for network in container.endpoints if network in relayed]
+    private: dict[str, dict[str, None]] = {}
+    for network, endpoint in container.endpoints.items():
+        members = index.get(network, {})
+        for target, alias in endpoint.links:
+            # Compose links a service under its own name, which keeps resolving to all replicas.
+            if target in members and alias not in (target, members[target].service):
+                private.setdefault(alias, {}).update(dict.fromkeys(members[target].endpoints[network].addresses))
+        if network in relayed or network in WITHOUT_NAMES:
+            continue
+        for other in members.values():
+            # A name that the same container has on a network with a relay may have replicas on other hosts.
+            spanning = [name for ours in shared if ours in other.endpoints for name in other.endpoints[ours].names]
+            for name in other.endpoints[network].names:
+                if name not in spanning or name == other.name:
+                    private.setdefault(name, {}).update(dict.fromkeys(other.endpoints[network].addresses))
+    cidrs = dict.fromkeys(filter(None, (*(container.endpoints[network].cidr for network in shared), *joining)))
+    names = {name: tuple(addresses) for name, addresses in private.items()}
+    return RelayClient(tuple(cidrs), container.name, container.project, names)
+
+
+def _link(text: str) -> tuple[str, str]:
+    """Parse `NAME`, `NAME:ALIAS` or `/NAME:/OWN/ALIAS`."""
+    target, _, alias = text.partition(":")
+    return target.removeprefix("/"), (alias or target).rpartition("/")[2]

@@ -1,0 +1,56 @@
+"""Identifies and describes containers without Docker's API, which does not respond while the daemon starts them.
+
+Docker keeps two files for each container in its data directory. Source: moby, container/container.go.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+CONTAINER_ID = re.compile("[0-9a-f]{64}")
+Description = Mapping[str, Any]
+
+
+def container_in(netns: str, directory: str) -> Description | None:
+    """Return the container that owns a network namespace; None while no process of it is inside. Blocks.
+
+    The name of a process's cgroup contains the ID of its container. The newest processes are tried first.
+    """
+    try:
+        namespace = os.stat(netns)
+    except OSError:
+        return None
+    for pid in sorted((int(name) for name in os.listdir("/proc") if name.isdecimal()), reverse=True):
+        try:
+            if not os.path.samestat(os.stat(f"/proc/{pid}/ns/net"), namespace):
+                continue
+            groups = Path(f"/proc/{pid}/cgroup").read_text("utf-8", "replace")
+        except OSError:
+            # The process has exited.
+            continue
+        for identity in dict.fromkeys(CONTAINER_ID.findall(groups)):
+            description = stored_container(directory, identity)
+            if description and not str(description["HostConfig"].get("NetworkMode")).startswith("container:"):
+                return description
+    return None
+
+
+def stored_containers(directory: str) -> list[Description]:
+    """Return all containers whose files can be read. Blocks."""
+    paths = Path(directory).glob("containers/*") if os.access(f"{directory}/containers", os.R_OK) else ()
+    return list(filter(None, (stored_container(directory, path.name) for path in paths)))
+
+
+def stored_container(directory: str, identity: str) -> Description | None:
+    """Return a container in the form of `docker inspect`; None if its files cannot be read. Blocks."""
+    files = Path(directory, "containers", identity)
+    try:
+        config, host = (json.loads((files / name).read_bytes()) for name in ("config.v2.json", "hostconfig.json"))
+        return {**config, "Id": identity, "HostConfig": {**host}}
+    except (OSError, ValueError, TypeError):
+        return None
