@@ -23,9 +23,12 @@ from adapters.docker_proxy.static_addresses import StaticAddresses
 from adapters.shared.agent_client import Agent, AgentTimeouts
 from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of
+from adapters.shared.clock import until_tick_s
 from adapters.shared.docker import proxy_addresses
 from adapters.shared.docker.client import Docker
 from adapters.shared.docker.proxy import STATIC_ADDRESSES_FILE, ProxyError, remove_path, tls_contexts
+from adapters.shared.http_client import RequestError
+from adapters.shared.jobs import keep_running
 from adapters.shared.log import ChildLog
 from adapters.shared.options.docker_proxy import ProxyOptions, from_text
 from core.log_level import LogLevel
@@ -33,6 +36,8 @@ from core.log_level import LogLevel
 CLIENTS_MAX = 4096
 """Maximum concurrent clients, each with two sockets and no buffer. The agent has raised RLIMIT_NOFILE for them."""
 KEEPALIVE_S = 60
+ADDRESSES_S = 3
+"""How often the agent is asked whether the address of a container has changed."""
 AGENT_TIMEOUTS = AgentTimeouts(restart_s=60.0, answer_s=60.0, address_s=None)
 """A busy host may take 30 s to start an agent. Address requests have no timeout; `fail_if_stuck` cancels them."""
 
@@ -63,10 +68,12 @@ class Proxy:
         watch = Watch(docker, agent_client, attacher, static_addresses, _note)
         intercept = Interceptor(Docker(options.docker, self._context_to_daemon), attacher, options)
         service = HelperService(agent, setup, lambda: listeners, watch.resync_all)
+        service.report_job_failures(_note)
         accepting = [self._accept(listener, intercept) for listener in listeners.values()]
         self._publish(options.listen)
         service.begin()
-        await first_of(*accepting, watch.run(), service.leaving.wait())
+        following = keep_running("updating /etc/hosts of containers", partial(_follow_addresses, attacher))
+        await first_of(*accepting, watch.run(), following, service.leaving.wait())
         await watch.close()
         for address, listener in listeners.items():
             listener.close()
@@ -130,6 +137,15 @@ class Proxy:
                 return
         to_daemon = partial(connect, self._options.docker, self._context_to_daemon)
         await Relay(client, to_daemon, intercept, self._leaving).run()
+
+
+async def _follow_addresses(attacher: Attacher) -> None:
+    while True:
+        await asyncio.sleep(until_tick_s(ADDRESSES_S))
+        try:
+            await attacher.follow_addresses()
+        except RequestError as error:
+            _note(LogLevel.DEBUG, f"cannot check the addresses of containers, will retry: {error}")
 
 
 def main() -> int:

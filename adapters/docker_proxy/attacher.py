@@ -11,18 +11,20 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from adapters.docker_proxy.container_output import write_line
-from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS, write_resolver
+from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS, other_servers, relay_for, write_resolver
 from adapters.docker_proxy.restore_on_restart import Restorer
 from adapters.docker_proxy.rewrite_create import has_shim, names_of, wanted_addresses
 from adapters.docker_proxy.static_addresses import bare
-from adapters.shared.agent_client import Agent, NotRunning
+from adapters.shared.agent_client import Agent, NotRunning, Refused
 from adapters.shared.container_ids import ENDPOINT
+from adapters.shared.dns.container_resolv_conf import name_servers
 from adapters.shared.dns.container_resolv_conf_file import uses_our_server
+from adapters.shared.dns.relay import RelayClient
 from adapters.shared.docker.client import Docker, Missing
 from adapters.shared.docker.dns_names import has_shared_hostname
 from adapters.shared.docker.etc_hosts import HostsError, hosts_text, write_hosts
@@ -32,11 +34,14 @@ from adapters.shared.docker.stuck_allocations import Stuck, fail_if_stuck
 from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_proxy import ProxyOptions
+from adapters.shared.pidfd import pidfd_open, pidfd_send_signal
 from core.ipam.pending_reasons import Obstacle
 from core.log_level import LogLevel, WriteLog
 
 HOST = "host"
 """The network mode of containers that share the host's network namespace."""
+OWN_LOOPBACK = "127.0.1.1"
+"""What the hostname of a container without any address resolves to, as in Debian."""
 FAILURES_MAX = 1024
 """Maximum number of remembered failures. Callers read a failure within moments."""
 
@@ -59,6 +64,14 @@ class Entry:
     """CIDRs."""
     waiting: int = 0
     """The reference count of this entry."""
+    is_wanted: bool = False
+    """The proxy attaches this container."""
+
+    def is_outdated(self, cidrs: Sequence[str]) -> bool:
+        """Return whether the container, which has these addresses now, has lost one, or has got one back."""
+        return self.is_wanted and (
+            any(cidr not in cidrs for cidr in self.addresses) or bool(cidrs and not self.addresses)
+        )
 
 
 class Attacher:
@@ -157,6 +170,7 @@ class Attacher:
                 await self._agent.gone(str(inspected["Id"]))
                 entry.pid = 0
         addresses = self.wants(inspected)
+        entry.is_wanted = addresses is not None
         entry.addresses = () if addresses is None else await self._attach(inspected, pid, addresses)
         await self._restorer.restore(inspected)
         await self._label_endpoints(inspected)
@@ -220,7 +234,34 @@ class Attacher:
         """
         inspected = await self._docker.container(container)
         if inspected["State"]["Pid"] and self.wants(inspected) is not None:
-            await self._write_resolver(inspected)
+            await self._write_resolver(inspected, (await self._agent.container_addresses()).get(container, ()))
+
+    async def follow_addresses(self) -> None:
+        """Update `/etc/hosts` of the containers whose addresses the agent or the user has replaced.
+
+        Raises: RequestError.
+        """
+        if not any(entry.pid and entry.is_wanted for entry in self._entries.values()):
+            return
+        addresses = await self._agent.container_addresses()
+        for container, entry in tuple(self._entries.items()):
+            if entry.pid and entry.is_outdated(addresses.get(container, ())):
+                with contextlib.suppress(Missing):
+                    await self._follow(container)
+
+    async def _follow(self, container: str) -> None:
+        with self._entry(container) as entry:
+            async with entry.lock:
+                inspected = await self._docker.container(container)
+                cidrs = (await self._agent.container_addresses()).get(container, ())
+                if not entry.pid or entry.pid != inspected["State"]["Pid"] or not entry.is_outdated(cidrs):
+                    return
+                entry.addresses = tuple(cidrs)
+                if cidrs:
+                    await self._write_resolver(inspected, cidrs)
+                if has_shim(inspected) and self._options.rewrite_hosts:
+                    bridge = (inspected["NetworkSettings"].get("Networks") or {}).get("bridge") or {}
+                    self._write_hosts(inspected, _ips(cidrs) or [bridge.get("IPAddress") or OWN_LOOPBACK])
 
     async def describe(self, name: str) -> tuple[str, str, int] | None:
         """Return a container's MAC, IP address and prefix length after any pending attach; None if it has none.
@@ -250,11 +291,11 @@ class Attacher:
         if not pid:
             return
         with contextlib.suppress(ProcessLookupError):
-            fd = os.pidfd_open(pid)
+            fd = pidfd_open(pid)
             try:
                 # Check again, because the PID may have been reused before the pidfd was opened.
                 if await self._pid(container) == pid:
-                    signal.pidfd_send_signal(fd, signal.SIGKILL)
+                    pidfd_send_signal(fd, signal.SIGKILL)
             finally:
                 os.close(fd)
 
@@ -334,14 +375,19 @@ class Attacher:
         if self._options.dns_domain:
             # The shim blocks the container's entrypoint until the interface is up.
             await self._agent.wait_for_dns()
-        await self._write_resolver(inspected)
+        container, options = str(inspected["Id"]), self._options
+        writes_hosts = has_shim(inspected) and options.rewrite_hosts
+        ips: list[str] = []
+        if writes_hosts or (self._sets_dns and other_servers(inspected, options.dns_domain)):
+            # The container is blocked during this, so reuse the preallocated addresses.
+            ips = self._prepared.pop(container, []) or await self._resolve_addresses(container, addresses)
+        await self._write_resolver(inspected, ips)
+        if writes_hosts:
+            self._write_hosts(inspected, ips)
         multicast = self._options.multicast_route
-        if has_shim(inspected):
-            # Weave Net's shim is a volume, whose path does not show whether it waits for the multicast route.
-            if not _shim_of(inspected).endswith("/_data"):
-                multicast = not _shim_of(inspected).endswith(f"/{WAIT_NO_MULTICAST}")
-            if self._options.rewrite_hosts:
-                await self._write_hosts(inspected, addresses)
+        # Weave Net's shim is a volume, whose path does not show whether it waits for the multicast route.
+        if has_shim(inspected) and not _shim_of(inspected).endswith("/_data"):
+            multicast = not _shim_of(inspected).endswith(f"/{WAIT_NO_MULTICAST}")
         return await self._agent.attach(
             str(inspected["Id"]),
             namespace_of(inspected),
@@ -351,19 +397,31 @@ class Attacher:
             workload=workload_form(inspected),
         )
 
-    async def _write_resolver(self, inspected: Mapping[str, Any]) -> None:
-        if self._options.without_dns or not self._options.dns_domain or not (server := await self.name_server()):
-            return
-        try:
-            write_resolver(inspected, server, self._options.dns_domain)
-        except HostsError as error:
-            self._note(LogLevel.WARNING, f"cannot update resolv.conf of container {inspected['Id'][:12]}: {error}")
+    @property
+    def _sets_dns(self) -> bool:
+        return not self._options.without_dns and bool(self._options.dns_domain)
 
-    async def _write_hosts(self, inspected: Mapping[str, Any], addresses: tuple[str, ...]) -> None:
-        """Write `/etc/hosts` before the interface appears, because the application may read it at once."""
+    async def _write_resolver(self, inspected: Mapping[str, Any], cidrs: Sequence[str]) -> None:
+        if not self._sets_dns or not (server := await self.name_server()):
+            return
+        container, domain = str(inspected["Id"]), self._options.dns_domain
+        servers = name_servers(other_servers(inspected, domain), server)
+        if relay := relay_for(inspected, server, domain):
+            try:
+                await self._agent.set_relay(container, replace(relay, client=RelayClient(tuple(cidrs))).to_text())
+                servers = [relay.address]
+            except Refused as error:
+                self._note(LogLevel.WARNING, f"container {container[:12]} gets a list of DNS servers: {error}")
+                with contextlib.suppress(Refused):
+                    await self._agent.remove_relay(container)
+        try:
+            write_resolver(inspected, servers, domain)
+        except HostsError as error:
+            self._note(LogLevel.WARNING, f"cannot update resolv.conf of container {container[:12]}: {error}")
+
+    def _write_hosts(self, inspected: Mapping[str, Any], ips: Sequence[str]) -> None:
+        """Write `/etc/hosts`, first before the interface appears, because the application may read it at once."""
         container, config = str(inspected["Id"]), inspected["Config"]
-        # The container is blocked during this, so reuse the preallocated addresses.
-        ips = self._prepared.pop(container, None) or await self._resolve_addresses(container, addresses)
         is_shared = bool(names_of(inspected, self._options)) and has_shared_hostname(
             inspected, self._options.dns_domain
         )
@@ -381,7 +439,7 @@ class Attacher:
             kind, _, rest = text.rpartition(":") if text.startswith(("net:", "ip:")) else ("", "", text)
             subnet = "" if rest == "default" else rest
             cidrs += await self._agent.allocate(container, subnet) if kind == "net" else (rest,)
-        return [cidr.partition("/")[0] for cidr in cidrs]
+        return _ips(cidrs)
 
     @contextlib.contextmanager
     def _entry(self, container: str) -> Iterator[Entry]:
@@ -393,6 +451,10 @@ class Attacher:
             entry.waiting -= 1
             if not entry.pid and not entry.waiting:
                 self._entries.pop(container, None)
+
+
+def _ips(cidrs: Sequence[str]) -> list[str]:
+    return [cidr.partition("/")[0] for cidr in cidrs]
 
 
 def _shim_of(inspected: Mapping[str, Any]) -> str:

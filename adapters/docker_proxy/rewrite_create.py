@@ -24,6 +24,8 @@ HOSTNAME_SIZE_MAX = 64
 """Linux's limit for a hostname, in bytes, including the domain."""
 NAME_SIZE_MAX = 1024
 """The longest prefix of a container name that `--hostname-match` is applied to."""
+TEMPORARY = re.compile("^[0-9a-f]{12}_(?=.)")
+"""The prefix of the name that Compose gives a new container until it has removed the old one."""
 NETWORKS = ("", "none", "default", "bridge")
 
 
@@ -183,7 +185,7 @@ def _set_name(
     labels = body.get("Labels")
     name = _labelled_name(labels, options)
     is_labelled = bool(name)
-    name = hostname_of(name or "".join(query.get("name", ())[:1]).removeprefix("/"), options)
+    name = hostname_of(name or TEMPORARY.sub("", "".join(query.get("name", ())[:1]).removeprefix("/")), options)
     domain = options.dns_domain.removesuffix(".")
     if not name or len(name) + 1 + len(domain) > HOSTNAME_SIZE_MAX:
         return

@@ -45,10 +45,19 @@ def test_container_gets_an_address_a_default_route_and_dns(podman: Podman, web: 
     assert "10.32.99.9/12" in again, "its successor gets the address at once"
 
 
-def test_dns_option_servers_are_listed_after_the_weave_dns_server(podman: Podman) -> None:
-    for options in (("--dns=192.0.2.53",), ("--dns=169.254.53.54", "--dns=192.0.2.53")):
-        file = podman.podman("run", "--rm", "--network=weave", *options, BOX, "/bin/busybox", "cat", "/etc/resolv.conf")
-        assert re.findall(r"nameserver (\S+)", file) == ["169.254.53.54", "192.0.2.53"]
+def test_dns_option_servers_are_reached_through_a_relay_unless_the_user_lists_ours(podman: Podman) -> None:
+    def run(*options: str, script: str) -> str:
+        return podman.podman("run", "--rm", "--network=weave", *options, BOX, "/bin/sh", "-c", script)
+
+    show = "/bin/busybox cat /etc/resolv.conf"
+    file = run("--dns=169.254.53.54", "--dns=192.0.2.53", script=show)
+    assert re.findall(r"nameserver (\S+)", file) == ["169.254.53.54", "192.0.2.53"]
+    # The container is its own DNS server, which only a query from inside its namespace can reach.
+    server = "echo outside.example 192.0.2.1 >/dnsd.conf; /bin/busybox dnsd -d -i 127.0.0.9 -c /dnsd.conf"
+    lookup = "until /bin/busybox nslookup -type=a outside.example; do /bin/busybox sleep 0.1; done"
+    output = run("--dns=127.0.0.9", "--timeout=30", script=f"{show}; {server}; {lookup}")
+    assert re.findall(r"nameserver (\S+)", output) == ["169.254.53.53"]
+    assert "Address: 192.0.2.1" in output
 
 
 def test_published_port_is_reachable_from_host_containers_and_localhost(podman: Podman, web: str) -> None:

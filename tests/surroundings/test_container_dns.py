@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 import pytest
 
-from core.defaults import DNS_NO_RECURSION_ADDRESS, NAME_SERVER
+from adapters.shared.docker.dns_names import GENERATED
+from core.defaults import DOCKER_DNS_SERVER, NAME_SERVER
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import PROXY, DockerHost
 from tests.support.waiting import eventually, eventually_equal
@@ -92,7 +93,9 @@ def test_proxy_plugin_and_all_containers_register_the_same_dns_names(host: Docke
     def records() -> dict[str, list[str]]:
         by_address: dict[str, list[str]] = {}
         for entry in json.loads(host("weave", "status", "dns", "--json")):
-            by_address.setdefault(entry["Address"], []).append(entry["Hostname"].removesuffix(".weave.local."))
+            # The hostnames that Docker generates are tested in `test_dns_relay.py`.
+            if not GENERATED.fullmatch(name := entry["Hostname"].removesuffix(".weave.local.")):
+                by_address.setdefault(entry["Address"], []).append(name)
         return by_address
 
     for method, command in ATTACH_METHODS.items():
@@ -167,7 +170,7 @@ def test_dns_keeps_working_when_docker_networks_are_connected(host: DockerHost) 
     for network in ("first", "second"):
         host("docker", "network", "create", network)
         host("docker", "network", "connect", network, "web")
-        eventually_equal(lambda: servers(host, "web"), [DNS_NO_RECURSION_ADDRESS, "127.0.0.11"])
+        eventually_equal(lambda: servers(host, "web"), [DOCKER_DNS_SERVER])
         eventually(lambda: resolves("db", "outside.example"))
 
 

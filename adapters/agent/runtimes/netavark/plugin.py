@@ -14,6 +14,7 @@ import contextlib
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from aiohttp import web
@@ -31,6 +32,7 @@ from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, lis
 from adapters.shared.clock import until_tick_s
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.container_resolv_conf import name_servers
+from adapters.shared.dns.relay import RelayClient, relay_to
 from adapters.shared.options.settings import Settings
 from core.defaults import RUNTIME_DIRECTORY
 from core.kernel.desired_interfaces import dns_server_for
@@ -121,13 +123,22 @@ class NetavarkPlugin(AgentPart):
         is_served = self._state.config.dns and uses_dns(request) and not part(request, "network").get("internal")
         servers = []
         if is_served:
-            user_servers = await asyncio.to_thread(user_dns_servers, call.pid, attachment[0])
-            servers = name_servers(user_servers, dns_server_for(cidr for cidr, _ in result.addresses))
+            servers = await self._dns_servers(call, attachment[0], tuple(cidr for cidr, _ in result.addresses))
         return {
             "interfaces": {attachment[1]: _interface(result)},
             "dns_server_ips": servers,
             "dns_search_domains": [self._state.config.domain.rstrip(".")] if servers else [],
         }
+
+    async def _dns_servers(self, call: Call, container: str, cidrs: tuple[str, ...]) -> list[str]:
+        """Return the servers for a container's `resolv.conf`. Those of `--dns` are reached through a relay."""
+        user_servers, ours = await asyncio.to_thread(user_dns_servers, call.pid, container), dns_server_for(cidrs)
+        relay, relays = relay_to(user_servers, call.netns, ours), self._dns_server and self._dns_server.relays
+        if relay and relays:
+            if not await relays.set(container, replace(relay, client=RelayClient(cidrs))):
+                return [relay.address]
+            relays.remove(container)
+        return name_servers(user_servers, ours)
 
     async def _teardown(self, _call: Call, request: Json) -> None:
         await self._connector.remove(_attachment(request), is_chosen=bool(request["network_options"].get("static_ips")))

@@ -96,6 +96,12 @@ def test_shim_is_prepended_to_the_effective_entrypoint(
     assert result.get("Cmd") == command
 
 
+def test_hostname_omits_the_prefix_of_a_container_that_compose_recreates() -> None:
+    result = rewritten_request({}, name="794d97f40bb2_shop-web-1")
+    assert result is not None
+    assert result["Hostname"] == "shop-web-1"
+
+
 def test_shim_is_not_added_twice_for_a_committed_image() -> None:
     result = rewritten_request({}, image=ImageSettings(("/w/w", "sh"), (), ()))
     assert result is not None
