@@ -123,7 +123,7 @@ def _wireguard(directory: Path, start: Start) -> Network:
     # All wireguard-go devices on a machine share one socket directory, so their names must be unique.
     devices = {host: f"wg{os.getpid()}-{index}" for index, host in enumerate(hosts)}
     pids = [start(host, "wireguard-go", "--foreground", device).pid for host, device in devices.items()]
-    _wait_for(lambda: all(Path(f"/run/wireguard/{name}.sock").exists() for name in devices.values()), "wireguard-go")
+    wait_for(lambda: all(Path(f"/run/wireguard/{name}.sock").exists() for name in devices.values()), "wireguard-go")
     configure_wireguard(directory, devices)
     return wait_until_connected(between_hosts("wireguard-go", hosts, pids))
 
@@ -151,8 +151,8 @@ def _docker(directory: Path, start: Start) -> Network:
         script = f"mount --make-rprivate / && {mounts} && exec dockerd -H unix://{directory}/{host}.sock"
         start(host, "unshare", "--mount", "--uts", "sh", "-c", f"hostname host{index} && {script}")
     for host in hosts:
-        _wait_for(lambda host=host: not _docker_on(directory, host, "version").returncode, "dockerd")
-        _docker_output(directory, host, "import", "-", IMAGE, data=_image())
+        wait_for(lambda host=host: not _docker_on(directory, host, "version").returncode, "dockerd")
+        _docker_output(directory, host, "import", "-", IMAGE, data=busybox_image())
     one, other = hosts
     _docker_output(directory, one, "swarm", "init", "--advertise-addr", f"{UNDER}.1")
     _docker_output(
@@ -188,7 +188,8 @@ def _docker_output(directory: Path, host: str, *args: str, data: bytes = b"") ->
     return done.stdout.decode().strip()
 
 
-def _image() -> bytes:
+def busybox_image() -> bytes:
+    """Return an image with only `/busybox`, for `docker import`."""
     with io.BytesIO() as file:
         with tarfile.open(fileobj=file, mode="w") as tar:
             tar.add(str(shutil.which("busybox")), "busybox")
@@ -209,11 +210,12 @@ def between_hosts(name: str, hosts: tuple[str, str], pids: list[int]) -> Network
 def wait_until_connected(network: Network) -> Network:
     """Wait until a ping succeeds, and return the network. Raises: RuntimeError on timeout."""
     command = ("nsenter", f"--net={network.source}", "ping", "-c1", "-W1", "-q", network.address)
-    _wait_for(lambda: not subprocess.run(command, capture_output=True).returncode, network.name)
+    wait_for(lambda: not subprocess.run(command, capture_output=True).returncode, network.name)
     return network
 
 
-def _wait_for(is_so: Callable[[], bool], what: str) -> None:
+def wait_for(is_so: Callable[[], bool], what: str) -> None:
+    """Poll a condition. Raises: RuntimeError on timeout."""
     until = time.monotonic() + READY_S
     while not is_so():
         if time.monotonic() > until:

@@ -27,6 +27,7 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
 from bench.cni import cni_figures
 from bench.control_plane import SIZES, control_plane_results, control_plane_table
+from bench.docker_dns import docker_dns_figures
 from bench.figures import Figures, cpu_seconds, inside, resident_mb, with_filters, without_coalescing, without_filters
 from bench.kernel_encryption import kernel_encryption
 from bench.names import names_figures
@@ -48,7 +49,7 @@ def main() -> int:
     if os.geteuid():
         print("bench: network namespaces need root; try: sudo make bench", file=sys.stderr)
         return 1
-    for program in ("dnsperf", "chromium"):
+    for program in ("dnsperf", "chromium", "dockerd", "busybox"):
         if shutil.which(program) is None:
             print(f"bench: {program} is missing; './setup.sh VENV test' installs it", file=sys.stderr)
             return 1
@@ -71,6 +72,8 @@ def main() -> int:
     agent.update(cni_figures())
     print("DNS", flush=True)
     agent.update(names_figures())
+    print("DNS relay", flush=True)
+    agent.update(docker_dns_figures())
     print("Web UI", flush=True)
     agent.update(page_figures())
     print("Control plane", flush=True)

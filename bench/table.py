@@ -9,6 +9,7 @@ import statistics
 from collections.abc import Sequence
 
 from bench.cni import cni_lines
+from bench.docker_dns import docker_dns_lines
 from bench.names import names_lines
 from bench.networks import IN_USER_SPACE
 from bench.page import page_line
@@ -56,6 +57,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         f"weave status, excluding Python startup: {agent['cli_ms']:.0f} ms (target ≤ 60)",
         *cni_lines(agent),
         *names_lines(agent),
+        *docker_dns_lines(agent),
         *policies_lines(agent),
         page_line(agent),
     ]
