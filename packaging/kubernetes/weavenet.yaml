@@ -110,7 +110,7 @@ items:
             - operator: Exists
           containers:
             - name: weave
-              image: weavenet/weave:0.7.0
+              image: weavenet/weave:0.7.1
               args: [agent, --kubernetes]
               env:
                 # kube-proxy must know the same range, as --cluster-cidr.
