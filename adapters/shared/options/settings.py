@@ -19,6 +19,7 @@ from typing import TypeVar
 
 from adapters.shared.log import LEVELS, selected_level
 from adapters.shared.options import docker_proxy as docker_options
+from adapters.shared.options.discovery import Discovery
 from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS, RESOLV_CONF, ServerOptions
 from adapters.shared.options.docker_plugin import DockerPlugin
 from adapters.shared.options.docker_proxy import OptionsError, ProxyOptions
@@ -67,7 +68,7 @@ from core.dns.fqdn import TTL_MAX_S
 from core.ipam.address_range import Universe
 from core.types import Subnet
 
-FEATURES: tuple[Feature, ...] = (Recording(), DockerPlugin(), Kubernetes())
+FEATURES: tuple[Feature, ...] = (Recording(), DockerPlugin(), Discovery(), Kubernetes())
 """The optional features of the agent."""
 Kind = TypeVar("Kind", bound=FeatureOptions)
 
