@@ -28,6 +28,10 @@ HOST_WITH_APT = (
     *("apt", "base-passwd", "bash", "coreutils", "dash", "diffutils", "findutils", "grep", "libc-bin", "sed"),
     *("iproute2", "mount", "nftables", "python3", "tar", "tini", "util-linux"),
 )
+APPLICATIONS = (
+    *("base-passwd", "busybox-static", "coreutils", "dash", "libc-bin"),
+    *("nginx", "postgresql-15", "python3-psycopg2", "python3-redis", "redis-server"),
+)
 KUBERNETES_TOOLS = ("kubernetes-client", "containernetworking-plugins", "conntrack")
 
 
@@ -69,6 +73,14 @@ def nft(suite: str) -> tuple[str, ...]:
 def kubernetes_tools() -> Path:
     """Return a directory with kubectl 1.20, the reference network plugins and conntrack. Raises: UnavailableError."""
     return _unpacked("bookworm", "kubernetes", KUBERNETES_TOOLS, with_dependencies=False)
+
+
+def applications() -> Path:
+    """Return a root directory with PostgreSQL, Redis, nginx and Python's clients. Raises: UnavailableError."""
+    directory = _unpacked("bookworm", "applications", APPLICATIONS, with_dependencies=True)
+    (directory / "tmp").mkdir(exist_ok=True)
+    (directory / "tmp").chmod(0o1777)
+    return directory
 
 
 def prometheus() -> Path:
