@@ -27,6 +27,7 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
 from bench.cni import cni_figures
 from bench.control_plane import SIZES, control_plane_results, control_plane_table
+from bench.discovery import discovery_figures
 from bench.docker_dns import docker_dns_figures
 from bench.figures import Figures, cpu_seconds, inside, resident_mb, with_filters, without_coalescing, without_filters
 from bench.kernel_encryption import kernel_encryption
@@ -74,6 +75,8 @@ def main() -> int:
     agent.update(names_figures())
     print("DNS relay", flush=True)
     agent.update(docker_dns_figures())
+    print("Discovery socket", flush=True)
+    agent.update(discovery_figures())
     print("Web UI", flush=True)
     agent.update(page_figures())
     print("Control plane", flush=True)

@@ -9,6 +9,7 @@ import statistics
 from collections.abc import Sequence
 
 from bench.cni import cni_lines
+from bench.discovery import discovery_line
 from bench.docker_dns import docker_dns_lines
 from bench.names import names_lines
 from bench.networks import IN_USER_SPACE
@@ -58,6 +59,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         *cni_lines(agent),
         *names_lines(agent),
         *docker_dns_lines(agent),
+        discovery_line(agent),
         *policies_lines(agent),
         page_line(agent),
     ]
