@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
+import sys
 
 import pytest
 
@@ -14,6 +16,7 @@ from tests.kubernetes.images import BOX, PORT
 from tests.runtimes.cni_world import CONFIG, CniHost
 from tests.runtimes.podman_world import Podman
 from tests.support.waiting import eventually
+from tests.surroundings.docker_pair import DNS_SERVER, PRIVATE
 
 WHO = "cgi-bin/who"
 SHOW = f"ip -o -4 addr show eth0; ip route; cat /etc/resolv.conf; wget -qO- http://www:{PORT}/{WHO}"
@@ -52,12 +55,15 @@ def test_dns_option_servers_are_reached_through_a_relay_unless_the_user_lists_ou
     show = "/bin/busybox cat /etc/resolv.conf"
     file = run("--dns=169.254.53.54", "--dns=192.0.2.53", script=show)
     assert re.findall(r"nameserver (\S+)", file) == ["169.254.53.54", "192.0.2.53"]
-    # The container is its own DNS server, which only a query from inside its namespace can reach.
-    server = "echo outside.example 192.0.2.1 >/dnsd.conf; /bin/busybox dnsd -d -i 127.0.0.9 -c /dnsd.conf"
+    podman.run("ip", "addr", "add", PRIVATE, "dev", "lo")
     lookup = "until /bin/busybox nslookup -type=a outside.example; do /bin/busybox sleep 0.1; done"
-    output = run("--dns=127.0.0.9", "--timeout=30", script=f"{show}; {server}; {lookup}")
+    with subprocess.Popen(podman.host.lab.command("A", sys.executable, "-c", DNS_SERVER, PRIVATE)) as server:
+        try:
+            output = run(f"--dns={PRIVATE}", "--timeout=30", script=f"{show}; {lookup}")
+        finally:
+            server.kill()
     assert re.findall(r"nameserver (\S+)", output) == ["169.254.53.53"]
-    assert "Address: 192.0.2.1" in output
+    assert f"Address: {PRIVATE}" in output
 
 
 def test_published_port_is_reachable_from_host_containers_and_localhost(podman: Podman, web: str) -> None:
