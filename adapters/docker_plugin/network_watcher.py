@@ -42,7 +42,7 @@ class NetworkWatch(EventWatcher):
 
     async def look(self) -> None:
         """Read all networks. Raises: RequestError."""
-        self._networks.set_docker_directory(await self._docker.directory())
+        self._networks.set_docker_directory(str((await self._docker.info()).get("DockerRootDir") or ""))
         self.begin(self._read)
 
     def on_event(self, event: DockerEvent) -> None:
@@ -54,7 +54,7 @@ class NetworkWatch(EventWatcher):
         networks = await self._docker.networks()
         default = next((network for network in networks if network.get("Name") == NAME), None)
         outdated = self._default.outdated = default if default and self._default.is_outdated(default) else None
-        self._networks.set_names({str(network.get("Id")): str(network.get("Name")) for network in networks})
+        self._networks.set_descriptions(networks)
         self._on_change(". Also, ".join(filter(None, (self._default.remedy(), ipam_alarm(networks)))))
         if outdated and not outdated.get("Containers"):
             # The event of its removal makes `event_watcher.py` create the new one.

@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -111,10 +111,13 @@ class Networks:
         networks = [network for network in self._multicast if self.has_relay(network)]
         return dict.fromkeys((*networks, *(self._names[network] for network in networks if network in self._names)))
 
-    def set_names(self, names: Mapping[str, str]) -> None:
-        """Store the names of all networks, by ID."""
-        if names != self._names:
-            self._names = dict(names)
+    def set_descriptions(self, networks: Sequence[Mapping[str, Any]]) -> None:
+        """Store what Docker reports about all networks. An earlier version may have dropped it from the state file."""
+        names = {str(network.get("Id")): str(network.get("Name")) for network in networks}
+        disabled = [str(item.get("Id")) for item in networks if str((item.get("Options") or {}).get(DNS)) in FALSE]
+        without_relay = {**self._without_relay, **dict.fromkeys(filter(self._multicast.__contains__, disabled))}
+        if (names, without_relay) != (self._names, self._without_relay):
+            self._names, self._without_relay = names, without_relay
             self._save_if_possible()
 
     def set_docker_directory(self, directory: str) -> None:
