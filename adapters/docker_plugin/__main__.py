@@ -106,6 +106,7 @@ class Plugin:
         else:
             asyncio.get_running_loop().set_exception_handler(JobFailures(_note).handle)
         servers = self._servers(agent, docker, networks, watch, default, relays if relays in watchers else None)
+        relays.daemon_pid = lambda: servers[-1].client_pid
         for server, listener in zip(servers, listeners.values(), strict=True):
             await server.start(listener)
         tasks: list[Coroutine[Any, Any, object]] = [self._ending.wait()]

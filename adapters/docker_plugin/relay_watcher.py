@@ -20,7 +20,7 @@ from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.dns.relay import Relay, RelayClient
 from adapters.shared.docker.client import Docker, DockerEvent, Missing
 from adapters.shared.docker.events import EventWatcher
-from adapters.shared.docker.sandbox import is_namespace, namespace_of
+from adapters.shared.docker.sandbox import is_namespace, namespace_of, path_through
 from core.defaults import DOCKER_DNS_SERVER
 from core.log_level import LogLevel, WriteLog
 
@@ -67,11 +67,14 @@ class RelayWatch(EventWatcher):
         self._is_complete = False
         """All containers have been read, from the API or from disk."""
         self._is_connected = False
+        self.daemon_pid: Callable[[], int] = lambda: 0
+        """Returns the PID of the Docker daemon; 0 if it is unknown."""
 
     async def join(self, network: str, endpoint: str, sandbox: str, cidr: str) -> None:
         """Request the relay of an endpoint that is about to enter a container. A failure does not stop its start."""
         if not self._networks.has_relay(network) or not sandbox:
             return
+        sandbox = path_through(self.daemon_pid(), sandbox)
         self._joining[endpoint] = _Joining(network, sandbox, cidr)
         try:
             await self._request(endpoint, Relay(sandbox, DOCKER_DNS_SERVER, SERVERS))

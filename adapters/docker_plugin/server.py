@@ -20,6 +20,7 @@ from adapters.docker_plugin.ipam_driver import IpamDriver
 from adapters.docker_plugin.network_driver import NetworkDriver
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.shared.agent_client import UNAVAILABLE, AgentError
+from adapters.shared.peer_credentials import peer_pid
 from core.log_level import LogLevel, WriteLog
 
 BODY_SIZE_MAX = 1024 * 1024
@@ -84,6 +85,8 @@ class PluginServer:
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
         self._inode = 0
+        self.client_pid = 0
+        """The process that sent the latest request, which is the Docker daemon; 0 if it is not visible."""
 
     async def start(self, listener: socket.socket) -> None:
         """Serve requests on a socket that listens at `path`."""
@@ -129,6 +132,10 @@ class PluginServer:
         method = self._methods.get(name)
         if method is None:
             return _failure(PluginError(f"unknown method {name[:80]}", 404))
+        if (connection := request.get_extra_info("socket")) is not None:
+            with contextlib.suppress(OSError):
+                # It fails if the client has disconnected.
+                self.client_pid = peer_pid(connection)
         try:
             async with asyncio.timeout(READ_S):
                 body = _parse(await request.read())

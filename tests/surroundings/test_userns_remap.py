@@ -26,3 +26,5 @@ def test_the_agent_runs_in_a_container_and_commands_wait_for_its_restart(tmp_pat
         host("docker", "restart", "weave")
         assert json.loads(host("weave", "report"))["Version"]
         host.proxied("run", "--rm", IMAGE, "ping", "-c1", "-w60", "web")
+        host("weave", "dns-add", "10.47.0.1", "-h", "elsewhere.weave.local")
+        assert "10.47.0.1" in host("docker", "run", "--rm", "--net=weave", IMAGE, "nslookup", "-type=a", "elsewhere.")

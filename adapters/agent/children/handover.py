@@ -25,7 +25,6 @@ import os
 import select
 import signal
 import socket
-import struct
 import subprocess
 import sys
 import threading
@@ -37,6 +36,7 @@ from pathlib import Path
 from adapters.shared.agent_process import running_pid
 from adapters.shared.children.control_socket import END, LEAVE, LEAVING, SERVE, SERVING, SOCKETS_MAX, STARTING, Setup
 from adapters.shared.children.environment import helper_environment
+from adapters.shared.peer_credentials import peer_pid
 from adapters.shared.pidfd import pidfd_open
 from core.version import VERSION
 
@@ -303,7 +303,7 @@ def _sleeve_pid(runtime: Path) -> int:
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection, contextlib.suppress(OSError):
         connection.settimeout(GREETING_S)
         connection.connect(str(runtime / f"{SLEEVE}.sock"))
-        return _peer_pid(connection)
+        return peer_pid(connection)
     return 0
 
 
@@ -325,7 +325,7 @@ def _read_greeting(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
     pid, sockets = 0, []
     try:
         connection.connect(str(path))
-        pid = _peer_pid(connection)
+        pid = peer_pid(connection)
         _wait_while_blocked(connection, pid)
         data = b""
         while not data.endswith(b"\n") and len(data) < GREETING_SIZE_MAX:
@@ -362,11 +362,6 @@ def _wait_while_blocked(connection: socket.socket, pid: int) -> None:
         for _ in range(BLOCKED_MAX_S):
             if readable.poll(1000) or Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2][0] not in b"DR":
                 return
-
-
-def _peer_pid(connection: socket.socket) -> int:
-    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
-    return int(struct.unpack("3i", credentials)[0])
 
 
 def _close(*sockets: socket.socket) -> None:

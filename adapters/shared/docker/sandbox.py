@@ -29,6 +29,23 @@ def namespace_of(inspected: Mapping[str, Any]) -> str:
     return key if is_same else path
 
 
+def path_through(pid: int, path: str) -> str:
+    """Return how this process reaches a path of another one, such as the daemon's `SandboxKey`; 0 for an unknown PID.
+
+    The daemon's mounts are not visible from inside a container, or if the daemon has its own mount namespace.
+    """
+    try:
+        if os.path.samefile(f"/proc/{pid}/ns/mnt", "/proc/self/ns/mnt"):
+            return path
+    except OSError:
+        return path
+    root = f"/proc/{pid}/root"
+    # The absolute symbolic link /var/run would lead back into our own root.
+    return root + (
+        path.removeprefix("/var") if path.startswith("/var/run/") and os.path.islink(f"{root}/var/run") else path
+    )
+
+
 def is_namespace(path: str) -> bool:
     """Return whether a path refers to a namespace. Docker briefly leaves a regular file after unmounting one."""
     try:

@@ -11,8 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
-import struct
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -34,12 +32,12 @@ from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.container_resolv_conf import name_servers
 from adapters.shared.dns.relay import RelayClient, relay_to
 from adapters.shared.options.settings import Settings
+from adapters.shared.peer_credentials import peer_pid
 from core.defaults import RUNTIME_DIRECTORY
 from core.kernel.desired_interfaces import dns_server_for
 from core.kernel.plan import AttachmentId
 from core.types import address_text, cidr_of, subnet_of
 
-UCRED = struct.Struct("iII")
 CLEANUP_S = 5.0
 """The interval at which the published ports of exited containers are removed."""
 
@@ -169,9 +167,7 @@ class NetavarkPlugin(AgentPart):
 def _peer_pid(request: web.Request) -> int:
     """Return the process at the other end of a Unix socket; 0 if it has disconnected. Source: unix(7)."""
     connection = request.get_extra_info("socket")
-    if connection is None:
-        return 0
-    return int(UCRED.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, UCRED.size))[0])
+    return 0 if connection is None else peer_pid(connection)
 
 
 def _attachment(request: Json) -> AttachmentId:
