@@ -33,6 +33,7 @@ from adapters.agent.kubernetes.migration.cluster import SWITCHING, Cluster, Role
 from adapters.agent.kubernetes.migration.kernel import Kernel
 from adapters.agent.kubernetes.migration.old_add_on import Router
 from adapters.agent.kubernetes.migration.state import NodeState, OldPod
+from adapters.agent.kubernetes.migration.weave_net_check import refuse_weave_net
 from adapters.agent.kubernetes.node_agent import PODS
 from adapters.agent.migration import gateway_netns
 from adapters.agent.part import StartError
@@ -82,8 +83,12 @@ def await_switch(settings: Settings, kernel: Kernel, preload: Callable[[], None]
     `preload` is called shortly before traffic pauses. Call this before the event loop starts. Raises: StartError.
     """
     options, migration = settings.of(KubernetesOptions), os.environ.get(state.VARIABLE, "")
-    saved = None if options is None else state.load(settings.data, migration)
-    if options is None or (saved is None and not migration):
+    if options is None:
+        return settings, None
+    saved = state.load(settings.data, migration)
+    if saved.is_switched if saved else not migration:
+        _check_weave_net_is_gone(settings, options, kernel, is_migrating=bool(migration))
+    if saved is None and not migration:
         return settings, None
     if saved is not None and saved.is_reported and not migration:
         shutil.rmtree(migration_directory(settings.data), ignore_errors=True)
@@ -104,6 +109,32 @@ def await_switch(settings: Settings, kernel: Kernel, preload: Callable[[], None]
     peer, seed = PeerName(saved.peer or settings.config.peer), SeedMode("seed", (WEAVE_NET,), 0, saved.ranges)
     config = replace(settings.config, peer=peer, seed=seed, runs_gateway=runs_gateway)
     return replace(settings, config=config, is_name_explicit=settings.is_name_explicit or bool(saved.peer)), switch
+
+
+def _check_weave_net_is_gone(
+    settings: Settings, options: KubernetesOptions, kernel: Kernel, *, is_migrating: bool
+) -> None:
+    """Refuse to start beside Weave Net, unless it has only intruded on a node that is ours. Raises: StartError."""
+    config = settings.config
+    try:
+        has_router_port = kernel.pods.has_router_port()
+    except OSError as error:
+        raise StartError(f"cannot check whether this node runs Weave Net: {error}") from error
+    if not is_migrating:
+        refuse_weave_net(settings, options, has_router_port=has_router_port)
+    if not has_router_port:
+        return
+    _log("Weave Net has run on this node again: removing it. Recreate any pods that it has attached", LogLevel.WARNING)
+    try:
+        if (router := old_add_on.find_router()) is not None:
+            router.stop()
+        firewall.remove_rules(bridge=config.bridge, docker_bridge=settings.name_server.docker_bridge, port=config.port)
+        kernel.pods.remove_router_devices(config.port)
+        kernel.pods.remove_ipsets()
+        old_add_on.remove_files(plugin_directory(os.environ), settings.data)
+    except ERRORS as error:
+        # The node's pods need their agent regardless.
+        _log(f"cannot remove all of Weave Net: {error}; reboot this node", LogLevel.WARNING)
 
 
 def _stop_router(settings: Settings, kernel: Kernel, saved: NodeState) -> None:
