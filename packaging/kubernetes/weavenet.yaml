@@ -3,6 +3,12 @@
 apiVersion: v1
 kind: List
 items:
+  # Agents clean their nodes only if this is deleted with the DaemonSet. Weave Net's manifest has all the other names.
+  - apiVersion: v1
+    kind: ConfigMap
+    metadata:
+      name: weavenet-installed
+      namespace: kube-system
   - apiVersion: v1
     kind: ServiceAccount
     metadata:
@@ -20,9 +26,10 @@ items:
         resources: [nodes, pods]
         verbs: [list, watch]
       # The identity of the cluster is that of its first namespace; policies ask for the labels of all.
+      # weave-npc needs `get` if this manifest was applied over Weave Net's by mistake, and rolled back.
       - apiGroups: [""]
         resources: [namespaces]
-        verbs: [list, watch]
+        verbs: [get, list, watch]
       # Who may talk to whom.
       - apiGroups: [networking.k8s.io]
         resources: [networkpolicies]
@@ -53,7 +60,11 @@ items:
       namespace: kube-system
       labels: {name: weave-net}
     rules:
-      # An agent cleans its node when its own DaemonSet is deleted, and this right with it.
+      # An agent cleans its node when these two are deleted, and this permission with them.
+      - apiGroups: [""]
+        resources: [configmaps]
+        resourceNames: [weavenet-installed]
+        verbs: [list, watch]
       - apiGroups: [apps]
         resources: [daemonsets]
         resourceNames: [weave-net]

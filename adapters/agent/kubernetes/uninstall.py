@@ -1,12 +1,14 @@
 """Cleans up a node when weavenet is removed from the cluster.
 
-`kubectl delete -f weavenet.yaml` deletes both the DaemonSet and the agents' RBAC permissions. An exiting agent cleans
-up its node only if both are gone. The deletion of the DaemonSet alone is not enough, because some tools briefly delete
-a DaemonSet to replace it, and the cleanup would disconnect running pods.
+The cleanup disconnects running pods, so an exiting agent performs it only if it has seen all of these happen:
+- Its DaemonSet was deleted.
+- Its RBAC permissions were revoked. Some tools briefly delete a DaemonSet to replace it.
+- The ConfigMap `weavenet-installed` was deleted at about the same time. All other objects have Weave Net's names,
+  so deleting or pruning Weave Net's manifest deletes them too.
 
-`kubectl replace --force` deletes and recreates both, which invalidates the agent's token and so looks like a removal.
-The agent therefore watches the DaemonSet until the agent exits. An established watch keeps working without permissions,
-so the agent sees the new DaemonSet and skips the cleanup.
+`kubectl replace --force` deletes and recreates all of them, which invalidates the agent's token and so looks like a
+removal. The agent therefore keeps watching until it exits. An established watch keeps working without permissions, so
+the agent sees the new DaemonSet and skips the cleanup.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ import contextlib
 import shutil
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from adapters.agent.kubernetes.api_client import DENIED_STATUSES, ApiClient, ApiError, Json, metadata_of
@@ -28,6 +31,10 @@ from core.log_level import LogLevel, WriteLog
 
 VARIABLE = "WEAVE_DAEMONSET"
 """Names the agent's DaemonSet, as `kube-system/weave-net`. Without it no node is cleaned."""
+INSTALLED = "weavenet-installed"
+"""The ConfigMap that only weavenet's manifest has."""
+TOGETHER_S = 120.0
+"""If that ConfigMap was deleted longer ago, it was not deleted with the DaemonSet."""
 MARK = "weave.removed"
 ORPHAN = "orphan"
 """The finalizer of an object that is deleted without its pods.
@@ -51,35 +58,50 @@ class Removal(AgentPart):
         self._note = note
         namespace, _, self._name = env.get(VARIABLE, "").partition("/")
         self._where = f"/apis/apps/v1/namespaces/{namespace}/daemonsets", f"metadata.name={self._name}"
+        self._config_map = f"/api/v1/namespaces/{namespace}/configmaps", f"metadata.name={INSTALLED}"
         self._is_deleted = False
-        self._following: asyncio.Task[None] | None = None
+        self._uninstalled_s: float | None = None
+        """When the ConfigMap was deleted, on the monotonic clock."""
+        self._following: list[asyncio.Task[None]] = []
 
     async def run(self) -> None:
-        """Watch the DaemonSet. The watch continues until `close`, even if this is cancelled."""
+        """Watch the DaemonSet and the ConfigMap. The watches continue until `close`, even if this is cancelled."""
         if not self._name:
             return
         self._mark.unlink(missing_ok=True)
         # Other alarms report an unreachable server.
-        watcher = Watcher(
-            self._client, *self._where, listed=self._listed, changed=self._changed, on_error=lambda _: None
+        watch = partial(Watcher, self._client, on_error=lambda _: None)
+        watchers = (
+            watch(*self._where, listed=self._listed, changed=self._changed),
+            watch(*self._config_map, listed=self._config_map_listed, changed=self._config_map_changed),
         )
-        self._following = asyncio.create_task(watcher.run())
-        await asyncio.shield(self._following)
+        self._following = [asyncio.create_task(watcher.run()) for watcher in watchers]
+        for ended in asyncio.as_completed(self._following):
+            await ended
 
     async def close(self, *, is_over: bool = False) -> None:
         """Decide whether the agent was removed, and stop watching."""
-        if self._is_deleted and await self._has_lost_permissions():
+        if self._is_deleted and (why := await self._why_kept()):
+            self._note(
+                LogLevel.WARNING,
+                f"DaemonSet {self._name} was deleted, but {why}, so this node is not cleaned and its pods keep their "
+                "addresses. Apply weavenet's manifest to start the agents again",
+            )
+        elif self._is_deleted:
             self._note(LogLevel.INFO, "weavenet was removed from the cluster: cleaning this node")
             self._mark.touch()
-        elif self._is_deleted:
-            self._note(
-                LogLevel.INFO,
-                f"DaemonSet {self._name} was deleted, but its RBAC objects may remain: pods keep their network",
-            )
-        if self._following is not None:
-            self._following.cancel()
-            await asyncio.wait([self._following])
+        for task in self._following:
+            task.cancel()
+        await asyncio.gather(*self._following, return_exceptions=True)
         await self._client.close()
+
+    async def _why_kept(self) -> str:
+        """Return why the deletion of the DaemonSet does not count as a removal; empty if it does."""
+        if not await self._has_lost_permissions():
+            return "it was recreated or its RBAC objects may remain"
+        if self._uninstalled_s is None or time.monotonic() > self._uninstalled_s + TOGETHER_S:
+            return f"not together with the ConfigMap {INSTALLED}"
+        return ""
 
     async def _has_lost_permissions(self) -> bool:
         """Return whether the agent's permissions stay revoked and no new DaemonSet appears."""
@@ -99,6 +121,13 @@ class Removal(AgentPart):
             return isinstance(error, ApiError) and error.status in DENIED_STATUSES
         self._listed(items, 0)
         return False
+
+    def _config_map_listed(self, items: Sequence[Json], _version: int) -> None:
+        if items:
+            self._uninstalled_s = None
+
+    def _config_map_changed(self, kind: str, _item: Json, _version: int) -> None:
+        self._uninstalled_s = time.monotonic() if kind == "DELETED" else None
 
     def _listed(self, items: Sequence[Json], version: int) -> None:
         # An empty list proves nothing: a DaemonSet of that name may never have existed.

@@ -38,6 +38,7 @@ class FakeApiServer:
         self.lists: dict[str, Json] = {name: self.recording[name] for name in ("namespaces", "nodes", "pods")}
         self.lists["networkpolicies"] = {"metadata": {"resourceVersion": "1"}, "items": []}
         self.lists["daemonsets"] = {"metadata": {"resourceVersion": "1"}, "items": []}
+        self.lists["configmaps"] = {"metadata": {"resourceVersion": "1"}, "items": []}
         self.requests: list[str] = []
         """The method, path and query of each request."""
         self.headers: list[dict[str, str]] = []
@@ -92,7 +93,7 @@ class FakeApiServer:
             self.patches.append(json.loads(await request.text()))
             return web.json_response({"kind": "Node"})
         resource = request.path.rpartition("/")[2]
-        if resource in ("configmaps", "weave-net"):
+        if resource == "weave-net" or (resource, request.method) == ("configmaps", "POST"):
             return await self._config_map(request)
         if resource not in self.lists:
             return web.json_response({"kind": "Status", "code": 404, "message": "not found"}, status=404)

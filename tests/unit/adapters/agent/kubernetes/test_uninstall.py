@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -56,16 +57,9 @@ def test_emptying_a_directory_does_not_follow_symlinks(tmp_path: Path) -> None:
     assert (elsewhere / "file").exists()
 
 
-@pytest.mark.parametrize(
-    ("status", "reappears", "is_cleaned"),
-    [(401, False, True), (403, False, True), (200, False, False), (503, False, False), (401, True, False)],
-)
-def test_node_is_cleaned_only_if_access_is_revoked_and_no_daemon_set_reappears(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, reappears: bool, is_cleaned: bool
-) -> None:
-    monkeypatch.setattr(uninstall, "ASK_S", 20.0 if reappears else 0.2)
-    monkeypatch.setattr(uninstall, "PAUSE_S", 0.05)
-    env = {"WEAVE_RUNTIME_DIR": str(tmp_path), VARIABLE: "kube-system/weave-net"}
+def is_cleaned_after(directory: Path, status: int, config_map: Sequence[str], *, reappears: bool = False) -> bool:
+    """Stop an agent whose DaemonSet is being deleted, after these events of the ConfigMap."""
+    env = {"WEAVE_RUNTIME_DIR": str(directory), VARIABLE: "kube-system/weave-net"}
 
     async def run() -> None:
         async with FakeApiServer() as server:
@@ -74,11 +68,43 @@ def test_node_is_cleaned_only_if_access_is_revoked_and_no_daemon_set_reappears(
             removal = Removal(ApiClient(server.access), env, lambda *_: None)
             running = asyncio.create_task(removal.run())
             await server.wait_for_watch("daemonsets")
+            if config_map:
+                await server.wait_for_watch("configmaps")
             running.cancel()
             server.overrides.extend([fixed_response(b"{}", status)] * 1_000)
+            marker = {"metadata": {"name": "weavenet-installed", "uid": "2"}}
+            await server.send_events("configmaps", *({"type": kind, "object": marker} for kind in config_map))
             if reappears:
                 await server.send_events("daemonsets", {"type": "ADDED", "object": {"metadata": DAEMON_SET}})
             await removal.close()
 
     asyncio.run(run())
-    assert is_removed(env) == is_cleaned
+    return is_removed(env)
+
+
+@pytest.fixture(autouse=True)
+def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(uninstall, "ASK_S", 0.2)
+    monkeypatch.setattr(uninstall, "PAUSE_S", 0.05)
+
+
+@pytest.mark.parametrize(("status", "is_cleaned"), [(401, True), (403, True), (200, False), (503, False)])
+def test_node_is_cleaned_only_if_access_is_revoked(tmp_path: Path, status: int, is_cleaned: bool) -> None:
+    assert is_cleaned_after(tmp_path, status, ["DELETED"]) == is_cleaned
+
+
+def test_node_is_kept_if_a_daemon_set_reappears(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(uninstall, "ASK_S", 20.0)
+    assert not is_cleaned_after(tmp_path, 401, ["DELETED"], reappears=True)
+
+
+@pytest.mark.parametrize("events", [[], ["MODIFIED"], ["DELETED", "ADDED"]])
+def test_node_is_kept_if_only_the_objects_of_weave_nets_manifest_are_deleted(tmp_path: Path, events: list[str]) -> None:
+    assert not is_cleaned_after(tmp_path, 401, events)
+
+
+def test_node_is_kept_if_the_config_map_was_deleted_long_before(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(uninstall, "TOGETHER_S", 0.0)
+    assert not is_cleaned_after(tmp_path, 401, ["DELETED"])
