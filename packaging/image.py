@@ -25,6 +25,8 @@ BUILD = rootfs.ROOT / "build"
 LAYERS = BUILD / "layers"
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin", "LANG": "C.UTF-8", "PYTHONDONTWRITEBYTECODE": "1"}
+REPOSITORIES = ("weavenet/weave", "weavenet.invalid/weave")
+"""The second is for the Kubernetes manifest: kubelet pulls a missing image, so nobody must be able to own its name."""
 CREATED = "1970-01-01T00:00:00Z"
 
 
@@ -42,7 +44,7 @@ def main() -> int:
         with tempfile.TemporaryDirectory(dir=BUILD) as directory:
             unpack(Path(directory))
             rootfs.try_out(Path(directory))
-        _write_image(image, name, config, (base, application), f"weavenet/weave:{version}")
+        _write_image(image, name, config, (base, application), [f"{repo}:{version}" for repo in REPOSITORIES])
     (BUILD / "weave").write_text(Path(__file__).with_name("weave.sh").read_text().replace("@VERSION@", version))
     (BUILD / "weave").chmod(0o755)
     print(f"image: weavenet/weave:{version}, {sum(file.stat().st_size for file in (base, application)) >> 20} MiB")
@@ -114,8 +116,8 @@ def _config(digests: list[str], version: str) -> bytes:
     return json.dumps(config, sort_keys=True).encode()
 
 
-def _write_image(image: Path, name: str, config: bytes, parts: tuple[Path, ...], tag: str) -> None:
-    manifest = [{"Config": f"{name}.json", "RepoTags": [tag], "Layers": [f"{part.stem}/layer.tar" for part in parts]}]
+def _write_image(image: Path, name: str, config: bytes, parts: tuple[Path, ...], tags: list[str]) -> None:
+    manifest = [{"Config": f"{name}.json", "RepoTags": tags, "Layers": [f"{part.stem}/layer.tar" for part in parts]}]
     unfinished = image.with_suffix(".tmp")
     with tarfile.open(unfinished, "w") as tar:
         for file, data in ((f"{name}.json", config), ("manifest.json", json.dumps(manifest).encode())):

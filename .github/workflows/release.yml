@@ -33,17 +33,31 @@ jobs:
           path: build/release
           if-no-files-found: error
 
-  # A maintainer signs SHA256SUMS and Release, adds the signatures to the draft, and publishes it.
+  # A maintainer signs SHA256SUMS and Release, adds the signatures to the draft, and publishes it. After the first
+  # release, the maintainer also makes the package with the image public.
   draft:
     needs: [test, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      packages: write
     steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
           name: release
           path: release
+      - name: Push the image, and pin it in the manifest
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          image=ghcr.io/${GITHUB_REPOSITORY,,}:$version
+          echo "$GH_TOKEN" | skopeo login --username "$GITHUB_ACTOR" --password-stdin ghcr.io
+          skopeo copy --digestfile digest "docker-archive:release/weave-$version.tar" "docker://$image"
+          python3 packaging/kubernetes/pin_image.py release "$image@$(cat digest)"
+        env:
+          GH_TOKEN: ${{ github.token }}
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "weavenet ${GITHUB_REF_NAME#v}" release/*
         env:
           GH_TOKEN: ${{ github.token }}

@@ -121,7 +121,8 @@ items:
             - operator: Exists
           containers:
             - name: weave
-              image: weavenet/weave:0.7.1
+              # Nobody can own a name below .invalid. Import the image on each node, or set your registry's name.
+              image: weavenet.invalid/weave:0.7.1
               args: [agent, --kubernetes]
               env:
                 # kube-proxy must know the same range, as --cluster-cidr.
@@ -142,11 +143,14 @@ items:
                 - name: WEAVE_MIGRATION
                   valueFrom:
                     configMapKeyRef: {name: weave-net-migration, key: id, optional: true}
+              ports:
+                - {name: metrics, containerPort: 6782}
+              terminationMessagePolicy: FallbackToLogsOnError
               readinessProbe:
                 httpGet: {host: 127.0.0.1, port: 6784, path: /readyz}
                 timeoutSeconds: 5
               resources:
-                requests: {cpu: 50m, memory: 100Mi}
+                requests: {cpu: 50m, memory: 200Mi}
               securityContext:
                 # It enters the networks of pods, loads eBPF, and changes settings below /proc/sys.
                 privileged: true

@@ -203,7 +203,7 @@ def test_launch_does_not_replace_an_unrelated_container_named_weave(host: Host) 
 
 def test_launch_loads_the_agent_image_if_docker_does_not_have_it(host: Host) -> None:
     host.weave("stop")
-    host("rmi", *host("image", "ls", "-q", "weavenet/weave").split())
+    host("rmi", "--force", *host("image", "ls", "-q", "weavenet/weave").split())
     result = host.weave("launch", "--container", "--no-dns", "--plugin=false", "--name", PEER)
     assert result.returncode == 0, result.stderr
     assert str(agent_image()) in result.stderr
