@@ -64,6 +64,11 @@ class NetworkedCluster(Cluster):
         with self.new_agents():
             self.kubectl("rollout", "restart", "daemonset/weave-net", *SYSTEM)
 
+    def wait_for_rollout(self) -> None:
+        """Wait until all pods of the DaemonSet are up to date and ready."""
+        status = ("rollout", "status", "daemonset/weave-net", "--watch=false", *SYSTEM)
+        eventually(lambda: "successfully rolled out" in self.kubectl(*status), "the rolling update is complete")
+
     def enable_password(self) -> None:
         """Enable a password with a rolling update that still accepts plaintext; wait until all connections use it."""
         values = (

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from itertools import count, cycle
+from itertools import count, cycle, product
 from pathlib import Path
 from typing import Any
 
@@ -31,16 +31,19 @@ OBJECTS = "daemonsets,configmaps,clusterroles,clusterrolebindings,roles,rolebind
 class MigratingCluster(NetworkedCluster):
     """A cluster whose pod CIDR is `RANGE`."""
 
+    old_manifest = ""
+    """What `install_old` has applied."""
+
     @property
     def pods(self) -> str:
         return self._families(RANGE, PODS6)
 
-    def install_old(self, objects: list[dict[str, Any]], *, has_password: bool) -> None:
-        """Apply the old add-on's manifest with this cluster's settings."""
+    def install_old(self, objects: list[dict[str, Any]], *, has_password: bool, **variables: str) -> None:
+        """Apply the old add-on's manifest with this cluster's settings and further variables."""
         (daemon_set,) = (item for item in objects if item["kind"] == "DaemonSet")
         values = {"IPALLOC_RANGE": RANGE, "WEAVE_MTU": str(MTU), "NO_MASQ_LOCAL": "0", "CHECKPOINT_DISABLE": "1"}
         env = daemon_set["spec"]["template"]["spec"]["containers"][0]["env"]
-        env += [{"name": name, "value": value} for name, value in values.items()]
+        env += [{"name": name, "value": value} for name, value in (values | variables).items()]
         if has_password:
             self.kubectl("create", "secret", "generic", "old-password", "--from-literal=password=for-tests", *SYSTEM)
             env.append({"name": "WEAVE_PASSWORD", "valueFrom": SECRET})
@@ -48,14 +51,20 @@ class MigratingCluster(NetworkedCluster):
             # kubeadm requires IP forwarding, and Weave Net relies on it.
             node.run("sysctl", "-w", "net.ipv4.ip_forward=1")
         self.apply(*objects)
+        self.old_manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
         eventually(self.are_agents_ready, "the old add-on is ready")
+
+    @property
+    def written_manifest(self) -> Path:
+        """The file that `finish` writes."""
+        return self.directory / "weavenet-cluster.yaml"
 
     def migrate(self, *args: str) -> subprocess.CompletedProcess[str]:
         """Run `migrate.py`."""
         env = {"KUBECONFIG": f"{self.directory}/kubeconfig", "HOME": str(self.head.folder)}
         env["PATH"] = f"{self._search_path}:{os.environ['PATH']}"
         command = ("nsenter", f"--net={self.outside}", sys.executable, "-I", MANIFEST.with_name("migrate.py"), *args)
-        return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+        return subprocess.run(command, env=env, cwd=self.directory, capture_output=True, text=True, check=False)
 
     def must_migrate(self, *args: str) -> str:
         """Run `migrate.py`, which must succeed; return its output."""
@@ -124,7 +133,7 @@ class MigratingCluster(NetworkedCluster):
     def check_only_weavenet_remains(self) -> None:
         """The cluster has the objects of the ordinary manifest, and the nodes have nothing of Weave Net."""
         names = {item["metadata"]["name"] for item in self.get(OBJECTS, *SYSTEM)}
-        assert {name for name in names if "weave" in name} == {"weave-net"}
+        assert {name for name in names if "weave" in name} == {"weave-net", "weavenet-installed"}
         for node in self.get("nodes"):
             name = node["metadata"]["name"]
             assert not [
@@ -188,12 +197,37 @@ def migrate_under_probes(cluster: MigratingCluster, pods: dict[str, Pod], dead: 
         since_s = time.monotonic()
         if dead:
             assert f"--dead {dead}" in cluster.migrate("finish").stderr
-        assert RANGE in cluster.must_migrate("finish", *(("--dead", dead) if dead else ()))
+        cluster.must_migrate("finish", *(("--dead", dead) if dead else ()))
         cluster.check_only_weavenet_remains()
         probes.check()
         lines.append(f"finish: {probes.longest_pause(since_s, '', is_involved=False):.2f} s")
     assert cluster.identities() == before
+    assert RANGE in cluster.written_manifest.read_text()
     return lines
+
+
+def check_deleting_the_old_manifest_wipes_no_node(cluster: MigratingCluster, pods: dict[str, Pod]) -> None:
+    """After `finish`, delete the objects of Weave Net's manifest, and apply the manifest that `finish` has written."""
+    before, is_encrypted = cluster.identities(), cluster.is_encrypted()
+    cluster.wait_for_watches()
+    cluster.kubectl("delete", "--ignore-not-found", "-f", "-", text=cluster.old_manifest)
+    cluster.kubectl("delete", "secret", "old-password", "--ignore-not-found", *SYSTEM)
+    eventually(lambda: not cluster.agents(), "the agents have exited")
+    assert cluster.identities() == before
+    assert "has been migrated, but the DaemonSet weave-net is missing" in cluster.migrate("status").stderr
+    cluster.kubectl("apply", "-f", str(cluster.written_manifest))
+    eventually(cluster.are_agents_ready, "the agents are ready")
+    check_pods_have_their_network(cluster, pods, "after-deletion")
+    assert cluster.identities() == before
+    eventually(lambda: cluster.is_encrypted() == is_encrypted, "encryption is as before")
+
+
+def check_pods_have_their_network(cluster: MigratingCluster, pods: dict[str, Pod], new_pod: str) -> None:
+    """Every client reaches every server from its own address, and so does a new pod on the first node."""
+    clients, servers = ([pod for pod in pods.values() if pod.name.startswith(role)] for role in ("client", "server"))
+    for client, server in product(clients, servers):
+        assert http_get(client.namespace, server.ip) == (server.name, client.ip)
+    cluster.check_new_pod(new_pod, next(iter(cluster.nodes)), pods)
 
 
 def check_adopted_pods_are_managed(cluster: MigratingCluster, pods: dict[str, Pod]) -> None:

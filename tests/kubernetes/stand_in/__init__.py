@@ -44,7 +44,7 @@ def make_image(weavenet: Path, file: Path) -> None:
 
 
 def manifest() -> list[dict[str, Any]]:
-    """Return the objects of the add-on."""
+    """Return the objects of the add-on, with the selector, port and annotation that kops adds."""
     options = "--port=6783 --http-addr=127.0.0.1:6784 --expect-npc --ipalloc-range=$IPALLOC_RANGE --nickname=$NODE"
     # The shell stays the first process and ignores SIGTERM, as in the real add-on.
     script = (
@@ -57,6 +57,7 @@ def manifest() -> list[dict[str, Any]]:
         "command": ["sh", "-c", script],
         "env": [{"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}],
         "readinessProbe": {"httpGet": {"host": "127.0.0.1", "port": 6784, "path": "/status"}, "periodSeconds": 1},
+        "ports": [{"name": "metrics", "containerPort": 6782}],
         "securityContext": {"privileged": True},
         "volumeMounts": [{"name": name, "mountPath": path} for name, path in paths.items()],
     }
@@ -64,8 +65,15 @@ def manifest() -> list[dict[str, Any]]:
     pod = {"containers": [router, npc], "hostNetwork": True, "serviceAccountName": "weave-net"}
     pod["tolerations"] = [{"operator": "Exists"}]
     pod["volumes"] = [{"name": name, "hostPath": {"path": path}} for name, path in paths.items()]
-    labels, metadata = {"name": "weave-net"}, {"name": "weave-net", "namespace": "kube-system"}
-    spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
+    pod["imagePullSecrets"] = [{"name": "registry"}]
+    labels = {"name": "weave-net", "role.kubernetes.io/networking": "1"}
+    metadata = {
+        "name": "weave-net",
+        "namespace": "kube-system",
+        "labels": {"addon.kops.k8s.io/name": "networking.weave"},
+    }
+    template = {"metadata": {"labels": labels, "annotations": {"prometheus.io/scrape": "true"}}, "spec": pod}
+    spec = {"selector": {"matchLabels": labels}, "template": template}
     return [
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata},
         {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": metadata, "spec": spec},
