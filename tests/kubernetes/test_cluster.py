@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
+import subprocess
 from ipaddress import ip_address, ip_network
 from typing import Any
 
 import pytest
 
 from tests.kernel.packets_each_ms import Pings
-from tests.kubernetes.add_on import SYSTEM, NetworkedCluster
+from tests.kubernetes.add_on import MANIFEST, SYSTEM, NetworkedCluster
 from tests.kubernetes.cluster_world import DEBIAN_PLUGINS, NODES, PODS, address6_of, address_of
 from tests.kubernetes.images import PORT
 from tests.kubernetes.pods import (
@@ -32,6 +34,16 @@ from tests.support.namespace_machine import eventually
 ONE, TWO, THREE = NODES
 MANY_LABELS = {f"zone.example.com/label-{number:04}": "x" for number in range(1_000)}
 """More labels than fit into one fact."""
+LIMITS = {"ingress": "20M", "egress": "10M"}
+OLD_PLUGIN = r"""#!/bin/sh
+case $CNI_COMMAND in
+VERSION) echo '{"cniVersion": "1.0.0", "supportedVersions": ["0.4.0", "1.0.0"]}' ;;
+ADD) exec python3 -c 'import json, sys; print(json.dumps(json.load(sys.stdin)["prevResult"]))' ;;
+DEL | CHECK) ;;
+*) echo '{"code": 4, "msg": "missing containerID"}'; exit 1 ;;
+esac
+"""
+"""A chained plugin that predates STATUS."""
 
 
 @pytest.fixture(scope="module")
@@ -132,6 +144,69 @@ def test_host_ports_work_only_with_portmap_in_debians_plugin_directory(network: 
     start("with-port", 8002)
     assert http_get(network.outside, address_of(TWO), 8002)[0] == "with-port"
     network.kubectl("delete", "pod", "with-port", "without-port", "--wait=false")
+
+
+def inside(container: Pod, *command: str) -> str:
+    """Run a program of this machine in a pod's network namespace; return its output."""
+    args = ("nsenter", f"--net={container.namespace}", *command)
+    return subprocess.run(args, capture_output=True, text=True, check=True).stdout
+
+
+def test_containerd_applies_bandwidth_annotations_and_an_edited_configuration(
+    network: NetworkedCluster, pods: dict[str, Pod]
+) -> None:
+    node = network.nodes[ONE]
+    file = node.folder / "cni/10-weave.conflist"
+    original = file.read_text()
+    edited = {**json.loads(original), "cniVersions": ["0.4.0", "1.0.0", "1.1.0"]}
+    ipam = {"ips": ["10.32.9.9"], "gateway": "10.32.9.1", "routes": [{"dst": "198.18.0.0/24"}]}
+    edited["plugins"][0].update(mtu=1300, ipam=ipam)
+    edited["plugins"].append({"type": "old"})
+    node.run("sh", "-c", "cat >/opt/cni/bin/old; chmod +x /opt/cni/bin/old", text=OLD_PLUGIN)
+    limited = pod("limited", ONE)
+    limited["metadata"]["annotations"] = {f"kubernetes.io/{way}-bandwidth": rate for way, rate in LIMITS.items()}
+    try:
+        file.write_text(json.dumps(edited))
+        eventually(lambda: "1.1.0" not in file.read_text(), "a configuration that the appended plugin supports")
+        network.apply(limited)
+        (running,) = ready_pods(network, "pod=limited", 1).values()
+        assert running.ip == "10.32.9.9"
+        assert "mtu 1300" in inside(running, "ip", "link", "show", "eth0")
+        assert "198.18.0.0/24 via 10.32.9.1" in inside(running, "ip", "route")
+        assert all(f"rate {rate}bit" in inside(running, "tc", "qdisc") for rate in LIMITS.values())
+        assert http_get(pods["c"].namespace, running.ip)[0] == "limited"
+        assert network.is_ready(ONE)
+    finally:
+        network.kubectl("delete", "pod", "limited", "--ignore-not-found")
+        file.write_text(original)
+
+
+def test_example_overlay_sets_the_image_the_range_and_the_password(network: NetworkedCluster) -> None:
+    for name in ("kubernetes", "kustomize-example"):
+        shutil.copytree(MANIFEST.parents[1] / name, network.directory / name, dirs_exist_ok=True)
+    overlay = network.directory / "kustomize-example"
+    (overlay / "weave-passwd").write_text("only-for-tests")
+    file = overlay / "kustomization.yaml"
+    file.write_text(file.read_text().replace(PODS, "10.42.0.0/16"))
+    output = network.kubectl("apply", "--dry-run=server", "-k", str(overlay), "-o", "json")
+    objects = {item["kind"]: item for item in json.loads(output)["items"]}
+    (container,) = objects["DaemonSet"]["spec"]["template"]["spec"]["containers"]
+    assert container["image"] == "registry.example.com/weave:VERSION"
+    assert {"name": "IPALLOC_RANGE", "value": "10.42.0.0/16"} in container["env"]
+    assert container["args"] == ["agent", "--kubernetes"]
+    assert (objects["Secret"]["metadata"]["name"], list(objects["Secret"]["data"])) == (
+        "weave-passwd",
+        ["weave-passwd"],
+    )
+
+
+def test_agents_use_less_memory_than_they_request(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
+    ((name, agent),) = (item for item in network.agents().items() if item[1]["spec"]["nodeName"] == ONE)
+    request = int(agent["spec"]["containers"][0]["resources"]["requests"]["memory"].removesuffix("Mi")) << 20
+    summary = json.loads(network.kubectl("get", "--raw", f"/api/v1/nodes/{ONE}/proxy/stats/summary"))
+    (used,) = (item["memory"]["workingSetBytes"] for item in summary["pods"] if item["podRef"]["name"] == name)
+    print(f"working set: {used >> 20} MiB")
+    assert 0 < used < request
 
 
 def test_a_new_cluster_does_not_warn_of_its_missing_bridge(network: NetworkedCluster) -> None:
@@ -277,6 +352,31 @@ def test_network_policy_applies_to_pod_ips_and_cluster_ips(network: NetworkedClu
     eventually(
         lambda: all(is_open(pods["a"].namespace, *target) for target in targets), "the policy is no longer enforced"
     )
+
+
+def test_pod_forwards_for_others_only_if_its_namespace_grants_it(
+    network: NetworkedCluster, pods: dict[str, Pod]
+) -> None:
+    def passes() -> bool:
+        ping = ("ping", "-c1", "-W1", "-I", client, pods["c"].ip)
+        return subprocess.run(("nsenter", f"--net={pods['a'].namespace}", *ping), check=False).returncode == 0
+
+    client, spec = "192.168.255.6", {"podSelector": {"matchLabels": {"pod": "none"}}}
+    inside(pods["a"], "ip", "address", "add", f"{client}/32", "dev", "lo")
+    inside(pods["c"], "ip", "route", "add", client, "via", pods["a"].ip)
+    network.kubectl("label", "pod", "a", "weavenet/forwarding=true")
+    head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy"}
+    network.apply({**head, "metadata": {"name": "unrelated"}, "spec": spec})
+    try:
+        eventually(lambda: not passes(), "the forwarded packets are dropped")
+        drops = network.weave(ONE, "policy", "drops", "default/a")
+        assert f"{client} to default/c" in drops
+        assert "sent by default/a" in drops
+        network.kubectl("label", "namespace", "default", "weavenet/allow-forwarding=true")
+        eventually(passes, "the forwarded packets pass")
+    finally:
+        network.kubectl("delete", "networkpolicy", "unrelated")
+        inside(pods["a"], "ip", "address", "del", f"{client}/32", "dev", "lo")
 
 
 def cluster_policy_kind(served: str) -> dict[str, Any]:
