@@ -396,9 +396,10 @@ def install(data: dict[str, str], objects: list[Json]) -> None:
         print("Weave Net's manifest has been applied again; stop the tool that does that", flush=True)
         delete_without_pods(NAME)
     # A rolling update would not get to all of them, because agents that wait for their turn count as unavailable.
-    routers = [name_of(pod) for pod in pods_by_node(NAME).values() if is_weave_net(pod)]
+    routers = [name_of(pod) for pod in pods_of(NAME) if is_weave_net(pod)]
     if routers:
-        kubectl("delete", "pods", *routers, "--ignore-not-found", "--wait=false")
+        # Weave Net's launch script ignores SIGTERM.
+        kubectl("delete", "pods", *routers, "--ignore-not-found", "--grace-period=1", "--wait=false")
     kubectl("apply", "-f", "-", text=as_list(adapt(objects, data)))
     # So a later 'kubectl apply' of the same manifest keeps the variables that it does not mention.
     kubectl("apply", "set-last-applied", "-f", "-", text=as_list(objects))
@@ -625,6 +626,8 @@ def await_agents(names: list[str], timeout_s: float) -> None:
     while True:
         our_daemon_set()
         pods = pods_by_node(NAME)
+        # A second router that is still being deleted would take over as soon as the agent stops the first.
+        pods.update((pod["spec"].get("nodeName"), None) for pod in pods_of(NAME) if is_weave_net(pod))
         late = [name for name in names if "running" not in state_of(pods.get(name))]
         if not late:
             return
@@ -713,10 +716,14 @@ def old_nodes() -> set[str]:
     return {*pods_by_node(NAME), *pods_by_node(OLD)} & set(nodes())
 
 
+def pods_of(daemon_set: str, *options: str) -> list[Json]:
+    """Return the pods with a DaemonSet's label."""
+    return list(json.loads(kubectl("get", "pods", "-l", f"name={daemon_set}", "-o", "json", *options))["items"])
+
+
 def pods_by_node(daemon_set: str, *options: str) -> dict[str, Json]:
     """Return a DaemonSet's pods. If a node has several, one that is not being deleted is chosen."""
-    pods = json.loads(kubectl("get", "pods", "-l", f"name={daemon_set}", "-o", "json", *options))["items"]
-    pods.sort(key=lambda pod: "deletionTimestamp" not in pod["metadata"])
+    pods = sorted(pods_of(daemon_set, *options), key=lambda pod: "deletionTimestamp" not in pod["metadata"])
     return {pod["spec"]["nodeName"]: pod for pod in pods if "nodeName" in pod["spec"]}
 
 
