@@ -203,10 +203,14 @@ def test_example_overlay_sets_the_image_the_range_and_the_password(network: Netw
 def test_agents_use_less_memory_than_they_request(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
     ((name, agent),) = (item for item in network.agents().items() if item[1]["spec"]["nodeName"] == ONE)
     request = int(agent["spec"]["containers"][0]["resources"]["requests"]["memory"].removesuffix("Mi")) << 20
-    summary = json.loads(network.kubectl("get", "--raw", f"/api/v1/nodes/{ONE}/proxy/stats/summary"))
-    (used,) = (item["memory"]["workingSetBytes"] for item in summary["pods"] if item["podRef"]["name"] == name)
-    print(f"working set: {used >> 20} MiB")
-    assert 0 < used < request
+
+    def working_set() -> int:
+        summary = json.loads(network.kubectl("get", "--raw", f"/api/v1/nodes/{ONE}/proxy/stats/summary"))
+        own = (item for item in summary["pods"] or () if item["podRef"]["name"] == name)
+        return sum(item.get("memory", {}).get("workingSetBytes", 0) for item in own)
+
+    eventually(working_set, "kubelet reports the agent's memory")
+    assert working_set() < request
 
 
 def test_a_new_cluster_does_not_warn_of_its_missing_bridge(network: NetworkedCluster) -> None:
