@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator
 
+from core.defaults import DOCKER_IDENT_PREFIX
 from core.facts.causes import SEED, removed_owner
 from core.facts.index import FactIndex
 from core.facts.keys import decided_key, read_address_key, read_attachment_key, read_retired_key, ring_prefix
@@ -27,7 +28,12 @@ def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step
     text = address_text(address)
     holders = [fact for fact in evidence.live(AddressRecord) if fact.body.address == address]
     users = [fact for fact in evidence.live(AttachmentRecord) if _carries(fact.body, address)]
-    holder_names = dict.fromkeys([*map(_holder, holders), *map(_user, users)])
+    # Docker allocates an address and creates its interface under different identities.
+    using = {fact.peer: None for fact in users if not fact.body.netns}
+    leases = (
+        item for item in map(_holder, holders) if not (item[1].startswith(DOCKER_IDENT_PREFIX) and item[0] in using)
+    )
+    holder_names = dict.fromkeys([*leases, *map(_user, users)])
     names = [f"{ident} on {evidence.of(peer)}" for peer, ident in holder_names]
     if not names:
         headline = f"{text} is not in use"

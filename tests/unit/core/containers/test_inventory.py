@@ -6,7 +6,7 @@ import pytest
 
 from core.containers.description import STARTING, STOPPED, UNHEALTHY, Endpoint
 from core.containers.index import ContainerIndex
-from core.events import ContainerGone, ContainersListed, NameAdd, NameLookup, SetWorkload
+from core.events import AttachRequested, Claim, ContainerGone, ContainersListed, NameAdd, NameLookup, SetWorkload
 from core.facts.index import FactIndex
 from core.facts.keys import container_key, inventory_key, peer_key
 from core.facts.types import Body, InventoryRecord, PeerRecord, put
@@ -62,6 +62,12 @@ def test_late_description_of_the_previous_run_keeps_the_new_endpoint(host: Docke
     host.describe("a", STARTING, is_member=True, project="shop", endpoints=(Endpoint("weave", "endpoint-1"),))
     host.describe("a", STOPPED, is_member=True, project="shop")
     assert [answer.project for answer in host.replica.zone.answers(WEB).hosts] == ["shop"]
+
+
+def test_why_does_not_report_the_lease_of_a_plugin_endpoint_as_a_conflict(host: DockerHost) -> None:
+    host.command(Claim("docker-1", "10.32.0.7/24"))
+    host.send_request(lambda request: AttachRequested(request, "endpoint-1", "ethwe", "", ("10.32.0.7/24",), True))
+    assert host.why("10.32.0.7").startswith("10.32.0.7 is held by endpoint-1 on me\n")
 
 
 def test_container_that_docker_no_longer_lists_is_deleted(host: DockerHost) -> None:
