@@ -1,0 +1,44 @@
+"""Tests `weave dns-lookup --wait`."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.command import dns
+from adapters.command.common import UsageError
+from adapters.shared.agent_client import NotRunning, Refused
+from adapters.shared.command_line import Failure
+
+
+def respond(monkeypatch: pytest.MonkeyPatch, *responses: str | Exception) -> None:
+    remaining = list(responses)
+
+    def ask(*_args: object, **_options: object) -> str:
+        response = remaining.pop(0)
+        if isinstance(response, Exception):
+            raise response
+        return response
+
+    monkeypatch.setattr(dns, "ask", ask)
+    monkeypatch.setattr(dns, "POLL_S", 0)
+
+
+def test_wait_outlasts_a_stopped_agent_and_containers_that_are_not_ready(monkeypatch: pytest.MonkeyPatch) -> None:
+    respond(monkeypatch, NotRunning("down"), "", "10.32.0.1", "10.32.0.2")
+    assert dns.lookup(["db", "--wait"]) == "10.32.0.2\n"
+
+
+@pytest.mark.parametrize(
+    ("responses", "message"),
+    [(("", ""), "waiting for db: it has no address"), ((Refused(400, "invalid name"),), "^invalid name$")],
+)
+def test_failure_gives_its_reason(monkeypatch: pytest.MonkeyPatch, responses: tuple[str, ...], message: str) -> None:
+    respond(monkeypatch, *responses)
+    with pytest.raises(Failure, match=message):
+        dns.lookup(["--wait", "--timeout=0s", "db"])
+
+
+@pytest.mark.parametrize("args", ["--wait", "--timeout 1 db", "--wait db --timeout", "--wait --timeout nan db"])
+def test_incomplete_arguments_are_rejected(args: str) -> None:
+    with pytest.raises(UsageError):
+        dns.lookup(args.split())
