@@ -20,6 +20,8 @@ from tests.docs.machines import HOSTS, Machines, Shell
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 PAGES = (ROOT / "README.md", *sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
+REVERSE_PROXY = DOCS / "how-to" / "reverse-proxy.md"
+"""`test_reverse_proxy.py` runs this page, with the real programs."""
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
 PRIVATE = ("unshare", "--mount", "sh", "-c", "mount -t tmpfs tmpfs /run; mkdir -p /run/netns; exec bash")
@@ -44,7 +46,9 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
 
 def _in_order() -> list[Path]:
     """Return all pages, those that need Docker last: agents start sooner on hosts without it."""
-    return sorted(PAGES, key=lambda page: "docker " in page.read_text("utf-8"))
+    return sorted(
+        (page for page in PAGES if page != REVERSE_PROXY), key=lambda page: "docker " in page.read_text("utf-8")
+    )
 
 
 @pytest.mark.parametrize("page", _in_order(), ids=lambda page: page.stem)
@@ -69,7 +73,7 @@ def test_documentation_examples_run_and_print_the_documented_output(page: Path, 
             if any("setup-podman" in text for location, text in _commands(blocks) if location == host):
                 _set_up_podman_5(machines, host, shells[host], stack)
         for example in blocks:
-            _run(example, shells, page)
+            run_example(example, shells, page)
 
 
 def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machines: Machines) -> None:
@@ -99,8 +103,10 @@ def _check_messages(host1: Shell, host2: Shell, join: str) -> None:
     """Check that commands print more on a terminal than in a script."""
     assert _run_on_tty(host1, "weave ps") == host1.run("weave ps") + "  web"
     policy = "{kind: NetworkPolicy, apiVersion: networking.k8s.io/v1, metadata: {name: a}, spec: {podSelector: {}}}"
-    assert host1.run(f"echo '{policy}' >a.yaml; weave policy apply a.yaml") == ""
-    assert re.fullmatch(r"enforced on \d of 2 hosts.*", _run_on_tty(host1, "weave policy apply a.yaml"))
+    assert host1.run(f"echo '{policy}' >a.yaml; weave policy apply a.yaml 2>/dev/null") == ""
+    assert re.fullmatch(
+        r"WARNING: .* web on host1 .*\s+enforced on \d of 2 hosts.*", _run_on_tty(host1, "weave policy apply a.yaml")
+    )
     assert "eval $(weave env --restore)" in _run_on_tty(host1, "weave stop")
     assert "host1 (not connected" in host2.run("weave ls")
     assert host1.run("weave launch --secure 2>/dev/null") == join, "the password is kept"
@@ -126,7 +132,7 @@ def _set_up_podman_5(machines: Machines, host: str, shell: Shell, stack: ExitSta
     shell.run(setup)
 
 
-def _run(example: Example, shells: dict[str, Shell], page: Path) -> None:
+def run_example(example: Example, shells: dict[str, Shell], page: Path) -> None:
     for location, text in example.setup:
         shells[location].run(text)
     for location in example.locations:

@@ -1,0 +1,172 @@
+"""Runs the commands of `reverse-proxy.md` with real Traefik and Prometheus, and then disturbs the hosts under load."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import re
+import subprocess
+import tarfile
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tests.docs.examples import examples
+from tests.docs.machines import Machines, Shell
+from tests.docs.test_examples import REVERSE_PROXY, run_example
+from tests.docs.test_examples import pytestmark as pytestmark
+from tests.support import conda_forge
+from tests.support.busybox import busybox_image
+from tests.support.download_cache import UnavailableError
+from tests.support.timeouts import SLOW_TIMEOUT_S
+from tests.support.waiting import eventually
+
+SHOP = """hostname >/www/host; echo 'orders 1' >/www/metrics
+trap 'sleep 6; exit' TERM; httpd -f -p 80 -h /www & wait"""
+"""A web server that keeps serving for a while after its stop signal."""
+RUN_SHOP = (
+    "docker run -d --net=weave --name {0} --hostname {0} --health-cmd 'wget -qO- localhost' --health-interval 1s "
+    "-l 'traefik.http.routers.{1}.rule=Host(`{1}`)' -l traefik.http.services.{1}.loadbalancer.server.port=80 shop"
+)
+GET = "curl -s -m 10 -H 'Host: {}' http://localhost/host"
+KILL_AGENT = "read pid _ </run/weave/weave.pid; kill -9 $pid"
+SOCKET_PIDS = (
+    "for pid in $(ls /run/weave | sed -n 's/discovery-//p' | cut -d. -f1); do ps -o pid= $pid || :; done | xargs"
+)
+"""Prints the running processes of this host's discovery socket."""
+LAUNCH = "weave launch --share-labels traefik."
+
+
+class Hosts(NamedTuple):
+    machines: Machines
+    one: Shell
+    two: Shell
+
+
+@pytest.fixture(scope="module")
+def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
+    """Two hosts on which all commands of the page have run. Docker has created the socket's directory first."""
+    try:
+        programs = conda_forge.programs("reverse-proxies", ("traefik=3", "prometheus=2"))
+    except UnavailableError as error:
+        pytest.skip(f"TRAEFIK AND PROMETHEUS ARE NOT TESTED: {error}")
+    machines = Machines(tmp_path_factory.mktemp("machines"), f"wnr{os.getpid()}")
+    with ExitStack() as stack:
+        stack.callback(machines.end)
+        machines.start()
+        shells = {host: stack.enter_context(Shell(machines.command(host))) for host in ("host1", "host2")}
+        for host in shells:
+            machines.need_docker(host)
+            machines.add_image(host, "shop", busybox_image(), "EXPOSE 80", f"CMD {json.dumps(['sh', '-c', SHOP])}")
+        machines.add_image("host1", "traefik", _image_of(programs / "traefik"), 'ENTRYPOINT ["/program"]')
+        prometheus = ["/program", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/dev/shm"]
+        image = _image_of(programs / "prometheus")
+        machines.add_image("host1", "prom/prometheus", image, "USER 65534:65534", f"CMD {json.dumps(prometheus)}")
+        shells["host1"].run("docker run -d --name early -v /run/weave-discovery:/discovery:ro alpine sleep 3600")
+        for example in examples(REVERSE_PROXY.read_text("utf-8"), "host1"):
+            run_example(example, shells, REVERSE_PROXY)
+        yield Hosts(machines, *shells.values())
+
+
+def _image_of(program: Path) -> bytes:
+    """Return an image with a program, and this machine's dynamic loader and C library."""
+    linked = subprocess.run(("ldd", "/bin/sh", program), capture_output=True, text=True, check=False).stdout
+    with io.BytesIO() as file:
+        with tarfile.open(fileobj=file, mode="w", dereference=True) as tar:
+            tar.add(program, "program")
+            for library in sorted(set(re.findall(r"(/\S+) \(0x", linked))):
+                tar.add(library)
+        return file.getvalue()
+
+
+def wait_for_replicas(hosts: Hosts, route: str, *names: str) -> None:
+    """Wait until Traefik sends the requests of a route to exactly these containers."""
+    command = f"for _ in 1 2 3 4 5 6; do {GET.format(route)} -m 1 || echo failed; done"
+    eventually(lambda: set(hosts.one.run(command).split()) == set(names), f"{names}", timeout_s=SLOW_TIMEOUT_S)
+
+
+@contextmanager
+def no_failed_request(hosts: Hosts, *routes: str) -> Iterator[None]:
+    """Send requests without a pause while the body runs."""
+    requests = "; ".join(f"{GET.format(route)} -o /dev/null -w '{route} %{{http_code}}\\n' || :" for route in routes)
+    hosts.one.run(f"touch load; while [ -e load ]; do {requests}; sleep 0.02; done >codes & load=$!")
+    try:
+        yield
+    finally:
+        codes = hosts.one.run("rm load; wait $load; cat codes")
+    assert set(codes.splitlines()) == {f"{route} 200" for route in routes}, Counter(codes.splitlines())
+
+
+def test_no_request_fails_while_a_replica_is_replaced(hosts: Hosts) -> None:
+    hosts.one.run(RUN_SHOP.format("blue", "replaced"))
+    hosts.two.run(RUN_SHOP.format("old", "replaced"))
+    wait_for_replicas(hosts, "replaced", "blue", "old")
+    with no_failed_request(hosts, "replaced"):
+        hosts.two.run(f"docker stop old; docker rm old; {RUN_SHOP.format('new', 'replaced')}")
+        wait_for_replicas(hosts, "replaced", "blue", "new")
+    hosts.one.run("docker rm -f blue")
+    hosts.two.run("docker rm -f new")
+
+
+def test_no_request_fails_while_an_agent_is_killed_or_upgraded(hosts: Hosts) -> None:
+    for shell, name in ((hosts.one, "near"), (hosts.two, "far")):
+        shell.run(RUN_SHOP.format(name, name))
+        wait_for_replicas(hosts, name, name)
+    with no_failed_request(hosts, "near", "far"):
+        before = hosts.one.run(SOCKET_PIDS)
+        # With another log level, the new agent replaces the socket's process, as another version would.
+        hosts.one.run(f"{KILL_AGENT}; sleep 3; {LAUNCH} --log-level warning; settled")
+        eventually(lambda: before not in hosts.one.run(SOCKET_PIDS).split())
+        hosts.two.run(f"{KILL_AGENT}; sleep 8; {LAUNCH} host1; settled")
+        for shell in (hosts.one, hosts.two):
+            shell.run("weave upgrade --force")
+        hosts.one.run(f"kill -9 $({SOCKET_PIDS})")
+        hosts.two.run(RUN_SHOP.format("later", "later"))
+        wait_for_replicas(hosts, "later", "later")
+    hosts.one.run("docker rm -f near")
+    hosts.two.run("docker rm -f far later")
+
+
+def test_prometheus_scrapes_containers_on_both_hosts(hosts: Hosts) -> None:
+    hosts.one.run(
+        "docker run -d --name shop --net=weave -l 'traefik.http.routers.shop.rule=Host(`shop.example.com`)' shop"
+    )
+    eventually(lambda: len(hosts.one.run("weave dns-lookup shop").split()) == 2)
+    addresses = hosts.one.run("weave dns-lookup shop; docker restart -t0 prometheus >/dev/null").split()
+
+    def scraped() -> set[tuple[str, str]]:
+        body = hosts.one.run("curl -sf 'http://localhost:9090/api/v1/query?query=orders' || echo '{}'")
+        series = json.loads(body).get("data", {}).get("result", ())
+        return {(item["metric"]["job"], item["metric"]["instance"]) for item in series}
+
+    expected = {(job, f"{address}:80") for job in ("by-name", "by-label") for address in addresses}
+    eventually(lambda: scraped() == expected, "both jobs", timeout_s=SLOW_TIMEOUT_S)
+    hosts.one.run("docker rm -f shop")
+
+
+def test_labels_are_hidden_from_other_users_and_the_socket_changes_nothing(hosts: Hosts) -> None:
+    socket, nobody = "/run/weave-discovery/docker.sock", "setpriv --reuid 65534 --regid 65534 --clear-groups"
+    assert (
+        hosts.one.run("docker exec early ls /discovery; stat -c '%a %u' /run/weave-discovery") == "docker.sock\n750 0"
+    )
+    assert hosts.one.run(f"{nobody} curl -s --unix-socket {socket} http://x/_ping || echo denied") == "denied"
+    assert "shop.example.com" in hosts.one.run(f"curl -s --unix-socket {socket} http://x/containers/json")
+    assert "shop.example.com" not in hosts.one.run(
+        "for path in report status metrics; do curl -s localhost:6784/$path; done"
+    )
+    assert "read-only discovery socket" in hosts.one.run(f"! docker -H unix://{socket} rm -f shop")
+    assert "not listed for reverse proxies: none of its labels" in hosts.one.run("weave why traefik")
+
+
+def test_replicas_of_a_host_that_goes_silent_leave_the_rotation(hosts: Hosts) -> None:
+    hosts.one.run(RUN_SHOP.format("stays", "outage"))
+    hosts.two.run(RUN_SHOP.format("lost", "outage"))
+    wait_for_replicas(hosts, "outage", "stays", "lost")
+    with hosts.machines.silenced("host2"):
+        wait_for_replicas(hosts, "outage", "stays")
+    wait_for_replicas(hosts, "outage", "stays", "lost")
