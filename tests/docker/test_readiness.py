@@ -73,6 +73,22 @@ def test_shared_name_follows_health_checks_and_signals(hosts: Hosts, run: str) -
     expect(one, "blue", "green")
 
 
+def test_client_that_resolves_for_each_request_sees_no_failure_while_a_replica_is_replaced(hosts: Hosts) -> None:
+    one, two = hosts
+    program = "trap 'sleep 4; exit' TERM; sleep 2; hostname >/www/host; httpd -f -h /www & wait"
+    replica = (
+        "docker run -d --net=weave --network-alias web --name {0} -h {0} --health-cmd 'wget -qO- localhost' "
+        f'--health-interval 1s --health-start-period 1h alpine sh -c "{program}"; weave dns-lookup --wait {{0}}'
+    )
+    two.run(replica.format("old"))
+    one.run("weave dns-lookup --wait web")
+    requests = "while :; do wget -qO- http://web/host || echo failed; sleep 0.05; done"
+    one.run(f"docker run -d --net=weave --name client alpine sh -c '{requests}'")
+    eventually(lambda: one.run("docker logs client"))
+    two.run(f"{replica.format('new')}; docker stop old; docker rm old")
+    assert set(one.run("docker logs client").splitlines()) == {"old", "new"}
+
+
 def test_state_that_changed_while_the_agent_was_down_is_read_again(hosts: Hosts) -> None:
     one, two = hosts
     for name in ("blue", "green"):
