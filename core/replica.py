@@ -216,7 +216,7 @@ class Replica:
         self.allocator = Allocator(context, self)
         self._address_requests = AddressRequests(context, self.allocator)
         self._takeover_votes = TakeoverVotes(context)
-        self._migration = Migration(context, self.allocator)
+        self.migration = Migration(context, self.allocator)
         self.cluster_nodes = ClusterNodes(context, self.mesh, self.allocator)
         self._ephemeral_hosts = EphemeralHosts(context, self.mesh, self.allocator)
         self._absences = Absences(context)
@@ -244,8 +244,8 @@ class Replica:
             self._gratuitous_arp,
             self._workloads,
         )
-        self._waiting_requests = WaitingRequests(context, self.attachments)
         self.orphans = Orphans(context, self.allocator, self.attachments, self.interfaces, self._gratuitous_arp)
+        self._waiting_requests = WaitingRequests(context, self.attachments, self.orphans)
         self._stale_exposure = StaleExposure(context)
         self._founder = Founder(context, self.allocator, self.mesh.gossip)
         self._renumbering = Renumbering(context, self.allocator, self.attachments, self.interfaces)
@@ -381,8 +381,8 @@ class Replica:
             Connect: self.mesh.dialler.connect,
             Forget: self.mesh.dialler.forget,
             RemovePeers: self.allocator.remove_peers,
-            SetRemainingHosts: self._migration.set_remaining,
-            FinishMigration: self._migration.finish,
+            SetRemainingHosts: self.migration.set_remaining,
+            FinishMigration: self.migration.finish,
             Prime: self.allocator.prime,
             Leave: self.allocator.leave,
             HandBack: self.allocator.hand_back,

@@ -5,8 +5,8 @@ host, a host allocates its lowest free address, and hosts grant each other parts
 must adopt the container interfaces that Weave Net left in its kernel, including their MAC addresses.
 
 `migrate` checks after every step that no address is used by two containers, and that Weave Net's containers keep their
-addresses. At the end, it checks that no address range is still reserved for Weave Net. `make soak` runs it with fresh
-random seeds.
+addresses and interfaces. At the end, it checks that no address range is still reserved for Weave Net. `make soak` runs
+it with fresh random seeds.
 """
 
 from __future__ import annotations
@@ -31,6 +31,8 @@ from sim.world.world import World
 
 UNIVERSE, PREFIX, IFNAME = universe_of("10.32.0.0/26"), 26, "ethwe"
 """Small, so that hosts run out of addresses and request space from each other."""
+OUTSIDE = "10.2.1"
+"""A subnet outside the allocation range, for fixed addresses."""
 STEPS = 80
 STEP_US = (1_000, 3_000_000)
 SETTLE_US = 420_000_000
@@ -61,12 +63,16 @@ class _Migration:
         self._moved: list[Host] = []
         self._adopted: dict[tuple[int, str], str] = {}
         """The CIDR of each container that Weave Net has attached, by host and name."""
+        self._macs: dict[tuple[int, str], str] = {}
+        self._lost: list[Host] = []
+        """The migrated hosts that are gone for good."""
         self._done: dict[str, int] = {}
 
     def play(self) -> dict[str, int]:
-        steps = (self._allocate_old, self._grant_old, self._move, self._attach, self._crash, self._cut, self._rmpeer)
+        weights = {self._allocate_old: 6, self._grant_old: 4, self._move: 1.5, self._attach: 5, self._crash: 2}
+        weights |= {self._cut: 2, self._rmpeer: 1, self._lose: 0.3}
         for _ in range(STEPS):
-            (step,) = self._random.choices(steps, (6, 4, 1.5, 5, 2, 2, 1))
+            (step,) = self._random.choices(tuple(weights), tuple(weights.values()))
             if step():
                 self._done[step.__name__] = self._done.get(step.__name__, 0) + 1
             self._wait(self._random.randint(*STEP_US) // self._random.choice((1, 100)))
@@ -82,13 +88,15 @@ class _Migration:
             return False
         del self._free[address]
         name, cidr = f"old{len(self._free)}", f"{address_text(Address(address))}/{PREFIX}"
+        if self._random.random() < 0.3:
+            cidr = f"{OUTSIDE}.{len(self._free) + 1}/24"
         netns, mac = netns_of(name), f"0a:00:00:00:00:{len(self._free):02x}"
         host.netns[netns] = None
         pair = ContainerVeth(name, IFNAME, host_ifname(name, IFNAME), netns, mac, host.config.mtu, is_whole=False)
         host.kernel.leave_behind(
             (pair, ContainerAddress(name, IFNAME, netns, cidr), ContainerLinkUp(name, IFNAME, netns))
         )
-        self._adopted[host.index, name] = cidr
+        self._adopted[host.index, name], self._macs[host.index, name] = cidr, mac
         return True
 
     def _grant_old(self) -> bool:
@@ -108,9 +116,9 @@ class _Migration:
         self._moved.append(host)
         self._world.start(host)
         # As the Docker proxy does when it starts.
-        for index, name in self._adopted:
+        for (index, name), cidr in self._adopted.items():
             if index == host.index:
-                self._request_attach(host, name)
+                self._request_attach(host, name, *([cidr] if cidr.startswith(OUTSIDE) else []))
         return True
 
     def _attach(self) -> bool:
@@ -132,6 +140,18 @@ class _Migration:
         self._world.crash(host, power=power)
         if power:
             self._adopted = {key: cidr for key, cidr in self._adopted.items() if key[0] != host.index}
+        return True
+
+    def _lose(self) -> bool:
+        """Lose a migrated host other than the first, once the others know it."""
+        if len(self._moved) < 2 or self._lost or self._moved[-1].replica is None or self._moved[0].replica is None:
+            return False
+        self._world.network.heal()
+        self._wait(SETTLE_US)
+        host = self._moved.pop()
+        self._lost.append(host)
+        self._world.crash(host, power=True)
+        self._adopted = {key: cidr for key, cidr in self._adopted.items() if key[0] != host.index}
         return True
 
     def _cut(self) -> bool:
@@ -156,6 +176,10 @@ class _Migration:
                 self._world.start(host)
         self._wait(SETTLE_US)
         first = self._moved[0]
+        for host in self._lost:
+            # As `weave import --finish --dead` does.
+            self._world.apply(first, CommandReceived(first.next_request(), RemovePeers((host.config.peer,))))
+            self._wait(STEP_US[1] * 20)
         self._world.apply(first, CommandReceived(first.next_request(), FinishMigration()))
         self._wait(STEP_US[1] * 20)
         for host in self._moved:
@@ -167,8 +191,8 @@ class _Migration:
         running = [host for host in self._moved if host.replica is not None]
         return self._random.choice(running) if running else None
 
-    def _request_attach(self, host: Host, name: str) -> None:
-        self._world.apply(host, AttachRequested(host.next_request(), name, IFNAME, netns_of(name), (), False))
+    def _request_attach(self, host: Host, name: str, *cidrs: str) -> None:
+        self._world.apply(host, AttachRequested(host.next_request(), name, IFNAME, netns_of(name), cidrs, False))
 
     def _wait(self, span_us: int) -> None:
         """Let time pass, then check all kernels. Raises: Violation."""
@@ -176,6 +200,11 @@ class _Migration:
         users: dict[str, str] = {}
         for host in self._world.hosts:
             for item in host.kernel.observe():
+                if (
+                    isinstance(item, ContainerVeth)
+                    and self._macs.get((host.index, item.container), item.mac) != item.mac
+                ):
+                    raise Violation(f"{item.container} has lost the interface that Weave Net created")
                 if isinstance(item, ContainerAddress) and users.setdefault(item.cidr, item.container) != item.container:
                     raise Violation(f"{item.cidr} is used by {users[item.cidr]} and by {item.container}")
         for (index, name), cidr in self._adopted.items():

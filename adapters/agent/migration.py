@@ -31,7 +31,7 @@ from core.events import Command, FinishMigration, NameAdd, NameRemove, Prime, Se
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
 from core.log_level import LogLevel, WriteLog
-from core.membership.migration import DnsRecord, RetainedRecords, conflicting_routers, progress, remaining, unclaimed
+from core.membership.migration import DnsRecord, RetainedRecords, conflicting_routers, remaining, unclaimed
 from core.replica import Replica
 from core.types import IPV4, PeerName, address_text, family_of
 
@@ -74,12 +74,11 @@ class MigrationPart(AgentPart):
 
     def entry(self) -> Entry | None:
         """Return which hosts remain, while a gateway runs anywhere."""
-        published = progress(self._replica.facts)
+        published = self._replica.migration.gateway()
         if published is None:
             return None
         peer, record = published
-        host = self._replica.facts.get(PeerName(peer), peer_key(), PeerRecord)
-        gateway = peer if host is None else host.nickname
+        gateway = self._nickname_of(peer)
         hosts = ", ".join((*record.remaining, *(["..."] * (record.count > len(record.remaining)))))
         finish = "'migrate.py finish'" if self._config.is_node else f"'weave import --finish' on {gateway}"
         left = f"{record.count} ({hosts})" if record.count else f"none; run {finish}"
@@ -188,7 +187,13 @@ class MigrationPart(AgentPart):
         await self._requests.command(Prime())
         entry = self.entry()
         gateway = "" if entry is None else entry.section["Gateway"]
-        return web.json_response({"Gateway": gateway, "Unclaimed": unclaimed(self._replica.allocator.ring)})
+        hosts = [(peer, self._nickname_of(peer), is_up) for peer, is_up in self._replica.migration.hosts().items()]
+        free = unclaimed(self._replica.allocator.ring)
+        return web.json_response({"Gateway": gateway, "Unclaimed": free, "Hosts": hosts})
+
+    def _nickname_of(self, peer: PeerName) -> str:
+        host = self._replica.facts.get(peer, peer_key(), PeerRecord)
+        return peer if host is None else host.nickname
 
     async def _finish(self, _request: web.Request) -> web.Response:
         async with self._busy:

@@ -20,12 +20,12 @@ from core.attach.interface_settings import InterfaceSettings
 from core.attach.interfaces import Interfaces
 from core.component import Component
 from core.context import Context
-from core.defaults import DOCKER_IDENT_PREFIX
 from core.events import ContainerGone, KernelDumped, Persisted
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import attachment_key, closed_key, unmasked_key
 from core.facts.types import AttachmentRecord, ClosedRecord, UnmaskedRecord, put
 from core.ipam.allocator import Allocator
+from core.ipam.delayed_release import adopted_endpoint_ident
 from core.ipam.pending_allocations import Callback
 from core.kernel.desired_interfaces import MULTICAST
 from core.kernel.nat_objects import BridgeAddress, NatRules
@@ -172,6 +172,12 @@ class Orphans(Component):
         # From now on the reconciler may remove what has no record.
         self._context.kernel.dirty()
 
+    def awaits_adoption(self, attachment: AttachmentId) -> bool:
+        """Return whether Weave Net may have created an interface that has no record yet. A request would replace it."""
+        is_orphan = self._orphans is None or attachment in self._orphans
+        is_kept_out = self._context.barred and not self._context.in_sync
+        return self._is_imported and is_orphan and not is_kept_out and not self._attachments.is_known(attachment)
+
     def objects(self, attachments: tuple[AttachmentId, ...] | None = None) -> Iterator[KernelObject]:
         """Yield the objects of all orphans or some. They stay as they are until their attachment is on disk."""
         for attachment, orphan in (self._orphans or {}).items():
@@ -195,7 +201,7 @@ class Orphans(Component):
 
         for cidr in map(cidr_of, orphan.addresses if self._is_imported else ()):
             if self._allocator.leases.at(cidr.address) is None:
-                holder = f"{DOCKER_IDENT_PREFIX}{cidr.address:x}"
+                holder = adopted_endpoint_ident(cidr.address)
                 self._allocator.claim_in_use(f"stray/{holder}", holder, (cidr,), claimed, WHY)
 
     def _claimed(self, attachment: AttachmentId, orphan: Orphan) -> Callback:

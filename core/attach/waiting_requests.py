@@ -1,12 +1,13 @@
 """Queues attach and detach requests, so that each container interface is changed by one request at a time.
 
 A request for an idle interface goes straight to `core.attach.attachments`. A request for an interface that is being
-changed waits instead of failing, because a client cannot know what other clients, or the agent itself, are doing.
+changed or adopted waits instead of failing, because a client cannot know what other clients, or the agent, are doing.
 """
 
 from __future__ import annotations
 
 from core.attach.attachments import Attachments
+from core.attach.orphans import Orphans
 from core.context import Context
 from core.events import AttachRequested, ContainerGone, DetachRequested, RequestCancelled
 from core.kernel.plan import AttachmentId
@@ -22,14 +23,15 @@ class WaitingRequests:
     `core.replica` calls `resume` after each change, so a request is queued only while its interface is being changed.
     """
 
-    def __init__(self, context: Context, attachments: Attachments) -> None:
+    def __init__(self, context: Context, attachments: Attachments, orphans: Orphans) -> None:
         self._context = context
         self._attachments = attachments
+        self._orphans = orphans
         self._events: list[AttachRequested | DetachRequested] = []
 
     def asked(self, event: AttachRequested | DetachRequested) -> None:
         """Pass a request on, now or later."""
-        if self._attachments.is_changing(_interface(event)) and len(self._events) < WAITING_MAX:
+        if self._must_wait(event) and len(self._events) < WAITING_MAX:
             self._context.mark("attachments.waited-for-turn")
             self._events.append(event)
         elif isinstance(event, AttachRequested):
@@ -43,7 +45,7 @@ class WaitingRequests:
             return
         ready: dict[AttachmentId, AttachRequested | DetachRequested] = {}
         for event in self._events:
-            if not self._attachments.is_changing(_interface(event)):
+            if not self._must_wait(event):
                 ready.setdefault(_interface(event), event)
         self._events = [event for event in self._events if ready.get(_interface(event)) is not event]
         self._context.following.extend(ready.values())
@@ -62,6 +64,9 @@ class WaitingRequests:
                 self._context.answer(waiting.request)
         self._events = [waiting for waiting in self._events if waiting.container != event.container]
         self._attachments.container_gone(event)
+
+    def _must_wait(self, event: AttachRequested | DetachRequested) -> bool:
+        return self._attachments.is_changing(_interface(event)) or self._orphans.awaits_adoption(_interface(event))
 
 
 def _interface(event: AttachRequested | DetachRequested) -> AttachmentId:

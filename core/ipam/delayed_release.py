@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.context import Context
+from core.defaults import DOCKER_IDENT_PREFIX
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
@@ -160,7 +161,8 @@ class DelayedRelease:
 
     def _is_left_behind(self, ident: str, cidr: Cidr) -> bool:
         record = self._leases.record(ident, cidr.address)
-        return record is not None and _may_be_left_behind(record)
+        # An endpoint of a Docker network has no interface under the ident of its lease.
+        return record is not None and _may_be_left_behind(record) and ident != adopted_endpoint_ident(cidr.address)
 
     def _schedule_release(self, ident: str) -> None:
         if self._leases.of(ident):
@@ -192,3 +194,8 @@ def _may_be_left_behind(record: AddressRecord) -> bool:
 
 def _is_still_ours(space: Space, cidr: Cidr) -> bool:
     return space.owns(cidr.address) and space.remote_holder(cidr.address) is None
+
+
+def adopted_endpoint_ident(address: Address) -> str:
+    """Return the holder of an address that Weave Net allocated to an endpoint of a Docker network."""
+    return f"{DOCKER_IDENT_PREFIX}{address:x}"

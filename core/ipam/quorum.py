@@ -3,6 +3,7 @@
 `takeover` requests their votes, and `takeover_votes` verifies the set on each voter. Every peer that may own addresses
 must agree: all known peers, all recorded owners of address ranges, and all hosts among which the allocation range was
 first divided. The peers being removed are excluded, as are previously removed peers that have published nothing since.
+So is the placeholder for the hosts that still run Weave Net, which never receives addresses.
 
 The set depends only on the replicated state, so hosts with the same state compute the same set. A takeover carries a
 hash of the set (its ballot), which lets hosts detect disagreement.
@@ -13,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from hashlib import blake2b
 
+from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.removed_peers import removed_peers
 from core.facts.types import NOBODY, RingClaim, SeedAccepted
@@ -30,7 +32,7 @@ def required_voters(context: Context, targets: Iterable[str]) -> tuple[PeerName,
         known[claim.owner] = None
     for names in dict.fromkeys(vote.value for _, _, vote in facts.all(SeedAccepted)):
         known.update(dict.fromkeys(names))
-    absent = {**dict.fromkeys(targets), **removed_peers(context), NOBODY: None}
+    absent = {**dict.fromkeys(targets), **removed_peers(context), NOBODY: None, WEAVE_NET: None}
     return tuple(PeerName(peer) for peer in sorted(known) if peer not in absent)
 
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
+from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.keys import node_key, takeover_key
 from core.facts.removed_peers import Position, position, removed_peers, retire
@@ -417,6 +418,13 @@ class Takeover:
         names = self._display_names(record.targets)
         if not missing:
             return f"{names} cannot be removed yet: some of its address transfers have not reached this host; try again"
+        if WEAVE_NET in record.targets:
+            command = "kubectl delete node" if self._context.config.is_node else "weave import --finish --dead"
+            return (
+                f"the migration cannot be finished: {self._labels.listed(missing)} did not answer within "
+                f"{ANSWER_MS // 1000} seconds; nothing was changed. Start those hosts and try again; or, if they are "
+                f"gone for good, wait a minute and run '{command} {self._labels.typed(missing)}'"
+            )
         return (
             f"{names} cannot be removed safely: {self._labels.listed(missing)} may have received addresses from it "
             f"and did not answer within {ANSWER_MS // 1000} seconds; nothing was changed. Start those hosts and try "

@@ -22,8 +22,9 @@ from core.facts.index import FactIndex
 from core.facts.keys import migration_key
 from core.facts.types import MigrationRecord, gone, put
 from core.ipam.allocator import Allocator
+from core.ipam.quorum import required_voters
 from core.ipam.ring import Ring
-from core.types import RequestId
+from core.types import PeerName, RequestId
 
 SHOWN_MAX = 50
 """Hosts that the fact lists by name."""
@@ -93,6 +94,17 @@ class Migration:
             self._context.answer(request)
         else:
             self._allocator.take_over(request, (WEAVE_NET,), force=False)
+
+    def hosts(self) -> dict[PeerName, bool]:
+        """Return the hosts that must confirm the end of the migration, and whether each is reachable."""
+        context = self._context
+        return {peer: peer == context.me or context.network.reachable(peer) for peer in required_voters(context, ())}
+
+    def gateway(self) -> tuple[PeerName, MigrationRecord] | None:
+        """Return the host that runs the gateway and what it has published; a reachable one if there are several."""
+        published = [(peer, record) for peer, _, record in self._context.facts.all(MigrationRecord)]
+        hosts = self.hosts() if published else {}
+        return max((entry for entry in published if entry[0] in hosts), key=lambda entry: hosts[entry[0]], default=None)
 
 
 def progress(facts: FactIndex) -> tuple[str, MigrationRecord] | None:

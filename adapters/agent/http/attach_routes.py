@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
@@ -25,8 +27,15 @@ class AttachRoutes(AgentPart):
     """The handlers for attaching, detaching, exposing and hiding."""
 
     def __init__(
-        self, settings: Settings, requests: Requests, kernel: KernelAccess, report: Callable[[Event], None]
+        self,
+        settings: Settings,
+        requests: Requests,
+        kernel: KernelAccess,
+        report: Callable[[Event], None],
+        namespaces: Callable[[], Iterable[tuple[str, str]]],
     ) -> None:
+        """`namespaces` yields the container and the namespace path of each attached interface."""
+        self._namespaces = namespaces
         self._settings = settings
         self._requests = requests
         self._kernel = kernel
@@ -61,7 +70,7 @@ class AttachRoutes(AgentPart):
             RequestId(0),
             container,
             ifname,
-            netns,
+            self._known_path(container, netns),
             addresses,
             multicast,
             names,
@@ -70,6 +79,14 @@ class AttachRoutes(AgentPart):
             workload=workload if workload.name else None,
         )
         return answer(await self._requests.ask(lambda number: replace(event, request=number)))
+
+    def _known_path(self, container: str, netns: str) -> str:
+        """Return the path by which a container's namespace is attached, because another would replace the interface."""
+        for path in (path for owner, path in self._namespaces() if owner == container and path != netns):
+            with contextlib.suppress(OSError, ValueError):
+                if os.path.samefile(path, netns):
+                    return path
+        return netns
 
     async def _detach(self, request: web.Request) -> web.Response:
         form = await request.post()
