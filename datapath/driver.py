@@ -79,6 +79,7 @@ from datapath.firewall import (
     agent_ports,
     bridge_accept,
     dns_redirect,
+    docker_bridge_dns,
     egress_policy,
     nat,
     overlay_firewall,
@@ -308,6 +309,7 @@ class KernelDriver:
         dns_redirect.remove()
         agent_ports.remove()
         retired_tables.remove()
+        docker_bridge_dns.remove(self._docker_bridge)
         nat.remove(self._bridge)
         bridge_accept.remove(self._bridge)
         services.remove(self._bridge, self._nftables_cache, self.udp_flows)

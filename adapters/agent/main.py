@@ -107,7 +107,7 @@ from datapath.devices.duplicate_address_detection import Prober
 from datapath.devices.neighbour_table import raise_limits
 from datapath.devices.routes import UnderlayCache, overlapping_route, underlay_mtu
 from datapath.driver import KernelDriver
-from datapath.firewall import agent_ports, dns_redirect, dns_relay, published_ports, retired_tables
+from datapath.firewall import agent_ports, dns_redirect, dns_relay, docker_bridge_dns, published_ports, retired_tables
 from datapath.firewall.dns_redirect import RedirectTable
 from datapath.firewall.iptables_accept import legacy_fingerprint
 from datapath.firewall.overlay_firewall import unsupported_reason as why_no_guard
@@ -310,6 +310,9 @@ def user_facing_parts(
     others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
     others += [*more, *container_parts(settings, replica, report, note)]
     others.append(MigrationPart(settings, replica, requests, partial(gateway_link.ensure, driver.program_fds), note))
+    if config.seed.is_imported and config.dns and not config.is_node:
+        keep_dns_rules = partial(docker_bridge_dns.check, settings.name_server.docker_bridge)
+        others.append(PeriodicJob("keeping Weave Net's firewall rules for DNS", keep_dns_rules, 30, note))
     if config.runs_gateway:
         others.append(StaleFlows(gateway_socket(settings.data), replica.facts.peers, run_in, note))
     node = None
@@ -325,7 +328,7 @@ def user_facing_parts(
         StatusRoutes(status, kernel),
         history,
         PeerRoutes(requests),
-        AttachRoutes(settings, requests, kernel, report),
+        AttachRoutes(settings, requests, kernel, report, replica.attachments.namespaces),
         IpRoutes(settings, status, commands),
         AddressRoutes(replica),
         NameRoutes(settings, status, commands),
@@ -455,7 +458,8 @@ def _check_host(settings: Settings) -> str:
 
 def _remove_network(settings: Settings) -> None:
     """Remove all kernel objects, the journal and the history. The caller holds the journal's lock."""
-    driver = KernelDriver(settings.config.bridge, settings.config.vxlan_port)
+    config = settings.config
+    driver = KernelDriver(config.bridge, config.vxlan_port, docker_bridge=settings.name_server.docker_bridge)
     driver.remove_all()
     published_ports.remove()
     driver.close()

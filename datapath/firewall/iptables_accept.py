@@ -127,7 +127,7 @@ def missing(rule: Rule, versions: Iterable[int]) -> tuple[str, ...]:
     return tuple(program for program, listing in chains(versions) if is_missing(rule, listing))
 
 
-def ensure(versions: Iterable[int], *rules: Rule, obsolete: tuple[Rule, ...] = ()) -> None:
+def ensure(versions: Iterable[int], *rules: Rule, obsolete: tuple[Rule, ...] = (), chain: str = CHAIN) -> None:
     """Add rules to each chain that needs them and lacks them, then remove the obsolete ones. Raises: OSError.
 
     A rule is appended, or inserted just before a catch-all DROP or REJECT rule if the chain has one.
@@ -135,20 +135,20 @@ def ensure(versions: Iterable[int], *rules: Rule, obsolete: tuple[Rule, ...] = (
     Each backend is changed with its own iptables command rather than with nft: nft cannot change iptables-legacy, and
     iptables-nft may be unable to parse rules that nft adds.
     """
-    for program, listing in chains(versions):
+    for program, listing in chains(versions, chain):
         for rule in rules:
-            if is_missing(rule, listing):
+            if _position(rule, listing, chain) is not None:
                 # The rule may exist, but after the catch-all DROP.
-                _delete(program, listing, rule)
-                position = _position(rule, _run(program, "-S", CHAIN).splitlines())
+                _delete(program, chain, listing, rule)
+                position = _position(rule, _run(program, "-S", chain).splitlines(), chain)
                 if position is not None:
-                    _run(program, *(("-I", CHAIN, str(position)) if position else ("-A", CHAIN)), *rule.args)
-        _delete(program, listing, *obsolete)
+                    _run(program, *(("-I", chain, str(position)) if position else ("-A", chain)), *rule.args)
+        _delete(program, chain, listing, *obsolete)
 
 
-def remove(*rules: Rule) -> bool:
-    """Remove rules from all chains; return whether there were any. Raises: OSError."""
-    return sum(_delete(program, listing, *rules) for program, listing in chains((4, 6))) > 0
+def remove(*rules: Rule, chain: str = CHAIN) -> bool:
+    """Remove rules from a chain of all backends; return whether there were any. Raises: OSError."""
+    return sum(_delete(program, chain, listing, *rules) for program, listing in chains((4, 6), chain)) > 0
 
 
 def would_drop(listing: Iterable[str], chain: str = CHAIN) -> bool:
@@ -235,9 +235,9 @@ def filter_table(program: str) -> list[str]:
     return _run(program, "-S").splitlines()
 
 
-def _position(rule: Rule, listing: list[str]) -> int | None:
+def _position(rule: Rule, listing: list[str], chain: str = CHAIN) -> int | None:
     """Return the 1-based position at which to insert `rule`; 0 to append it, or None if it is not needed."""
-    if not would_drop(listing):
+    if not would_drop(listing, chain):
         return None
     rules = [line for line in listing if line.startswith("-A ")]
     last = next((index for index, line in enumerate(rules) if REJECTS_ALL.match(line)), len(rules))
@@ -252,11 +252,11 @@ def _count(rule: Rule, listing: list[str]) -> int:
     return sum(comment in line for line in listing)
 
 
-def _delete(program: str, listing: list[str], *rules: Rule) -> int:
+def _delete(program: str, chain: str, listing: list[str], *rules: Rule) -> int:
     """Delete all copies of rules from a chain; return their number. Raises: OSError."""
     copies = [rule for rule in rules for _ in range(_count(rule, listing))]
     for rule in copies:
-        _run(program, "-D", CHAIN, *rule.args)
+        _run(program, "-D", chain, *rule.args)
     return len(copies)
 
 

@@ -49,11 +49,16 @@ def clean(*, is_dry: bool) -> None:
         log("Weave Net is removed from this host, except for its images" if steps else "Nothing of Weave Net is left")
 
 
-def rule_steps(settings: Settings) -> Iterator[Step]:
-    """Yield the removal of each of Weave Net's iptables rules. Raises: Failure."""
+def rule_steps(settings: Settings, *, keeps_dns: bool = False) -> Iterator[Step]:
+    """Yield the removal of each of Weave Net's iptables rules. Raises: Failure.
+
+    `keeps_dns` leaves those that admit DNS queries, which the agent may not have replaced with its own yet.
+    """
     bridge, docker_bridge, port = settings.config.bridge, settings.name_server.docker_bridge, settings.config.port
     for program, saved in firewall.saved_rules().items():
         for args in firewall.removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
+            if keeps_dns and args[-4:] == ["--dport", "53", "-j", "ACCEPT"]:
+                continue
             yield f"rules: {program} {shlex.join(args)}", partial(run, program, "-w", *args)
 
 
