@@ -26,7 +26,7 @@ LIBC = ("manylinux_2_28", "manylinux_2_17", "manylinux2014", "manylinux_2_5", "m
 """Extension modules may require at most glibc 2.28; Debian 12 has 2.36."""
 HOME = "usr/lib/weavenet"
 SITE = f"{HOME}/lib/python3/site-packages"
-SCRIPTS = ("postinst", "prerm", "postrm")
+SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
 COMPLETION = {
     "bash": "usr/share/bash-completion/completions/weave",
     "zsh": "usr/share/zsh/vendor-completions/_weave",
@@ -104,7 +104,6 @@ def pack(tree: Path, version: str, directory: Path, *, level: int = 10) -> Path:
     newest = int(PYTHONS[-1].partition(".")[2])
     fields = {"oldest": PYTHONS[0], "next": f"3.{newest + 1}~", "size": size}
     _write(tree / "DEBIAN/control", CONTROL.format(version=version, architecture=architecture, **fields))
-    _write(tree / "DEBIAN/conffiles", "/etc/default/weave\n")
     for name in SCRIPTS:
         copy(Path(__file__).parent / "debian" / name, tree / "DEBIAN" / name, mode=0o755)
     file = directory / f"weavenet_{version}_{architecture}.deb"
@@ -168,7 +167,8 @@ def _add_system_files(tree: Path) -> None:
     here = Path(__file__).parent
     copy(here / "weave.service", tree / "usr/lib/systemd/system/weave.service")
     copy(here / "50-weave.preset", tree / "usr/lib/systemd/system-preset/50-weave.preset")
-    copy(here / "debian/weave.default", tree / "etc/default/weave", mode=0o600)
+    # It is no conffile, because Weave Net's users may have a file of that name, which a purge must not delete.
+    copy(here / "debian/weave.default", tree / HOME / "weave.default")
     for shell, path in COMPLETION.items():
         _write(tree / path, completion.run([shell]))
     page = tree / "usr/share/man/man1/weave.1.gz"

@@ -30,6 +30,9 @@ image=${2:-$(dirname "$0")/weave-$version.tar}
 command -v tar >/dev/null || fail "the program tar is missing; install it first"
 tar -xOf "$image" manifest.json | grep -qF "weave:$version\"" ||
     fail "$image is not the image of version $version; download it, then run 'sh $0 install FILE'"
+unit=/lib/systemd/system/weave.service
+[ ! -f $unit ] || grep -q 'weave agent' $unit ||
+    fail "$unit is not weavenet's, and ours would hide it; move it to /etc/systemd/system and run 'systemctl reenable weave'"
 umask 022
 rm -rf "$root.new"
 trap 'rm -rf "$root.new"' EXIT
@@ -46,10 +49,19 @@ mv "$root.new/usr/bin/weave" "$root.new/usr/bin/weave.py"
 install "$0" "$root.new/usr/bin/weave"
 rm -rf "$root"
 mv "$root.new" "$root"
-install -D "$root/usr/bin/weave" /usr/local/bin/weave
+command=/usr/local/lib/weavenet/weave
+ln -sf "$root/usr/bin/weave" $command
+next="'weave launch', or 'weave upgrade' if an agent is running"
+# Weave Net's script stays in force until `weave import` replaces it with a link.
+if head -qc 4096 /usr/local/sbin/weave /usr/local/bin/weave /usr/sbin/weave /usr/bin/weave 2>/dev/null |
+    grep -q 'SCRIPT_VERSIO[N]='; then
+    next="'$command import --dry-run', because 'weave' is still Weave Net's script"
+else
+    install -D "$root/usr/bin/weave" /usr/local/bin/weave
+fi
 install -D -m 644 "$root/usr/lib/systemd/system/weave.service" /usr/local/lib/systemd/system/weave.service
 # Otherwise systemd would enable the unit at the first boot of a machine image, without options or a password.
 mkdir -p /usr/local/lib/systemd/system-preset
 echo "disable weave.service" > /usr/local/lib/systemd/system-preset/50-weave.preset
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
-echo "weave $version is installed. Next: 'weave launch', or 'weave upgrade' if an agent is running."
+echo "weave $version is installed. Next: $next."
