@@ -5,12 +5,14 @@ Results go to standard output, and messages to standard error.
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable
 
-from adapters.command.common import UsageError, check_utf8, control_socket, expect_no_args, printable
+from adapters.command.common import UsageError, check_utf8, control_socket, expect_no_args, printable, runtime_directory
 from adapters.command.container_names import with_names
 from adapters.shared.command_line import AGENT, Failure, ensure_root, exec_program, is_terminal, run_program, show, tell
+from core.defaults import DATA_DIRECTORY
 
 REMOVED = (
     *("run", "start", "restart", "launch-plugin", "stop-plugin"),
@@ -77,6 +79,8 @@ def _run(args: list[str]) -> int:
         return _usage(str(error), 1, verb)
     except Failure as error:
         tell(with_names(str(error)))
+        if verb == "status":
+            _hint_at_interrupted_import()
         return 1
 
 
@@ -171,6 +175,16 @@ def _completion(args: list[str]) -> int:
 
 
 # Helpers.
+
+
+def _hint_at_interrupted_import() -> None:
+    # Reading the state takes slow imports.
+    if not os.path.exists(runtime_directory() / "import.lock") and not os.path.exists(f"{DATA_DIRECTORY}/weave-net"):
+        return
+    from adapters.command.migration import state
+
+    if state.is_interrupted():
+        tell("The migration of this host from Weave Net was interrupted; run 'weave import' to complete it.")
 
 
 def _refuse_tokens(args: list[str]) -> None:

@@ -58,7 +58,8 @@ weave dns-add       [<ip> ...] <container> [-h <name>] | <ip> ... -h <name>
 
 weave ipam gc       [--dry-run] [<ident> ...]
 
-weave import        [--dry-run] [--first | --clean]
+weave import        [--dry-run] [--first] [--force] | --clean
+      import        --connect [<peer> ...]
       import        [--dry-run] --finish | --revert [--dead <host> ...]
       import        [--dry-run] <report> <ps> | --names <report>
 

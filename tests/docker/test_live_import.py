@@ -15,7 +15,7 @@ import pytest
 from adapters.agent.stale_flows import ROUNDS
 from tests.docker.systemd_host import NEEDS
 from tests.migration.hosts import namespace_hosts
-from tests.migration.network import IMAGE, PASSWORD, Host, Network, on_all
+from tests.migration.network import IMAGE, PASSWORD, SCRIPT, Host, Network, add_unit, drop_input, on_all
 from tests.support.docker_daemon import pytestmark as needs_docker
 
 pytestmark = [*NEEDS, *needs_docker]
@@ -47,6 +47,7 @@ nsenter -n -t $pid ip link set old master weave up
 ip -n old addr add 10.36.0.0/12 dev ethwe; ip -n old link set ethwe up
 """
 """Connects `p3` of the recordings to the gateway's bridge."""
+OLD_SCRIPT = f"printf '#!/bin/sh\\nSCRIPT_VERSION=2.8.1 # weaveworks\\nexit 1' >{SCRIPT}; chmod +x {SCRIPT}"
 GATEWAY = "/var/lib/weave/weave-net/gateway"
 
 
@@ -94,11 +95,19 @@ def test_hosts_migrate_one_by_one_while_weave_net_containers_stay_reachable(netw
     assert "without --first" in host2.try_run("weave import --first").stderr
     assert "Would adopt p1: 10.32.0.1/12" in network.migrate(host1, "--first --dry-run")
     network.migrate(host1, "--first")
+    assert "172.18." not in host1.run("ip route")
     host1.run(f"echo host1 >{GATEWAY}/stopped; set -e{OLD_SIDE}")
     network.wait_for(host1, "docker exec p1 ping -c1 -W2 p3.weave.local", "bytes from 10.36.0.0:")
     network.wait_for_flushes(1)
 
-    network.migrate(host2)
+    drop_input(host2)
+    host2.run(f"docker run -d --name sidecar --stop-timeout 0 --net=container:p2 small; {OLD_SCRIPT}")
+    add_unit(host2, "overlay", f"Type=oneshot\nRemainAfterExit=yes\nExecStart=true\nExecStop={SCRIPT} stop")
+    host2.run("systemctl enable --now overlay")
+    assert "the unit overlay.service" in host2.try_run("/usr/local/bin/weave import --dry-run").stderr
+    assert "Adopting p2" in host2.run("/usr/local/bin/weave import --force 2>&1")
+    assert host2.run(f"systemctl is-enabled overlay; {SCRIPT} bridge-type").split()[0] == "disabled"
+    network.wait_for(host2, "iptables -S INPUT", "weave: DNS over tcp")
     network.wait_for_flushes(ROUNDS + 1)
     host1.run(f"echo host1 host2 >{GATEWAY}/stopped")
     network.start(host2, "unnamed", "--label n=new")

@@ -56,6 +56,22 @@ def on_all(hosts: Iterable[Host], action: Callable[[Host], object]) -> list:
         return list(pool.map(action, hosts))
 
 
+def add_unit(host: Host, name: str, service: str) -> None:
+    """Install a unit with these lines in its section `Service`."""
+    unit = f"[Service]\n{service}\n[Install]\nWantedBy=multi-user.target\n"
+    host.run(f"cat >/etc/systemd/system/{name}.service <<'END'\n{unit}END\nsystemctl daemon-reload")
+
+
+def drop_input(host: Host) -> None:
+    """Drop all input except that of the overlay's ports, as ufw does, from now on and after each boot."""
+    accepted = ("-i lo", "-m conntrack --ctstate ESTABLISHED", "-p tcp --dport 6783", "-p udp --dport 6783:6784")
+    commands = (*(f"-I INPUT {match} -j ACCEPT" for match in accepted), "-P INPUT DROP")
+    add_unit(
+        host, "firewall", "Type=oneshot\n" + "\n".join(f"ExecStart=iptables-legacy -w {rule}" for rule in commands)
+    )
+    host.run("systemctl enable --now firewall")
+
+
 class Network:
     """Hosts, and the containers that the test has started on them."""
 
@@ -63,7 +79,7 @@ class Network:
         """`weave` is the path of our command."""
         self.hosts, self.weave, self.timeout_s = hosts, weave, timeout_s
         self.containers: dict[str, tuple[Host, str]] = {}
-        """By name: host, and MAC address with CIDRs."""
+        """By name: host, and the interface's index and MAC address with its CIDRs."""
 
     def launch_weave_net(self, environment: str = "", arguments: str = "") -> None:
         """Launch it with a password. The last host has a unit for it; the others rely on Docker's restart policy."""
@@ -100,7 +116,7 @@ class Network:
     def interface(self, host: Host, name: str) -> str:
         (link,) = [item for item in json.loads(host.run(f"{self.enter(name)} ip -j addr")) if "ethwe" in item["ifname"]]
         cidrs = [f"{item['local']}/{item['prefixlen']}" for item in link["addr_info"] if item["family"] == "inet"]
-        return " ".join((link["address"], *cidrs))
+        return " ".join((f"{link['ifindex']}/{link['address']}", *cidrs))
 
     def address(self, name: str) -> str:
         return self.containers[name][1].split()[1].partition("/")[0]
@@ -114,7 +130,7 @@ class Network:
         return host.run(f"{proxy} {self.weave} import {flags} 2>&1")
 
     def check_addresses(self) -> None:
-        """No container has changed its MAC or IP addresses, and no address is used twice."""
+        """No container has a new interface or other addresses, and no address is used twice."""
         now = on_all(self.containers, lambda name: self.interface(self.containers[name][0], name))
         assert dict(zip(self.containers, now, strict=True)) == {name: was for name, (_, was) in self.containers.items()}
         addresses = [self.address(name) for name in self.containers]
@@ -137,6 +153,17 @@ class Network:
         except AssertionError as error:
             details = host.try_run(f"exec 2>&1; {script}; docker ps -a; curl -s 127.0.0.1:6784/status/connections")
             raise AssertionError(f"{host.name}: {script}: {error}\n{details.stdout}") from None
+
+    @contextmanager
+    def watched_names(self, names: Sequence[str]) -> Iterator[None]:
+        """Let each host query these names continuously. None may get NXDOMAIN."""
+        queries = " ".join(f"{name}.weave.local" for name in names)
+        loop = f"until [ -e /run/watched ]; do dig +time=1 +tries=1 @{DOCKER_BRIDGE} {queries}; sleep 0.1; done"
+        on_all(self.hosts, lambda host: host.run(f"setsid -f sh -c '{loop}' >/run/answers 2>&1"))
+        yield
+        for host in self.hosts:
+            statuses = re.findall(r"status: (\w+)", host.run("touch /run/watched; cat /run/answers"))
+            assert set(statuses) == {"NOERROR"}, f"{host.name}: {statuses.count('NXDOMAIN')} of {len(statuses)}"
 
     @contextmanager
     def probed(self, names: Sequence[str], interval_s: float = 0.1) -> Iterator[dict[tuple[str, str], dict]]:

@@ -174,7 +174,7 @@ def test_failed_import_rolls_back_and_an_interrupted_one_can_be_resumed(network:
     assert (failed.returncode, "remains on Weave Net" in failed.stderr) == (1, True), failed.stderr
     host1.run("iptables -D INPUT -s 192.0.2.3 -p tcp --dport 6783 -m length --length 80: -j DROP")
     assert "weave script" in host3.run("weave version")
-    assert host3.run("systemctl is-enabled weave") == "enabled"
+    assert host3.run("systemctl is-enabled weave; systemctl is-active weave").split() == ["enabled", "active"]
     network.check_addresses()
     network.check_reachable("p3", ["p1", "p2"])
 
@@ -195,7 +195,10 @@ def test_revert_returns_all_migrated_hosts_to_weave_net(network: Network) -> Non
     first, _, last = network.address("n2").rpartition(".")
     network.start(host1, "crossed", f"-e WEAVE_CIDR=ip:{first}.{int(last) + 2}/12")
     network.start(host2, "new")
-    on_all((host1, host2), lambda host: network.migrate(host, "--revert"))
+    network.migrate(host3)
+    with network.watched_names(PROBED):
+        on_all(network.hosts, lambda host: network.migrate(host, "--revert"))
+    assert host3.run("systemctl is-active weave") == "active"
     for host in network.hosts:
         assert "weave script" in host.run("weave version")
     start_everywhere(network, "x")
@@ -204,5 +207,8 @@ def test_revert_returns_all_migrated_hosts_to_weave_net(network: Network) -> Non
     assert "weave-gateway" not in host1.run("docker ps -a")
     reboot(network, host2)
     assert "weaver" in host2.run("docker ps --no-trunc")
+    network.forget(host3)
+    host3.run("systemctl restart docker")
+    network.wait_for(host3, "docker exec p3 ip addr", r"inet 10\.")
     network.migrate(host3, "--first")
     start_everywhere(network, "y")

@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+from collections.abc import Sequence
 
 from adapters.command.migration.host import docker, log, remove_container, wait_until_empty
 from adapters.command.migration.router import Router, await_api
 from adapters.command.migration.state import data_directory
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import Missing
+from adapters.shared.last_launch import last_settings
+from adapters.shared.peer_address import parse_target
 from adapters.shared.weave_net.api import RouterApi
 from adapters.shared.weave_net.paths import gateway_socket, node_state_file
 from adapters.shared.weave_net.preflight import gateway_name, gateway_obstacle
@@ -23,6 +26,8 @@ from core.types import PORT_MAX
 
 NAME = "weave-gateway"
 """Of the container, and of its Docker network."""
+SUBNET = "169.254.67.80/30"
+"""Of that network. A subnet from Docker's pools could hide addresses that the host reaches by its default route."""
 MOUNT = "/gateway"
 PORT_OFFSET = 10
 """Masquerading keeps the source port. With the host's own, replies to the agent would be forwarded to the gateway."""
@@ -55,12 +60,29 @@ def start(router: Router, report: OldReport) -> None:
     directory = gateway_socket(data_directory()).parent
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     if not any(network["Name"] == NAME for network in docker("GET", "/networks")):
-        docker("POST", "/networks/create", {"Name": NAME})
+        docker("POST", "/networks/create", {"Name": NAME, "IPAM": {"Config": [{"Subnet": SUBNET}]}})
     host_config = {"NetworkMode": NAME, "Binds": [f"{directory}:{MOUNT}"], "RestartPolicy": {"Name": "always"}}
     router.sibling(NAME, _arguments(report), host_config)
     await_api(api(), NAME)
     if why := wait_until_empty(lambda: gateway_obstacle(api().report(), report), CONNECT_TIMEOUT_S):
         raise Failure(f"{why}; see 'docker logs {NAME}', or begin on a host that can connect to all others")
+
+
+def connect(addresses: Sequence[str]) -> None:
+    """Let the gateway dial further routers, and all lost ones again at once. Raises: Failure, RouterError."""
+    if not is_here():
+        raise Failure("this host does not run the migration gateway; 'weave status' shows which one does")
+    port, targets = last_settings().config.port, []
+    for address in (*addresses, *api().report().targets):
+        try:
+            host, number = parse_target(address, port)
+        except ValueError as error:
+            raise Failure(str(error)) from error
+        # Without a port, the gateway would assume its own.
+        targets.append(f"{host}:{number}")
+    for target in dict.fromkeys(targets):
+        api().request("POST", "/connect", peer=target)
+    log(f"The gateway is connecting to {', '.join(dict.fromkeys(targets))}; 'weave status' shows the hosts that remain")
 
 
 def hold_records(report: OldReport) -> None:

@@ -9,7 +9,7 @@ recovers its own after losing its database (`core.attach.orphans`).
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -55,13 +55,19 @@ def ports(bridge: str) -> dict[int, Description]:
 def find_all(bridge: str) -> tuple[list[Interface], list[str]]:
     """Return the interfaces of Docker's containers, and the names of the bridge's other ports. Raises: DockerError."""
     outer, weave_interfaces = ports(bridge), list[Interface]()
-    for item in docker("GET", "/containers/json"):
+    # An interface belongs to the container that owns its namespace, not to one that shares it.
+    for item in sorted(docker("GET", "/containers/json"), key=_shares_network):
         # It may have ended meanwhile, or use the host's network.
         with contextlib.suppress(Failure):
             for interface in of_container(item["Id"], item["Names"][0].removeprefix("/"), outer, endpoints_of(item)):
                 weave_interfaces.append(interface)
                 outer = {index: port for index, port in outer.items() if port["ifname"] != interface.outer}
     return weave_interfaces, [port["ifname"] for port in outer.values()]
+
+
+def foreign_ports(bridge: str, candidates: Collection[str]) -> list[str]:
+    """Return those of the other ports of `find_all` that did not belong to a starting or exiting container."""
+    return [port for port in find_all(bridge)[1] if port in candidates] if candidates else []
 
 
 def endpoints_of(container: Description) -> dict[str, str]:
@@ -132,6 +138,10 @@ def remove_router_devices(port: int) -> None:
     """Remove the two devices of a stopped router that are in an agent's way. Raises: Failure."""
     for device in links().keys() & {ROUTER_PORT, f"vxlan-{port + 1}"}:
         ip("link", "del", device)
+
+
+def _shares_network(container: Description) -> bool:
+    return str((container.get("HostConfig") or {}).get("NetworkMode")).startswith("container:")
 
 
 def _rename(old: str, new: str) -> None:

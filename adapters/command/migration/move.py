@@ -16,11 +16,23 @@ import shlex
 from collections.abc import Callable, Sequence
 
 from adapters.command.common import request_or_fail
-from adapters.command.migration import autostart, gateway, interfaces, leftovers, revert, state, switch
-from adapters.command.migration.host import cidrs_of, is_agent_running, links, log, wait_until_empty
+from adapters.command.migration import (
+    autostart,
+    checklist,
+    gateway,
+    interfaces,
+    leftovers,
+    revert,
+    state,
+    switch,
+    units,
+)
+from adapters.command.migration.host import cidrs_of, docker, is_agent_running, links, log, wait_until_empty
 from adapters.command.migration.router import Router
 from adapters.command.migration.state import Phase, State
+from adapters.shared import etc_default_weave, systemd_unit
 from adapters.shared.command_line import Failure
+from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import DockerError
 from adapters.shared.last_launch import settings_of
 from adapters.shared.options.values import MTU_MAX
@@ -29,6 +41,7 @@ from adapters.shared.weave_net.api import RouterError
 from adapters.shared.weave_net.preflight import check_first_host, first_host, gateway_name
 from adapters.shared.weave_net.report import OldReport
 from adapters.shared.weave_net.router_options import identity_options
+from core.persistence.saved_container_settings import DOCKER_ID
 
 CONNECT_TIMEOUT_S = 90.0
 ATTEMPTS_MAX = 5
@@ -38,12 +51,13 @@ NO_ROUTER = (
     "Weave Net must be running for a live migration"
 )
 NO_GATEWAY = (
-    "begin with 'weave import --first' on one host. If you have, check that this host and that one are up and connected"
+    "begin with 'weave import --first' on one host. If you have, check that that host is up, and run "
+    "'weave import --connect ADDRESS' there, with this host's address"
 )
 ERRORS = (Failure, DockerError, RouterError, OSError)
 
 
-def move(*, is_first: bool, is_dry: bool) -> int:
+def move(*, is_first: bool, is_dry: bool, is_forced: bool) -> int:
     """Migrate this host, or complete an interrupted attempt; return the exit status. Raises: one of `ERRORS`."""
     saved, router = state.load(), Router.find()
     if saved is not None and saved.phase == Phase.REVERTING:
@@ -64,17 +78,21 @@ def move(*, is_first: bool, is_dry: bool) -> int:
     new = _plan(router, is_first=is_first, is_dry=is_dry)
     if is_dry:
         _describe(router, new, is_first=is_first)
+    _check_risks(router, new, is_first=is_first, is_forced=is_forced)
+    if is_dry:
         return 0
     if saved is not None:
         # An interrupted attempt may have changed these already.
         new.restart_policy, new.renamed = saved.restart_policy, saved.renamed
-        new.was_unit_enabled = saved.was_unit_enabled
+        new.was_unit_enabled, new.disabled_units = saved.was_unit_enabled, saved.disabled_units
     return _attempt(router, new, lambda: _prepare_and_switch(router, new, is_first=is_first))
 
 
 def _plan(router: Router, *, is_first: bool, is_dry: bool) -> State:
     """Check that this host can be migrated, and return how. Raises: Failure."""
     router.options.check()
+    if systemd_unit.MANAGER.exists() and (problems := etc_default_weave.read().problems()):
+        raise Failure("\n".join(problems))
     report = router.api.report()
     if report.is_encrypted and not router.password:
         raise Failure(f"Weave Net is encrypted, but its container {router.name} has no password that can be read")
@@ -89,6 +107,17 @@ def _plan(router: Router, *, is_first: bool, is_dry: bool) -> State:
     new.launch = _launch_options(router, new.old, is_first=is_first)
     settings_of(new.launch)
     return new
+
+
+def _check_risks(router: Router, plan: State, *, is_first: bool, is_forced: bool) -> None:
+    """Print the warnings. Raises: Failure if the migration would harm something, and is not forced."""
+    cidrs = [cidr for item in interfaces.find_all(settings_of(plan.launch).config.bridge)[0] for cidr in item.cidrs]
+    risks = list(checklist.risks(router, plan.old, is_first=is_first))
+    for text in (*checklist.notes(plan.old, cidrs, is_first=is_first), *(risks if is_forced else ())):
+        log(f"WARNING: {text}")
+    if risks and not is_forced:
+        listed = "".join(f"\n- {risk}" for risk in risks)
+        raise Failure(f"nothing was changed, because:{listed}\nTo migrate regardless, add {checklist.FORCE}")
 
 
 def _launch_options(router: Router, report: OldReport, *, is_first: bool) -> list[str]:
@@ -107,14 +136,17 @@ def _launch_options(router: Router, report: OldReport, *, is_first: bool) -> lis
 
 def _describe(router: Router, plan: State, *, is_first: bool) -> None:
     """Print what a migration would do."""
-    weave_interfaces, others = interfaces.find_all(settings_of(plan.launch).config.bridge)
+    bridge = settings_of(plan.launch).config.bridge
+    weave_interfaces, others = interfaces.find_all(bridge)
     if is_first:
-        log(f"Would start the migration gateway, the container {gateway.NAME}")
+        log(f"Would start the migration gateway, the container {gateway.NAME}, in a Docker network {gateway.SUBNET}")
     for interface in weave_interfaces:
         log(f"Would adopt {interface.label}: {' '.join(interface.cidrs)}")
-    _warn_of(others)
+    _warn_of(interfaces.foreign_ports(bridge, others))
     for path in [*([autostart.OLD_UNIT] if autostart.has_old_unit() else ()), *autostart.old_scripts()]:
         log(f"Would rename {path}, which is Weave Net's")
+    for name, verbs in units.callers().items():
+        log(f"Would let {name} call weavenet instead of Weave Net: weave {', '.join(dict.fromkeys(verbs))}")
     log(f"Would stop the container {router.name}, and carry over {len(plan.old.own_entries)} DNS records")
     log(f"Would run{', with the same password' if router.password else ''}: weave launch {shlex.join(plan.launch)}")
 
@@ -133,7 +165,7 @@ def _attempt(router: Router, saved: State, start_agent: Callable[[], None]) -> i
         start_agent()
         _await_first_host(saved)
     except (*ERRORS, KeyboardInterrupt) as error:
-        log(f"The migration has failed: {error or 'interrupted'}")
+        log(f"The migration has failed: {str(error) or 'interrupted'}")
         with switch.uninterrupted():
             revert.roll_back(router, saved)
         raise Failure("this host remains on Weave Net; remove the cause, and try again") from error
@@ -141,7 +173,10 @@ def _attempt(router: Router, saved: State, start_agent: Callable[[], None]) -> i
 
 
 def _complete(saved: State) -> int:
-    is_whole = _carry_over(saved)
+    try:
+        is_whole = _carry_over(saved)
+    except KeyboardInterrupt as error:
+        raise Failure("the migration of this host is incomplete; run 'weave import' again to complete it") from error
     saved.phase = Phase.MIGRATED
     saved.save()
     log("This host is migrated. 'weave status' shows the hosts that remain")
@@ -152,11 +187,12 @@ def _prepare_and_switch(router: Router, saved: State, *, is_first: bool) -> None
     saved.save()
     if is_first:
         gateway.start(router, saved.old)
-    weave_interfaces, others = interfaces.find_all(settings_of(saved.launch).config.bridge)
+    bridge = settings_of(saved.launch).config.bridge
+    weave_interfaces, others = interfaces.find_all(bridge)
     for interface in weave_interfaces:
         interfaces.mark(interface)
         log(f"Adopting {interface.label}: {' '.join(interface.cidrs)}")
-    _warn_of(others)
+    _warn_of(interfaces.foreign_ports(bridge, others))
     autostart.retire(saved)
     for _ in range(ATTEMPTS_MAX):
         if switch.switch(router, saved):
@@ -188,16 +224,20 @@ def _carry_over(saved: State) -> bool:
         requests += [("PUT", f"/ip/{holder}/{cidr}", []) for cidr in cidrs]
     for cidr, is_masqueraded in saved.exposed.items():
         requests.append(("POST", "/expose", [("address", cidr), ("masquerade", str(is_masqueraded).lower())]))
-    for holder, name, address in saved.records:
-        requests.append(("POST", f"/name/{holder}", [("fqdn", name), ("address", address)]))
     request_or_fail("GET", "/ring")
+    ended = _ended_holders(saved)
+    for holder, name, address in (record for record in saved.records if record[0] not in ended):
+        requests.append(("POST", f"/name/{holder}", [("fqdn", name), ("address", address)]))
     failures = []
     for method, path, form in requests:
         try:
             request_or_fail(method, path, form)
         except Failure as failure:
             failures.append(f"{path.split('/')[1]} {' '.join(value for _, value in form) or path}: {failure}")
-    for _, remove in leftovers.rule_steps(settings):
+    # The agent has missed the end of these containers if it preceded their records.
+    for holder in _ended_holders(saved):
+        request_or_fail("DELETE", f"/name/{holder}")
+    for _, remove in leftovers.rule_steps(settings, keeps_dns=True):
         remove()
     try:
         request_or_fail("POST", "/connect", [("peer", target) for target in saved.old.targets])
@@ -206,6 +246,15 @@ def _carry_over(saved: State) -> bool:
     for text in failures:
         log(f"WARNING: not carried over: {text}")
     return not failures
+
+
+def _ended_holders(saved: State) -> list[str]:
+    """Return the containers and endpoints that have DNS records, but no longer run. Raises: DockerError."""
+    running = docker("GET", "/containers/json")
+    live = {item["Id"] for item in running}
+    live |= {ENDPOINT + endpoint for item in running for endpoint in interfaces.endpoints_of(item).values()}
+    holders = dict.fromkeys(holder for holder, _, _ in saved.records if holder not in live)
+    return [holder for holder in holders if DOCKER_ID.fullmatch(holder) or holder.startswith(ENDPOINT)]
 
 
 def _warn_of(ports: Sequence[str]) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from adapters.command.common import request_or_fail
 from adapters.command.migration import autostart, gateway, interfaces, state
@@ -27,11 +27,13 @@ from adapters.command.migration.host import (
 )
 from adapters.command.migration.router import Router, await_api
 from adapters.command.migration.state import Phase, State
+from adapters.command.migration.switch import temporary_rules
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.dns.container_resolv_conf import pointed
 from adapters.shared.docker.etc_hosts import BEGIN, HostsError, change_file
 from adapters.shared.last_launch import settings_of
+from adapters.shared.weave_net import firewall
 from adapters.shared.weave_net.api import RouterApi, RouterError, parse_leases
 from adapters.shared.weave_net.programs import run
 from adapters.shared.weave_net.report import parse_entries
@@ -43,6 +45,7 @@ STAND_IN = "weave-revert"
 SIGNAL = "weave:reverted"
 """The holder of the DNS record with which a host signals that it has claimed its addresses."""
 WAIT_TIMEOUT_S = 600.0
+NAMES_TIMEOUT_S = 45.0
 
 
 def roll_back(router: Router, saved: State) -> None:
@@ -71,6 +74,8 @@ def revert(dead: Sequence[str], *, is_dry: bool) -> None:
     2. Claim the addresses of this host's containers through the temporary router.
     3. Register a DNS record, which signals to the other hosts that this host is done.
     4. Wait until all migrated hosts have signalled, and then start the real router.
+
+    Both routers get copies of all DNS records, and the gateway keeps its own until the end, so no live name vanishes.
     """
     saved, router = state.load(), Router.find()
     if saved is None or router is None or not saved.launch:
@@ -87,10 +92,13 @@ def revert(dead: Sequence[str], *, is_dry: bool) -> None:
         return
     if not router.is_running:
         _claim_through_stand_in(router, saved, others)
-        router.start()
+        with _knowing_all_names(router, saved):
+            router.start()
     _signal(router.api, saved)
     _restore_names_and_exposure(router.api, saved)
     _point_resolvers(router.api, saved)
+    _drop_copied_names(router.api, saved)
+    gateway.remove()
     autostart.restore(saved, router)
     state.forget()
     log("This host runs Weave Net again")
@@ -107,11 +115,14 @@ def _note_agent_state(saved: State, router: Router) -> None:
     saved.leases = parse_leases(json.loads(request_or_fail("GET", "/ip"))) if ipam else {}
     bridge = settings_of(saved.launch).config.bridge
     containers = {ENDPOINT + interface.endpoint: interface.container for interface in interfaces.find_all(bridge)[0]}
+    entries = parse_entries((report.get("DNS") or {}).get("Entries"))
+    entries = tuple(entry for entry in entries if ":" not in entry.address and not entry.is_deleted)
     saved.records = [
         [containers.get(entry.holder, entry.holder), entry.name, entry.address]
-        for entry in parse_entries((report.get("DNS") or {}).get("Entries"))
-        if entry.origin == me and entry.holder != COPIED_RECORDS and ":" not in entry.address
+        for entry in entries
+        if entry.origin == me and entry.holder != COPIED_RECORDS
     ]
+    saved.all_records = [list(record) for record in dict.fromkeys((entry.name, entry.address) for entry in entries)]
     saved.exposed = {cidr: saved.exposed.get(cidr, True) for cidr in cidrs_of(links()[bridge])}
 
 
@@ -120,18 +131,46 @@ def _claim_through_stand_in(router: Router, saved: State, others: dict[str, str]
     saved.save()
     remove_container(STAND_IN)
     _remove_weavenet(router, saved)
-    gateway.remove()
     arguments = [arg for arg in router.options.arguments() if not arg.startswith(("--resume", "-H="))]
     peers = dict.fromkeys((*saved.old.targets, *gateway.addresses_of_others(saved.old)))
     host_config = {**router.description["HostConfig"], "RestartPolicy": {"Name": "no"}}
-    router.sibling(STAND_IN, [*arguments, "--proxy=false", "--plugin=false", *peers], host_config)
-    await_api(router.api, STAND_IN)
+    with _knowing_all_names(router, saved):
+        router.sibling(STAND_IN, [*arguments, "--proxy=false", "--plugin=false", *peers], host_config)
+        await_api(router.api, STAND_IN)
     _connect_ports(saved)
+    _point_resolvers(router.api, saved)
     _release_stale_leases(router.api, saved)
     if why := wait_until_empty(lambda: _obstacle(router.api, saved, others), WAIT_TIMEOUT_S):
         raise Failure(f"{why}. Run 'weave import --revert' here again; name hosts that are gone for good after --dead")
     router.stop(STAND_IN)
     remove_container(STAND_IN)
+
+
+@contextlib.contextmanager
+def _knowing_all_names(router: Router, saved: State) -> Iterator[None]:
+    """Give a router that the block starts copies of all DNS records. Until then it would answer NXDOMAIN."""
+    if not saved.old.domain:
+        yield
+        return
+    with temporary_rules():
+        firewall.block_dns(router.options.value("dns-listen-address", ":53"))
+        yield
+        router.api.copy_records([(name, address) for name, address in saved.all_records], ())
+
+
+def _drop_copied_names(api: RouterApi, saved: State) -> None:
+    """Remove the copies once the real routers of all hosts have registered the originals."""
+    copies = {(name, address) for name, address in saved.all_records if saved.old.domain}
+
+    def obstacle() -> str:
+        entries = (entry for entry in api.entries() if entry.holder != COPIED_RECORDS and not entry.is_deleted)
+        missing = copies - {(entry.name, entry.address) for entry in entries}
+        return f"{len(missing)} DNS records have not been registered again" if missing else ""
+
+    if copies:
+        # Those of services, dead hosts and ended containers never will be.
+        wait_until_empty(obstacle, NAMES_TIMEOUT_S)
+        api.copy_records((), copies)
 
 
 def _remove_weavenet(router: Router, saved: State) -> None:

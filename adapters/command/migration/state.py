@@ -20,6 +20,7 @@ from adapters.shared.weave_net.paths import migration_directory
 from adapters.shared.weave_net.report import OldReport, parse_report
 
 FORMAT = 1
+NEWER_FIELDS = ("disabled_units", "all_records")
 
 
 class Phase(StrEnum):
@@ -48,10 +49,14 @@ class State:
     renamed: list[list[str]] = field(default_factory=list)
     """The old and the new path of each of the user's files that was in the way."""
     was_unit_enabled: bool = False
+    disabled_units: list[str] = field(default_factory=list)
+    """The other units that launched Weave Net at boot."""
     leases: Leases = field(default_factory=dict)
     """The leases to carry over to the other product."""
     records: list[list[str]] = field(default_factory=list)
     """The DNS records to carry over: holder, name and address."""
+    all_records: list[list[str]] = field(default_factory=list)
+    """While reverting: the name and address of each DNS record in the network."""
     exposed: dict[str, bool] = field(default_factory=dict)
     """The CIDRs of the bridge, and whether each is masqueraded."""
     ports: list[str] = field(default_factory=list)
@@ -67,7 +72,9 @@ class State:
     def save(self) -> None:
         """Write the file atomically. Raises: OSError."""
         directory().mkdir(parents=True, exist_ok=True, mode=0o700)
-        atomic_write(_file(), json.dumps({"format": FORMAT, **asdict(self)}).encode())
+        # Version 0.7.0 refuses a field that it does not know.
+        values = {name: value for name, value in asdict(self).items() if value or name not in NEWER_FIELDS}
+        atomic_write(_file(), json.dumps({"format": FORMAT, **values}).encode())
 
 
 def load() -> State | None:
@@ -81,6 +88,15 @@ def load() -> State | None:
         return None
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise Failure(f"{_file()} is damaged ({error}); restore it, or remove it if Weave Net runs here") from error
+
+
+def is_interrupted() -> bool:
+    """Return whether a migration of this host has stopped Weave Net, but was not completed."""
+    try:
+        saved = load()
+    except (Failure, OSError):
+        return False
+    return saved is not None and saved.phase == Phase.SWITCHING
 
 
 def forget() -> None:

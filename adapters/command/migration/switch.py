@@ -15,6 +15,7 @@ import select
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -43,7 +44,8 @@ def switch(router: Router, saved: State) -> bool:
     log("Loading the agent")
     with _Launch(saved.launch, router.password) as launch, uninterrupted():
         known = _prepare(router, saved)
-        with _blocked(saved.old.port):
+        with temporary_rules():
+            firewall.block(saved.old.port)
             time.sleep(firewall.DRAIN_S)
             report = router.api.report_text()
             if parse_report(json.loads(report)).ranges != saved.old.ranges:
@@ -66,13 +68,19 @@ def launch_after_router(router: Router, saved: State) -> None:
 
 
 @contextlib.contextmanager
-def uninterrupted() -> Iterator[None]:
-    """Ignore Control-C, a closed terminal and SIGTERM while a host is on neither network."""
-    numbers = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
+def uninterrupted() -> Iterator[list[int]]:
+    """Hold back Control-C, a closed terminal and SIGTERM while a host is on neither network; yield those received."""
+    numbers, received = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM), list[int]()
+
+    def handle(number: int, _frame: object) -> None:
+        received.append(number)
+        with contextlib.suppress(OSError):
+            os.write(sys.stderr.fileno(), b"This step cannot be interrupted; please wait\n")
+
     # Unlike SIG_IGN, a handler is not inherited by the programs that are started meanwhile.
-    handlers = [signal.signal(number, lambda *_: None) for number in numbers]
+    handlers = [signal.signal(number, handle) for number in numbers]
     try:
-        yield
+        yield received
     finally:
         for number, handler in zip(numbers, handlers, strict=True):
             signal.signal(number, handler)
@@ -103,11 +111,13 @@ class _Launch:
                 )
                 stack.callback(self._process.wait)
                 # Also after Control-C: an agent that finds no listener would start beside the router.
-                with uninterrupted():
+                with uninterrupted() as signals:
                     while not select.select([listener], [], [], POLL_S)[0]:
                         if self._process.poll() is not None:
                             raise Failure(f"the agent does not start: {self._messages()}")
                 self._agent = stack.enter_context(listener.accept()[0])
+            if signals:
+                raise KeyboardInterrupt
             self._stack = stack.pop_all()
         return self
 
@@ -175,9 +185,8 @@ def _hand_over(launch: _Launch, saved: State) -> None:
 
 
 @contextlib.contextmanager
-def _blocked(port: int) -> Iterator[None]:
-    """Drop the router's control traffic. A child process lifts the block, so it ends even if this one is killed."""
+def temporary_rules() -> Iterator[None]:
+    """Lift the blocks of `firewall` at the end. A child process does that, so even if this one is killed."""
     command = ("sh", "-c", f"read line; nft delete table {firewall.TABLE}")
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True):
-        firewall.block(port)
         yield

@@ -9,6 +9,7 @@ Source: Weave Net's `net/bridge.go`, `net/ipsec/ipsec.go`, `net/expose.go` and `
 
 from __future__ import annotations
 
+import ipaddress
 import re
 import shlex
 import shutil
@@ -33,6 +34,14 @@ DRAIN_S = 0.2
 def block(port: int) -> None:
     """Drop the router's control traffic, so that it can grant no address range. Frames go on. Raises: Failure."""
     run("nft", "-f", "-", stdin=BLOCK % (TABLE, port, port))
+
+
+def block_dns(address: str) -> None:
+    """Drop the queries to the router's DNS server at `IP:PORT`, until `unblock`. Raises: Failure."""
+    host, _, port = address.rpartition(":")
+    to_host = f"ip daddr {ipaddress.IPv4Address(host)}" if host not in ("", "0.0.0.0") else ""
+    rule = f"{to_host} meta l4proto {{ tcp, udp }} th dport {int(port)} drop"
+    run("nft", "-f", "-", stdin=f"table {TABLE} {{ chain input {{ type filter hook input priority -30; {rule}; }}; }}")
 
 
 def unblock() -> None:

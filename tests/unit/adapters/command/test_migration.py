@@ -153,6 +153,16 @@ def test_finishing_needs_each_unreachable_owner_to_be_named() -> None:
         finish.check([replace(remaining_peers[0], is_connected=True)], ["a"])
 
 
+def test_the_advised_command_for_lost_hosts_of_both_sides_is_accepted() -> None:
+    left = [OldPeer("02:01", "old", False, ((0, 1),)), OldPeer("02:02", "twin", False, ((1, 2),))]
+    migrated = [OldPeer("02:03", "lost", False), OldPeer("02:04", "twin", True)]
+    with pytest.raises(Failure, match="--dead old 02:02 lost'") as refusal:
+        finish.check(left, ["old"], migrated)
+    finish.check(left, str(refusal.value).rpartition("--dead")[2].rstrip("'").split(), migrated)
+    with pytest.raises(Failure, match="twin is connected"):
+        finish.check(left, ["old", "twin", "lost"], migrated)
+
+
 def test_vanished_dns_records_are_retained_for_a_while_and_deleted_ones_are_not() -> None:
     moving, deleted = ("moving.weave.local.", "10.32.0.1"), ("ended.weave.local.", "10.32.0.2")
     records = RetainedRecords()
@@ -184,7 +194,9 @@ def test_import_bypasses_the_docker_proxy(env: dict[str, str], expected: dict[st
     assert env == expected
 
 
-@pytest.mark.parametrize("args", ["one", "--first --finish", "--finish host3", "--clean --dead a", "--revert --dead"])
+@pytest.mark.parametrize(
+    "args", ["one", "--first --finish", "--finish host3", "--clean --dead a", "--revert --dead", "--clean --force"]
+)
 def test_invalid_step_arguments_are_a_usage_error(args: str) -> None:
     with pytest.raises(UsageError):
         command.run(args.split())
