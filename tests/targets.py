@@ -53,6 +53,8 @@ LONG = (
     "tests/laws/test_ipam_laws.py",
     "tests/sim/test_profiles.py",
     "tests/sim/test_seeds.py",
+    "tests/surroundings/test_compose_applications.py",
+    "tests/surroundings/test_dns_relay.py",
     "tests/surroundings/test_kernel_5_10.py",
     "tests/surroundings/test_library_versions.py",
     "tests/vm/test_esp.py",

@@ -84,7 +84,7 @@ where <peer>      = <ip address or host name>[:<port>]
 """
 HELP = f"""weave connects containers on many hosts into one network.
 
-Get started:        weave launch --secure; eval $(weave env); docker run ...
+Get started:        weave launch --secure; docker run --net=weave ...
 Help on a command:  weave help <verb>
 
 {USAGE}"""

@@ -24,8 +24,8 @@ pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)
 README = Path(__file__).parents[2] / "README.md"
 INSTALL = "apt update && apt install -y ./weavenet_*.deb docker.io"
 LAUNCH = "weave launch --secure"
-RUN_WEB = "docker $(weave config) run -d --name web nginx"
-PING_WEB = "docker $(weave config) run --rm alpine ping -c 3 web"
+RUN_WEB = "docker run -d --net=weave --name web nginx"
+PING_WEB = "docker run --rm --net=weave alpine ping -c 3 web"
 Hosts = tuple[VirtualMachine, ...]
 
 

@@ -9,8 +9,10 @@ from adapters.command.launch import token
 from adapters.shared.agent_client import AgentError
 from adapters.shared.agent_queries import Peers, fetch_peers
 from adapters.shared.command_line import sudo
+from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.problems import TIMEOUT_S, fetch_problems
+from core.defaults import DOCKER_NETWORK
 from core.health.diagnostic import WRONG
 
 CONNECT_S = 4.0
@@ -40,7 +42,10 @@ def greeting(settings: Settings, join_line: str) -> str:
         lines += ["", "To add a host, run this command there. It contains the password:", "", f"  {sudo()}{join_line}"]
     elif is_encrypted is False:
         lines.append(f"To encrypt: 'weave stop' on all hosts, then 'weave launch {token.SECURE}' on the first.")
-    if settings.proxy is not None and settings.proxy.listen:
+    plugin = settings.of(PluginOptions)
+    if plugin is not None and plugin.network:
+        start = f"docker run -d --net={DOCKER_NETWORK} --name web nginx"
+    elif settings.proxy is not None and settings.proxy.listen:
         start = f"docker $({sudo()}weave config) run -d --name web nginx"
     else:
         start = "weave attach CONTAINER"
