@@ -44,6 +44,7 @@ LONG = (
     "tests/docker/test_attach.py",
     "tests/docker/test_image.py",
     "tests/docs/test_examples.py",
+    "tests/docs/test_reverse_proxy.py",
     "tests/kernel/test_continuity.py",
     "tests/kernel/test_etcd.py",
     "tests/kernel/test_names.py",
