@@ -57,6 +57,18 @@ def test_script_reports_a_missing_installation_or_an_invalid_image(hosts: list[R
         assert (result.returncode, f"{file} is not the image" in result.stderr) == (1, True)
 
 
+def test_script_leaves_the_command_of_weave_net_in_force(hosts: list[RootHost]) -> None:
+    host = hosts[0]
+    host("rm", "-f", "/usr/local/bin/weave")
+    host("sh", "-c", "printf 'SCRIPT_VERSION=2.8.1\\necho old' >/usr/local/bin/weave; chmod +x /usr/local/bin/weave")
+    try:
+        assert "/usr/local/lib/weavenet/weave import" in host(*INSTALL)
+        assert host("sh", "/usr/local/bin/weave").strip() == "old"
+        assert "Migrate this host" in host("/usr/local/lib/weavenet/weave", "help", "import")
+    finally:
+        host("rm", "/usr/local/bin/weave")
+
+
 def test_containers_reach_each_other_by_name_before_and_after_an_upgrade(hosts: list[RootHost]) -> None:
     host_a, host_b = hosts
     assert host_a("python3", "-V").startswith("Python 3.9.")
