@@ -210,5 +210,6 @@ def test_revert_returns_all_migrated_hosts_to_weave_net(network: Network) -> Non
     network.forget(host3)
     host3.run("systemctl restart docker")
     network.wait_for(host3, "docker exec p3 ip addr", r"inet 10\.")
+    network.wait_for(host3, "curl -s 127.0.0.1:6784/status", r"\(2 established")
     network.migrate(host3, "--first")
     start_everywhere(network, "y")
