@@ -559,12 +559,13 @@ def complete(container: Json) -> list[str]:
 
 def write_manifest(daemon_set: Json, path: Path) -> Path:
     """Write weavenet's objects as the cluster has them; return the file, which is numbered if the name is taken."""
-    objects = [resource("v1", "ConfigMap", INSTALLED), resource("v1", "ConfigMap", NAME)]
+    # Other labels and annotations are those of the server, or of the tool that installed Weave Net.
+    metadata = {"name": NAME, "labels": {"name": NAME}}
+    objects = [resource("v1", "ConfigMap", INSTALLED), {**resource("v1", "ConfigMap", NAME), "metadata": metadata}]
     kinds = "serviceaccount,clusterrole,clusterrolebinding,role,rolebinding"
     for item in (*json.loads(kubectl("get", kinds, NAME, "-o", "json"))["items"], daemon_set):
         fields = {key: value for key, value in item.items() if key not in ("metadata", "status", "secrets")}
-        # Other labels and annotations are those of the server, or of the tool that installed Weave Net.
-        objects.append({**fields, "metadata": {"name": NAME, "labels": {"name": NAME}}})
+        objects.append({**fields, "metadata": metadata})
     text = kubectl("create", "--dry-run=client", "-o", "yaml", "-f", "-", text=as_list(objects))
     try:
         files = (
