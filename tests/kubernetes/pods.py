@@ -62,22 +62,21 @@ def service(name: str, selector: dict[str, str], **spec: Any) -> dict[str, Any]:
 
 def ready_pods(cluster: Cluster, selector: str, count: int) -> dict[str, Pod]:
     """Wait until `count` pods that match the selector are ready; return them by name."""
-    items: list[dict[str, Any]] = []
+    pods: dict[str, Pod] = {}
 
     def are_ready() -> bool:
-        items[:] = [item for item in cluster.get("pods", "-l", selector) if "deletionTimestamp" not in item["metadata"]]
-        return len(items) == count and all(has_condition(item, "Ready") for item in items)
+        items = [item for item in cluster.get("pods", "-l", selector) if "deletionTimestamp" not in item["metadata"]]
+        if len(items) != count or not all(has_condition(item, "Ready") for item in items):
+            return False
+        pods.clear()
+        for item in items:
+            name, node = item["metadata"]["name"], item["spec"]["nodeName"]
+            pods[name] = Pod(name, node, item["status"]["podIP"], namespace_of(cluster.nodes[node], name))
+        # A pod without a readiness probe is ready before runc has executed its program.
+        return all(ready.namespace for ready in pods.values())
 
     eventually(are_ready, f"{count} pods with {selector} are ready")
-    return {
-        item["metadata"]["name"]: Pod(
-            item["metadata"]["name"],
-            item["spec"]["nodeName"],
-            item["status"]["podIP"],
-            namespace_of(cluster.nodes[item["spec"]["nodeName"]], item["metadata"]["name"]),
-        )
-        for item in items
-    }
+    return pods
 
 
 def http_get(namespace: str, address: str, port: int = PORT) -> tuple[str, str]:
