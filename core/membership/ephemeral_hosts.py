@@ -23,6 +23,7 @@ from core.mesh.ephemeral_peers import is_ephemeral, timeout_of
 from core.mesh.mesh import Mesh
 from core.mesh.reauthentication import JUMP_MS
 from core.mesh.sessions import HEARTBEAT_MS, SILENCE_MS
+from core.mesh.topology import reached_through
 from core.types import PeerName
 
 TIMER = "ephemeral/check"
@@ -147,9 +148,19 @@ class EphemeralHosts(Component):
             return
         # After a start, hosts may count as reachable only because the journal has links to them.
         is_certain = now_ms - context.started_ms >= HELD_LINKS_MS or any(
-            not is_ephemeral(context.facts, peer) for peer in self._mesh.sessions.links
+            context.facts.incarnation(peer) is not None and not is_ephemeral(context.facts, peer)
+            for peer in self._mesh.sessions.links
         )
+        if not is_certain and self._depends_on_held_links():
+            return
         self._allocator.allow_until(now_ms + (lease_ms if is_certain else min(lease_ms, 2 * CHECK_MS)))
+
+    def _depends_on_held_links(self) -> bool:
+        """Return whether permanent hosts are reachable, but through none of the neighbours that have a session."""
+        context = self._context
+        permanent = [peer for peer in sorted(context.network.reached) if not is_ephemeral(context.facts, peer)]
+        behind = reached_through(self._mesh.topology.session_graph, context.me, self._mesh.sessions.links)
+        return bool(permanent) and behind.isdisjoint(permanent)
 
     def _is_on_main_side(self) -> bool:
         """Return whether no other group of hosts can remove this one.

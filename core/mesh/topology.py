@@ -161,6 +161,8 @@ class Topology:
             graph = self._without_unsaved_links(graph)
         for peer in self._relinked:
             self._silent[peer] = [read_link_key(key) for key, link in facts.of(peer, LinkRecord) if is_silent(link)]
+            if facts.incarnation(peer) is None:
+                del self._silent[peer]
         fallback = fallback_of(facts, graph, ((peer, end) for peer, ends in self._silent.items() for end in ends))
         if fallback != self.fallback:
             self.fallback = fallback
@@ -244,6 +246,17 @@ def _set_link(adjacency: list[int], one: int, other: int, *, is_there: bool) -> 
         adjacency[other] ^= 1 << one
 
 
+def reached_through(graph: Graph, me: PeerName, neighbours: Iterable[PeerName]) -> frozenset[PeerName]:
+    """Return the peers that these neighbours reach without this host, including themselves."""
+    rest = _without(graph, me)
+    return frozenset[PeerName]().union(*(rest.reachable(peer) for peer in neighbours))
+
+
+def _without(graph: Graph, peer: PeerName) -> Graph:
+    own = 1 << graph.indices[peer]
+    return Graph(graph.names, graph.indices, tuple(links & ~own for links in graph.adjacency))
+
+
 def separated_peers(
     graph: Graph, me: PeerName, neighbours: Iterable[PeerName], forgotten: Iterable[tuple[PeerName, PeerName]]
 ) -> frozenset[PeerName]:
@@ -253,9 +266,7 @@ def separated_peers(
     `neighbours` are the peers with a session, because a held link does not prove reachability. `forgotten` has pairs:
     the peer on which the command was run, and the peer to forget. O(peers + links) for each pair.
     """
-    own = 1 << graph.indices[me]
-    rest = Graph(graph.names, graph.indices, tuple(links & ~own for links in graph.adjacency))
-    own_side = frozenset((me,)).union(*(rest.reachable(peer) for peer in neighbours))
+    rest, own_side = _without(graph, me), reached_through(graph, me, neighbours) | {me}
     split_off: frozenset[PeerName] = frozenset()
     for one, other in forgotten:
         if (one in own_side) != (other in own_side):

@@ -242,3 +242,12 @@ def test_autoscaling_under_partitions_returns_all_addresses_to_permanent_hosts()
     assert {peer for peer, share in replica.allocator.ring.view().shares().items() if share} == permanent
     # The other instances came and vanished while the permanent hosts were partitioned from them.
     assert len(removed) >= count * 2 // 3
+
+
+def test_removed_host_that_boots_behind_a_partition_does_not_trust_the_links_in_its_journal() -> None:
+    network = with_containers("peE")
+    network.do(CutPower(H1), then_s=900)
+    assert "h1" not in network.owners()
+    network.run.world.hosts[H2].config = replace(network.run.world.hosts[H2].config, targets=("10.0.0.2",))
+    network.do(Split((H0,)), Start(H1), Start(H2), Take(H1, ("web",)), then_s=60)
+    assert not network.address(H1, "web")
