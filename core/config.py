@@ -30,6 +30,7 @@ TARGETS_MAX = 4096
 """The limit of configured connection targets, which equals the limit of peers."""
 EPHEMERAL_MS = 600_000
 """How long an ephemeral host may be unreachable before the others remove it: longer than a reboot takes."""
+PURGE_MS = 86_400_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +136,8 @@ class Config:
     (`core.ipam.reinstalled_founder`)."""
     hosts_max: int = SHORT_ID_MAX
     """The number of streams at which the network admits no new host (`core.mesh.capacity`). Each needs a short ID."""
+    purge_ms: int = PURGE_MS
+    """How long the facts of a host that has left or was removed are kept (`core.membership.purge`)."""
 
     @property
     def vxlan_port(self) -> int:

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -27,6 +27,7 @@ from core.effects import Answer, Effect, Note, Ok, Refusal, SetTimer
 from core.events import Event
 from core.facts.index import FactIndex
 from core.facts.pod_names import with_pod_names
+from core.facts.purge_list import PurgeList
 from core.kernel.objects import KernelObject
 from core.kernel.plan import AttachmentId
 from core.log_level import LogLevel
@@ -150,6 +151,11 @@ class Context:
     """Events that follow from the present one. The replica handles them next."""
     _barred: tuple[str, int] = ("", 0)
     """Why the network rejects this host, and when that expires on the monotonic clock."""
+    purged: PurgeList = field(init=False)
+    """The departed peers whose streams are dropped. Of our own entries, it has only those that are on disk."""
+
+    def __post_init__(self) -> None:
+        self.purged = PurgeList(self.store)
 
     @property
     def me(self) -> PeerName:
@@ -222,9 +228,15 @@ class Context:
         self.count_left -= 1
         self.facts.preview(change)
 
-    def accepts(self, origin: Origin) -> bool:
-        """Return whether this host stores a stream: no later incarnation has adopted it, and there is room for it."""
+    def is_purged(self, peer: str) -> bool:
+        """Return whether a peer was purged, and has not returned since."""
+        return self.purged.get(peer) is not None and not self.store.incarnations(peer)
+
+    def accepts(self, origin: Origin, seq: int) -> bool:
+        """Return whether this host stores a version of a stream: it is not adopted or purged, and there is room."""
         if origin.incarnation <= self.facts.adopted(PeerName(origin.peer)):
+            return False
+        if self.purged.covers(origin.peer, (origin.incarnation, seq)):
             return False
         return self.store.count < STORE_ORIGINS_MAX or self.store.stream(origin) is not None
 
@@ -236,14 +248,26 @@ class Context:
         facts, origin = self.facts, delta.origin
         peer = PeerName(origin.peer)
         assert peer != self.config.peer or origin.incarnation != facts.incarnation(peer), "our own stream is ours"
-        if not self.accepts(origin):
+        if not self.accepts(origin, delta.head.seq):
             return Stale(origin)
         result = self.store.join(delta)
         if isinstance(result, Joined):
             self.learnt.append(delta)
             facts.absorb(origin, result.changed, result.removed, self.store.stream(origin))
             self.forget_superseded(peer)
+            self.drop_purged(self.purged.add(result.changed))
         return result
+
+    def drop_purged(self, peers: Iterable[str]) -> None:
+        """Drop the streams of these peers that the purge list covers, except the one that this host writes."""
+        for origin in [origin for peer in peers for origin in self.store.incarnations(peer)]:
+            if origin != self.facts.me and self.purged.covers(
+                origin.peer, (origin.incarnation, self.store.seq(origin))
+            ):
+                self.store.drop(origin)
+                self.facts.drop(origin)
+                self.dropped.append(origin)
+                self.lost_ms.pop(PeerName(origin.peer), None)
 
     def forget_superseded(self, peer: PeerName) -> None:
         """Drop the streams of a peer's previous incarnations that it has adopted."""

@@ -14,6 +14,7 @@ from typing import TypeVar
 
 from core.facts.keys import peer_key
 from core.facts.parsed_stream import Kind, ParsedStream
+from core.facts.purge_list import is_archive
 from core.facts.types import NAMES, NOBODY, Body, PeerRecord, RingClaim, parse
 from core.types import PeerName
 from crdt.fact import Change, Fact, Origin
@@ -74,6 +75,8 @@ class FactIndex:
         is the stream after the changes, if known; hosts of a simulation that share it then parse it only once.
         """
         self.revision += 1
+        if is_archive(origin):
+            return
         peer = PeerName(origin.peer)
         newest = self._newest.get(peer, -1)
         changed, removed = tuple(changed), tuple(removed)
@@ -108,6 +111,16 @@ class FactIndex:
     def preview(self, change: Change) -> None:
         """Apply a change to this host's own stream before it has a sequence number."""
         self.absorb(self._me, (Fact(0, change.key, change.kind, change.body),))
+
+    def drop(self, origin: Origin) -> None:
+        """Remove the facts of one incarnation. The peer's older incarnations must have been dropped before."""
+        peer = PeerName(origin.peer)
+        if self._unadopted.get(peer, {}).pop(origin.incarnation, None):
+            self._versions[RingClaim] += 1
+        self._claim_seqs.get(peer, {}).pop(origin.incarnation, None)
+        self.revision += 1
+        if self._newest.get(peer) == origin.incarnation:
+            self.forget(peer)
 
     def forget(self, peer: PeerName) -> None:
         """Remove all facts of a peer."""

@@ -9,12 +9,10 @@ from __future__ import annotations
 
 from core.context import Context
 from core.facts.keys import read_retired_key, retired_key
-from core.facts.types import RetiredRecord, put
+from core.facts.purge_list import Position as Position
+from core.facts.types import RetiredRecord, SeedAccepted, put
 from core.types import PeerName
 from crdt.fact import Change, Origin
-
-Position = tuple[int, int]
-"""A position in a peer's stream: incarnation and sequence number."""
 
 
 def retire(context: Context, peer: PeerName, missing: tuple[str, ...]) -> Change:
@@ -36,13 +34,26 @@ def removed_peers(context: Context) -> dict[PeerName, None]:
     """Return the peers that were removed and have written nothing since; the addresses they used are free.
 
     A peer that has written more than its remover knew is alive, or was at the removal, so it counts like any other.
+    Purged peers are left out, because they have no facts (`Context.is_purged`), unless this host is one.
     """
     removed: dict[PeerName, None] = {}
+    if context.purged and context.purged.covers(context.me, position(context, context.me)):
+        removed[context.me] = None
     for _, key, record in context.facts.all(RetiredRecord):
         peer = read_retired_key(key)
         if position(context, peer) <= (record.incarnation, record.seq):
             removed[peer] = None
     return removed
+
+
+def is_obsolete(context: Context, peer: PeerName, record: RetiredRecord) -> bool:
+    """Return whether the purge list has replaced the record of a removal.
+
+    The records about hosts of the initial division stay, because version 0.7.0 would wait for their votes.
+    """
+    if not context.purged.covers(peer, (record.incarnation, record.seq)):
+        return False
+    return not any(peer in vote.value for _, _, vote in context.facts.all(SeedAccepted))
 
 
 def removals(context: Context, peer: PeerName) -> list[tuple[PeerName, RetiredRecord]]:

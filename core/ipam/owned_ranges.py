@@ -26,6 +26,9 @@ from crdt.intervals import IntervalMap
 
 COMPACT_FROM_CLAIMS = 128
 """The number of own claims at which grants are compacted. Below it, compaction is not worth a write."""
+MERGE_FROM_RANGES = 8
+"""The number of own ranges at which they are merged across generations."""
+GIVEN_AWAY, MERGED = "given away", "merged from several ranges of this host"
 ASSERT_STEP = 2
 """Epochs from a grant to the receiver's own claim: one is enough to win, one leaves room for the merged grant."""
 HINT_STEP = 2
@@ -196,11 +199,15 @@ class Space:
         return sum(run.hi - run.lo for run in runs)
 
     def take_over(self, peer: PeerName) -> int:
-        """Claim all addresses of a dead peer; return their count."""
+        """Claim all addresses of a dead peer; return their count.
+
+        The generation exceeds that of all its ranges, because the peer may have merged them (`merge_owned`).
+        """
         runs = self._ring.view().runs_of(peer)
         me = self._context.me
         why, at = taken_over(me, peer), -self._context.at.wall_ms
-        self._rewrite_claims([(run.lo, run.hi, (run.generation + 1, run.epoch + 1, me, why, at)) for run in runs])
+        generation = max((run.generation for run in runs), default=0) + 1
+        self._rewrite_claims([(run.lo, run.hi, (generation, run.epoch + 1, me, why, at)) for run in runs])
         self.settle()
         return sum(run.hi - run.lo for run in runs)
 
@@ -233,6 +240,53 @@ class Space:
         sound = [claim for claim in claims if is_sound(claim, self._ring.universe)]
         additions = ((Address(claim.lo), Address(claim.hi), _statement(claim)) for claim in sound)
         self._rewrite_claims(self._within_room(additions))
+
+    def inherit(self, claims: Iterable[RingClaim]) -> None:
+        """Repeat a departed peer's superseded claims without an owner, so that what they outrank never wins again."""
+        self._rewrite_claims(self._ownerless(claim.lo, claim.hi, claim.generation, claim.epoch) for claim in claims)
+
+    def merge_superseded(self) -> None:
+        """Replace our superseded claims within each range of another host by one that ranks just below that range."""
+        own, additions = self._claims(), []
+        for run in self._ring.view().runs:
+            first = max(bisect_right(own, int(run.lo), key=_claim_lo) - 1, 0)
+            inside = [claim for claim in own[first : bisect_left(own, int(run.hi), key=_claim_lo)] if claim.hi > run.lo]
+            is_untidy = len(inside) > 1 or any(self._context.is_purged(claim.owner) for claim in inside)
+            if is_untidy and run.epoch and run.owner not in (self._context.me, NOBODY):
+                lo, hi = max(run.lo, inside[0].lo), min(run.hi, inside[-1].hi)
+                additions.append(self._ownerless(lo, hi, run.generation, run.epoch - 1))
+        if additions:
+            self._rewrite_claims(self._within_room(additions))
+            self._rewrite_claims(tuple(self._merged_grants()))
+
+    def merge_owned(self, earlier: tuple[OwnedRange, ...]) -> None:
+        """Merge adjacent ranges that this host had `earlier` too, raising each group to its highest generation.
+
+        Every host that could remove this one must know the earlier ranges, so that its takeover outranks the result.
+        The largest range keeps its generation, so that it is still used before ranges that were taken over later.
+        """
+        if len(self.ranges()) < MERGE_FROM_RANGES:
+            return
+        largest = max(self.ranges(), key=lambda run: run.hi - run.lo)
+        groups: list[list[OwnedRange]] = []
+        for old in earlier:
+            for run in self._ranges_in(old.lo, old.hi):
+                if run.generation == old.generation and run != largest:
+                    part = replace(run, lo=max(run.lo, old.lo), hi=min(run.hi, old.hi))
+                    if groups and groups[-1][-1].hi == part.lo:
+                        groups[-1].append(part)
+                    else:
+                        groups.append([part])
+        additions = []
+        for group in groups:
+            generation, epoch, owner = max(run.rank for run in group)
+            if any(run.rank != group[0].rank for run in group):
+                statement = (generation, epoch + ASSERT_STEP, owner, MERGED, -self._context.at.wall_ms)
+                additions.append((group[0].lo, group[-1].hi, statement))
+        self._rewrite_claims(self._within_room(additions))
+
+    def _ownerless(self, lo: int, hi: int, generation: int, epoch: int) -> Addition:
+        return Address(lo), Address(hi), (generation, epoch, NOBODY, GIVEN_AWAY, -self._context.at.wall_ms)
 
     def _within_room(self, additions: Iterable[Addition]) -> Iterator[Addition]:
         """Yield the additions that fit into this host's stream, because peers can fragment its ranges arbitrarily."""
@@ -434,7 +488,7 @@ def _merged_runs(levels: IntervalMap[Statement]) -> Iterator[tuple[int, int, Sta
 
 
 def _adjacent_groups(runs: Iterable[OwnedRange]) -> list[list[OwnedRange]]:
-    """Group adjacent runs of one generation, because only a takeover may raise the generation of an address."""
+    """Group adjacent runs of one generation, because a higher generation could outrank a takeover."""
     groups: list[list[OwnedRange]] = []
     for run in runs:
         if groups and groups[-1][-1].hi == run.lo and groups[-1][-1].generation == run.generation:
@@ -467,7 +521,7 @@ def _merge(grants: list[RingClaim]) -> Iterator[Addition]:
         yield (
             Address(grants[0].lo),
             Address(grants[-1].hi),
-            (*_merged_level(grants), NOBODY, "given away", -max(grant.at_ms for grant in grants)),
+            (*_merged_level(grants), NOBODY, GIVEN_AWAY, -max(grant.at_ms for grant in grants)),
         )
 
 

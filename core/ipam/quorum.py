@@ -2,7 +2,7 @@
 
 `takeover` requests their votes, and `takeover_votes` verifies the set on each voter. Every peer that may own addresses
 must agree: all known peers, all recorded owners of address ranges, and all hosts among which the allocation range was
-first divided. The peers being removed are excluded, as are previously removed peers that have published nothing since.
+first divided. The peers being removed are excluded, as are removed or purged peers that have published nothing since.
 So is the placeholder for the hosts that still run Weave Net, which never receives addresses.
 
 The set depends only on the replicated state, so hosts with the same state compute the same set. A takeover carries a
@@ -33,7 +33,7 @@ def required_voters(context: Context, targets: Iterable[str]) -> tuple[PeerName,
     for names in dict.fromkeys(vote.value for _, _, vote in facts.all(SeedAccepted)):
         known.update(dict.fromkeys(names))
     absent = {**dict.fromkeys(targets), **removed_peers(context), NOBODY: None, WEAVE_NET: None}
-    return tuple(PeerName(peer) for peer in sorted(known) if peer not in absent)
+    return tuple(PeerName(peer) for peer in sorted(known) if peer not in absent and not context.is_purged(peer))
 
 
 def waits_indefinitely(context: Context, targets: Collection[str]) -> bool:

@@ -17,7 +17,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.causes import Mark
 from core.facts.keys import founder_key, read_address_key, ring_prefix
-from core.facts.types import NOBODY, AddressRecord, FounderRecord, HomeRecord, RingClaim, SeedAccepted, gone, put
+from core.facts.types import AddressRecord, FounderRecord, HomeRecord, RingClaim, SeedAccepted, gone, put
 from core.ipam.allocator import Allocator
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.peer_names import PeerLabels
@@ -115,7 +115,8 @@ class Founder(Component):
     def _has_had_several_owners(self, bootstrap: Bootstrap, names: tuple[str, ...]) -> bool:
         prefix = ring_prefix(ring_id_of(bootstrap.universe, names))
         owners = (claim.owner for _, key, claim in self._context.facts.all(RingClaim) if key.startswith(prefix))
-        return len(names) > 1 or any(owner not in (*names, NOBODY) for owner in owners)
+        # A claim without an owner is what remains of a purged one.
+        return len(names) > 1 or any(owner not in names for owner in owners)
 
     def _mark_leases_provisional(self, names: tuple[str, ...]) -> None:
         context = self._context

@@ -121,7 +121,8 @@ class TakeoverVotes(Component):
                 continue
             # Only the incarnation that started a takeover may end it, or a later one that has adopted its facts.
             incarnation = facts.incarnation(taker) or 0
-            if taker in absent or incarnation == fence.incarnation or facts.adopted(taker) >= fence.incarnation:
+            is_gone = taker in absent or self._context.is_purged(taker)
+            if is_gone or incarnation == fence.incarnation or facts.adopted(taker) >= fence.incarnation:
                 self._context.write(gone(key, FenceRecord))
 
 
@@ -203,6 +204,7 @@ def _is_held(context: Context, target: PeerName, fence: FenceRecord) -> bool:
     """Return whether we hold as much of a target's streams as the host that gave the fence."""
     for incarnation, seq in zip(fence.incarnations, fence.seqs, strict=False):
         head = context.store.head(Origin(target, incarnation))
-        if incarnation > context.facts.adopted(target) and (head is None or head.seq < seq):
+        is_dropped = incarnation <= context.facts.adopted(target) or context.purged.covers(target, (incarnation, seq))
+        if not is_dropped and (head is None or head.seq < seq):
             return False
     return True

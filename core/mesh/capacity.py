@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from core.config import Config
 
-REMEDY = "run 'weave rmpeer' for hosts that are gone for good"
+REMEDY = "run 'weave rmpeer' for hosts that are gone for good; their records are dropped about ten minutes later"
 WARNING_PERCENT = 80
 
 

@@ -42,7 +42,9 @@ class DirectPaths:
     def wanted(self, count_max: int) -> list[PeerName]:
         """Return the peers that need a direct path. At the limit, idle paths are evicted and busy ones are kept."""
         now_ms = self._context.at.mono_ms
-        self._wanted = {peer: None for peer in self._wanted if now_ms - self._sent_ms[peer] < IDLE_MS}
+        self._sent_ms = {peer: at_ms for peer, at_ms in self._sent_ms.items() if now_ms - at_ms < IDLE_MS}
+        self._paused_until_ms = {peer: at_ms for peer, at_ms in self._paused_until_ms.items() if now_ms < at_ms}
+        self._wanted = {peer: None for peer in self._wanted if peer in self._sent_ms}
         return sorted(self._wanted, key=lambda peer: max(BUSY_MS, now_ms - self._sent_ms[peer]))[:count_max]
 
     def give_up(self, peer: PeerName) -> None:

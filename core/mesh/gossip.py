@@ -109,7 +109,9 @@ class Gossip(Component):
         return tuple(self._alarms)
 
     def started(self) -> None:
-        """Start to compare digests regularly."""
+        """Start to compare digests regularly, and drop the purged streams that an older version has saved."""
+        self._context.drop_purged(origin.peer for origin in self._context.store.origins())
+        self._compare_with_own_entry()
         self._arm_round()
 
     def session_up(self, link: LinkId, peer: PeerName) -> None:
@@ -150,6 +152,7 @@ class Gossip(Component):
         """Compare again with all neighbours, because this host has begun a new incarnation."""
         self.rolled_back_to = None
         self.has_caught_up = False
+        self._context.drop_purged((self._context.me,))
         # Comparisons so far left out the incarnation that has just ended.
         self._to_catch_up.clear()
         self._comparing.clear()
@@ -345,7 +348,7 @@ class Gossip(Component):
                 continue
             if origin.peer == me and self._is_own_stream(origin, seq):
                 continue
-            if not self._context.accepts(origin):
+            if not self._context.accepts(origin, seq):
                 self._context.mark("gossip.previous-incarnation-offered")
                 continue
             if to_catch_up is not None:
@@ -429,6 +432,7 @@ class Gossip(Component):
                     # The copy here may be the wrong one, so request the whole stream.
                     self._context.mark("gossip.corrupt-replaced")
                     needs.append((origin, 0))
+        self._compare_with_own_entry()
         self._request(link, needs)
         self._request_from_others(retries)
         self._check_caught_up(link)
@@ -439,7 +443,8 @@ class Gossip(Component):
         if to_catch_up is None:
             return
         for origin in tuple(to_catch_up):
-            if not self._context.accepts(origin) or self._context.store.seq(origin) >= to_catch_up[origin]:
+            seq = to_catch_up[origin]
+            if self._context.store.seq(origin) >= seq or not self._context.accepts(origin, seq):
                 del to_catch_up[origin]
         if not to_catch_up:
             self._caught_up()
@@ -447,6 +452,11 @@ class Gossip(Component):
     def _caught_up(self) -> None:
         self.has_caught_up = True
         self._to_catch_up.clear()
+
+    def _compare_with_own_entry(self) -> None:
+        """Detect a rollback of a host that was purged. No neighbour has its stream, but the list has its position."""
+        if (entry := self._context.purged.get(self._context.me)) is not None:
+            self._is_own_stream(Origin(self._context.me, entry[0]), entry[1])
 
     def _is_own_stream(self, origin: Origin, seq: int) -> bool:
         """Return whether a stream is this host's own, and record if others hold more of it."""

@@ -3,6 +3,7 @@
 Anyone who reaches an agent's port can join the network, so the rules (`AgentPortFirewall`) block the agents' ports at
 the underlay IP address of every host. This module collects those addresses from the connections that all hosts publish.
 An address stays blocked after its connection has closed, because the host may be back before it appears in a new one.
+It is unblocked when the host is purged.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from functools import lru_cache
 from core.component import Component
 from core.context import Context
 from core.facts.keys import read_link_key
-from core.facts.types import LinkRecord
+from core.facts.types import LinkRecord, PeerRecord
 from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
@@ -31,7 +32,7 @@ class PeerAddresses(Component):
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._changed_keys = context.facts.watch_keys((LinkRecord,)) if context.config.guards_ports else {}
+        self._changed_keys = context.facts.watch_keys((LinkRecord, PeerRecord)) if context.config.guards_ports else {}
         self._addresses: dict[PeerName, tuple[str, ...]] = {}
         self._rules: AgentPortFirewall | None = None
 
@@ -42,6 +43,10 @@ class PeerAddresses(Component):
                 record = self._context.facts.get(writer, key, LinkRecord)
                 if record is not None:
                     self._add(read_link_key(key), _ip_address(record.address.rpartition(":")[0]))
+            if self._context.is_purged(writer) and writer in self._addresses:
+                del self._addresses[writer]
+                self._rules = None
+                self._context.kernel.dirty(EXPOSED)
         self._changed_keys.clear()
 
     def desired_objects(self) -> Iterable[KernelObject]:

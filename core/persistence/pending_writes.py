@@ -86,6 +86,7 @@ class PendingWrites(Component):
             result = context.store.join(commit.own)
             is_present = commit.own.origin == self.own.origin
             assert isinstance(result, Joined | Stale) or not is_present, f"we contradict ourselves: {result}"
+            context.drop_purged(context.purged.add(commit.own.facts))
 
     def failed(self, event: PersistFailed) -> None:
         """Keep a commit that failed, and try again later."""
@@ -195,7 +196,9 @@ class PendingWrites(Component):
         ticket = Ticket(self._last_ticket)
         self._in_flight[ticket] = commit
         deltas = commit.foreign if commit.own is None else (*commit.foreign, commit.own)
-        self._context.emit(Persist(ticket, deltas, commit.dropped, sync=commit.own is not None))
+        # The journal deletes last, and a purged peer may have returned since its stream was dropped.
+        dropped = tuple(origin for origin in commit.dropped if self._context.store.stream(origin) is None)
+        self._context.emit(Persist(ticket, deltas, dropped, sync=commit.own is not None))
 
     def _release(self) -> None:
         """Release the effects whose facts are durable. While the disk is failing, fail the remaining requests."""

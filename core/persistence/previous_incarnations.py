@@ -24,6 +24,7 @@ from core.facts.types import (
     NameRecord,
     PolicyRecord,
     PortRecord,
+    PurgedRecord,
     RetiredRecord,
     RingClaim,
     SeedAccepted,
@@ -39,7 +40,7 @@ from crdt.fact import Origin
 
 ADOPTED = AttachmentRecord | ShortIdRecord | RetiredRecord | FenceRecord | NameRecord | PortRecord | TextRecord
 ADOPTED |= UnmaskedRecord | ClosedRecord | ServiceRecord | TurnRecord | KeptRecord | WorkloadRecord
-ADOPTED |= InterfaceRecord | PolicyRecord
+ADOPTED |= InterfaceRecord | PolicyRecord | PurgedRecord
 """Facts that a new incarnation republishes unchanged. The allocator handles leases and ranges."""
 _KEY_PREFIXES: dict[type[Body], str] = {
     AddressRecord: keys.ADDRESS_PREFIX,
@@ -52,6 +53,7 @@ _KEY_PREFIXES: dict[type[Body], str] = {
     NameRecord: keys.NAME_PREFIX,
     PolicyRecord: keys.POLICY_PREFIX,
     PortRecord: keys.PORT_PREFIX,
+    PurgedRecord: keys.PURGED_PREFIX,
     RetiredRecord: keys.RETIRED_PREFIX,
     RingClaim: keys.RING_PREFIX,
     SeedAccepted: keys.SEED_PREFIX,

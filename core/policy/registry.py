@@ -135,10 +135,12 @@ class PolicyRegistry:
         """Drop a revision whose fact has disappeared, unless it is the effective one.
 
         Policies are removed by tombstones. If a fact simply disappears, its writer has lost its journal and will
-        publish it again.
+        publish it again, or was purged after another host had copied it.
         """
         record = self._records.get(key, {}).get(peer)
-        if record is None or (record.document and record is self.newest(key, record.cluster)):
+        if record is None:
+            return
+        if record.document and record is self.newest(key, record.cluster) and not self._context.is_purged(peer):
             return
         del self._records[key][peer]
         if not self._records[key]:

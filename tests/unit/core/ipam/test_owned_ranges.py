@@ -5,6 +5,7 @@ from __future__ import annotations
 from core.facts.keys import ring_key
 from core.facts.types import NOBODY, RingClaim, put
 from core.ipam.allocator import RingParts
+from core.ipam.owned_ranges import MERGE_FROM_RANGES
 from core.types import Address, Instant
 from crdt.fact import Fact, Origin
 from tests.laws.ipam_cluster import Cluster
@@ -50,3 +51,29 @@ def test_merged_adjacent_grants_keep_the_oldest_timestamp() -> None:
         8: (4, 1_000),
     }, "adjacent grants are merged and keep the older timestamp"
     assert claims[8].why == f"given by {h1.name} to {h2.name} on its request"
+
+
+def test_takeover_outranks_ranges_that_its_target_has_merged_unseen() -> None:
+    cluster = Cluster(2)
+    cluster.settle()
+    remover, target = cluster.hosts
+    ours, theirs, ring = remover.allocator.space, target.allocator.space, remover.allocator.ring
+    assert ours is not None
+    assert theirs is not None
+    assert ring is not None
+    (owned,) = theirs.ranges()
+    for number in range(MERGE_FROM_RANGES):
+        lo = Address(owned.lo + number)
+        claim = RingClaim(lo, lo + 1, 3 * (number % 2), 9, target.name, 0, "", 0)
+        target.context.write(put(ring_key(ring.ring_id, lo), claim))
+
+    def receive() -> None:
+        facts = [Fact(99, change.key, change.kind, change.body) for change in target.context.changes]
+        remover.context.facts.absorb(Origin(target.name, 1), facts)
+
+    receive()
+    theirs.merge_owned(theirs.ranges())
+    assert [run.generation for run in theirs.ranges()] == [3, 0], "all but the largest range are merged"
+    ours.take_over(target.name)
+    receive()
+    assert not ring.view().runs_of(target.name)

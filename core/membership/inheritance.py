@@ -1,0 +1,109 @@
+"""Computes what a host must republish before it may purge a departed peer's streams (`core.membership.purge`).
+
+Most facts describe only their writer, and are dropped with it. The kinds in `INHERITED` describe the network. A new
+kind that must outlive its writer needs an entry there. Older versions cannot lose it, because a host never purges a
+stream that has a kind which it does not know.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from core.context import Context
+from core.facts.keys import RING_PREFIX, SEED_PREFIX, node_key, read_retired_key, ring_prefix
+from core.facts.removed_peers import is_obsolete, position
+from core.facts.types import KINDS, NodeRecord, PolicyRecord, RetiredRecord, RingClaim, ServiceRecord, put
+from core.ipam.ring import Ring, rank_of
+from core.policy.registry import KUBERNETES
+from core.types import Address, PeerName
+from crdt.fact import Change, Fact
+from crdt.store import Store
+
+Inherit = Callable[[Context, PeerName], Iterator[Change | None]]
+"""Yields the copies of a departed peer's facts, and None for a fact that this host cannot take."""
+
+
+def inherited_facts(context: Context, peer: PeerName) -> list[Change] | None:
+    """Return the facts that this host must copy from a peer; None if it cannot."""
+    if any(fact.kind not in KINDS for fact in facts_of(context.store, peer)):
+        return None
+    changes = [change for inherit in INHERITED for change in inherit(context, peer)]
+    return None if None in changes else list(filter(None, changes))
+
+
+def superseded_claims(context: Context, ring: Ring | None, peer: PeerName) -> list[RingClaim] | None:
+    """Return a peer's claims; None if it owns addresses, if a claim still counts, or if it was in another ring."""
+    keys = [fact.key for fact in facts_of(context.store, peer) if fact.key.startswith((RING_PREFIX, SEED_PREFIX))]
+    if ring is None:
+        return None if keys else []
+    if not all(key.startswith(ring_prefix(ring.ring_id)) or key.endswith(f"/{ring.universe}") for key in keys):
+        return None
+    view = ring.view()
+    claims = [claim for writer, claim in view.claims if writer == peer]
+    is_in_force = any(
+        run.rank == rank_of(claim) for claim in claims for run in view.between(Address(claim.lo), Address(claim.hi))
+    )
+    return None if is_in_force or view.runs_of(peer) else claims
+
+
+def facts_of(store: Store, peer: PeerName) -> Iterator[Fact]:
+    """Yield the facts of all of a peer's incarnations."""
+    for stream in filter(None, map(store.stream, store.incarnations(peer))):
+        yield from stream.live()
+
+
+def _removals(context: Context, peer: PeerName) -> Iterator[Change]:
+    """Yield the records without which a host that the peer has removed would be a member again."""
+    for key, record in context.facts.of(peer, RetiredRecord):
+        target, last = read_retired_key(key), (record.incarnation, record.seq)
+        own = context.facts.get(context.me, key, RetiredRecord)
+        is_known = own is not None and (own.incarnation, own.seq) >= last
+        if not is_known and position(context, target) <= last and not is_obsolete(context, target, record):
+            yield put(key, record)
+
+
+def _services(context: Context, peer: PeerName) -> Iterator[Change]:
+    facts = context.facts
+    for key, record in facts.of(peer, ServiceRecord):
+        rivals = {
+            writer: other.revision for writer in facts.peers() if (other := facts.get(writer, key, ServiceRecord))
+        }
+        if (revision := _revision_of_copy(context, peer, rivals)) is not None:
+            yield put(key, replace(record, revision=revision))
+
+
+def _policies(context: Context, peer: PeerName) -> Iterator[Change | None]:
+    """Yield the newest revisions. Each cluster has its own, and a stream has room for only one under a key."""
+    for key, _ in context.facts.of(peer, PolicyRecord):
+        records = {writer: record for writer in context.facts.peers() if (record := _policy(context, writer, key))}
+        record = records[peer]
+        rivals = {writer: other.revision for writer, other in records.items() if other.cluster in ("", record.cluster)}
+        if (revision := _revision_of_copy(context, peer, rivals)) is not None:
+            is_free = context.me in rivals or context.me not in records
+            yield put(key, replace(record, revision=revision)) if is_free else None
+
+
+def _policy(context: Context, writer: PeerName, key: str) -> PolicyRecord | None:
+    """Return a policy with its cluster, which version 0.2.0 does not write."""
+    record = context.facts.get(writer, key, PolicyRecord)
+    node = context.facts.get(writer, node_key(), NodeRecord)
+    if record is None or record.cluster or record.author != KUBERNETES or node is None:
+        return record
+    return replace(record, cluster=node.cluster)
+
+
+def _revision_of_copy(context: Context, peer: PeerName, revisions: dict[PeerName, int]) -> int | None:
+    """Return the revision with which this host's copy wins as the peer's record did; None if that has lost.
+
+    The highest revision wins, then the highest writer. The revision is raised only to win a tie, because a higher one
+    could override a change on the other side of a partition.
+    """
+    ranks = sorted((revision, writer) for writer, revision in revisions.items())
+    revision, winner = ranks.pop()
+    if winner != peer:
+        return None
+    return revision + any(rank > (revision, context.me) for rank in ranks)
+
+
+INHERITED: tuple[Inherit, ...] = (_removals, _services, _policies)
