@@ -160,6 +160,8 @@ class Run:
             Workload(self.simulation, schedule, scenario.seed, profile)
             FaultInjector(self.simulation, schedule, scenario.seed, profile)
         self._snapshot_ms = SNAPSHOT_MS
+        self.snapshot_every_ms = SNAPSHOT_MS
+        """The interval between checks of whole stores. Runs of many days use a longer one."""
         self._has_begun = False
 
     def play(self) -> Report:
@@ -213,7 +215,7 @@ class Run:
                 for action in self._source.take():
                     self._apply(Step(at_ms, action))
             elif at_ms == self._snapshot_ms:
-                self._snapshot_ms += SNAPSHOT_MS
+                self._snapshot_ms += self.snapshot_every_ms
                 self.checks.snapshot()
             if not is_step and at_ms >= end_ms:
                 return

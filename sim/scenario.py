@@ -9,9 +9,10 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 
-from core.config import Config, SeedMode
+from core.config import PURGE_MS, Config, SeedMode
 from core.ipam.address_range import Universe, universe_of
 from core.kernel.desired_interfaces import name_server_addresses
+from core.types import SHORT_ID_MAX
 from sim.action import Action, HostIndex
 from sim.world.names import address_of, peer_name
 
@@ -162,6 +163,12 @@ class Scenario:
     """Whether hosts omit `--ipalloc-init`, so that each one's quorum follows from its number of targets."""
     plenty: bool = False
     """Whether the range is so large that no address may be used twice, even after an ephemeral host is removed."""
+    purge_ms: int = PURGE_MS
+    """How long hosts keep the facts of departed ones."""
+    hosts_max: int = SHORT_ID_MAX
+    """The number of streams at which no new host is admitted."""
+    is_ageing: bool = False
+    """Whether all hosts outside `core` must have been purged at the end."""
 
     def configs(self) -> tuple[Config, ...]:
         """Return the configuration of each host."""
@@ -185,6 +192,8 @@ class Scenario:
                 guards_ports=self.all_objects,
                 ephemeral_ms=host.ephemeral_ms,
                 may_give_way=self.default_init and not host.targets and not host.ring,
+                purge_ms=self.purge_ms,
+                hosts_max=self.hosts_max,
             )
             for index, host in enumerate(self.hosts)
         )

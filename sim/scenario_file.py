@@ -25,6 +25,7 @@ from sim.world.names import NEXT, TODAY
 FORMAT = 1
 HOSTS_MAX = 4096
 STEPS_MAX = 1_000_000
+PURGE_MIN_MS = 1_000
 T = TypeVar("T")
 
 
@@ -76,6 +77,8 @@ def check(scenario: Scenario) -> None:
         raise ScenarioError(f"field 'steps': at most {STEPS_MAX}, found {len(scenario.steps)}")
     if scenario.until_ms < 0:
         raise ScenarioError(f"field 'until_ms': expected a non-negative integer, found {scenario.until_ms}")
+    if scenario.purge_ms < PURGE_MIN_MS:
+        raise ScenarioError(f"field 'purge_ms': expected at least {PURGE_MIN_MS}, found {scenario.purge_ms}")
     last_ms = 0
     for index, step in enumerate(scenario.steps):
         if step.at_ms < last_ms:

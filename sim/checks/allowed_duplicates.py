@@ -18,12 +18,16 @@ from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import ContainerAddress, Verb
 from core.replica import Replica
 from core.types import Address, PeerName, address_text
+from crdt.fact import Origin
+from sim.checks.purge import has_received
 from sim.expected.state import ExpectedState
 from sim.world.host import Host
 from sim.world.world import World
 
 Removals = dict[tuple[PeerName, str], RetiredRecord]
 """Keyed by the remover and the key of the record."""
+REMOVALS_KEPT = 256
+"""Older removals excuse no duplicates. This bounds the cost of runs with thousands of hosts."""
 
 
 class AllowedDuplicates:
@@ -44,19 +48,23 @@ class AllowedDuplicates:
         self._world = world
         self._expected = expected
         self._facts = facts
+        self._published: Removals = {}
         self._seen: Removals = {}
-        self._skipped: dict[tuple[PeerName, str], dict[PeerName, None]] = {}
+        """The latest removals, including those whose records were deleted after a purge."""
+        self._voters: dict[tuple[PeerName, str], dict[PeerName, None]] = {}
         self._decided: dict[tuple[PeerName, str], tuple[RetiredRecord, dict[PeerName, None]]] = {}
+        self._written: dict[tuple[PeerName, str], tuple[Origin, int]] = {}
 
     def note_removals(self) -> None:
         """Process new removals. Every address that an affected host uses may now be allocated again."""
         now = {(taker, key): record for taker, key, record in self._facts.all(RetiredRecord)}
-        fresh = {fact_id: record for fact_id, record in now.items() if self._seen.get(fact_id) != record}
-        self._seen = now
+        fresh = {fact_id: record for fact_id, record in now.items() if self._published.get(fact_id) != record}
+        older = [item for item in self._seen.items() if item[0] not in fresh]
+        self._published, self._seen = now, dict([*older[-REMOVALS_KEPT:], *fresh.items()])
         for fact_id, record in fresh.items():
             decided = self._decided.get(fact_id)
             is_same = decided is not None and decided[0] == record
-            self._skipped[fact_id] = decided[1] if decided and is_same else self._non_voters(fact_id[0])
+            self._voters[fact_id] = decided[1] if decided and is_same else self._voters_of(fact_id[0])
         for host in self._world.hosts:
             if not self._concerning(host, fresh):
                 continue
@@ -73,7 +81,7 @@ class AllowedDuplicates:
     def note_decisions(self, host: Host, effects: Sequence[Effect]) -> None:
         """Record which hosts a removal skips, and what a host allocates before it can know of its own removal."""
         own = [
-            fact
+            (delta.origin, fact)
             for effect in effects
             if isinstance(effect, Persist)
             for delta in effect.deltas
@@ -91,14 +99,15 @@ class AllowedDuplicates:
         if is_unaware:
             # The kernel operation runs later, when the host may already know of the removal.
             self._expected.allowed_duplicates.update(dict.fromkeys(configured_ips))
-        for fact in own:
+        for origin, fact in own:
             body = None if fact.body is None else parse(fact.kind, fact.body)
             fact_id = (host.config.peer, fact.key)
             if isinstance(body, RetiredRecord):
                 before = self._decided.get(fact_id)
                 if before is None or before[0] != body:
                     # The record may become durable much later, when the remover knows more hosts.
-                    self._decided[fact_id] = (body, self._non_voters(host.config.peer))
+                    self._decided[fact_id] = (body, self._voters_of(host.config.peer))
+                    self._written[fact_id] = (origin, fact.seq)
             elif not is_unaware:
                 continue
             elif isinstance(body, AddressRecord):
@@ -121,7 +130,8 @@ class AllowedDuplicates:
         for host in self._world.hosts:
             if host.config.peer == receiver and host is not donor and isinstance(host.replica, Replica):
                 dead = {read_retired_key(key): None for _, key, _ in host.replica.facts.all(RetiredRecord)}
-                return any(taker in dead for taker, _ in self._concerning(donor, self._seen))
+                takers = (taker for taker, _ in self._concerning(donor, self._seen))
+                return any(taker in dead or host.replica.purged.get(taker) for taker in takers)
         return False
 
     def _allow(self, lo: int, hi: int) -> None:
@@ -133,18 +143,19 @@ class AllowedDuplicates:
         if not isinstance(replica, Replica):
             return False
         concerning = self._concerning(host, self._seen)
-        if not concerning:
-            return False
-        known = {(taker, key): record for taker, key, record in replica.facts.all(RetiredRecord)}
-        return any(known.get(fact_id) != record for fact_id, record in concerning.items())
+        return not all(self._knows(replica, fact_id, record) for fact_id, record in concerning.items())
 
-    def _non_voters(self, taker: PeerName) -> dict[PeerName, None]:
-        """Return the hosts that are not among a remover's voters."""
+    def _knows(self, replica: Replica, fact_id: tuple[PeerName, str], record: RetiredRecord) -> bool:
+        """Return whether a host has the record of a removal, or has had it until a purge."""
+        if replica.facts.get(*fact_id, RetiredRecord) == record:
+            return True
+        decided = self._decided.get(fact_id)
+        return decided is not None and decided[0] == record and has_received(replica, *self._written[fact_id])
+
+    def _voters_of(self, taker: PeerName) -> dict[PeerName, None]:
+        """Return a remover's voters. All other hosts are skipped, including those that do not exist yet."""
         replicas = [host.replica for host in self._world.hosts if host.config.peer == taker]
-        voters = dict.fromkeys(
-            peer for replica in replicas if isinstance(replica, Replica) for peer in replica.voters()
-        )
-        return {host.config.peer: None for host in self._world.hosts if host.config.peer not in voters}
+        return dict.fromkeys(peer for replica in replicas if isinstance(replica, Replica) for peer in replica.voters())
 
     def _concerning(self, host: Host, removals: Removals) -> Removals:
         """Return the removals that may have taken addresses from a host."""
@@ -152,5 +163,5 @@ class AllowedDuplicates:
         return {
             fact_id: record
             for fact_id, record in removals.items()
-            if fact_id[1] == retired_key(peer) or peer in record.missing or peer in self._skipped[fact_id]
+            if fact_id[1] == retired_key(peer) or peer in record.missing or peer not in self._voters[fact_id]
         }

@@ -13,11 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.facts.keys import RETIRED_PREFIX, read_link_key, read_retired_key, retired_key
+from core.facts.keys import RETIRED_PREFIX, read_link_key, read_retired_key
 from core.facts.types import AddressRecord, LinkRecord, RetiredRecord, parse
 from core.replica import Replica
 from core.types import PeerName
-from crdt.fact import Delta
+from crdt.fact import Delta, Origin
+from sim.checks.purge import has_received
 from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -29,16 +30,16 @@ class EphemeralChecks:
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self._ephemeral = {host.config.peer: host for host in simulation.world.hosts if host.config.ephemeral_ms}
-        self._removals: dict[str, tuple[Host, RetiredRecord]] = {}
-        """The remover and the record of each peer's latest automatic removal."""
+        self._removals: dict[str, tuple[Origin, int, RetiredRecord]] = {}
+        """The stream, sequence number and record of each peer's latest automatic removal."""
 
     def persisted(self, host: Host, deltas: tuple[Delta, ...]) -> None:
         """Check the removals and leases that a host has written. Raises: Violation."""
         own = (delta for delta in deltas if self._ephemeral and delta.origin.peer == host.config.peer)
-        for fact in (fact for delta in own for fact in delta.facts):
+        for origin, fact in ((delta.origin, fact) for delta in own for fact in delta.facts):
             body = None if fact.body is None else parse(fact.kind, fact.body)
             if isinstance(body, RetiredRecord) and fact.key.startswith(RETIRED_PREFIX):
-                self._removed(host, read_retired_key(fact.key), body)
+                self._removed(host, read_retired_key(fact.key), body, (origin, fact.seq))
             elif isinstance(body, AddressRecord) and not body.why.marks:
                 self._leased(host, body)
 
@@ -75,18 +76,22 @@ class EphemeralChecks:
         is_all_ephemeral = len(self._ephemeral) == len(self._simulation.world.hosts)
         return is_all_ephemeral and 0 < len(linked.difference(vanished)) < len(vanished)
 
-    def _removed(self, remover: Host, peer: PeerName, record: RetiredRecord) -> None:
+    def _removed(self, remover: Host, peer: PeerName, record: RetiredRecord, written: tuple[Origin, int]) -> None:
         if peer in self._simulation.called_dead:
             return
-        removed = self._ephemeral.get(peer)
-        if removed is None or record.missing:
+        hosts = self._simulation.world.hosts
+        is_permanent = any(host.config.peer == peer and not host.config.ephemeral_ms for host in hosts)
+        # The machines of ephemeral hosts may be replaced, and then have other names.
+        is_ephemeral = peer in self._ephemeral or (self._simulation.scenario.is_ageing and not is_permanent)
+        if not is_ephemeral or record.missing:
             raise Violation(f"I19: {remover.name} removed {peer} without an operator: {record}")
-        self._removals[peer] = (remover, record)
+        if peer not in self._removals or self._removals[peer][2] != record:
+            # An equal record is a copy, which was adopted or inherited.
+            self._removals[peer] = (*written, record)
 
     def _leased(self, host: Host, lease: AddressRecord) -> None:
         if host.config.peer not in self._removals or not isinstance(host.replica, Replica):
             return
-        remover, record = self._removals[host.config.peer]
-        known = host.replica.facts.get(remover.config.peer, retired_key(host.config.peer), RetiredRecord)
-        if known is None or (known.incarnation, known.seq) < (record.incarnation, record.seq):
-            raise Violation(f"I19: {host.name} allocated {lease}, unaware that {remover.name} has removed it")
+        origin, seq, _ = self._removals[host.config.peer]
+        if not has_received(host.replica, origin, seq):
+            raise Violation(f"I19: {host.name} allocated {lease}, unaware that {origin.peer} has removed it")

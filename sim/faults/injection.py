@@ -18,6 +18,7 @@ from functools import partial
 
 from sim.faults import (
     addresses,
+    ageing,
     clusters,
     disks,
     ephemeral,
@@ -98,6 +99,7 @@ MIXES: dict[str, Mix] = {
     "cluster": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
     "ephemeral": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
     "reinstall": Mix((0, 0, 1, 1, 2), (5_000, 60_000), 0.0),
+    "ageing": Mix((0, 1, 1, 2, 3), (20_000, 120_000), 0.0),
     "autoscaling": Mix((0,), forgetful=0.0),
     # Consensus takes less than a second, so faults must be frequent to hit it.
     "agreement": Mix((1, 2, 2, 3), (20, 1_500), 0.4),
@@ -128,9 +130,11 @@ class FaultInjector:
         for number, host in enumerate(late):
             if profile == "autoscaling":
                 context.later(start_span(number, len(late)), partial(ephemeral.instance, context, host))
-            else:
+            elif profile != "ageing":
                 schedule.plan(entropy.randint(*LATE_MS), machines.starting(host))
-        if profile in ("ephemeral", "autoscaling"):
+        if profile == "ageing":
+            ageing.turnover(context)
+        if profile in ("ephemeral", "autoscaling", "ageing"):
             context.later(ephemeral.PARTITIONS_MS, partial(ephemeral.partitions, context))
         if profile == "ephemeral":
             schedule.every(0, ephemeral.DEPARTURES_MS, entropy, partial(ephemeral.departures, context))
