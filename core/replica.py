@@ -103,6 +103,7 @@ from core.events import (
     UnderlayChanged,
 )
 from core.facts.index import FactIndex
+from core.facts.purge_list import PurgeList
 from core.ipam.address_requests import AddressRequests
 from core.ipam.allocator import Allocator
 from core.ipam.quorum import required_voters
@@ -118,6 +119,7 @@ from core.membership.ephemeral_hosts import EphemeralHosts
 from core.membership.incarnations import Incarnations
 from core.membership.kubernetes_nodes import ClusterNodes
 from core.membership.migration import Migration
+from core.membership.purge import Purge
 from core.mesh.encryption_change import EncryptionChange
 from core.mesh.forwarding_state import Overlay
 from core.mesh.gossip import Gossip
@@ -168,6 +170,7 @@ class Replica:
     | `core/policy` | network policy |
     | `core/membership/kubernetes_nodes.py` | on a Kubernetes node: peer discovery, and removal of deleted nodes |
     | `core/membership/ephemeral_hosts.py` | removal of ephemeral hosts, and suspension of partitioned ones |
+    | `core/membership/purge.py` | forgetting hosts that have left or were removed |
     | `core/kernel` | the desired kernel state, and its reconciliation |
     | `core/persistence/pending_writes.py` | journal commits, and the effects that wait for them |
     | `core/views` | read-only status and explanations |
@@ -219,6 +222,7 @@ class Replica:
         self.migration = Migration(context, self.allocator)
         self.cluster_nodes = ClusterNodes(context, self.mesh, self.allocator)
         self._ephemeral_hosts = EphemeralHosts(context, self.mesh, self.allocator)
+        self._purge = Purge(context, self.allocator)
         self._absences = Absences(context)
         self.zone = Zone(context)
         self._listing = Listing(context, self.zone)
@@ -275,6 +279,7 @@ class Replica:
             self._takeover_votes,
             self._absences,
             self._ephemeral_hosts,
+            self._purge,
             self._founder,
             self.allocator,
             self._renumbering,
@@ -543,6 +548,11 @@ class Replica:
     def facts(self) -> FactIndex:
         """The parsed facts of all hosts; our own as soon as they are written."""
         return self._context.facts
+
+    @property
+    def purged(self) -> PurgeList:
+        """The departed peers whose streams are dropped."""
+        return self._context.purged
 
     @property
     def marks(self) -> dict[str, int]:

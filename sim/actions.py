@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from sim.action import Action, HostIndex, action_name
 from sim.faults.addresses import ClaimAddress, ClaimAgain, GiveBack, Take
+from sim.faults.ageing import RemoveDead, ReplaceMachine
 from sim.faults.clusters import (
     AnswerYesterday,
     DeleteNode,
@@ -113,10 +114,12 @@ __all__ = [
     "Reinstall",
     "Relaunch",
     "RemoveContainer",
+    "RemoveDead",
     "RemoveName",
     "RemovePeers",
     "RemovePolicy",
     "RemoveService",
+    "ReplaceMachine",
     "Reset",
     "ResetHost",
     "RestartNames",

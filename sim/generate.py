@@ -59,12 +59,14 @@ PROFILE_SHAPES: dict[str, Shape] = {
     # The counts are those of instances, which come and go alongside the permanent hosts.
     "autoscaling": Shape((*[20] * 24, *[40] * 8), ("observer",), (600_000,), 0.0, LARGE_RANGES),
     "reinstall": Shape((2, 3, 3, 4), ("consensus",), (150_000,), core=0.0),
+    # The counts are those of machines for ephemeral hosts, each of which is replaced many times.
+    "ageing": Shape((2, 3, 4), ("observer",), (1_800_000,), 0.15, ("10.32.0.0/16", "10.32.0.0/20")),
 }
 """The profiles. `all` tests everything, and each of the others focuses on one area.
 
 These are peer removal, exposed hosts, services, network policy, mismatched ranges, Kubernetes nodes, the initial
 division of the range, the sparse graph of large networks, ephemeral hosts under all faults, many short-lived instances,
-and a reinstalled first host.
+a reinstalled first host, and the purging of departed hosts.
 """
 PROFILES = tuple(PROFILE_SHAPES)
 
@@ -108,6 +110,8 @@ OTHER_UNIVERSES = ("", "", "10.32.0.0/25", "10.33.0.0/24", "none", "10.32.0.0/24
 
 EPHEMERAL_MS = 300_000
 """The timeout of ephemeral hosts, which is shorter than in production to save time."""
+PURGES_MS, HOST_LIMITS = (8_000, 40_000, 120_000), (12, 20, 40)
+"""The delays of a purge and the limits of hosts in the `ageing` profile."""
 WAVE_SIZE, WAVE_MS, WAVE_EVERY_MS = 25, 100_000, 300_000
 """Large numbers of instances start in waves.
 
@@ -121,6 +125,8 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
     count, ring = entropy.choice(shape.counts), entropy.choice(shape.rings)
     if profile == "autoscaling":
         return autoscaling(seed, count)
+    if profile == "ageing":
+        return ageing(seed, count)
     knows_all = (entropy.random() < 0.5 or profile == "cluster") and profile != "reinstall"
     kernels = shape.kernels == 1.0 or entropy.random() < shape.kernels
     universe = entropy.choice(shape.universes if kernels else SCARCE)
@@ -196,6 +202,26 @@ def autoscaling(seed: int | str, count: int) -> Scenario:
         core=permanent,
         kernels=False,
         plenty=True,
+    )
+
+
+def ageing(seed: int | str, count: int) -> Scenario:
+    """Return a scenario with a few permanent hosts and `count` machines for others, a short memory and a low limit."""
+    entropy, shape = random.Random(f"{seed}/ageing"), PROFILE_SHAPES["ageing"]
+    permanent = tuple(map(HostIndex, range(entropy.randint(1, 3))))
+    seeds = (HostSpec(f"h{index}", permanent[:index], ring="seed", among=permanent) for index in permanent)
+    machines = (HostSpec(f"m{number}", permanent, starts=False, ephemeral_ms=EPHEMERAL_MS) for number in range(count))
+    return Scenario(
+        seed=str(seed),
+        hosts=(*seeds, *machines),
+        universe=entropy.choice(shape.universes),
+        ring=entropy.choice(shape.rings),
+        until_ms=entropy.choice(shape.faults_ms),
+        core=permanent,
+        kernels=entropy.random() < shape.kernels,
+        purge_ms=entropy.choice(PURGES_MS),
+        hosts_max=entropy.choice(HOST_LIMITS),
+        is_ageing=True,
     )
 
 

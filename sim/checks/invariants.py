@@ -27,10 +27,11 @@ I18 After faults end, the links of a sparse graph are stable: both ends report e
 I19 Vanished ephemeral hosts are removed, and no others are. A partitioned one stops allocating first.
 I20 A reinstalled first host yields to the older ring, and only its own containers change address.
 I21 After faults end, all hosts know the states and projects of Docker containers, and list those with labels.
+I22 Departed hosts are purged, so the state stays bounded. No claim, service or policy is lost with them.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
-`reinstalls`, I21 in `readiness`, and the others here, in `rings` and in `replicas`.
+`reinstalls`, I21 in `readiness`, I22 in `purge`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -63,6 +64,7 @@ from sim.checks.ephemeral import EphemeralChecks
 from sim.checks.links import LinkChecks
 from sim.checks.mobility import MobilityChecks
 from sim.checks.policies import PolicyChecks
+from sim.checks.purge import PurgeChecks
 from sim.checks.reachability import ReachabilityChecks
 from sim.checks.replicas import RelayedFacts, contradiction, exceeded_limit, view_difference
 from sim.checks.rings import RingChecks
@@ -102,6 +104,7 @@ class Checks:
         self._cluster = ClusterChecks(simulation, self._store, self._facts)
         self._policies = PolicyChecks(simulation)
         self._ephemeral = EphemeralChecks(simulation)
+        self._purge = PurgeChecks(simulation, self._store)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
 
     # Checks on each event.
@@ -180,6 +183,7 @@ class Checks:
                 self._simulation.docker.push(host, effect)
         self._rings.applied(host)
         self._policies.applied(host)
+        self._purge.applied(host, effects)
         self._duplicates.note_decisions(host, effects)
         if reinstalls.is_isolated_after_reinstall(self._simulation, host):
             self._duplicates.note_isolated_founder(host)
@@ -254,6 +258,7 @@ class Checks:
         problems.extend(self._names.unfinished(replicas))
         problems.extend(self._cluster.unfinished(replicas))
         problems.extend(self._ephemeral.unfinished(replicas))
+        problems.extend(self._purge.unfinished(replicas))
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))
