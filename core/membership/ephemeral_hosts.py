@@ -23,7 +23,6 @@ from core.mesh.ephemeral_peers import is_ephemeral, timeout_of
 from core.mesh.mesh import Mesh
 from core.mesh.reauthentication import JUMP_MS
 from core.mesh.sessions import HEARTBEAT_MS, SILENCE_MS
-from core.mesh.topology import reached_through
 from core.types import PeerName
 
 TIMER = "ephemeral/check"
@@ -71,6 +70,8 @@ class EphemeralHosts(Component):
         self._was_cut_off = False
         self._back_since_ms: int | None = None
         """Since when this host has been on the main side, on the monotonic clock."""
+        self._had_ranges = False
+        """Whether it owned ranges then, which may have been taken over."""
         self._silent: dict[PeerName, tuple[Position, int]] = {}
         """Unreachable ephemeral peers: how far their facts are known, and since when their timeout runs."""
 
@@ -93,7 +94,7 @@ class EphemeralHosts(Component):
             self._is_checking = True
             context.timer(TIMER, CHECK_MS)
         if context.config.ephemeral_ms and self._allocator.is_suspended:
-            seen = (context.network.reached, context.in_sync, len(self._mesh.sessions.links))
+            seen = (context.network.reached, context.in_sync, len(self._mesh.sessions.links), self._allocator.ring)
             if seen != self._seen:
                 self._seen = seen
                 self._renew()
@@ -103,7 +104,7 @@ class EphemeralHosts(Component):
         self._context.timer(TIMER, CHECK_MS)
         if self._context.config.ephemeral_ms:
             self._renew()
-            if self._context.in_sync and self._allocator.is_suspended:
+            if self._context.in_sync and self._allocator.ring is not None and self._allocator.is_suspended:
                 self._was_cut_off = True
         self._remove_silent()
 
@@ -138,29 +139,27 @@ class EphemeralHosts(Component):
         lease_ms = context.config.ephemeral_ms // 2 - sum(ms for _, ms in self._sleeps)
         if lease_ms <= 0:
             self._was_cut_off = True
-        if lease_ms <= 0 or not context.in_sync or not self._is_on_main_side():
+        # Without a ring, a host that has lost its journal does not know yet who may have removed it.
+        ring = self._allocator.ring
+        if lease_ms <= 0 or not context.in_sync or ring is None or not self._is_on_main_side():
             self._back_since_ms = None
             return
+        if self._back_since_ms is None or self._allocator.is_suspended:
+            self._had_ranges = context.me in ring.view().shares()
         if self._back_since_ms is None:
             self._back_since_ms = now_ms
         is_informed = not self._was_cut_off and (self._mesh.gossip.has_caught_up or len(self._members()) == 1)
         if self._allocator.is_suspended and not is_informed and now_ms - self._back_since_ms < REJOIN_MS:
             return
-        # After a start, hosts may count as reachable only because the journal has links to them.
-        is_certain = now_ms - context.started_ms >= HELD_LINKS_MS or any(
-            context.facts.incarnation(peer) is not None and not is_ephemeral(context.facts, peer)
-            for peer in self._mesh.sessions.links
-        )
-        if not is_certain and self._depends_on_held_links():
+        # After a start of this host or of a neighbour, hosts may count as reachable only because a journal has links
+        # to them. That ends after `HELD_LINKS_MS`.
+        permanent = [peer for peer in self._members() if not is_ephemeral(context.facts, peer)]
+        is_connected = any(peer in self._mesh.sessions.links for peer in permanent)
+        is_recent = now_ms - self._back_since_ms <= HELD_LINKS_MS + REJOIN_MS
+        if permanent and not is_connected and self._had_ranges and is_recent:
             return
+        is_certain = is_connected or now_ms - context.started_ms >= HELD_LINKS_MS
         self._allocator.allow_until(now_ms + (lease_ms if is_certain else min(lease_ms, 2 * CHECK_MS)))
-
-    def _depends_on_held_links(self) -> bool:
-        """Return whether permanent hosts are reachable, but through none of the neighbours that have a session."""
-        context = self._context
-        permanent = [peer for peer in sorted(context.network.reached) if not is_ephemeral(context.facts, peer)]
-        behind = reached_through(self._mesh.topology.session_graph, context.me, self._mesh.sessions.links)
-        return bool(permanent) and behind.isdisjoint(permanent)
 
     def _is_on_main_side(self) -> bool:
         """Return whether no other group of hosts can remove this one.

@@ -41,7 +41,7 @@ class EphemeralChecks:
             if isinstance(body, RetiredRecord) and fact.key.startswith(RETIRED_PREFIX):
                 self._removed(host, read_retired_key(fact.key), body, (origin, fact.seq))
             elif isinstance(body, AddressRecord) and not body.why.marks:
-                self._leased(host, body)
+                self._leased(host, origin, body)
 
     def snapshot(self) -> None:
         """Check that no address is used twice while the range has free ones. Raises: Violation."""
@@ -89,8 +89,11 @@ class EphemeralChecks:
             # An equal record is a copy, which was adopted or inherited.
             self._removals[peer] = (*written, record)
 
-    def _leased(self, host: Host, lease: AddressRecord) -> None:
+    def _leased(self, host: Host, writer: Origin, lease: AddressRecord) -> None:
         if host.config.peer not in self._removals or not isinstance(host.replica, Replica):
+            return
+        if writer != host.replica.facts.me:
+            # The host has lost its journal, and is saving what its previous incarnation wrote.
             return
         origin, seq, _ = self._removals[host.config.peer]
         if not has_received(host.replica, origin, seq):

@@ -251,3 +251,12 @@ def test_removed_host_that_boots_behind_a_partition_does_not_trust_the_links_in_
     network.run.world.hosts[H2].config = replace(network.run.world.hosts[H2].config, targets=("10.0.0.2",))
     network.do(Split((H0,)), Start(H1), Start(H2), Take(H1, ("web",)), then_s=60)
     assert not network.address(H1, "web")
+
+
+def test_removed_hosts_that_boot_together_behind_a_partition_do_not_vouch_for_each_other() -> None:
+    network = with_containers("pee")
+    network.do(CutPower(H1), CutPower(H2), then_s=900)
+    assert "h1" not in network.owners()
+    network.run.world.hosts[H2].config = replace(network.run.world.hosts[H2].config, targets=("10.0.0.2",))
+    network.do(Split((H0,)), Start(H1), Start(H2), Take(H1, ("web",)), then_s=120)
+    assert not network.address(H1, "web")
