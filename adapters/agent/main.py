@@ -242,7 +242,7 @@ async def _serve(
     jobs = [
         PeriodicJob("the check for bridge loops", driver.loops.check, 1, log.write),
         PeriodicJob("raising the neighbour cache limits", raise_limits, 5, log.write),
-        PeriodicJob("removing the firewall tables of older versions", retired_tables.check, 3600, log.write),
+        PeriodicJob("removing the firewall tables of older versions", retired_tables.check, 60, log.write),
         Alarm(loop.job_failures.alarm),
         Alarm(driver.udp_flows.alarm),
     ]

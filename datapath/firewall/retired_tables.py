@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from datapath.firewall import nftables
+import errno
+
+from datapath.firewall import nftables, nftables_netlink
 
 TABLES = ("weave-notrack",)
 """Version 0.7.0 exempted VXLAN from connection tracking."""
@@ -20,4 +22,10 @@ def check() -> str:
 def remove() -> None:
     """Remove those of the tables that exist. Raises: OSError."""
     for table in TABLES:
-        nftables.remove_table(nftables.FAMILY, table)
+        try:
+            if nftables_netlink.has_table(nftables.FAMILY, table):
+                nftables_netlink.delete_table(nftables.FAMILY, table)
+        except OSError as error:
+            # Without the module nf_tables, netfilter's netlink socket answers EINVAL.
+            if error.errno not in (*nftables.NO_TABLE, errno.EINVAL):
+                raise
