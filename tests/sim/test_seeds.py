@@ -18,6 +18,7 @@ CLUSTER_SEEDS = range(6)
 POLICY_SEEDS = range(8)
 EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
+AGEING_SEEDS = range(2)
 RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
 
@@ -53,8 +54,9 @@ def policies() -> Campaign:
 
 
 @pytest.fixture(scope="module")
-def turnover() -> tuple[Campaign, Campaign]:
-    return explore(EPHEMERAL_SEEDS, profile="ephemeral"), explore(REINSTALL_SEEDS, profile="reinstall")
+def turnover() -> tuple[Campaign, ...]:
+    seeds = {"ephemeral": EPHEMERAL_SEEDS, "reinstall": REINSTALL_SEEDS, "ageing": AGEING_SEEDS}
+    return tuple(explore(seeds[profile], profile=profile) for profile in seeds)
 
 
 @pytest.fixture(scope="module")
@@ -86,7 +88,7 @@ def test_kubernetes_cluster_profile_violates_no_invariant(clusters: Campaign) ->
     assert clusters.is_clean, str(clusters)
 
 
-def test_ephemeral_and_reinstall_profiles_violate_no_invariant(turnover: tuple[Campaign, Campaign]) -> None:
+def test_profiles_that_replace_hosts_violate_no_invariant(turnover: tuple[Campaign, ...]) -> None:
     for result in turnover:
         assert result.is_clean, str(result)
 
@@ -97,7 +99,7 @@ def test_every_kind_of_action_is_applied_by_some_seed(
     services: Campaign,
     clusters: Campaign,
     policies: Campaign,
-    turnover: tuple[Campaign, Campaign],
+    turnover: tuple[Campaign, ...],
 ) -> None:
     others = (edges, services, clusters, policies, *turnover)
     assert [kind for kind in tally.undone if all(kind in other.tally.undone for other in others)] == []
