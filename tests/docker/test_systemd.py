@@ -233,7 +233,8 @@ def test_launch_without_a_unit_prints_working_commands_to_install_it(host: Syste
     assert "cp " in host.run("weave", "doctor")
     commands = [line for line in result.stderr.splitlines() if line.startswith("  ")]
     host.run("sh", "-ec", "\n".join(commands))
-    assert launch(host, *NO_DOCKER) == host.agent()
+    assert host.agent() != "0", "the unit runs the agent"
+    assert report(host)["Name"] == NAME[1], "the options are kept"
     host.run("weave", "stop")
     assert launch(host, *NO_DOCKER) == host.agent()
     assert is_enabled(host)
