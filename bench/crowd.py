@@ -24,7 +24,7 @@ from core.facts.types import (
     put,
 )
 from core.ipam.address_range import universe_of
-from core.ipam.ring_membership import ring_id_of
+from core.ipam.ring.ring_membership import ring_id_of
 from core.types import Address, PeerName, address_of, address_text
 from crdt.fact import Change, Origin
 from crdt.store import Store

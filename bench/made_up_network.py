@@ -28,7 +28,7 @@ from core.facts.types import (
     put,
 )
 from core.ipam.address_range import universe_of
-from core.ipam.ring_membership import ring_id_of
+from core.ipam.ring.ring_membership import ring_id_of
 from core.protocol.messages import (
     PROTOCOL_MAX,
     PROTOCOL_MIN,

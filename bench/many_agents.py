@@ -21,7 +21,7 @@ from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from bench.idle import QUIET_S, SECONDS, processes, processor_ns, sent_bytes
 from bench.switched_hosts import WAIT_MAX_S, lab_text, seconds_until
-from core.mesh.direct_paths import BUSY_MS
+from core.mesh.connections.direct_paths import BUSY_MS
 
 CONTAINERS = 10
 """Only this many hosts get a container, which keeps the run short."""

@@ -1,7 +1,7 @@
 """Defines the data types from which the agent's state machine (the replica) starts: configuration and saved state.
 
 The agent builds them from the command line and the disk, and the simulator from a scenario. Only the MTU changes at run
-time (`core.mesh.underlay_and_mtu`).
+time (`core.mesh.transports.underlay_and_mtu`).
 """
 
 from __future__ import annotations
@@ -124,16 +124,17 @@ class Config:
     runs_gateway: bool = False
     """This host runs the gateway of a migration from Weave Net (`core.membership.migration`)."""
     full_mesh_max: int = 32
-    """The number of hosts up to which the topology is a full mesh (`core.mesh.sparse_graph`)."""
+    """The number of hosts up to which the topology is a full mesh (`core.mesh.connections.sparse_graph`)."""
     circles: int = 6
-    """In a larger network, a host has two links for each of this many hash circles (`core.mesh.neighbour_choice`)."""
+    """In a larger network, a host has two links for each of this many hash circles
+    (`core.mesh.connections.neighbour_choice`)."""
     former_peers: tuple[Origin, ...] = ()
     """The agents of this node's previous Kubernetes cluster. Their inbound connections are refused."""
     ephemeral_ms: int = 0
     """For an ephemeral host: how long it may be unreachable before the others remove it. 0 for a permanent host."""
     may_give_way: bool = False
     """It was launched without peers and without `--ipalloc-init`, so a ring that it founds may be a mistake
-    (`core.ipam.reinstalled_founder`)."""
+    (`core.ipam.allocation.reinstalled_founder`)."""
     hosts_max: int = SHORT_ID_MAX
     """The number of streams at which the network admits no new host (`core.mesh.capacity`). Each needs a short ID."""
     purge_ms: int = PURGE_MS

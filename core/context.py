@@ -136,7 +136,7 @@ class Context:
     started_ms: int = 0
     """When the agent started, on the monotonic clock."""
     lost_ms: dict[PeerName, int] = field(default_factory=dict)
-    """When each peer last became unreachable, on the monotonic clock; see `core.ipam.unreachable_peers`."""
+    """When each peer last became unreachable, on the monotonic clock; see `core.ipam.removal.unreachable_peers`."""
     marks: dict[str, int] = field(default_factory=dict)
     """How often each coverage mark was reached, see `core.coverage_marks`."""
     network: Network = field(default_factory=FixedNetwork)

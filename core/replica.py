@@ -104,12 +104,12 @@ from core.events import (
 )
 from core.facts.index import FactIndex
 from core.facts.purge_list import PurgeList
-from core.ipam.address_requests import AddressRequests
-from core.ipam.allocator import Allocator
-from core.ipam.quorum import required_voters
-from core.ipam.reinstalled_founder import Founder
-from core.ipam.takeover_votes import TakeoverVotes
-from core.ipam.unreachable_peers import Absences
+from core.ipam.allocation.address_requests import AddressRequests
+from core.ipam.allocation.allocator import Allocator
+from core.ipam.allocation.reinstalled_founder import Founder
+from core.ipam.removal.quorum import required_voters
+from core.ipam.removal.takeover_votes import TakeoverVotes
+from core.ipam.removal.unreachable_peers import Absences
 from core.kernel.desired_interfaces import in_order
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED, AttachmentId
@@ -120,14 +120,14 @@ from core.membership.incarnations import Incarnations
 from core.membership.kubernetes_nodes import ClusterNodes
 from core.membership.migration import Migration
 from core.membership.purge import Purge
-from core.mesh.encryption_change import EncryptionChange
-from core.mesh.forwarding_state import Overlay
-from core.mesh.gossip import Gossip
-from core.mesh.ipsec_rekey import IpsecRekey
+from core.mesh.connections.sparse_graph import SparseGraph
+from core.mesh.forwarding.encryption_change import EncryptionChange
+from core.mesh.forwarding.forwarding_state import Overlay
+from core.mesh.forwarding.ipsec_rekey import IpsecRekey
+from core.mesh.forwarding.peer_addresses import PeerAddresses
+from core.mesh.gossip.gossip import Gossip
 from core.mesh.mesh import Mesh
-from core.mesh.peer_addresses import PeerAddresses
-from core.mesh.sparse_graph import SparseGraph
-from core.mesh.underlay_and_mtu import Underlay
+from core.mesh.transports.underlay_and_mtu import Underlay
 from core.persistence.pending_writes import PendingWrites
 from core.policy.enforcement import Enforcement
 from core.policy.workloads import Workloads, workload_names
@@ -165,7 +165,7 @@ class Replica:
     | `core/containers` | the state of Docker containers, and the list of the discovery socket |
     | `core/services` | service ports and their endpoints |
     | `core/attach` | container interfaces, their addresses, and subnet isolation |
-    | `core/mesh/underlay_and_mtu.py` | the container MTU, and this host's underlay addresses |
+    | `core/mesh/transports/underlay_and_mtu.py` | the container MTU, and this host's underlay addresses |
     | `core/policy/workloads.py` | the pod metadata of local containers |
     | `core/policy` | network policy |
     | `core/membership/kubernetes_nodes.py` | on a Kubernetes node: peer discovery, and removal of deleted nodes |

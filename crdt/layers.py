@@ -1,8 +1,8 @@
 """An interval map of overlapping, ranked integer ranges (layers), in which the highest rank wins at each point.
 
-IPAM uses it to find the owner of each address (`core/ipam/ring.py`): each record of who owns a range is a layer, and
-the layers are grouped by owner. Unlike `intervals.IntervalMap`, it keeps the outranked ranges too, so a layer can be
-removed again. The result does not depend on the order of changes.
+IPAM uses it to find the owner of each address (`core/ipam/ring/ring.py`): each record of who owns a range is a layer,
+and the layers are grouped by owner. Unlike `intervals.IntervalMap`, it keeps the outranked ranges too, so a layer can
+be removed again. The result does not depend on the order of changes.
 """
 
 from __future__ import annotations

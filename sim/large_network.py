@@ -25,7 +25,7 @@ from core.effects import Persist
 from core.events import Allocate, CommandReceived, NameAdd
 from core.facts.types import AddressRecord, LinkRecord, NameRecord
 from core.ipam.address_range import universe_of
-from core.mesh.topology import read_graphs
+from core.mesh.routing.topology import read_graphs
 from core.replica import Replica
 from core.types import Address, address_text
 from crdt.store import Pool

@@ -35,7 +35,7 @@ from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.pidfd import pidfd_open, pidfd_send_signal
-from core.ipam.pending_reasons import Obstacle
+from core.ipam.allocation.pending_reasons import Obstacle
 from core.log_level import LogLevel, WriteLog
 
 HOST = "host"

@@ -17,7 +17,7 @@ from core.defaults import IFNAME
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from core.ipam.pending_reasons import Obstacle
+    from core.ipam.allocation.pending_reasons import Obstacle
 
 VERSION, VERSION_IN_REPORT = "/version", "/report?format=%7B%7B.Version%7D%7D"
 WITH_FALLBACK = (VERSION, VERSION_IN_REPORT, "/peers", "/waiting")
@@ -184,7 +184,7 @@ class Agent:
 
     async def why_waiting(self, holder: str) -> tuple[Obstacle, str]:
         """Return what blocks a holder's allocation, and a description; both are empty if nothing is pending."""
-        from core.ipam.pending_reasons import obstacle_of
+        from core.ipam.allocation.pending_reasons import obstacle_of
 
         reasons = await self._excerpt("/waiting", "PendingReasons")
         item = next((item for item in reasons if item["Ident"] == holder), {"Why": ""})

@@ -70,7 +70,7 @@ def keep_name(data: Path, name: str, *, is_given: bool = False, machine: str | N
     A hash of the machine identity is stored with the name. If it no longer matches, either the disk was cloned or
     `/etc/machine-id` was regenerated. The two cases are indistinguishable, so the host keeps its name: the running
     containers of a renamed host would silently lose their addresses. If the disk was cloned, the original host detects
-    the duplicate name on the network, and both hosts report it (`core/mesh/duplicate_peers.py`).
+    the duplicate name on the network, and both hosts report it (`core/mesh/connections/duplicate_peers.py`).
 
     `is_given`: the user gave the name, so it belongs to this machine, whichever machine had it before. `machine`
     is the identity of the machine; by default it is looked up.

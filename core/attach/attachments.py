@@ -44,8 +44,8 @@ from core.events import (
 )
 from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import NAMES, AttachmentRecord, put
-from core.ipam.allocator import Allocator
-from core.ipam.pending_allocations import Callback
+from core.ipam.allocation.allocator import Allocator
+from core.ipam.allocation.pending_allocations import Callback
 from core.kernel.objects import LibnetworkVeth
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler

@@ -17,7 +17,7 @@ from core.context import Context
 from core.events import AttachRequested
 from core.facts.keys import closed_key, unmasked_key
 from core.facts.types import AttachmentRecord, ClosedRecord, UnmaskedRecord, gone, put
-from core.ipam.allocator import Allocator
+from core.ipam.allocation.allocator import Allocator
 from core.kernel.nat_objects import BridgeAddress, NatRules
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED

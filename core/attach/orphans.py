@@ -24,9 +24,9 @@ from core.events import ContainerGone, KernelDumped, Persisted
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import attachment_key, closed_key, unmasked_key
 from core.facts.types import AttachmentRecord, ClosedRecord, UnmaskedRecord, put
-from core.ipam.allocator import Allocator
-from core.ipam.delayed_release import adopted_endpoint_ident
-from core.ipam.pending_allocations import Callback
+from core.ipam.allocation.allocator import Allocator
+from core.ipam.allocation.delayed_release import adopted_endpoint_ident
+from core.ipam.allocation.pending_allocations import Callback
 from core.kernel.desired_interfaces import MULTICAST
 from core.kernel.nat_objects import BridgeAddress, NatRules
 from core.kernel.objects import ContainerAddress, ContainerRoute, ContainerVeth, KernelObject, LibnetworkVeth

@@ -1,8 +1,9 @@
 """Gives a container a new IP address if this host allocated a duplicate address after being reinstalled.
 
-A reinstalled host may allocate addresses before it finds its former network again (`core.ipam.reinstalled_founder`).
-Those addresses are marked as provisional, because containers on other hosts may already use them. When such a conflict
-appears, this module adds a new address to the local container and then removes the old one, so the interface stays up.
+A reinstalled host may allocate addresses before it finds its former network again
+(`core.ipam.allocation.reinstalled_founder`). Those addresses are marked as provisional, because containers on other
+hosts may already use them. When such a conflict appears, this module adds a new address to the local container and then
+removes the old one, so the interface stays up.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from core.facts.types import (
     NameRecord,
     put,
 )
-from core.ipam.allocator import Allocator
-from core.ipam.leases import RemoteLeases
+from core.ipam.allocation.allocator import Allocator
+from core.ipam.allocation.leases import RemoteLeases
+from core.ipam.allocation.pending_allocations import Callback
 from core.ipam.peer_names import PeerLabels
-from core.ipam.pending_allocations import Callback
-from core.ipam.unreachable_peers import HELD_LINKS_MS
+from core.ipam.removal.unreachable_peers import HELD_LINKS_MS
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered

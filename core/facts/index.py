@@ -37,7 +37,7 @@ class FactIndex:
       addresses would lose their owner when a host loses its disk.
     - After this host has voted to remove a peer, the peer's later grants of address ranges to this host are void. While
       the vote (a fence) is in force, the index shows such a grant as a claim for `NOBODY`; see
-      `core.ipam.takeover_votes`.
+      `core.ipam.removal.takeover_votes`.
     """
 
     def __init__(self, me: Origin) -> None:

@@ -60,7 +60,8 @@ class LinkRecord:
     transport: str
     """The transport in use: `fastdp`, `sleeve` or `stream`; empty while none works."""
     silence: str = ""
-    """Set while kernels may keep using a link that one end reports as down; see `core.mesh.stalled_neighbours`."""
+    """Set while kernels may keep using a link that one end reports as down; see
+    `core.mesh.routing.stalled_neighbours`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -276,7 +277,7 @@ class TakeoverRecord:
     nonce: int
     """A random number that distinguishes this attempt from others."""
     ballot: str
-    """Hash of the attempt and of the hosts that must answer it, see `core.ipam.quorum`."""
+    """Hash of the attempt and of the hosts that must answer it, see `core.ipam.removal.quorum`."""
     force: bool
     """It proceeds without the hosts that do not respond."""
     since_ms: int

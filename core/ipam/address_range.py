@@ -32,8 +32,8 @@ Source: IANA's address space registry."""
 class Universe:
     """The value of `--ipalloc-range`.
 
-    One ring (`core.ipam.ring`) covers both parts. IPv4 and IPv6 addresses share one 128-bit number space, in which the
-    parts are never adjacent. Every range that a host owns or transfers lies within one part, so the ring need not
+    One ring (`core.ipam.ring.ring`) covers both parts. IPv4 and IPv6 addresses share one 128-bit number space, in which
+    the parts are never adjacent. Every range that a host owns or transfers lies within one part, so the ring need not
     distinguish address families.
     """
 

@@ -17,17 +17,17 @@ from core.facts.keys import home_key, read_address_key, read_retired_key
 from core.facts.removed_peers import removals, removed_peers
 from core.facts.types import NOBODY, AddressRecord, HomeRecord, RetiredRecord
 from core.ipam.address_range import Universe, sizes_of
-from core.ipam.bootstrap import Bootstrap
-from core.ipam.delayed_release import DelayedRelease, unattached
-from core.ipam.leases import Leases
-from core.ipam.owned_ranges import Space
+from core.ipam.allocation.delayed_release import DelayedRelease, unattached
+from core.ipam.allocation.leases import Leases
+from core.ipam.allocation.pending_allocations import Delay, PendingAllocation
+from core.ipam.allocation.pending_reasons import Obstacle
 from core.ipam.peer_names import PeerLabels
-from core.ipam.pending_allocations import Delay, PendingAllocation
-from core.ipam.pending_reasons import Obstacle
-from core.ipam.ring import RingView
-from core.ipam.takeover import Takeover
-from core.ipam.takeover_votes import takeovers
-from core.ipam.unreachable_peers import removal_caveat
+from core.ipam.removal.takeover import Takeover
+from core.ipam.removal.takeover_votes import takeovers
+from core.ipam.removal.unreachable_peers import removal_caveat
+from core.ipam.ring.bootstrap import Bootstrap
+from core.ipam.ring.owned_ranges import Space
+from core.ipam.ring.ring import RingView
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import Address, Cidr, PeerName, address_text, utc_text
 

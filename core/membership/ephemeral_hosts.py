@@ -3,7 +3,7 @@
 An unreachable host may be dead or only partitioned, so an ephemeral host holds its ranges under a time-limited lease.
 This module implements both sides of that lease:
 - An ephemeral host that is cut off from the main part of the network stops allocating after half of its timeout.
-- After the full timeout, another host takes over the ranges, as `weave rmpeer` does (`core.ipam.takeover`).
+- After the full timeout, another host takes over the ranges, as `weave rmpeer` does (`core.ipam.removal.takeover`).
 
 Source: Gray and Cheriton, "Leases" (1989); Tailscale's ephemeral nodes.
 """
@@ -15,14 +15,14 @@ from core.context import Context
 from core.facts.keys import ephemeral_key, home_key, read_link_key
 from core.facts.removed_peers import Position, position, removed_peers
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
-from core.ipam.allocator import Allocator
+from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
-from core.ipam.quorum import required_voters
-from core.ipam.unreachable_peers import HELD_LINKS_MS, removal_caveat
+from core.ipam.removal.quorum import required_voters
+from core.ipam.removal.unreachable_peers import HELD_LINKS_MS, removal_caveat
+from core.mesh.connections.reauthentication import JUMP_MS
+from core.mesh.connections.sessions import HEARTBEAT_MS, SILENCE_MS
 from core.mesh.ephemeral_peers import is_ephemeral, timeout_of
 from core.mesh.mesh import Mesh
-from core.mesh.reauthentication import JUMP_MS
-from core.mesh.sessions import HEARTBEAT_MS, SILENCE_MS
 from core.types import PeerName
 
 TIMER = "ephemeral/check"

@@ -25,7 +25,7 @@ from core.context import Context
 from core.dns.registry import Registry
 from core.facts.keys import peer_key
 from core.facts.types import NAMES, AttachmentRecord, LinkRecord, PeerRecord, TargetList, TargetRecord, put
-from core.ipam.allocator import Allocator
+from core.ipam.allocation.allocator import Allocator
 from core.log_level import LogLevel
 from core.mesh.mesh import Mesh
 from core.persistence.pending_writes import PendingWrites

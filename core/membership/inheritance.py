@@ -14,7 +14,7 @@ from core.context import Context
 from core.facts.keys import RING_PREFIX, SEED_PREFIX, node_key, read_retired_key, ring_prefix
 from core.facts.removed_peers import is_obsolete, position
 from core.facts.types import KINDS, NodeRecord, PolicyRecord, RetiredRecord, RingClaim, ServiceRecord, put
-from core.ipam.ring import Ring, rank_of
+from core.ipam.ring.ring import Ring, rank_of
 from core.policy.registry import KUBERNETES
 from core.types import Address, PeerName
 from crdt.fact import Change, Fact

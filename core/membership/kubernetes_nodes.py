@@ -2,7 +2,7 @@
 
 Each agent publishes which node it runs on, and connects to the other nodes in the list. When a node has been deleted
 and has been unreachable for a minute, one of the remaining nodes takes over its address ranges, as `weave rmpeer` does
-(`core.ipam.takeover`). Manually configured peers are not affected.
+(`core.ipam.removal.takeover`). Manually configured peers are not affected.
 
 When a migration from Weave Net finishes, the API server records the placeholder `WEAVE_NET` as the initial owner of the
 range. If all nodes lose their state afterwards, they treat the placeholder as a deleted node.
@@ -21,12 +21,12 @@ from core.events import ClusterNode, NodesListed
 from core.facts.keys import node_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import NodeRecord, put
-from core.ipam.allocator import Allocator
-from core.ipam.bootstrap import NAMES_MAX
+from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
-from core.ipam.quorum import TARGETS_MAX, required_voters, waits_indefinitely
-from core.ipam.takeover_votes import takeovers, unanswered
-from core.ipam.unreachable_peers import removal_caveat
+from core.ipam.removal.quorum import TARGETS_MAX, required_voters, waits_indefinitely
+from core.ipam.removal.takeover_votes import takeovers, unanswered
+from core.ipam.removal.unreachable_peers import removal_caveat
+from core.ipam.ring.bootstrap import NAMES_MAX
 from core.log_level import LogLevel
 from core.membership.migration import progress, unclaimed
 from core.mesh.mesh import Mesh

@@ -1,9 +1,9 @@
 """Tracks a live migration from Weave Net: the hosts that still run Weave Net, their DNS records and their addresses.
 
 On migrated hosts, the whole IP range initially belongs to a placeholder peer, `WEAVE_NET`. Each migrated host takes
-from the placeholder the ranges that the host owned in Weave Net (`core.ipam.owned_ranges`). No consensus is needed, so
-running containers keep their addresses without waiting for another host. Weave Net and weavenet each see the other
-network's ranges as belonging to an unreachable peer, and do not allocate from those ranges.
+from the placeholder the ranges that the host owned in Weave Net (`core.ipam.ring.owned_ranges`). No consensus is
+needed, so running containers keep their addresses without waiting for another host. Weave Net and weavenet each see the
+other network's ranges as belonging to an unreachable peer, and do not allocate from those ranges.
 
 The first migrated host runs the migration gateway, a Weave Net router that forwards traffic between the two networks.
 That host's agent reads Weave Net's state through the gateway, and publishes which hosts have not migrated yet. Ranges
@@ -21,9 +21,9 @@ from core.events import FinishMigration, SetRemainingHosts
 from core.facts.index import FactIndex
 from core.facts.keys import migration_key
 from core.facts.types import MigrationRecord, gone, put
-from core.ipam.allocator import Allocator
-from core.ipam.quorum import required_voters
-from core.ipam.ring import Ring
+from core.ipam.allocation.allocator import Allocator
+from core.ipam.removal.quorum import required_voters
+from core.ipam.ring.ring import Ring
 from core.types import PeerName, RequestId
 
 SHOWN_MAX = 50

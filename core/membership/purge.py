@@ -27,12 +27,12 @@ from core.facts.purge_list import (
 )
 from core.facts.removed_peers import is_obsolete, position, removed_peers
 from core.facts.types import ForgottenRecord, HomeRecord, PeerRecord, PurgedRecord, RetiredRecord, gone, put
-from core.ipam.allocator import Allocator
-from core.ipam.owned_ranges import Space
+from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
-from core.ipam.ring import OwnedRange
-from core.ipam.takeover_votes import takeovers
-from core.ipam.unreachable_peers import HELD_LINKS_MS
+from core.ipam.removal.takeover_votes import takeovers
+from core.ipam.removal.unreachable_peers import HELD_LINKS_MS
+from core.ipam.ring.owned_ranges import Space
+from core.ipam.ring.ring import OwnedRange
 from core.log_level import LogLevel
 from core.membership.inheritance import facts_of, inherited_facts, superseded_claims
 from core.mesh.ephemeral_peers import is_ephemeral

@@ -8,16 +8,16 @@ from core.context import Context
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import LinkRecord, PeerRecord
 from core.health.problems import Problem
-from core.mesh.configured_targets import named_targets
-from core.mesh.departed_peers import DepartedPeers
-from core.mesh.dialler import Dialler, DialTarget
+from core.mesh.connections.configured_targets import named_targets
+from core.mesh.connections.departed_peers import DepartedPeers
+from core.mesh.connections.dialler import Dialler, DialTarget
+from core.mesh.connections.session import Session
+from core.mesh.connections.sessions import Sessions
 from core.mesh.ephemeral_peers import is_ephemeral
-from core.mesh.session import Session
-from core.mesh.sessions import Sessions
-from core.mesh.short_ids import ShortIds
+from core.mesh.routing.short_ids import ShortIds
+from core.mesh.routing.topology import Topology
 from core.mesh.status import ConnectionStatus, MeshStatus, PeerLink, PeerStatus
-from core.mesh.topology import Topology
-from core.mesh.transport_selection import TransportSelection
+from core.mesh.transports.transport_selection import TransportSelection
 from core.types import PeerName, host_port_of
 
 NO_AGENT = (

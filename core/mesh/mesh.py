@@ -26,20 +26,20 @@ from core.kernel.objects import Identity, Tunnel
 from core.kernel.scope import EVERYTHING
 from core.mesh.build_status import describe
 from core.mesh.capacity import full_alarm
-from core.mesh.configured_targets import targets_in
-from core.mesh.dialler import Dialler
-from core.mesh.gossip import Gossip
-from core.mesh.message_relay import Relay
-from core.mesh.passwords import password_alarms
-from core.mesh.reauthentication import Renewal
-from core.mesh.session import Closed
-from core.mesh.sessions import Sessions
-from core.mesh.short_ids import ShortIds
-from core.mesh.sparse_graph import SparseGraph
+from core.mesh.connections.configured_targets import targets_in
+from core.mesh.connections.dialler import Dialler
+from core.mesh.connections.passwords import password_alarms
+from core.mesh.connections.reauthentication import Renewal
+from core.mesh.connections.session import Closed
+from core.mesh.connections.sessions import Sessions
+from core.mesh.connections.sparse_graph import SparseGraph
+from core.mesh.gossip.gossip import Gossip
+from core.mesh.gossip.message_relay import Relay
+from core.mesh.routing.short_ids import ShortIds
+from core.mesh.routing.topology import TIMER as ROUTES
+from core.mesh.routing.topology import Topology
 from core.mesh.status import MeshStatus
-from core.mesh.topology import TIMER as ROUTES
-from core.mesh.topology import Topology
-from core.mesh.transport_selection import TransportSelection
+from core.mesh.transports.transport_selection import TransportSelection
 from core.persistence.previous_incarnations import previous_incarnations
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import LinkId, PeerName

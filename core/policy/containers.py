@@ -12,7 +12,7 @@ from core.events import RemotePod, RemotePodsListed
 from core.facts.keys import ATTACHMENT_PREFIX, node_key, read_attachment_key, read_turn_key, underlay_key
 from core.facts.types import AttachmentRecord, NodeRecord, TurnRecord, UnderlayRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED, AttachmentId
-from core.mesh.underlay_and_mtu import addresses_of
+from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.model import PROTOCOLS

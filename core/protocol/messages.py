@@ -15,7 +15,7 @@ from crdt.fact import Delta, Origin
 PROTOCOL_MIN = 1
 PROTOCOL_MAX = 1
 LINK, PATH, NOTHING = NEEDS = ("link", "path", "nothing")
-"""What a connection is for, see `core.mesh.sparse_graph`."""
+"""What a connection is for, see `core.mesh.connections.sparse_graph`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,17 +19,17 @@ from core.facts.index import FactIndex
 from core.facts.keys import home_key, peer_key, read_attachment_key
 from core.facts.types import AttachmentRecord, HomeRecord, PeerRecord
 from core.ipam.address_range import universe_of
-from core.ipam.bootstrap import Bootstrap
-from core.ipam.delayed_release import DelayedRelease
-from core.ipam.leases import Leases
-from core.ipam.owned_ranges import Space
+from core.ipam.allocation.delayed_release import DelayedRelease
+from core.ipam.allocation.leases import Leases
+from core.ipam.removal.takeover_votes import apply_fences
+from core.ipam.ring.bootstrap import Bootstrap
+from core.ipam.ring.owned_ranges import Space
 from core.ipam.status import IpamStatus
 from core.ipam.status import describe as describe_ipam
-from core.ipam.takeover_votes import apply_fences
 from core.kernel.desired_interfaces import host_side_ifname
 from core.mesh.build_status import describe_facts
-from core.mesh.short_ids import ShortIds
-from core.mesh.topology import Topology
+from core.mesh.routing.short_ids import ShortIds
+from core.mesh.routing.topology import Topology
 from core.policy.workloads import workload_names
 from core.services.build_status import describe
 from core.services.registry import ServiceRegistry

@@ -26,7 +26,7 @@ from typing import Protocol
 
 from core.events import PathDown, PathUp
 from core.kernel.objects import FASTDP, SLEEVE, STREAM, Tunnel
-from core.mesh.transport_selection import PROBER
+from core.mesh.transports.transport_selection import PROBER
 from core.types import PeerName
 from datapath.sleeve.control import (
     BEAT_MS,

@@ -20,7 +20,7 @@ LINGERING_MAX = 2
 """The maximum number of tunnels to one neighbour, besides the newest and the one in use."""
 HOLD_MS = 70_000
 """How long a tunnel of an earlier agent waits for a new session with its neighbour. That is a little longer than the
-neighbour's agent keeps the link (`core.mesh.sessions.HOLD_MS`)."""
+neighbour's agent keeps the link (`core.mesh.connections.sessions.HOLD_MS`)."""
 GROW_MS = 1_000
 """How long a working new tunnel may take to confirm the same path MTU as the old one."""
 

@@ -12,7 +12,7 @@ import re
 from functools import cache
 from pathlib import Path
 
-from core.ipam.unreachable_peers import CAVEAT
+from core.ipam.removal.unreachable_peers import CAVEAT
 
 
 def former_wordings(line: str) -> tuple[str, ...]:

@@ -45,7 +45,7 @@ from core.effects import Answer, Effect, ListContainers, Persist
 from core.events import Event
 from core.facts.index import FactIndex
 from core.facts.keys import RETIRED_PREFIX
-from core.ipam.pending_reasons import Obstacle
+from core.ipam.allocation.pending_reasons import Obstacle
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import ContainerAddress, ContainerVeth, KernelObject, Op, OpResult, Verb
 from core.kernel.plan import EXPOSED

@@ -1,8 +1,8 @@
 """Checks that a network's first host rejoins IP address allocation correctly after a reinstall (invariant I20).
 
 The first host is launched without peers, so after a reinstall it assumes that the network is new. Until its former
-peers reconnect, it allocates provisional addresses, which may already be in use (`core.ipam.reinstalled_founder`). The
-simulator checks that:
+peers reconnect, it allocates provisional addresses, which may already be in use
+(`core.ipam.allocation.reinstalled_founder`). The simulator checks that:
 
 - Only a host that was launched without peers changes the address of a running container.
 - After faults end, no container keeps a provisional address that another container also has.

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from core.facts.index import FactIndex
 from core.facts.types import NAMES, AddressRecord
-from core.ipam.pending_allocations import PENDING_MAX
+from core.ipam.allocation.pending_allocations import PENDING_MAX
 from core.persistence.pending_writes import COMMITS_MAX
 from core.replica import Replica
 from core.types import PeerName

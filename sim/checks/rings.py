@@ -14,7 +14,7 @@ from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.types import NOBODY
 from core.ipam.peer_names import PeerLabels
-from core.ipam.ring import Ring, RingView, rank_of
+from core.ipam.ring.ring import Ring, RingView, rank_of
 from core.replica import Replica
 from core.types import Address, Subnet, address_text
 from sim.expected.state import Violation

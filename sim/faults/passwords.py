@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from core.mesh.passwords import with_passwords
+from core.mesh.connections.passwords import with_passwords
 from sim.action import ActionCategory, HostAction
 from sim.simulation import Simulation
 

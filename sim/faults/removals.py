@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from core.events import RemovePeers as RemoveCommand
 from core.facts.keys import peer_key, takeover_key
 from core.facts.types import NOBODY, PeerRecord, TakeoverRecord
-from core.ipam.ring import rank_of
+from core.ipam.ring.ring import rank_of
 from core.replica import Replica
 from core.types import Address
 from sim.action import Action, ActionCategory, HostAction, HostIndex

@@ -47,7 +47,7 @@ from core.facts.types import (
     parse,
 )
 from core.kernel.objects import Done, Op, OpResult, RetryLater, Unchanged, Verb
-from core.mesh.configured_targets import targets_in
+from core.mesh.connections.configured_targets import targets_in
 from core.protocol.messages import Deltas, Message, Routed, SpaceAsk
 from core.types import Address, address_text
 from crdt.fact import Fact, Origin

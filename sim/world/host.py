@@ -17,7 +17,7 @@ from core.effects import Answer, Effect, Persist
 from core.events import Event
 from core.facts.index import FactIndex
 from core.kernel.objects import Op, OpResult
-from core.mesh.passwords import Keys
+from core.mesh.connections.passwords import Keys
 from core.protocol.messages import Message
 from core.types import Instant, LinkId, RequestId, address_of
 from crdt.store import Store

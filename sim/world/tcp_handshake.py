@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from core.events import DialFailed, Event, LinkUp
 from core.health.problems import Problem
-from core.mesh.passwords import Keys, acceptor_key, attempts
+from core.mesh.connections.passwords import Keys, acceptor_key, attempts
 from core.types import HostPort, LinkId
 from sim.world.host import Host
 from sim.world.names import address_of, nat_address_of

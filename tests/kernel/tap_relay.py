@@ -7,7 +7,7 @@ import os
 import select
 import threading
 
-from core.mesh.forwarding_state import TAP_NAME
+from core.mesh.forwarding.forwarding_state import TAP_NAME
 from datapath.sleeve import frame
 from datapath.sleeve.tap import open_tap
 from tests.kernel.datapath_world import Host

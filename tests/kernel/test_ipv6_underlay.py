@@ -13,7 +13,7 @@ import pytest
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
-from core.mesh.forwarding_state import NOWHERE
+from core.mesh.forwarding.forwarding_state import NOWHERE
 from datapath.checks.kernel_features import has_esp_ipv6
 from datapath.netns import run_in
 from tests.kernel.forged import BROADCAST_MAC, IPV4, MARK_SIZE, ethernet, packet

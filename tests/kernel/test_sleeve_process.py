@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from core.events import PathDown, PathUp
-from core.mesh.transport_selection import PROBER
+from core.mesh.transports.transport_selection import PROBER
 from datapath.sleeve.__main__ import AUTOGROUP, NICENESS
 from datapath.sleeve.privileges import USER
 from datapath.sleeve.spare_sockets import POOL_SIZE

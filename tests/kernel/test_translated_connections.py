@@ -18,7 +18,7 @@ import pytest
 from core.health.diagnostic import OK
 from core.kernel.nat_objects import NatRules
 from core.kernel.objects import SLEEVE, NextHop, Tap, Verb
-from core.mesh.forwarding_state import TAP_NAME
+from core.mesh.forwarding.forwarding_state import TAP_NAME
 from datapath.checks.diagnostics import Case, kernel_findings
 from datapath.netns import run_in
 from tests.kernel.datapath_world import MTU, PORT, Namespace, devices, sh

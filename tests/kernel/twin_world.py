@@ -29,8 +29,8 @@ from core.kernel.objects import (
     Verb,
 )
 from core.kernel.plan import plan
-from core.mesh.forwarding_state import overlay_objects
-from core.mesh.routing import Graph, next_hops, trees
+from core.mesh.forwarding.forwarding_state import overlay_objects
+from core.mesh.routing.routing import Graph, next_hops, trees
 from core.types import HostPort, PeerName, ShortId
 from datapath.bpf.programs import DROP_REASONS
 from sim.world.kernel import FakeKernel

@@ -19,9 +19,9 @@ from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
 from core.ipam.address_range import universe_of
-from core.ipam.address_requests import AddressRequests
-from core.ipam.allocator import Allocator
-from core.ipam.takeover_votes import TakeoverVotes
+from core.ipam.allocation.address_requests import AddressRequests
+from core.ipam.allocation.allocator import Allocator
+from core.ipam.removal.takeover_votes import TakeoverVotes
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, Cidr, Instant, PeerName, RequestId
 from crdt.fact import Change, Delta, Origin

@@ -15,7 +15,7 @@ from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.keys import short_id_key
 from core.facts.types import KINDS, LinkRecord, ShortIdRecord, gone, put
-from core.mesh.short_ids import ShortIds
+from core.mesh.routing.short_ids import ShortIds
 from core.types import PeerName
 from crdt.fact import Change, Origin
 from crdt.store import Pool, Store

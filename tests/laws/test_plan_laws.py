@@ -25,7 +25,7 @@ from core.kernel.objects import (
     VxlanPort,
 )
 from core.kernel.plan import blocked_by_failure, plan
-from core.mesh.forwarding_state import overlay_objects
+from core.mesh.forwarding.forwarding_state import overlay_objects
 from core.types import HostPort, PeerName, ShortId
 from sim.world.kernel import FakeKernel
 

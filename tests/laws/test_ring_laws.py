@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from core.facts.types import NOBODY, RingClaim
-from core.ipam.owned_ranges import _gaps
-from core.ipam.ring import RingView, rank_of
+from core.ipam.ring.owned_ranges import _gaps
+from core.ipam.ring.ring import RingView, rank_of
 from core.types import Address, PeerName
 from crdt.layers import Layer, Layers
 

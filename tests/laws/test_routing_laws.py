@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from core.facts.index import FactIndex
 from core.facts.keys import link_key, peer_key
 from core.facts.types import LinkRecord, PeerRecord, gone, put
-from core.mesh.routing import Graph, next_hops, trees
-from core.mesh.topology import read_graphs
+from core.mesh.routing.routing import Graph, next_hops, trees
+from core.mesh.routing.topology import read_graphs
 from core.types import PeerName
 from crdt.fact import Fact, Origin
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from core.facts.types import RingClaim
 from core.ipam.address_range import Universe, universe_of
-from core.ipam.bootstrap import _division
-from core.ipam.ring import RingView, is_sound
+from core.ipam.ring.bootstrap import _division
+from core.ipam.ring.ring import RingView, is_sound
 from core.types import Address, PeerName, Subnet, address_of
 
 NAMES = tuple(f"{index:02x}:00:00:00:00:00" for index in range(1, 10))

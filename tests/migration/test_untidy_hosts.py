@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from core.ipam.delayed_release import RELEASE_DELAY_MS
+from core.ipam.allocation.delayed_release import RELEASE_DELAY_MS
 from tests.docker.systemd_host import NEEDS
 from tests.migration.hosts import namespace_hosts
 from tests.migration.network import NEEDS_WEAVE_NET, PROXY, SCRIPT, Host, Network, add_unit, drop_input, on_all

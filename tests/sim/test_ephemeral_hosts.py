@@ -9,7 +9,7 @@ import pytest
 
 from core.facts.keys import read_retired_key
 from core.facts.types import EphemeralRecord, RetiredRecord, RingClaim
-from core.ipam import owned_ranges
+from core.ipam.ring import owned_ranges
 from sim.actions import ConnectTo, CutPower, Heal, HostIndex, Kill, RemovePeers, ShutDown, Split, Start, Take
 from sim.generate import autoscaling
 from sim.run import Run

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from core.config import WEAVE_NET, Config, SeedMode
-from core.ipam.delayed_release import RELEASE_DELAY_MS
+from core.ipam.allocation.delayed_release import RELEASE_DELAY_MS
 from core.kernel.ifnames_and_macs import host_ifname, inner_ifname
 from core.kernel.objects import Bridge, LibnetworkVeth
 from core.replica import Replica

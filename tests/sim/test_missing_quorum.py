@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from core.ipam.pending_reasons import Obstacle
+from core.ipam.allocation.pending_reasons import Obstacle
 from core.replica import Replica
 from sim.actions import HostIndex, Relaunch, Take
 from sim.run import Run

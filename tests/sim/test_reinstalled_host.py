@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.config import SeedMode
-from core.ipam.reinstalled_founder import WINDOW_MS
+from core.ipam.allocation.reinstalled_founder import WINDOW_MS
 from sim.actions import (
     Attach,
     ClaimAddress,

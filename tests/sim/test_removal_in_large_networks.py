@@ -17,7 +17,7 @@ from core.effects import Effect
 from core.events import Event
 from core.facts.keys import read_retired_key
 from core.facts.types import FenceRecord, RetiredRecord, TakeoverRecord
-from core.ipam import takeover, takeover_votes
+from core.ipam.removal import takeover, takeover_votes
 from core.replica import Replica
 from core.types import Instant
 from sim.actions import Action, CutPower, DeleteNode, Heal, HostIndex, RemovePeers, Split, Start, Take

@@ -78,8 +78,8 @@ def test_old_session_is_kept_while_the_connection_for_rekeying_fails(monkeypatch
 def test_clock_jump_also_rekeys_sessions_with_an_older_version(
     host: HostIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("core.mesh.sessions.addresses_of", lambda _: "")
-    monkeypatch.delattr("core.mesh.reauthentication.Renew")
+    monkeypatch.setattr("core.mesh.connections.sessions.addresses_of", lambda _: "")
+    monkeypatch.delattr("core.mesh.connections.reauthentication.Renew")
     network = LosslessNetwork(TWO, password=True)
     before = secrets(network, host)
     network.perform(StepClock(host, HOUR_MS))
@@ -95,6 +95,6 @@ def test_trusted_subnet_does_not_disable_encryption_through_a_nat_except_with_ol
     behind_nat: bool, is_older: bool, shown: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if is_older:
-        monkeypatch.setattr("core.mesh.sessions.addresses_of", lambda _: "")
+        monkeypatch.setattr("core.mesh.connections.sessions.addresses_of", lambda _: "")
     hosts = (HostSpec("a", trusts=True), HostSpec("b", (A,), trusts=True, behind_nat=behind_nat))
     assert LosslessNetwork(hosts, password=True).connections() == {f"established {shown}"}

@@ -13,7 +13,7 @@ from core.effects import Hangup, Note, Refusal
 from core.events import DialFailed, LinkDown, PathDown, PersistFailed, ProtocolViolated
 from core.facts.causes import Reason
 from core.facts.types import AttachmentRecord, RingClaim, _parse_again
-from core.ipam.pending_allocations import AllocationFailed, Delay
+from core.ipam.allocation.pending_allocations import AllocationFailed, Delay
 from core.ipam.status import IpamStatus
 from core.kernel.objects import Refused, RetryLater
 from core.protocol.messages import NameTaken, SpaceRefused

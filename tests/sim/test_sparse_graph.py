@@ -12,9 +12,9 @@ from bench.large_network import OLDER
 from bench.released_agent import Release
 from core.config import SeedMode
 from core.facts.types import LinkRecord, TargetRecord
-from core.mesh.configured_targets import SINGLE_MAX
-from core.mesh.direct_paths import IDLE_MS
-from core.mesh.own_links import OwnLinks
+from core.mesh.connections.configured_targets import SINGLE_MAX
+from core.mesh.connections.direct_paths import IDLE_MS
+from core.mesh.transports.own_links import OwnLinks
 from sim.actions import Attach, SetPassword
 from sim.explore.campaign import explore
 from sim.large_network import LargeNetwork

@@ -45,7 +45,7 @@ def test_tutorial_timeline_shows_the_violation_that_its_scenario_produces() -> N
     scenario = load((TUTORIAL / "nobody-is-asked.json").read_text("utf-8"))
     assert len(scenario.steps) <= 6
     assert not play(scenario).violation
-    targets = ("core.ipam.takeover.required_voters", "core.ipam.takeover_votes.required_voters")
+    targets = ("core.ipam.removal.takeover.required_voters", "core.ipam.removal.takeover_votes.required_voters")
     with patch(targets[0], lambda context, _: (context.me,)), patch(targets[1], lambda context, _: (context.me,)):
         violation = play(scenario).violation
     assert violation.startswith("I3: ")

@@ -12,7 +12,7 @@ from prometheus_client.registry import Collector
 from core.health.drop_counters import Counters
 from core.health.problems import Problem
 from core.mesh.status import ConnectionStatus
-from core.mesh.transport_selection import TRANSPORTS
+from core.mesh.transports.transport_selection import TRANSPORTS
 from core.views.status import Status
 
 TRAILING_ZERO = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)

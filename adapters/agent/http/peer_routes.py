@@ -17,7 +17,7 @@ from adapters.shared.join_token import MISPLACED, resembles_token
 from adapters.shared.peer_address import parse_target
 from core.effects import Ok, Refusal
 from core.events import Connect, Forget, Leave, Prime, RemovePeers
-from core.ipam.pending_allocations import CATCHING_UP
+from core.ipam.allocation.pending_allocations import CATCHING_UP
 
 RESOLVE_TIMEOUT_S = 5.0
 LOOKUPS_MAX = 4

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 
 from adapters.agent.kubernetes.api_client import MISSING, ApiClient, ApiError, Json, pause
 from core.config import WEAVE_NET
-from core.ipam.bootstrap import NAMES_MAX
+from core.ipam.ring.bootstrap import NAMES_MAX
 from core.log_level import LogLevel, WriteLog
 
 NAMESPACE, NAME = "kube-system", "weave-net"
@@ -36,7 +36,7 @@ class RangeDivision:
     """Reads the division of the range from the API server, or stores the one that this node knows or proposes.
 
     `node_agent` runs it, and `core.membership.kubernetes_nodes.ClusterNodes` computes the proposal.
-    `core.ipam.bootstrap` explains why the nodes do not vote instead. The ConfigMap is created and deleted with the
+    `core.ipam.ring.bootstrap` explains why the nodes do not vote instead. The ConfigMap is created and deleted with the
     manifest.
     """
 

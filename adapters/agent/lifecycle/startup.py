@@ -31,7 +31,7 @@ from adapters.shared.password import (
     stretched,
 )
 from adapters.shared.saved_config import Launch, SavedConfig
-from core.mesh.passwords import with_passwords
+from core.mesh.connections.passwords import with_passwords
 
 INTERNAL = (READY_FD, READY_FILE, REPLACES, FD_OPTION, KEY_FD_OPTION, KEY_FILE_OPTION)
 """The internal options, each with a value, that only weavenet's own programs pass. They precede the user's options."""

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from adapters.agent.mesh.handshake import TOO_MANY, Handshake, HandshakeSucceeded, Refused, StreamRequested
 from adapters.shared.password import has_trailing_newline, keys_of
 from core.health.problems import Problem, socket_problem
-from core.mesh.passwords import attempts
+from core.mesh.connections.passwords import attempts
 
 HANDSHAKE_TIMEOUT_S = 10.0
 """For two round trips. Weave Net has the same limit."""

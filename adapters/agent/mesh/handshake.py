@@ -24,7 +24,7 @@ from hashlib import blake2b
 from typing import Any
 
 from core.health.problems import Problem
-from core.mesh.passwords import Keys, acceptor_key, attempts
+from core.mesh.connections.passwords import Keys, acceptor_key, attempts
 from core.protocol.key_derivation import STREAM_PREAMBLE, STREAM_TAG_SIZE
 
 MAGIC = b"weave"
@@ -125,7 +125,7 @@ class Handshake:
     identifies the session. If only one end has a password, both ends close the connection.
 
     While the password is being rotated, a host has two passwords, but uses only one of them in each handshake. The
-    flags `WANTS_NEW` and `HAS_TWO` help the ends to choose the same password (`core.mesh.passwords`).
+    flags `WANTS_NEW` and `HAS_TWO` help the ends to choose the same password (`core.mesh.connections.passwords`).
     """
 
     def __init__(

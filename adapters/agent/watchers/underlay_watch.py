@@ -20,7 +20,7 @@ from adapters.shared.clock import until_tick_s
 from adapters.shared.options.settings import MTU_OVERHEAD
 from core.events import UnderlayChanged
 from core.log_level import LogLevel, WriteLog
-from core.mesh.underlay_and_mtu import ADDRESSES_MAX
+from core.mesh.transports.underlay_and_mtu import ADDRESSES_MAX
 from core.replica import Replica
 
 BATCH_S = 0.5

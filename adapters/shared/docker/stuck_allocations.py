@@ -12,7 +12,7 @@ from collections.abc import Collection, Coroutine
 from typing import Any, TypeVar
 
 from adapters.shared.agent_client import Agent, AgentError
-from core.ipam.pending_reasons import Obstacle
+from core.ipam.allocation.pending_reasons import Obstacle
 
 POLL_INTERVAL_S = 3.0
 """The interval between queries to the agent. Hosts that can grant an address do so within a second."""

@@ -11,8 +11,8 @@ from core.facts.index import FactIndex
 from core.facts.keys import decided_key, read_address_key, read_attachment_key, read_retired_key, ring_prefix
 from core.facts.types import NOBODY, AddressRecord, AttachmentRecord, RetiredRecord, RingClaim, SeedAccepted
 from core.ipam.address_range import Universe
-from core.ipam.ring import Ring, is_sound, rank_of
-from core.ipam.ring_membership import ring_id_of
+from core.ipam.ring.ring import Ring, is_sound, rank_of
+from core.ipam.ring.ring_membership import ring_id_of
 from core.types import Address, address_text, cidr_of
 from core.views.why.evidence import Evidence, ParsedFact, Step, cited, span_text
 from crdt.fact import Origin

@@ -23,7 +23,7 @@ from core.events import (
 )
 from core.facts.keys import peer_key, target_key
 from core.facts.types import PeerRecord, TargetList, TargetRecord, put
-from core.mesh.configured_targets import SINGLE_MAX, named_targets, targets_in
+from core.mesh.connections.configured_targets import SINGLE_MAX, named_targets, targets_in
 from core.mesh.mesh import ALONE
 from core.protocol.messages import Buckets, Deltas, Have, Need
 from core.types import Instant, RequestId

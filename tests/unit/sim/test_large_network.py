@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from core.mesh.routing import Graph
+from core.mesh.routing.routing import Graph
 from core.types import PeerName
 from sim.large_network import LargeNetwork, static_mesh
 from sim.world.names import peer_name

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from core.events import UnderlayChanged
 from core.kernel.objects import ContainerVeth
-from core.mesh.underlay_and_mtu import MTU_RAISE_DELAY_MS
+from core.mesh.transports.underlay_and_mtu import MTU_RAISE_DELAY_MS
 from sim.actions import Attach, Kill, Start
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
 

@@ -20,7 +20,7 @@ from adapters.shared.docker import events as events_module
 from adapters.shared.docker import stuck_allocations
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
 from adapters.shared.options.docker_proxy import ProxyOptions
-from core.ipam.pending_reasons import Obstacle
+from core.ipam.allocation.pending_reasons import Obstacle
 
 ID = "ab" * 32
 OPTIONS = ProxyOptions(

@@ -11,7 +11,7 @@ from core.effects import Ok, Refusal
 from core.events import AttachRequested, DetachRequested
 from core.facts.keys import interface_key
 from core.facts.types import InterfaceRecord
-from core.ipam.delayed_release import RELEASE_DELAY_MS, TIMER
+from core.ipam.allocation.delayed_release import RELEASE_DELAY_MS, TIMER
 from core.kernel.objects import ContainerRoute, ContainerVeth
 from core.types import RequestId
 from tests.unit.core.attach.test_attachments import NETNS, Host

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.ipam.address_range import Universe, amount, hosts_of, sizes_of, subnets_of, universe_of
-from core.ipam.bootstrap import ring_id_of
+from core.ipam.ring.bootstrap import ring_id_of
 from core.types import Address, Subnet, address_of, address_text, subnet_of
 
 DUAL = universe_of("10.32.0.0/12,fd00:10:32::/64")

@@ -10,10 +10,10 @@ from core.config import Config, SeedMode
 from core.events import ContainerGone, Lookup
 from core.facts.keys import peer_key, ring_key
 from core.facts.types import PeerRecord, RingClaim, put
-from core.ipam import owned_ranges
-from core.ipam.delayed_release import RELEASE_DELAY_MS
-from core.ipam.pending_allocations import PENDING_MAX
-from core.ipam.space_requests import AGAIN_MS, REST_MS, SILENCE_MS
+from core.ipam.allocation.delayed_release import RELEASE_DELAY_MS
+from core.ipam.allocation.pending_allocations import PENDING_MAX
+from core.ipam.ring import owned_ranges
+from core.ipam.ring.space_requests import AGAIN_MS, REST_MS, SILENCE_MS
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Cidr, address_of, cidr_of, subnet_of
 from tests.laws.ipam_cluster import Cluster, Host, cidr_texts

@@ -10,7 +10,7 @@ from core.events import Allocate
 from core.facts.keys import decided_key, proposal_key
 from core.facts.types import RingClaim, SeedAccepted, SeedProposal, TargetRecord, put
 from core.ipam.address_range import universe_of
-from core.ipam.bootstrap import divide, ring_id_of
+from core.ipam.ring.bootstrap import divide, ring_id_of
 from core.types import Address, Instant, PeerName
 from crdt.fact import Origin
 from crdt.store import Store

@@ -11,7 +11,7 @@ from core.events import ContainerGone, FreeIdle, Lookup, SetDockerState
 from core.facts.keys import attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord, gone, put
 from core.ipam.address_range import universe_of
-from core.ipam.delayed_release import RELEASE_DELAY_MS
+from core.ipam.allocation.delayed_release import RELEASE_DELAY_MS
 from core.types import Cidr
 from tests.laws.ipam_cluster import Cluster, Host
 

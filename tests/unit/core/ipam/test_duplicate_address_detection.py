@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from core.events import AddressesProbed
 from core.facts.types import AttachmentRecord, put
-from core.ipam import duplicate_address_detection
-from core.ipam.duplicate_address_detection import FOREIGN_ADDRESSES_MAX, REMEMBERED_MS
+from core.ipam.allocation import duplicate_address_detection
+from core.ipam.allocation.duplicate_address_detection import FOREIGN_ADDRESSES_MAX, REMEMBERED_MS
 from core.types import Address, address_of
 from crdt.fact import Fact, Origin
 from tests.laws.ipam_cluster import Cluster, Host

@@ -9,7 +9,7 @@ from core.facts.causes import reason_of
 from core.facts.index import FactIndex
 from core.facts.keys import address_key
 from core.facts.types import AddressRecord, put
-from core.ipam.leases import Leases
+from core.ipam.allocation.leases import Leases
 from core.types import Address, Cidr, Instant, PeerName
 from crdt.fact import Fact, Origin
 from crdt.store import Store

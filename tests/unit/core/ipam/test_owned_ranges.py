@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from core.facts.keys import ring_key
 from core.facts.types import NOBODY, RingClaim, put
-from core.ipam.allocator import RingParts
-from core.ipam.owned_ranges import MERGE_FROM_RANGES
+from core.ipam.allocation.allocator import RingParts
+from core.ipam.ring.owned_ranges import MERGE_FROM_RANGES
 from core.types import Address, Instant
 from crdt.fact import Fact, Origin
 from tests.laws.ipam_cluster import Cluster

@@ -5,11 +5,11 @@ from __future__ import annotations
 from core.facts.causes import reason_of
 from core.facts.keys import ring_key, takeover_key
 from core.facts.types import RingClaim, TakeoverRecord, put
-from core.ipam.leases import Leases
-from core.ipam.owned_ranges import Space
-from core.ipam.pending_allocations import AddressFinder, PendingAllocation, SpaceNeeded
-from core.ipam.ring_membership import RingMembership
-from core.ipam.space_requests import SpaceRequests
+from core.ipam.allocation.leases import Leases
+from core.ipam.allocation.pending_allocations import AddressFinder, PendingAllocation, SpaceNeeded
+from core.ipam.ring.owned_ranges import Space
+from core.ipam.ring.ring_membership import RingMembership
+from core.ipam.ring.space_requests import SpaceRequests
 from core.types import Address, address_of, cidr_of
 from crdt.fact import Change
 from tests.laws.ipam_cluster import Cluster, Host

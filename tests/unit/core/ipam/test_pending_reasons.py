@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.ipam.pending_reasons import RANGE_FULL_HINT, Obstacle, obstacle_of
+from core.ipam.allocation.pending_reasons import RANGE_FULL_HINT, Obstacle, obstacle_of
 
 
 @pytest.mark.parametrize("obstacle", Obstacle)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from core.facts.types import RingClaim
 from core.ipam.address_range import universe_of
-from core.ipam.ring import NOBODY, Conflict, RingView, is_sound
+from core.ipam.ring.ring import NOBODY, Conflict, RingView, is_sound
 from core.types import Address, PeerName
 
 A, B, C = PeerName("a"), PeerName("b"), PeerName("c")

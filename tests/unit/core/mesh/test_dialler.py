@@ -6,7 +6,7 @@ from core.effects import Dial
 from core.events import CommandReceived, Connect, DialFailed, Forget, LinkUp
 from core.facts.keys import forgotten_key, link_key, peer_key
 from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, put
-from core.mesh.dialler import (
+from core.mesh.connections.dialler import (
     DIAL_INTERVAL_MS,
     EARLY_DIAL_MS,
     LOST_MS,

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from core.effects import Effect, Send, SetTimer
 from core.events import Allocate, CommandReceived
-from core.mesh.gossip import ANNOUNCE, ANNOUNCE_MS, ASK, FIRST_MS, ROUND
-from core.mesh.gossip_requests import REQUEST_TIMEOUT_MS
+from core.mesh.gossip.gossip import ANNOUNCE, ANNOUNCE_MS, ASK, FIRST_MS, ROUND
+from core.mesh.gossip.gossip_requests import REQUEST_TIMEOUT_MS
 from core.protocol.messages import Deltas, Digest, Have, Need
 from core.protocol.wire import decode, encode
 from core.types import RequestId

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from core.mesh.gossip_requests import REQUEST_TIMEOUT_MS, PendingRequests
+from core.mesh.gossip.gossip_requests import REQUEST_TIMEOUT_MS, PendingRequests
 from core.types import LinkId
 from crdt.fact import Origin
 

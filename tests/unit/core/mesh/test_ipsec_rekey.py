@@ -10,7 +10,7 @@ from core.effects import DumpKernel, Effect, Execute, SetTimer
 from core.events import KernelDumped, OpsDone
 from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, Refused, Tunnel, Verb
 from core.kernel.reconciler import RUN_TIMER
-from core.mesh.ipsec_rekey import RENEW_MIN_MS, RETIRE_MS, TIMER
+from core.mesh.forwarding.ipsec_rekey import RENEW_MIN_MS, RETIRE_MS, TIMER
 from core.protocol.messages import EspOffer, EspTaken, Hello
 from sim.world.kernel import FakeKernel
 from tests.unit.core.mesh.test_mesh_paths import NEXT_SESSION, SESSION, DatapathHost, config
@@ -92,7 +92,7 @@ def test_outbound_vxlan_is_blocked_until_the_neighbour_offers_a_key() -> None:
 @pytest.fixture(autouse=True)
 def no_clock_jump_detection(monkeypatch: pytest.MonkeyPatch) -> None:
     """Disable clock jump detection, which the frozen wall clock of a `Playbook` would trigger."""
-    monkeypatch.setattr("core.mesh.reauthentication.JUMP_MS", 1 << 62)
+    monkeypatch.setattr("core.mesh.connections.reauthentication.JUMP_MS", 1 << 62)
 
 
 def test_security_association_is_offered_only_after_it_is_installed() -> None:

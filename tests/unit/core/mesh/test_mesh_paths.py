@@ -19,7 +19,10 @@ from core.kernel.objects import (
     Tap,
     Tunnel,
 )
-from core.mesh.allowed_transports import (
+from core.mesh.connections.session import Session
+from core.mesh.connections.sessions import HOLD
+from core.mesh.forwarding.forwarding_state import NOWHERE
+from core.mesh.transports.allowed_transports import (
     FASTDP_IPV6,
     FOR_IPV6,
     LINK_LOCAL,
@@ -29,10 +32,7 @@ from core.mesh.allowed_transports import (
     link_policy_of,
     transports_of,
 )
-from core.mesh.forwarding_state import NOWHERE
-from core.mesh.session import Session
-from core.mesh.sessions import HOLD
-from core.mesh.transport_selection import ASSUMED_MS, TIMER
+from core.mesh.transports.transport_selection import ASSUMED_MS, TIMER
 from core.protocol.messages import Hello
 from core.types import HostPort, LinkId
 from tests.unit.core.frames import NEXT_SESSION, PEER_SHORT_ID, SESSION, DatapathHost

@@ -5,7 +5,7 @@ from __future__ import annotations
 from core.effects import SetTimer
 from core.events import KernelDumped
 from core.kernel.objects import FASTDP, SLEEVE, Tunnel
-from core.mesh.transport_selection import (
+from core.mesh.transports.transport_selection import (
     ASSUMED_MS,
     HANDOVER_MS,
     PROBER,

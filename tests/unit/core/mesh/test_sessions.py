@@ -8,8 +8,8 @@ from core.effects import Dial, Effect, Hangup, Send, SetTimer
 from core.events import DialFailed, LinkDown, ProtocolViolated
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
-from core.mesh.duplicate_peers import DISPUTE_MS, RESERVED_MS
-from core.mesh.sessions import CLOSED_SHOWN_MS, HEARTBEAT, HEARTBEAT_MS, QUEUED_MAX
+from core.mesh.connections.duplicate_peers import DISPUTE_MS, RESERVED_MS
+from core.mesh.connections.sessions import CLOSED_SHOWN_MS, HEARTBEAT, HEARTBEAT_MS, QUEUED_MAX
 from core.protocol.messages import Buckets, Digest, Heartbeat, Hello, NameTaken
 from core.types import LinkId, PeerName
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent

@@ -11,7 +11,7 @@ from core.effects import SetTimer
 from core.facts.index import FactIndex
 from core.facts.keys import link_key, peer_key
 from core.facts.types import LinkRecord, PeerRecord, put
-from core.mesh.topology import QUIET_MS_MIN, TIMER, Topology
+from core.mesh.routing.topology import QUIET_MS_MIN, TIMER, Topology
 from core.types import Instant, PeerName
 from crdt.fact import Fact, Origin
 from crdt.store import Store

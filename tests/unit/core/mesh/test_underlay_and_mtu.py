@@ -6,7 +6,7 @@ from core.events import AttachRequested, UnderlayChanged
 from core.facts.keys import link_key, peer_key, underlay_key
 from core.facts.types import LinkRecord, PeerRecord, UnderlayRecord, put
 from core.kernel.objects import Op, Verb
-from core.mesh.underlay_and_mtu import MTU_RAISE_TIMER
+from core.mesh.transports.underlay_and_mtu import MTU_RAISE_TIMER
 from crdt.fact import Origin
 from tests.unit.core.busy_host import INCARNATION, BusyHost
 from tests.unit.core.playbook import LOW, ME, Playbook, config

@@ -42,7 +42,8 @@ def test_failed_path_is_abandoned_in_about_three_seconds_while_probers_run() -> 
     assert transports(network) == [SLEEVE, SLEEVE]
     network.perform(Block(A, B, SLEEVE))
     network.wait(3_500)
-    # Without another route, the kernels try VXLAN again (`core.mesh.stalled_neighbours`) until the TCP stream is up.
+    # Without another route, the kernels try VXLAN again (`core.mesh.routing.stalled_neighbours`) until the TCP stream
+    # is up.
     assert transports(network) == [FASTDP, FASTDP]
     network.wait(10_000)
     assert transports(network) == [SLEEVE, SLEEVE]

@@ -31,7 +31,7 @@ from core.facts.types import (
     put,
 )
 from core.ipam.address_range import universe_of
-from core.ipam.ring_membership import ring_id_of
+from core.ipam.ring.ring_membership import ring_id_of
 from core.types import PeerName, Ticket, address_of
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store

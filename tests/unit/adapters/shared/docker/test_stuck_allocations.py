@@ -9,7 +9,7 @@ import pytest
 
 from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts
 from adapters.shared.docker import stuck_allocations
-from core.ipam.pending_reasons import Obstacle
+from core.ipam.allocation.pending_reasons import Obstacle
 from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
 
 

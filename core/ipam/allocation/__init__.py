@@ -1,0 +1,1 @@
+"""The allocation of this host's addresses to containers."""

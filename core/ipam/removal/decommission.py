@@ -1,0 +1,206 @@
+"""Transfers all address ranges of this host to another host before this host leaves the network (`weave reset`).
+
+The other host, the successor, confirms each transfer by publishing that it owns the range. There are three steps:
+1. Transfer one free address, to find a successor that responds.
+2. Transfer all free addresses. Until the successor confirms this, containers keep their addresses.
+3. Remove all container interfaces, and then transfer the addresses that they used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from core.context import Context
+from core.facts.removed_peers import removed_peers
+from core.facts.types import NOBODY, AddressRecord, AttachmentRecord, gone
+from core.ipam.peer_names import PeerLabels
+from core.ipam.ring.bootstrap import Bootstrap
+from core.ipam.ring.owned_ranges import Space
+from core.types import PeerName, RequestId
+
+TIMER = "ipam/leave"
+SUCCESSOR_MS = 10_000
+"""How long to wait for a successor: grant and claim must each cross the mesh and be written to a disk."""
+SUCCESSORS_MAX = 3
+"""The number of peers that are tried. If none responds, this host is probably the one that is partitioned."""
+LAST_FACTS_MS = 1_000
+"""Without a successor: time in which the last facts can reach a neighbour."""
+
+
+class ContainerDetacher(Protocol):
+    """Removes the interfaces of all containers; implemented by the replica."""
+
+    def vacate(self, then: Callable[[], None]) -> None:
+        """Remove services, names and interfaces. Call `then` when the kernel has no interface left."""
+
+
+class Decommission:
+    """The handover, if this host is being reset.
+
+    `leave` starts the handover, and `facts_changed` and `timer` advance it. The reset request gets its response at the
+    end. If a candidate does not confirm step 1 within `SUCCESSOR_MS`, the next one is tried.
+
+    The confirmation of step 2 proves that the successor has received everything that this host has published, including
+    unconfirmed grants to other hosts, so no state is lost. Until then, the reset can be cancelled. Step 3 waits until
+    the last address has left the kernel, because the successor may allocate it immediately. This host then also deletes
+    its records of the ring, so that its next launch starts from scratch.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        bootstrap: Bootstrap,
+        space: Space,
+        host: ContainerDetacher,
+    ) -> None:
+        self._context = context
+        self._bootstrap = bootstrap
+        self._space = space
+        self._host = host
+        self._labels = PeerLabels(context)
+        self._request: RequestId | None = None
+        self._successor: PeerName | None = None
+        self._successors: list[PeerName] = []
+        self._tried: list[PeerName] = []
+        self._is_trying = False
+        self._has_granted = False
+        self._is_vacating = False
+        self._has_handed_over = False
+        self.is_in_progress = False
+        """The handover has begun or ended, so this host assigns and grants nothing else."""
+
+    def leave(self, request: RequestId) -> None:
+        """Start to hand everything over to a reachable peer of our ring, the lowest name first.
+
+        The last host of a ring has no successor and needs none.
+        """
+        if self._request is not None:
+            self._context.refuse(request, "a reset of this host is already in progress")
+            return
+        members = self._bootstrap.membership.other_members()
+        successors = [peer for peer in members if self._context.network.reachable(peer)][:SUCCESSORS_MAX]
+        others = self._others()
+        if not successors and others and self._space.ranges():
+            self._context.mark("leaving.no-heir")
+            self._context.refuse(
+                request,
+                "no peer is reachable to take over this host's addresses: connect to one of "
+                f"{self._labels.listed(others)}, or run 'weave reset --force' here and then 'weave rmpeer' there",
+            )
+            return
+        self._request, self._successors, self._tried, self.is_in_progress = request, successors, [], True
+        self._try_next_successor()
+        self.facts_changed()
+
+    def cancel(self, request: RequestId) -> None:
+        """Stop the handover, because the client has gone away. What was granted stays granted."""
+        if request == self._request:
+            self._abort()
+
+    def facts_changed(self) -> None:
+        """Continue when the successor has claimed what it was granted."""
+        if self._request is None or self._is_waiting():
+            return
+        if self._is_trying:
+            self._is_trying = False
+            assert self._successor is not None, "it has answered"
+            self._space.grant_free(self._successor, f"when {self._context.me} was reset")
+            self._context.timer(TIMER, SUCCESSOR_MS)
+            if self._is_waiting():
+                return
+        if not self._has_handed_over:
+            if not self._is_vacating:
+                self._is_vacating = True
+                self._context.timer(TIMER, SUCCESSOR_MS)
+                self._host.vacate(self._hand_over_rest)
+        elif self._successor is not None:
+            self._context.answer(self._request)
+            self._end()
+
+    def timer(self) -> None:
+        """Try the next successor, or refuse the reset if none responded; without a successor, end the handover."""
+        if self._request is None:
+            return
+        if self._has_handed_over and self._successor is None:
+            self._context.answer(self._request)
+            self._end()
+            return
+        if self._is_vacating:
+            self._context.refuse(
+                self._request, "timed out removing the container interfaces: see 'weave status', then try again"
+            )
+            self._abort()
+            return
+        self._context.mark("leaving.heir-silent")
+        if self._is_trying and self._successors:
+            self._try_next_successor()
+            self.facts_changed()
+            return
+        pending = [grant.owner for grant in self._space.pending_grants()]
+        silent = self._labels.listed(dict.fromkeys((*self._tried, *sorted(pending))))
+        self._context.refuse(
+            self._request,
+            f"no peer has confirmed taking over this host's addresses (tried: {silent}): try again when 'weave status "
+            "connections' shows them, or run 'weave reset --force' here and then 'weave rmpeer' on another host",
+        )
+        self._abort()
+
+    def _try_next_successor(self) -> None:
+        """Grant one address to the next candidate, to find out whether it answers."""
+        self._successor = self._successors.pop(0) if self._successors else None
+        self._has_granted = False
+        if self._successor is not None:
+            self._tried.append(self._successor)
+            self._has_granted = self._space.grant_one(self._successor)
+        self._is_trying = self._has_granted
+        self._context.timer(TIMER, SUCCESSOR_MS)
+
+    def _is_waiting(self) -> bool:
+        """Return whether a grant has not been claimed yet, so that only this host may know of it."""
+        successors = [grant.owner for grant in self._space.pending_grants()]
+        return self._successor in successors if self._has_granted else bool(successors)
+
+    def _hand_over_rest(self) -> None:
+        """Grant all remaining addresses, and delete the facts that the next incarnation must not find."""
+        if not self._is_vacating:
+            # The reset was cancelled meanwhile.
+            return
+        self._is_vacating, self._has_handed_over = False, True
+        forget_containers(self._context)
+        self._bootstrap.leave()
+        if self._successor is not None and self._space.grant_all(self._successor):
+            self._has_granted = True
+            self._context.timer(TIMER, SUCCESSOR_MS)
+        else:
+            self._successor = None
+            self._context.timer(TIMER, LAST_FACTS_MS)
+
+    def _others(self) -> list[PeerName]:
+        """Return all other peers that own anything in our ring, or may do so, and were not removed."""
+        membership, me = self._bootstrap.membership, self._context.me
+        absent = {**removed_peers(self._context), me: None, NOBODY: None}
+        known = {**self._space.owners(), **dict.fromkeys(membership.other_members())}
+        return [peer for peer in sorted(known) if peer not in absent and not membership.is_on_other_ring(peer)]
+
+    def _abort(self) -> None:
+        self._end()
+        self.is_in_progress = False
+        self._bootstrap.stay()
+
+    def _end(self) -> None:
+        self._request, self._is_vacating, self._has_handed_over, self._is_trying = None, False, False, False
+        self._context.timer(TIMER, None)
+
+
+def forget_all(context: Context, request: RequestId) -> None:
+    """Complete the reset of a host that has nothing to hand over."""
+    forget_containers(context)
+    context.answer(request)
+
+
+def forget_containers(context: Context) -> None:
+    """Delete all leases and attachments of this host."""
+    for kind in (AddressRecord, AttachmentRecord):
+        for key, _ in tuple(context.facts.of(context.me, kind)):
+            context.write(gone(key, kind))

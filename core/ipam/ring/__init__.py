@@ -1,0 +1,1 @@
+"""The ring: which host owns which addresses, its first division, and transfers between hosts."""

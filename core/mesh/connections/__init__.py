@@ -1,0 +1,1 @@
+"""Control connections: which hosts to dial, and the sessions with them."""

@@ -1,0 +1,60 @@
+"""Detects that the host at a peer address has left the network (`weave reset`) or was removed (`weave rmpeer`).
+
+Both are visible in the replicated records: a reset deletes the host's membership record (`home/self`), and a removal
+adds a record. A departure is therefore still known after this agent restarts. It ends when the host rejoins.
+
+The result is used only to report status and problems. A configured address is still dialled, because a host that is
+relaunched there without peers has no other way to rejoin.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from core.context import Context
+from core.facts.keys import home_key, peer_key
+from core.facts.removed_peers import removed_peers
+from core.facts.types import HomeRecord, PeerRecord
+from core.mesh.transports.underlay_and_mtu import addresses_of
+from core.types import HostPort, PeerName, address_text
+
+
+class DepartedPeers:
+    """A view of the current facts, for one status. The first query costs O(peers), further ones O(1)."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+
+    def describe(self, target: HostPort, last_peer: PeerName | None) -> str:
+        """Return which host has left a target, and how; empty if a member may be there.
+
+        `last_peer` is the peer that this agent last found at the target.
+        """
+        peers = [*filter(None, (last_peer,)), *self._peers_by_address.get(target, ())]
+        departures = [self._departure(peer) for peer in peers]
+        return departures[0] if departures and all(departures) else ""
+
+    def _departure(self, peer: PeerName) -> str:
+        facts = self._context.facts
+        record = facts.get(peer, peer_key(), PeerRecord)
+        if record is None:
+            return ""
+        if peer in self._removed:
+            return f"{record.nickname or peer} was removed from the network"
+        if facts.get(peer, home_key(), HomeRecord) is None:
+            return f"{record.nickname or peer} has left the network with 'weave reset'"
+        return ""
+
+    @cached_property
+    def _removed(self) -> dict[PeerName, None]:
+        return removed_peers(self._context)
+
+    @cached_property
+    def _peers_by_address(self) -> dict[HostPort, list[PeerName]]:
+        """The peers by their underlay addresses and by their nicknames, which default to the host name."""
+        facts = self._context.facts
+        peers: dict[HostPort, list[PeerName]] = {}
+        for peer, _, record in facts.all(PeerRecord):
+            for host in (record.nickname, *map(address_text, addresses_of(facts, peer))):
+                peers.setdefault(HostPort(host, record.port), []).append(peer)
+        return peers

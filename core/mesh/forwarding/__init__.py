@@ -1,0 +1,1 @@
+"""The kernel state that follows from routes and transports: tunnels, IPsec and the filter of agent ports."""

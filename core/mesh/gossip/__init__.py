@@ -1,0 +1,1 @@
+"""What travels over the control connections: replicated facts and relayed messages."""

@@ -1,0 +1,48 @@
+"""Forwards control messages hop by hop to peers that this host is not directly connected to.
+
+Delivery is best effort; the sender retries. Only requests for address space and their refusals are relayed.
+"""
+
+from __future__ import annotations
+
+from core.context import Context
+from core.effects import Send
+from core.mesh.connections.sessions import Sessions
+from core.mesh.routing.topology import Topology
+from core.protocol.messages import Routed, SpaceAsk, SpaceRefused
+from core.protocol.wire import TTL_MAX
+from core.types import PeerName
+
+RoutedMessage = tuple[PeerName, SpaceAsk | SpaceRefused]
+"""The sender, and the message."""
+
+
+class Relay:
+    """Forwards messages over all sessions, also to neighbours to which no frames get through."""
+
+    def __init__(self, context: Context, topology: Topology, sessions: Sessions) -> None:
+        self._context = context
+        self._topology = topology
+        self._sessions = sessions
+
+    def send(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
+        """Send a message; return False if there is no route to the peer."""
+        return self._forward(Routed(self._context.me, peer, TTL_MAX, body))
+
+    def received(self, message: Routed) -> tuple[RoutedMessage, ...]:
+        """Return a message that is addressed to this host; forward any other."""
+        if message.destination == self._context.me:
+            return ((message.source, message.body),)
+        if message.ttl > 0:
+            self._context.mark("relay.passed-on")
+            self._forward(Routed(message.source, message.destination, message.ttl - 1, message.body))
+        return ()
+
+    def _forward(self, message: Routed) -> bool:
+        hop = self._topology.message_hops.get(message.destination)
+        link = None if hop is None else self._sessions.links.get(hop)
+        if link is None:
+            self._context.mark("relay.no-way")
+            return False
+        self._context.emit(Send(link, message))
+        return True

@@ -1,0 +1,1 @@
+"""The choice of the transport that carries container traffic on each link."""
