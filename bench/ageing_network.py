@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from core.protocol.messages import Message
 from core.protocol.wire import encode
 from sim.action import Action, HostIndex
-from sim.actions import CutPower, Heal, ReplaceMachine, ResetHost, ShutDown, Split, Take
+from sim.actions import AllocateAddresses, CutPower, Heal, ReplaceMachine, ResetHost, ShutDown, Split
 from sim.run import Run
 from sim.scenario import HostSpec, Scenario, Step
 from sim.world.tcp_connections import End
@@ -52,7 +52,7 @@ def waves(count: int, entropy: random.Random) -> Iterator[tuple[int, Action]]:
         wave, place = divmod(number, len(MACHINES))
         host, at_ms = MACHINES[place], (wave + 1) * WAVE_MS + place * JOIN_EVERY_MS
         yield at_ms, ReplaceMachine(host, number + 1)
-        yield at_ms + 500, Take(host, (f"c{number}",))
+        yield at_ms + 500, AllocateAddresses(host, (f"c{number}",))
         end_ms = at_ms + entropy.randint(*LIFE_MS)
         yield end_ms, entropy.choice((ShutDown, CutPower, ResetHost))(host)
         yield end_ms + 2_000, CutPower(host)
@@ -68,7 +68,7 @@ def measure(count: int, seed: int, rest_ms: int = REST_MS) -> Figures:
     at_ms = actions[-1][0] + rest_ms if actions else 0
     for number, host in enumerate(MACHINES, count + 1):
         at_ms += JOIN_EVERY_MS
-        actions += [(at_ms, ReplaceMachine(host, number)), (at_ms + 500, Take(host, (f"c{number}",)))]
+        actions += [(at_ms, ReplaceMachine(host, number)), (at_ms + 500, AllocateAddresses(host, (f"c{number}",)))]
     seeds = (HostSpec(f"h{index}", PERMANENT[:index], ring="seed", among=PERMANENT) for index in PERMANENT)
     machines = (HostSpec(f"m{index}", PERMANENT, starts=False, ephemeral_ms=EPHEMERAL_MS) for index in MACHINES)
     steps = tuple(Step(*item) for item in actions)

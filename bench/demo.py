@@ -96,8 +96,8 @@ class Demo:
     def converge(self, text: str) -> None:
         """Wait until all hosts report the same, complete topology."""
         begin = time.monotonic()
-        views = self.wait_for_views(lambda current: is_whole(current) and are_equal(current))
-        self.check(text, is_whole(views) and are_equal(views), f"{time.monotonic() - begin:.1f} s")
+        views = self.wait_for_views(lambda current: has_converged(current) and are_equal(current))
+        self.check(text, has_converged(views) and are_equal(views), f"{time.monotonic() - begin:.1f} s")
 
     def show(self) -> None:
         """Print the output of the status commands on each host."""
@@ -269,7 +269,7 @@ def agent_of(lab: Lab, host: str) -> int:
     return pid
 
 
-def is_whole(views: dict[str, dict[str, object]]) -> bool:
+def has_converged(views: dict[str, dict[str, object]]) -> bool:
     """Return whether every host sees three peers, both links from both ends, and a ring."""
     return all(
         view and len(view["peers"]) == 3 and len(view["connections"]) == 4 and view["ranges"]  # type: ignore[arg-type]

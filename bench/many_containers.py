@@ -28,7 +28,7 @@ from adapters.command.lab.hosts import Lab, peer_name
 from bench.idle import processor_ns
 from bench.made_up_network import LINK, MadeUpNetwork, Neighbour
 from bench.start_up import memory_mb
-from core.defaults import NAME_SERVER
+from core.defaults import DNS_SERVER
 from core.facts.types import put
 from core.protocol.messages import Deltas
 from core.types import PeerName
@@ -150,7 +150,7 @@ class Measurement:
         assert done.returncode == 0, done.stderr
 
     async def _until_last_name_resolves(self) -> None:
-        command = ("dig", "+short", f"@{NAME_SERVER}", f"c{self._network.containers - 1}.weave.local")
+        command = ("dig", "+short", f"@{DNS_SERVER}", f"c{self._network.containers - 1}.weave.local")
         while True:
             if (await asyncio.to_thread(self._lab.run, "A.a1", *command)).stdout.startswith("10."):
                 return

@@ -84,7 +84,7 @@ def names_figures() -> dict[str, float]:
     """Return the query rate, the CPU time per query, the latency at half the target rate, and the memory usage."""
     with _server() as server, tempfile.TemporaryDirectory() as directory:
         empty_mb = resident_mb(server.pid)
-        _send_names(server, tuple(_name(number, 0) for number in range(NAMES)), is_whole=True)
+        _send_names(server, tuple(_name(number, 0) for number in range(NAMES)), is_full_sync=True)
         _wait_for(server, f"host{NAMES - 1}.weave.local.")
         full_mb = resident_mb(server.pid)
         file = Path(directory) / "queries"
@@ -121,7 +121,7 @@ def _beside_knot(directory: Path) -> dict[str, float]:
     rates: dict[str, list[float]] = {"names": [], "knot": []}
     costs: dict[str, list[float]] = {"names": [], "knot": []}
     with _server() as ours, _knot(directory) as knot:
-        _send_names(ours, tuple(_name(number, 0) for number in range(FEW)), is_whole=True)
+        _send_names(ours, tuple(_name(number, 0) for number in range(FEW)), is_full_sync=True)
         _wait_for(ours, f"host{FEW - 1}.weave.local.")
         for _ in range(ROUNDS):
             for name, server in (("names", ours), ("knot", knot)):
@@ -205,11 +205,11 @@ def _knot(directory: Path) -> Iterator[Server]:
 @contextmanager
 def _changes(server: Server) -> Iterator[None]:
     """Update `CHANGES_PER_S` names per second for the duration of the block."""
-    is_over = threading.Event()
+    finished = threading.Event()
 
     def change() -> None:
         number = 0
-        while not is_over.wait(1 / CHANGES_PER_S):
+        while not finished.wait(1 / CHANGES_PER_S):
             _send_names(server, (_name(number % NAMES, number % 7 + 1),))
             number += 1
 
@@ -218,7 +218,7 @@ def _changes(server: Server) -> Iterator[None]:
     try:
         yield
     finally:
-        is_over.set()
+        finished.set()
         thread.join()
 
 
@@ -244,8 +244,8 @@ def _spans(server: Server) -> Iterator[float]:
             time.sleep(SECONDS / 2 / PROBES)
 
 
-def _send_names(server: Server, names: tuple[NameAnswers, ...], *, is_whole: bool = False) -> None:
-    for message in encode_effect(ServeNames(names, is_whole)):
+def _send_names(server: Server, names: tuple[NameAnswers, ...], *, is_full_sync: bool = False) -> None:
+    for message in encode_effect(ServeNames(names, is_full_sync)):
         server.control.sendall(message)
 
 

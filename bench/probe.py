@@ -95,7 +95,7 @@ def echo(port: str, count: str) -> None:
             server.sendto(text, sender)
 
 
-def ask(address: str, port: str, count: str) -> None:
+def measure_round_trips(address: str, port: str, count: str) -> None:
     """Measure round-trip times, with one datagram in flight at a time."""
     took = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
@@ -117,7 +117,7 @@ VERBS: dict[str, Callable[..., None]] = {
     "sink": sink,
     "pour": pour,
     "echo": echo,
-    "ask": ask,
+    "ask": measure_round_trips,
 }
 
 if __name__ == "__main__":

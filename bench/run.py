@@ -122,7 +122,7 @@ def measure_agent(lab: Lab) -> dict[str, float]:
         path = str(lab.namespace("A", f"x{number}").path)
         form = [("container", f"x{number}"), ("ifname", "ethwe"), ("netns", path)]
         begin = time.perf_counter()
-        agent_client.ask(runtime / "control.sock", "POST", "/attach", form)
+        agent_client.send_request(runtime / "control.sock", "POST", "/attach", form)
         spans.append((time.perf_counter() - begin) * 1000)
     time.sleep(2)
     before = cpu_seconds(pid)

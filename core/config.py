@@ -115,7 +115,7 @@ class Config:
     """The host is a Kubernetes node, and discovers its peers through the API server."""
     rotate_ms: int = ESP_REKEY_MS
     rotate_bytes: int = ESP_REKEY_BYTES
-    name_server_addresses: tuple[str, ...] = ()
+    dns_server_addresses: tuple[str, ...] = ()
     """Where attached containers reach the DNS server, ascending; empty without one."""
     guards_macs: bool = False
     """MAC anti-spoofing is enabled. The default applies to recordings of versions without that feature."""

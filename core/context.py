@@ -23,7 +23,7 @@ from typing import Protocol
 
 from core.config import Config
 from core.coverage_marks import MARKS
-from core.effects import Answer, Effect, Note, Ok, Refusal, SetTimer
+from core.effects import Answer, Effect, EmitLog, Ok, Refusal, SetTimer
 from core.events import Event
 from core.facts.index import FactIndex
 from core.facts.pod_names import with_pod_names
@@ -149,7 +149,7 @@ class Context:
     """The part of this host's stream that the current event has made durable."""
     following: deque[Event] = field(default_factory=deque)
     """Events that follow from the present one. The replica handles them next."""
-    _barred: tuple[str, int] = ("", 0)
+    _rejection: tuple[str, int] = ("", 0)
     """Why the network rejects this host, and when that expires on the monotonic clock."""
     purged: PurgeList = field(init=False)
     """The departed peers whose streams are dropped. Of our own entries, it has only those that are on disk."""
@@ -203,19 +203,19 @@ class Context:
         )
 
     @property
-    def barred(self) -> str:
+    def rejection(self) -> str:
         """Why the network rejects this host; normally empty.
 
         Requests that depend on the network would wait forever, so they are rejected with this message.
         """
         if self.is_shut_out:
             return refusal(self.config, self.store.count)
-        why, until_ms = self._barred
+        why, until_ms = self._rejection
         return why if self.at.mono_ms < until_ms else ""
 
-    def bar(self, why: str, for_ms: int) -> None:
+    def reject(self, why: str, for_ms: int) -> None:
         """Record that the network rejects this host. An empty reason clears it."""
-        self._barred = (why, self.at.mono_ms + for_ms)
+        self._rejection = (why, self.at.mono_ms + for_ms)
 
     def emit(self, effect: Effect) -> None:
         """Add an effect."""
@@ -283,8 +283,8 @@ class Context:
         assert name in MARKS, f"{name} is not in the list of marks"
         self.marks[name] = self.marks.get(name, 0) + 1
 
-    def note(self, level: LogLevel, text: str) -> None:
-        self.effects.append(Note(level, with_pod_names(text, self.facts)))
+    def log(self, level: LogLevel, text: str) -> None:
+        self.effects.append(EmitLog(level, with_pod_names(text, self.facts)))
 
     def timer(self, name: str, after_ms: int | None) -> None:
         """Set a timer relative to now; None cancels it."""
@@ -293,15 +293,15 @@ class Context:
     def answer(self, request: RequestId, text: str = "") -> None:
         """Respond to a request once everything that this `apply` writes is durable."""
         if request == CLUSTER:
-            self.note(LogLevel.INFO, text)
+            self.log(LogLevel.INFO, text)
         elif request != NOBODY:
             self.after_commit.append(Answer(request, Ok(text)))
 
     def refuse(self, request: RequestId, why: str) -> None:
         """Reject a request immediately."""
         if request == NOBODY:
-            self.note(LogLevel.INFO, f"this host has no address for services yet: {why}")
+            self.log(LogLevel.INFO, f"this host has no address for services yet: {why}")
         elif request == CLUSTER:
-            self.note(LogLevel.INFO, f"cannot reclaim the addresses of deleted nodes yet: {why}")
+            self.log(LogLevel.INFO, f"cannot reclaim the addresses of deleted nodes yet: {why}")
         else:
             self.effects.append(Answer(request, Refusal(why)))

@@ -120,7 +120,7 @@ class ServeNames:
 
     names: tuple[NameAnswers, ...]
     """Each replaces all records of its name."""
-    is_whole: bool = False
+    is_full_sync: bool = False
     """The server deletes all other names."""
     is_partial: bool = False
     """Records of other hosts may still be missing, so the server must not answer NXDOMAIN."""
@@ -170,7 +170,7 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class EmitLog:
     """Write a line to the log."""
 
     level: LogLevel
@@ -192,5 +192,5 @@ Effect = (
     | ListContainers
     | CheckEndpoints
     | Answer
-    | Note
+    | EmitLog
 )

@@ -333,10 +333,10 @@ class PoliciesListed:
     """The API server has listed or updated the cluster's policies and namespaces."""
 
     documents: tuple[str, ...]
-    """JSON objects, as in `PolicySet`: all of them if `is_whole`, else those that were added or changed."""
+    """JSON objects, as in `PolicySet`: all of them if `is_full_sync`, else those that were added or changed."""
     removed: tuple[str, ...] = ()
     """Keys (`core.facts.keys.policy_key`) of those that were deleted."""
-    is_whole: bool = False
+    is_full_sync: bool = False
 
 
 @dataclass(frozen=True, slots=True)

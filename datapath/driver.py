@@ -140,7 +140,7 @@ class KernelDriver:
         self._esp = Esp(port, secret_of, local_address_of)
         self.has_nat_rules = False
         """The host is exposed. Other threads may read this."""
-        self.name_server_namespace = dns_port.Namespace()
+        self.dns_server_namespace = dns_port.Namespace()
         self.loops = LoopDetector(bridge)
         """Other threads may use this."""
         self.udp_flows = StaleUdpFlows()
@@ -152,7 +152,7 @@ class KernelDriver:
 
     def close(self) -> None:
         """Close all descriptors. The kernel keeps forwarding."""
-        self.name_server_namespace.close()
+        self.dns_server_namespace.close()
         self.loops.close()
         if self._sleeve is not None:
             self._sleeve.close()
@@ -221,7 +221,7 @@ class KernelDriver:
             objects.extend(exposed_addresses.observe(bridge))
         programs = self._programs
         port = bridge_and_vxlan.observe_port(interfaces.find(self._port_name), programs)
-        dns = dns_port.observe(interfaces.find(DNS_SERVER_DEVICE), self.name_server_namespace, programs)
+        dns = dns_port.observe(interfaces.find(DNS_SERVER_DEVICE), self.dns_server_namespace, programs)
         objects.extend(filter(None, (port, dns)))
         sleeve_tap = tap.observe(interfaces.find(tap.NAME), programs)
         if sleeve_tap is not None and (self._sleeve is None or self._sleeve.is_running(tap.NAME, sleeve_tap.port)):
@@ -255,7 +255,7 @@ class KernelDriver:
         except OPERATING_ERRORS as error:
             result = result_of(name, error)
             if isinstance(result, Refused) and has_ended(getattr(op.object, "netns", "")):
-                return Refused(f"{name}: the container has exited", HINTS[errno.ENOENT], is_over=True)
+                return Refused(f"{name}: the container has exited", HINTS[errno.ENOENT], has_exited=True)
             return result
         return Unchanged() if changed is False else Done()
 
@@ -393,7 +393,7 @@ class KernelDriver:
             ),
             _row(
                 DnsPort,
-                lambda item: dns_port.ensure(item, self.name_server_namespace, self._programs),
+                lambda item: dns_port.ensure(item, self.dns_server_namespace, self._programs),
                 lambda item: bridge_and_vxlan.remove(item.name, dns_port.is_port),
             ),
             _row(Tap, self._ensure_tap, self._remove_tap),
@@ -519,7 +519,7 @@ class KernelDriver:
         sealed = () if table is None else table.sealed
         objects: list[KernelObject] = [*self._esp.observe_esp_policies(sealed), *self._esp.observe_associations()]
         if table is not None:
-            objects.append(OverlayFirewall(table.port or self._port, table.is_whole))
+            objects.append(OverlayFirewall(table.port or self._port, table.is_intact))
             objects.extend(PlaintextPeer(address) for address in table.trusted)
         return objects
 
@@ -541,7 +541,7 @@ class KernelDriver:
             ports = f"{item.address} uses UDP port {item.port}, but this host uses {self._port}"
             raise ObjectConflict(f"{ports}; set the same --port on all hosts")
         self._programs.set_hop(item.destination, Neighbour(item.via, item.address, item.by))
-        self._programs.direct.note(item.address, is_reached=item.by == FASTDP)
+        self._programs.direct.record(item.address, is_reached=item.by == FASTDP)
         return True
 
     def _set_tree(self, item: BroadcastTree) -> bool:

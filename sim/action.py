@@ -8,7 +8,8 @@ container that is not attached. Any subsequence of actions is therefore valid, w
 failing run by removing actions. Actions contain no randomness: values such as latencies, or how many unsynced writes a
 power failure loses, are drawn by the link or the host.
 
-Do not rename action classes or their fields, because they appear in scenario files and trace hashes.
+Scenario files store the names of actions and of their fields. List a renamed class in `FORMER_NAMES`, and rename no
+field.
 """
 
 from __future__ import annotations
@@ -22,6 +23,35 @@ HostIndex = NewType("HostIndex", int)
 """The index of a host in its scenario, starting at 0."""
 NAMES_SHOWN = 3
 """Longer lists of names are abbreviated."""
+FORMER_NAMES = {
+    "AllocateAddresses": "Take",
+    "ConnectForeignMachine": "Intrude",
+    "CrashBetweenEffects": "Doom",
+    "CreateForeignDevice": "Squat",
+    "DeleteForeignDevice": "ClearAway",
+    "DeleteKernelObject": "LoseObject",
+    "DisconnectForeignMachines": "Expel",
+    "DropNetlinkEvents": "MuteKernel",
+    "ExitContainer": "EndContainer",
+    "ExpireNatMappings": "ForgetIdle",
+    "FailKernelOperations": "KernelTrouble",
+    "FreeDiskSpace": "EmptyDisk",
+    "IgnoreFsync": "LieAboutSync",
+    "ImpairLink": "Disturb",
+    "KillSleeve": "EndSleeve",
+    "LeaveStaleObjects": "LeaveBehind",
+    "LosePackets": "Lose",
+    "MakeHalfOpen": "Sever",
+    "ReclaimAddress": "ClaimAgain",
+    "ReleaseAddresses": "GiveBack",
+    "RestartDnsServer": "RestartNames",
+    "RestoreNetlinkEvents": "UnmuteKernel",
+    "ServeStaleResponses": "AnswerYesterday",
+    "SetEndpointHealth": "Sicken",
+    "StallLink": "Clog",
+    "UnplugVeth": "Unplug",
+}
+"""Renamed actions keep their former names in scenario files, and as aliases in `sim.actions`."""
 
 
 class ActionCategory(Enum):
@@ -88,7 +118,7 @@ class HostAction(Action):
 def action_name(action: Action | type[Action]) -> str:
     """Return the name of an action in scenario files, such as `step-clock`."""
     kind = action if isinstance(action, type) else type(action)
-    return re.sub(r"(?<!^)(?=[A-Z])", "-", kind.__name__).lower()
+    return re.sub(r"(?<!^)(?=[A-Z])", "-", FORMER_NAMES.get(kind.__name__, kind.__name__)).lower()
 
 
 def listed(items: tuple[str, ...]) -> str:

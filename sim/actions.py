@@ -5,25 +5,25 @@ The steps are defined in `sim/faults/`, and their base classes in `sim.action`.
 
 from __future__ import annotations
 
-from sim.action import Action, HostIndex, action_name
-from sim.faults.addresses import ClaimAddress, ClaimAgain, GiveBack, Take
+from sim.action import FORMER_NAMES, Action, HostIndex, action_name
+from sim.faults.addresses import AllocateAddresses, ClaimAddress, ReclaimAddress, ReleaseAddresses
 from sim.faults.ageing import RemoveDead, ReplaceMachine
 from sim.faults.clusters import (
-    AnswerYesterday,
     DeleteNode,
     KubectlApply,
     KubectlDelete,
     LabelPod,
+    ServeStaleResponses,
     SlowApiServer,
     StartApiServer,
     StopApiServer,
 )
-from sim.faults.containers import AddName, Attach, Detach, EndContainer, Move, RemoveName
+from sim.faults.containers import AddName, Attach, Detach, ExitContainer, Move, RemoveName
 from sim.faults.disks import (
     BackUp,
-    EmptyDisk,
     FillDisk,
-    LieAboutSync,
+    FreeDiskSpace,
+    IgnoreFsync,
     MountReadOnly,
     MountWritable,
     RollBack,
@@ -31,36 +31,60 @@ from sim.faults.disks import (
     Wipe,
 )
 from sim.faults.ephemeral import ShutDown, Suspend
-from sim.faults.firewalls import Block, ForgetIdle, RestartNat, Unblock
+from sim.faults.firewalls import Block, ExpireNatMappings, RestartNat, Unblock
 from sim.faults.kernels import (
-    ClearAway,
-    EndSleeve,
-    Expel,
-    Intrude,
-    KernelTrouble,
-    LeaveBehind,
-    LoseObject,
-    MuteKernel,
-    Squat,
-    UnmuteKernel,
-    Unplug,
+    ConnectForeignMachine,
+    CreateForeignDevice,
+    DeleteForeignDevice,
+    DeleteKernelObject,
+    DisconnectForeignMachines,
+    DropNetlinkEvents,
+    FailKernelOperations,
+    KillSleeve,
+    LeaveStaleObjects,
+    RestoreNetlinkEvents,
+    UnplugVeth,
 )
-from sim.faults.links import BlackHole, Clog, Corrupt, Cut, Delay, Disturb, Heal, Lose, Reset, Sever, Split, Throttle
-from sim.faults.machines import Clone, CutPower, Doom, DriftClock, Kill, Pause, RestartNames, Start, StepClock, Upgrade
+from sim.faults.links import (
+    BlackHole,
+    Corrupt,
+    Cut,
+    Delay,
+    Heal,
+    ImpairLink,
+    LosePackets,
+    MakeHalfOpen,
+    Reset,
+    Split,
+    StallLink,
+    Throttle,
+)
+from sim.faults.machines import (
+    Clone,
+    CrashBetweenEffects,
+    CutPower,
+    DriftClock,
+    Kill,
+    Pause,
+    RestartDnsServer,
+    Start,
+    StepClock,
+    Upgrade,
+)
 from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost
 from sim.faults.passwords import SetPassword
 from sim.faults.policies import ApplyPolicy, LabelContainer, RemovePolicy
 from sim.faults.readiness import RemoveContainer, SetContainerState
 from sim.faults.reinstalls import Reinstall
 from sim.faults.removals import RemovePeers
-from sim.faults.services import BindService, Export, RemoveService, Sicken
+from sim.faults.services import BindService, Export, RemoveService, SetEndpointHealth
 
 # fmt: off
 __all__ = [
     "ACTIONS",
     "Action",
     "AddName",
-    "AnswerYesterday",
+    "AllocateAddresses",
     "ApplyPolicy",
     "Attach",
     "BackUp",
@@ -68,51 +92,52 @@ __all__ = [
     "BlackHole",
     "Block",
     "ClaimAddress",
-    "ClaimAgain",
-    "ClearAway",
-    "Clog",
     "Clone",
+    "ConnectForeignMachine",
     "ConnectTo",
     "Corrupt",
+    "CrashBetweenEffects",
+    "CreateForeignDevice",
     "Cut",
     "CutPower",
     "Delay",
+    "DeleteForeignDevice",
+    "DeleteKernelObject",
     "DeleteNode",
     "Detach",
-    "Disturb",
-    "Doom",
+    "DisconnectForeignMachines",
     "DriftClock",
-    "EmptyDisk",
-    "EndContainer",
-    "EndSleeve",
-    "Expel",
+    "DropNetlinkEvents",
+    "ExitContainer",
+    "ExpireNatMappings",
     "Export",
     "Expose",
+    "FailKernelOperations",
     "FillDisk",
-    "ForgetIdle",
     "ForgetTarget",
-    "GiveBack",
+    "FreeDiskSpace",
     "Heal",
     "Hide",
     "HostIndex",
-    "Intrude",
-    "KernelTrouble",
+    "IgnoreFsync",
+    "ImpairLink",
     "Kill",
+    "KillSleeve",
     "KubectlApply",
     "KubectlDelete",
     "LabelContainer",
     "LabelPod",
-    "LeaveBehind",
-    "LieAboutSync",
-    "Lose",
-    "LoseObject",
+    "LeaveStaleObjects",
+    "LosePackets",
+    "MakeHalfOpen",
     "MountReadOnly",
     "MountWritable",
     "Move",
-    "MuteKernel",
     "Pause",
+    "ReclaimAddress",
     "Reinstall",
     "Relaunch",
+    "ReleaseAddresses",
     "RemoveContainer",
     "RemoveDead",
     "RemoveName",
@@ -122,28 +147,27 @@ __all__ = [
     "ReplaceMachine",
     "Reset",
     "ResetHost",
-    "RestartNames",
+    "RestartDnsServer",
     "RestartNat",
+    "RestoreNetlinkEvents",
     "RollBack",
+    "ServeStaleResponses",
     "SetContainerState",
+    "SetEndpointHealth",
     "SetPassword",
-    "Sever",
     "ShutDown",
-    "Sicken",
     "SlowApiServer",
     "SlowDisk",
     "Split",
-    "Squat",
+    "StallLink",
     "Start",
     "StartApiServer",
     "StepClock",
     "StopApiServer",
     "Suspend",
-    "Take",
     "Throttle",
     "Unblock",
-    "UnmuteKernel",
-    "Unplug",
+    "UnplugVeth",
     "Upgrade",
     "Wipe",
 ]
@@ -155,3 +179,7 @@ ACTIONS: dict[str, type[Action]] = {
     if isinstance(kind, type) and issubclass(kind, Action) and kind is not Action
 }
 """The action classes, by their names in scenario files."""
+
+# Scripts may use the former names.
+globals().update({former: globals()[name] for name, former in FORMER_NAMES.items()})
+__all__ += FORMER_NAMES.values()

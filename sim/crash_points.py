@@ -20,7 +20,7 @@ from core.effects import Effect
 from core.events import Event
 from core.replica import Replica
 from core.types import Instant
-from sim.actions import Doom, HostIndex, Start
+from sim.actions import CrashBetweenEffects, HostIndex, Start
 from sim.run import Run
 from sim.scenario import Scenario, Step
 from sim.world.names import peer_name
@@ -38,7 +38,7 @@ def crash_points(scenario: Scenario, host: HostIndex) -> Iterator[Scenario]:
     for spared, count in enumerate(effect_counts(late, host)):
         for gap in range(count + 1):
             for power in (False, True):
-                doom = Step(0, Doom(host, gap, power, spared))
+                doom = Step(0, CrashBetweenEffects(host, gap, power, spared))
                 restarts = [Step(at_ms, Start(host)) for at_ms in range(DOWN_MS, scenario.until_ms, DOWN_MS)]
                 steps = heapq.merge([doom, *late.steps], restarts, key=lambda step: step.at_ms)
                 what = "power failure" if power else "crash"

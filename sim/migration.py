@@ -92,7 +92,7 @@ class _Migration:
             cidr = f"{OUTSIDE}.{len(self._free) + 1}/24"
         netns, mac = netns_of(name), f"0a:00:00:00:00:{len(self._free):02x}"
         host.netns[netns] = None
-        pair = ContainerVeth(name, IFNAME, host_ifname(name, IFNAME), netns, mac, host.config.mtu, is_whole=False)
+        pair = ContainerVeth(name, IFNAME, host_ifname(name, IFNAME), netns, mac, host.config.mtu, is_intact=False)
         host.kernel.leave_behind(
             (pair, ContainerAddress(name, IFNAME, netns, cidr), ContainerLinkUp(name, IFNAME, netns))
         )

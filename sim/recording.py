@@ -25,7 +25,7 @@ from textwrap import indent
 from typing import TextIO
 
 from core.config import Config, Recovered
-from core.effects import Answer, Effect, Hangup, Note, Refusal
+from core.effects import Answer, Effect, EmitLog, Hangup, Refusal
 from core.events import Event, KernelDumped, OpsDone, Started
 from core.formats.recording import (
     Begun,
@@ -284,10 +284,10 @@ def _software(begun: Begun) -> str:
 
 
 def _lines(step: Step) -> Iterator[str]:
-    done: list[Effect] = [effect for effect in step.effects if not isinstance(effect, Note)]
+    done: list[Effect] = [effect for effect in step.effects if not isinstance(effect, EmitLog)]
     yield f"{_seconds(step.at_ms):>12}  {event_text(step.event)} -> {effects_text(done)}".rstrip()
     for effect in step.effects:
-        if isinstance(effect, Note):
+        if isinstance(effect, EmitLog):
             yield f"{'':>12}  {effect.level}: {effect.text}"
     if step.failure:
         yield indent(step.failure.rstrip(), f"{'':>14}")
@@ -296,7 +296,7 @@ def _lines(step: Step) -> Iterator[str]:
 def _difference(recorded: tuple[Decision, ...], effects: Sequence[Effect], *, ignore_wording: bool) -> str:
     """Describe the first difference between recorded and replayed effects; empty if there is none."""
     decided = effect_digests(effects).decisions
-    shown = [effect for effect in effects if not isinstance(effect, Note)]
+    shown = [effect for effect in effects if not isinstance(effect, EmitLog)]
     if ignore_wording and len(decided) == len(recorded):
         # Only digests are recorded, so an effect whose message may have been reworded is compared by its type.
         decided = tuple(

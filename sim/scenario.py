@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from core.config import PURGE_MS, Config, SeedMode
 from core.ipam.address_range import Universe, universe_of
-from core.kernel.desired_interfaces import name_server_addresses
+from core.kernel.desired_interfaces import dns_server_addresses
 from core.types import SHORT_ID_MAX
 from sim.action import Action, HostIndex
 from sim.world.names import address_of, peer_name
@@ -187,7 +187,7 @@ class Scenario:
                 rotate_ms=self.rotate_ms,
                 rotate_bytes=self.rotate_bytes,
                 is_node=self.cluster and host.cluster != "none",
-                name_server_addresses=name_server_addresses(has_ipv6=True) if self.all_objects else (),
+                dns_server_addresses=dns_server_addresses(has_ipv6=True) if self.all_objects else (),
                 guards_macs=self.all_objects,
                 guards_ports=self.all_objects,
                 ephemeral_ms=host.ephemeral_ms,

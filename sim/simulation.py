@@ -49,7 +49,7 @@ class Simulation:
         """Hosts that were reinstalled."""
         self.former_names: dict[str, None] = {}
         """The previous peer names of reinstalled hosts."""
-        self.is_over = False
+        self.have_faults_ended = False
         """Whether faults have ended. From then on, a host that goes down is restarted."""
         self.done: dict[str, int] = {}
         """How often each kind of action was applied, by name."""
@@ -179,7 +179,7 @@ class Simulation:
     def new_request(self, host: Host, user: str, kind: str, address: str = "", label: str = "") -> Any:
         """Record a request and return its id. Any: a RequestId, which only events need to know."""
         request = host.next_request()
-        self.expected.ask(host.index, request, Pending(user, kind, self.world.now_us, address, label))
+        self.expected.record_request(host.index, request, Pending(user, kind, self.world.now_us, address, label))
         return request
 
     def new_user(self, host: Host, name: str, *, is_attached: bool) -> bool:
@@ -234,7 +234,7 @@ class Simulation:
         """Finish a shutdown. After faults have ended, it is a reboot."""
         if host.replica is not None:
             self.world.crash(host, power=True)
-            if self.is_over:
+            if self.have_faults_ended:
                 self.world.start(host)
 
     def _end_host(self, host: Host) -> None:
@@ -244,5 +244,5 @@ class Simulation:
             self.world.crash(host, power=True)
             host.netns.update(containers)
             host.disk.wipe()
-            if self.is_over:
+            if self.have_faults_ended:
                 self.world.start(host)

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 
 from adapters.agent.subcommands import agent, doctor, history, setup, stop_and_reset
-from adapters.shared.command_line import Failure, run_program, tell
+from adapters.shared.command_line import Failure, print_stderr, run_program
 
 VERBS: dict[str, Callable[[list[str]], int]] = {
     "agent": agent.agent,
@@ -31,7 +31,7 @@ def main(args: list[str]) -> int:
     try:
         return VERBS[args[0]](args[1:])
     except Failure as error:
-        tell(str(error))
+        print_stderr(str(error))
         return 1
 
 

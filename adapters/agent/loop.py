@@ -25,7 +25,7 @@ from adapters.agent.part import AgentPart
 from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
 from adapters.shared.jobs import JobFailures, causes_of
-from core.effects import Announce, DumpKernel, Effect, Execute, LookAtKernel, Note, Persist, SetTimer
+from core.effects import Announce, DumpKernel, Effect, EmitLog, Execute, LookAtKernel, Persist, SetTimer
 from core.events import Event, Persisted, PersistFailed, Started, TimerFired
 from core.log_level import WriteLog
 from core.types import Instant, Ticket
@@ -47,13 +47,13 @@ class StateMachine(Protocol):
 class Loop:
     """Runs one replica. All methods belong to the asyncio thread."""
 
-    def __init__(self, replica: StateMachine, journal: Journal, driver: Driver, *, note: WriteLog) -> None:
-        """Create the loop on the asyncio thread. `note` writes a log message, given its level and text."""
-        self.is_over = False
+    def __init__(self, replica: StateMachine, journal: Journal, driver: Driver, *, log: WriteLog) -> None:
+        """Create the loop on the asyncio thread. `log` writes a log message, given its level and text."""
+        self.is_final = False
         """Whether the user is stopping the agent permanently, rather than restarting it."""
         self.before_stop: Callable[[], Coroutine[None, None, None]] | None = None
         """A shutdown task that needs the replica. It must enforce its own timeout."""
-        self.job_failures = JobFailures(note)
+        self.job_failures = JobFailures(log)
         self._stopping: asyncio.Task[None] | None = None
         self._asyncio = asyncio.get_running_loop()
         self._replica = replica
@@ -63,7 +63,7 @@ class Loop:
         self._is_busy = False
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._waiters: dict[asyncio.Event, Callable[[], bool]] = {}
-        self._kernel = kernel = KernelThread(driver, report=self.report, fail=self.fail, note=note)
+        self._kernel = kernel = KernelThread(driver, report=self.report, fail=self.fail, log=log)
         self._handlers: dict[type[Effect], Callable[[Any], None]] = {  # each takes the effect of its kind
             Persist: lambda effect: journal.submit(effect, self._on_committed),
             SetTimer: self._set_timer,
@@ -71,7 +71,7 @@ class Loop:
             LookAtKernel: lambda effect: kernel.observe(effect.part),
             DumpKernel: lambda _: kernel.observe(),
             Announce: lambda effect: kernel.announce(effect.mac, effect.addresses),
-            Note: lambda effect: note(effect.level, effect.text),
+            EmitLog: lambda effect: log(effect.level, effect.text),
         }
         self._end: asyncio.Future[None] = self._asyncio.create_future()
         self._asyncio.set_exception_handler(self._on_unhandled_exception)
@@ -126,9 +126,9 @@ class Loop:
         """Run `work` on the kernel thread, after the work that is already queued. Raises: what `work` raises."""
         return await self._kernel.run(work)
 
-    def stop(self, *, is_over: bool = False) -> None:
-        """Stop the loop without an error. `is_over` means that no other agent will follow."""
-        self.is_over = self.is_over or is_over
+    def stop(self, *, is_final: bool = False) -> None:
+        """Stop the loop without an error. `is_final` means that no other agent will follow."""
+        self.is_final = self.is_final or is_final
         if self.before_stop is None:
             self._finish()
         elif self._stopping is None:

@@ -97,7 +97,7 @@ from adapters.shared.weave_net.paths import gateway_socket
 from core.config import Config
 from core.defaults import MTU_OVERHEAD
 from core.health.diagnostic import Finding
-from core.kernel.desired_interfaces import name_server_addresses
+from core.kernel.desired_interfaces import dns_server_addresses
 from core.log_level import LogLevel
 from core.replica import Replica
 from core.types import IPV6
@@ -142,7 +142,7 @@ def run(start: Start, ready_fd: int | None = None) -> int:
         if not await_turn(start.settings.runtime, sleeve.preload):
             raise StartError("'weave import' exited before it stopped Weave Net")
         if start.settings.config.dns:
-            check_address(start.settings.name_server, start.settings.runtime, host_addresses)
+            check_address(start.settings.dns_server, start.settings.runtime, host_addresses)
         asyncio.run(_serve(start, warning, lambda text: report_to_launcher(ready_fd, text), sleeve, switch))
     except StartError as error:
         print(f"FATA: {error}", file=sys.stderr, flush=True)
@@ -180,10 +180,10 @@ def lacking() -> tuple[str, ...]:
 def diagnose_host(settings: Settings) -> Iterator[Finding]:
     """Run the checks of `weave doctor`. Any change made for a check is undone."""
     from adapters.agent.doctor.host_checks import host_findings
-    from datapath.checks.diagnostics import Case, kernel_findings
+    from datapath.checks.diagnostics import LaunchSettings, kernel_findings
 
     config = settings.config
-    case = Case(
+    case = LaunchSettings(
         bridge=config.bridge,
         port=config.vxlan_port,
         mtu=0 if settings.mtu_is_default else config.mtu,
@@ -223,7 +223,7 @@ async def _serve(
     recording = list[AgentPart]()
     recording_options = settings.of(RecordingOptions)
     if recording_options is not None:
-        recorder = Recorder(recording_options.file, size_max=recording_options.size_max, note=log.write)
+        recorder = Recorder(recording_options.file, size_max=recording_options.size_max, log=log.write)
         state_machine = RecordedReplica(replica, recorder)
         recording = [Recording(recorder, config, recovered, entropy)]
     keyring, sleeve = Keyring(), Sleeve(worker, settings.runtime)
@@ -231,14 +231,14 @@ async def _serve(
         config.bridge,
         config.vxlan_port,
         host=settings.host,
-        docker_bridge=settings.name_server.docker_bridge,
+        docker_bridge=settings.dns_server.docker_bridge,
         secret_of=keyring.secret_of,
         local_address_of=keyring.local_address_of,
         sleeve=sleeve,
     )
     if not config.dns:
         dns_redirect.remove()
-    loop = Loop(state_machine, journal, driver, note=log.write)
+    loop = Loop(state_machine, journal, driver, log=log.write)
     jobs = [
         PeriodicJob("the check for bridge loops", driver.loops.check, 1, log.write),
         PeriodicJob("raising the neighbour cache limits", raise_limits, 5, log.write),
@@ -255,7 +255,7 @@ async def _serve(
             key=key,
             keyring=keyring,
             take_stream=sleeve.take_stream,
-            note=log.write,
+            log=log.write,
         ),
         KernelWatch(Monitor(config.bridge, config.vxlan_port), loop.report),
         DeviceReadiness(replica.reconciler),
@@ -274,9 +274,9 @@ async def _serve(
         await _run(parts, loop, log, config, lambda text: notify(text + configuration.launch_warnings()))
     finally:
         for part in reversed(parts):
-            await _close(part, is_over=loop.is_over)
+            await _close(part, is_final=loop.is_final)
         loop.close()
-        if loop.is_over:
+        if loop.is_final:
             stop_leftovers(settings.runtime)
 
 
@@ -294,35 +294,44 @@ def user_facing_parts(
 
     `more` are further components whose alarms appear in the status.
     """
-    config, report, note = settings.config, loop.report, log.write
+    config, report, write_log = settings.config, loop.report, log.write
     requests, kernel = Requests(report), KernelAccess(loop, driver)
     if config.ephemeral_ms:
-        loop.before_stop = partial(hand_back_at_shutdown, requests.command, note)
+        loop.before_stop = partial(hand_back_at_shutdown, requests.command, write_log)
     commands, containers = Commands(requests), AttachmentReader(replica, settings, kernel)
-    connector = Connector(containers, requests.ask, report)
-    name_server, redirect, ports = None, RedirectTable(), PortsTable(config.bridge)
+    connector = Connector(containers, requests.submit, report)
+    dns_server, redirect, ports = None, RedirectTable(), PortsTable(config.bridge)
     if config.dns:
-        options, namespace = settings.name_server, driver.name_server_namespace
-        listeners = Listeners(options, config.name_server_addresses, namespace, redirect, host_addresses)
-        relays = Relays(settings, dns_relay, note)
-        name_server = DnsServerProcess(options, settings.runtime, listeners, report=report, note=note, relays=relays)
+        options, namespace = settings.dns_server, driver.dns_server_namespace
+        listeners = Listeners(options, config.dns_server_addresses, namespace, redirect, host_addresses)
+        relays = Relays(settings, dns_relay, write_log)
+        dns_server = DnsServerProcess(options, settings.runtime, listeners, report=report, log=write_log, relays=relays)
         more = (*more, relays)
-    others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
-    others += [*more, *container_parts(settings, replica, report, note)]
-    others.append(MigrationPart(settings, replica, requests, partial(gateway_link.ensure, driver.program_fds), note))
+    others = [
+        docker_proxy(settings, write_log),
+        docker_plugin(settings, write_log),
+        Alarm(redirect.alarm),
+        Alarm(ports.alarm),
+    ]
+    others += [*more, *container_parts(settings, replica, report, write_log)]
+    others.append(
+        MigrationPart(settings, replica, requests, partial(gateway_link.ensure, driver.program_fds), write_log)
+    )
     if config.seed.is_imported and config.dns and not config.is_node:
-        keep_dns_rules = partial(docker_bridge_dns.check, settings.name_server.docker_bridge)
-        others.append(PeriodicJob("keeping Weave Net's firewall rules for DNS", keep_dns_rules, 30, note))
+        keep_dns_rules = partial(docker_bridge_dns.check, settings.dns_server.docker_bridge)
+        others.append(PeriodicJob("keeping Weave Net's firewall rules for DNS", keep_dns_rules, 30, write_log))
     if config.runs_gateway:
-        others.append(StaleFlows(gateway_socket(settings.data), replica.facts.peers, run_in, note))
+        others.append(StaleFlows(gateway_socket(settings.data), replica.facts.peers, run_in, write_log))
     node = None
     cluster = settings.of(KubernetesOptions)
     if cluster is not None:
-        node = node_agent(cluster, replica, requests.command, report, note)
-        others += node_parts(node, settings, requests.command, connector, note)
+        node = node_agent(cluster, replica, requests.command, report, write_log)
+        others += node_parts(node, settings, requests.command, connector, write_log)
         if switch is not None:
-            others += migration_parts(switch, node, settings, replica, submit=requests.command, loop=loop, note=note)
-    status = StatusReader(replica, journal, name_server, others)
+            others += migration_parts(
+                switch, node, settings, replica, submit=requests.command, loop=loop, log=write_log
+            )
+    status = StatusReader(replica, journal, dns_server, others)
     history = HistoryRoutes(settings, replica)
     served = [
         StatusRoutes(status, kernel),
@@ -334,15 +343,15 @@ def user_facing_parts(
         NameRoutes(settings, status, commands),
         ServiceRoutes(status, commands),
         PolicyRoutes(status, commands, containers, kernel),
-        CniPlugin(containers, requests.ask, connector, node),
-        NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), name_server),
+        CniPlugin(containers, requests.submit, connector, node),
+        NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), dns_server),
         WebUiRoutes(EventStream(LiveSource(replica, status, kernel)), TopologyHistory.of(settings), history.answer),
         *others,
     ]
     return [
         requests,
         HttpServer(settings, served, loop),
-        name_server or DisabledProcess(NAMES, settings.runtime),
+        dns_server or DisabledProcess(NAMES, settings.runtime),
         *served,
     ]
 
@@ -372,10 +381,10 @@ async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config,
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _close(part: AgentPart, *, is_over: bool) -> None:
+async def _close(part: AgentPart, *, is_final: bool) -> None:
     """Close a component. If that fails, the others and the journal must still be closed."""
     try:
-        await part.close(is_over=is_over)
+        await part.close(is_final=is_final)
     except Exception as error:
         report_failure(f"closing {type(part).__name__}", error)
 
@@ -420,8 +429,8 @@ def _adapted_to_host(settings: Settings) -> Settings:
     config = replace(config, guards_macs=True, guards_ports=not config.has_password or agent_ports.is_supported())
     config = replace(config, runs_gateway=gateway_socket(settings.data).parent.exists())
     if config.dns:
-        addresses = name_server_addresses(has_ipv6=has_ipv6())
-        config = replace(config, name_server_addresses=addresses)
+        addresses = dns_server_addresses(has_ipv6=has_ipv6())
+        config = replace(config, dns_server_addresses=addresses)
     return replace(settings, config=config)
 
 
@@ -459,7 +468,7 @@ def _check_host(settings: Settings) -> str:
 def _remove_network(settings: Settings) -> None:
     """Remove all kernel objects, the journal and the history. The caller holds the journal's lock."""
     config = settings.config
-    driver = KernelDriver(config.bridge, config.vxlan_port, docker_bridge=settings.name_server.docker_bridge)
+    driver = KernelDriver(config.bridge, config.vxlan_port, docker_bridge=settings.dns_server.docker_bridge)
     driver.remove_all()
     published_ports.remove()
     driver.close()

@@ -51,7 +51,7 @@ class MigrationPart(AgentPart):
     """Does nothing on a host that was not migrated."""
 
     def __init__(
-        self, settings: Settings, replica: Replica, requests: Requests, link: EnsureLink, note: WriteLog
+        self, settings: Settings, replica: Replica, requests: Requests, link: EnsureLink, log: WriteLog
     ) -> None:
         self._config = settings.config
         self._socket = gateway_socket(settings.data)
@@ -59,7 +59,7 @@ class MigrationPart(AgentPart):
         self._replica = replica
         self._requests = requests
         self._link = link
-        self._note = note
+        self._log = log
         self._retained: RetainedRecords | None = None
         self._report: OldReport | None = None
         self._report_due_s = 0.0
@@ -124,7 +124,7 @@ class MigrationPart(AgentPart):
                 is_lasting = time.monotonic() - self._worked_s > QUIET_S
                 failure, pause_s = (str(error), POLL_S) if is_lasting else ("", RETRY_S)
             if failure != self._failure:
-                self._note(
+                self._log(
                     LogLevel.WARNING if failure else LogLevel.INFO, f"migration gateway: {failure or 'working again'}"
                 )
             self._failure = failure
@@ -133,7 +133,7 @@ class MigrationPart(AgentPart):
     async def _synchronise(self) -> None:
         """Raises: OSError, RouterError."""
         if await asyncio.to_thread(lambda: self._link(self._config.bridge, gateway_netns(self._api))):
-            self._note(LogLevel.INFO, "the migration gateway is linked to the bridge")
+            self._log(LogLevel.INFO, "the migration gateway is linked to the bridge")
         is_due = time.monotonic() >= self._report_due_s
         if self._report is None or is_due:
             self._report = await asyncio.to_thread(self._api.report)
@@ -181,7 +181,7 @@ class MigrationPart(AgentPart):
         """A refusal, as of a name that Weave Net accepts and DNS does not, concerns only that command."""
         reply = await self._requests.command(command)
         if isinstance(reply, Refusal):
-            self._note(LogLevel.DEBUG, f"migration gateway: {reply.why}")
+            self._log(LogLevel.DEBUG, f"migration gateway: {reply.why}")
 
     async def _show(self, _request: web.Request) -> web.Response:
         await self._requests.command(Prime())

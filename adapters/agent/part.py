@@ -103,8 +103,8 @@ class AgentPart:
         After an exception it is called again (`adapters/shared/jobs.py`), so it must not close what `start` has opened.
         """
 
-    async def close(self, *, is_over: bool = False) -> None:
-        """Shut down. If `is_over`, the host is leaving the network, so also stop anything that would outlive the
+    async def close(self, *, is_final: bool = False) -> None:
+        """Shut down. If `is_final`, the host is leaving the network, so also stop anything that would outlive the
         agent."""
 
 

@@ -28,7 +28,7 @@ class Requests(AgentPart):
         """Handle `Answer`."""
         return {Answer: self.answer}
 
-    async def ask(self, make: Callable[[RequestId], Event]) -> Ok | Refusal:
+    async def submit(self, make: Callable[[RequestId], Event]) -> Ok | Refusal:
         """Send the event that `make` builds for a new request ID, and await the reply. Cancellation is propagated."""
         if len(self._waiting) >= WAITING_MAX:
             return Refusal(
@@ -49,7 +49,7 @@ class Requests(AgentPart):
 
     async def command(self, command: Command) -> Ok | Refusal:
         """Send a command to the replica and return its reply."""
-        return await self.ask(lambda number: CommandReceived(number, command))
+        return await self.submit(lambda number: CommandReceived(number, command))
 
     def answer(self, effect: Answer) -> None:
         """Deliver a reply to the caller that awaits it."""

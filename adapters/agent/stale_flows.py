@@ -39,12 +39,12 @@ RunIn = Callable[[str, Callable[[], socket.socket]], socket.socket]
 class StaleFlows(AgentPart):
     """Causes topology changes for a few seconds after the agent has started, and after each new peer."""
 
-    def __init__(self, gateway: Path, peers: Callable[[], Sized], run_in: RunIn, note: WriteLog) -> None:
+    def __init__(self, gateway: Path, peers: Callable[[], Sized], run_in: RunIn, log: WriteLog) -> None:
         """`gateway` is the socket of the gateway's API, and `peers` returns all peers that the agent knows."""
         self._gateway = gateway
         self._peers = peers
         self._run_in = run_in
-        self._note = note
+        self._log = log
 
     async def run(self) -> None:
         """Run until `weave import --finish` has removed the gateway's directory."""
@@ -59,7 +59,7 @@ class StaleFlows(AgentPart):
                 except OSError as error:
                     # At boot, the gateway starts after the agent.
                     level = LogLevel.DEBUG if rounds else LogLevel.WARNING
-                    self._note(level, f"migration gateway: cannot flush the flows of Weave Net's routers: {error}")
+                    self._log(level, f"migration gateway: cannot flush the flows of Weave Net's routers: {error}")
             await asyncio.sleep(INTERVAL_S)
 
     def _change_topology(self) -> None:

@@ -21,13 +21,13 @@ class StatusReader:
     """Reads the state of one agent. It changes nothing."""
 
     def __init__(
-        self, replica: Replica, journal: Journal, name_server: DnsServerProcess | None, parts: Sequence[AgentPart]
+        self, replica: Replica, journal: Journal, dns_server: DnsServerProcess | None, parts: Sequence[AgentPart]
     ) -> None:
         self.is_ready = False
         """Whether all components have started, so that containers can be attached."""
         self._replica = replica
         self._journal = journal
-        self._dns_server = name_server
+        self._dns_server = dns_server
         self._parts = parts
         self._snapshots = Shared(self._read)
 

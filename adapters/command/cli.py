@@ -11,7 +11,16 @@ from collections.abc import Callable
 
 from adapters.command.common import UsageError, check_utf8, control_socket, expect_no_args, printable, runtime_directory
 from adapters.command.container_names import with_names
-from adapters.shared.command_line import AGENT, Failure, ensure_root, exec_program, is_terminal, run_program, show, tell
+from adapters.shared.command_line import (
+    AGENT,
+    Failure,
+    ensure_root,
+    exec_program,
+    is_terminal,
+    print_stderr,
+    run_program,
+    show,
+)
 from core.defaults import DATA_DIRECTORY
 
 REMOVED = (
@@ -78,7 +87,7 @@ def _run(args: list[str]) -> int:
     except UsageError as error:
         return _usage(str(error), 1, verb)
     except Failure as error:
-        tell(with_names(str(error)))
+        print_stderr(with_names(str(error)))
         if verb == "status":
             _hint_at_interrupted_import()
         return 1
@@ -108,7 +117,7 @@ def _lazy_command(module: str, verb: str) -> Callable[[list[str]], int]:
         text = __import__(f"adapters.command.{module}", fromlist=["VERBS"]).VERBS[verb](args)
         show(text)
         if hint is not None:
-            tell(hint(text))
+            print_stderr(hint(text))
         return 0
 
     return run
@@ -184,7 +193,7 @@ def _hint_at_interrupted_import() -> None:
     from adapters.command.migration import state
 
     if state.is_interrupted():
-        tell("The migration of this host from Weave Net was interrupted; run 'weave import' to complete it.")
+        print_stderr("The migration of this host from Weave Net was interrupted; run 'weave import' to complete it.")
 
 
 def _refuse_tokens(args: list[str]) -> None:
@@ -218,7 +227,7 @@ def _help(args: list[str]) -> int:
 def _unknown(verb: str) -> int:
     from adapters.shared.options.go_flags import closest
 
-    tell(f"Unknown weave command '{printable(verb)}'")
+    print_stderr(f"Unknown weave command '{printable(verb)}'")
     suggestion = closest(verb, _VERBS)
     print(f"Did you mean 'weave {suggestion}'? " if suggestion else "", "See 'weave help'.", sep="", file=sys.stderr)
     return 1
@@ -229,7 +238,7 @@ def _usage(text: str, status: int, verb: str = "") -> int:
     from adapters.command.help import USAGE, usage_of
 
     usage = usage_of(verb) if verb else USAGE
-    tell((f"{text}\n{usage}" if text else usage).removesuffix("\n"))
+    print_stderr((f"{text}\n{usage}" if text else usage).removesuffix("\n"))
     return status
 
 

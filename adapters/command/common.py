@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from adapters.shared.agent_client import AgentError, ask
+from adapters.shared.agent_client import AgentError, send_request
 from adapters.shared.command_line import Failure
 from core.defaults import CONTROL_SOCKET, RUNTIME_DIRECTORY
 
@@ -48,20 +48,20 @@ class Container:
 def request_or_fail(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
     """Return the agent's response. Raises: Failure with the agent's message, or if no agent is running."""
     try:
-        return ask_raw(method, path, form)
+        return send_request_raw(method, path, form)
     except AgentError as error:
         raise Failure(str(error)) from error
 
 
-def ask_raw(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
+def send_request_raw(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
     """Return the agent's response. Raises: AgentError."""
-    return ask(_control_socket(), method, path, form or ())
+    return send_request(_control_socket(), method, path, form or ())
 
 
 def request_best_effort(method: str, path: str) -> None:
     """Send a request and ignore whether it succeeds."""
     try:
-        ask_raw(method, path)
+        send_request_raw(method, path)
     except AgentError:
         return
 

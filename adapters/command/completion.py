@@ -15,7 +15,7 @@ from typing import Any
 
 from adapters.command.common import UsageError, control_socket
 from adapters.command.help import VERBS, usage_of
-from adapters.shared.agent_client import AgentError, ask
+from adapters.shared.agent_client import AgentError, send_request
 
 NAMES_TIMEOUT_S = 1.0
 """The timeout for requests to the agent."""
@@ -170,6 +170,6 @@ _NAMES: dict[str, Callable[[], Iterator[str]]] = {
 
 def _fetch_json(path: str, default: object) -> Any:  # arbitrary JSON
     try:
-        return json.loads(ask(control_socket(), "GET", path, timeout_s=NAMES_TIMEOUT_S))
+        return json.loads(send_request(control_socket(), "GET", path, timeout_s=NAMES_TIMEOUT_S))
     except (AgentError, ValueError):
         return default

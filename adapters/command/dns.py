@@ -13,8 +13,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
-from adapters.command.common import Container, UsageError, ask_raw, container_of, control_socket, request_or_fail
-from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, ask
+from adapters.command.common import (
+    Container,
+    UsageError,
+    container_of,
+    control_socket,
+    request_or_fail,
+    send_request_raw,
+)
+from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, send_request
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 from core.defaults import DNS_DOMAIN, EXTERN
@@ -96,8 +103,8 @@ def args(_args: list[str]) -> str:
     """
     domain = ""
     try:
-        domain = ask_raw("GET", "/domain")
-        return f"--dns={ask_raw('GET', '/dns-address')} --dns-search={domain}"
+        domain = send_request_raw("GET", "/domain")
+        return f"--dns={send_request_raw('GET', '/dns-address')} --dns-search={domain}"
     except AgentError as error:
         if isinstance(error, RouteNotFound) and not domain:
             return ""
@@ -133,9 +140,9 @@ def _wait_for(name: str, timeout_s: float) -> str:
     route, until_s = f"/lookup/{quoted(name)}", time.monotonic() + timeout_s
     while True:
         try:
-            if addresses := ask(control_socket(), "GET", f"{route}?ready=true", timeout_s=ANSWER_S):
+            if addresses := send_request(control_socket(), "GET", f"{route}?ready=true", timeout_s=ANSWER_S):
                 return addresses
-            exists = ask(control_socket(), "GET", route, timeout_s=ANSWER_S)
+            exists = send_request(control_socket(), "GET", route, timeout_s=ANSWER_S)
             why = f"none of its containers is ready; see 'weave why {name}'" if exists else "it has no address"
         except (PermissionDenied, Refused) as error:
             raise Failure(str(error)) from error

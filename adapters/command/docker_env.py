@@ -12,7 +12,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused, ask
+from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused, send_request
 from adapters.shared.docker.proxy_addresses import published
 from adapters.shared.http_client import connected
 
@@ -64,7 +64,7 @@ def _proxy_or_warn(control: Path) -> str:
 def _proxy(control: Path) -> tuple[str, str]:
     """Return the proxy's address for this shell's Docker client, or the reason why there is none."""
     try:
-        lines = ask(control, "GET", "/proxyaddrs").splitlines()
+        lines = send_request(control, "GET", "/proxyaddrs").splitlines()
     except PermissionDenied:
         return _proxy_without_root(control.parent)
     except NotRunning as error:

@@ -165,13 +165,13 @@ def names() -> dict[str, str]:
     return by_id
 
 
-def ask(daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # arbitrary JSON
+def send_request(daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # arbitrary JSON
     """Return the daemon's parsed response, or None if it is empty. No timeout. Raises: Missing, DockerError."""
-    raw = ask_raw(daemon, method, path, body)
+    raw = send_request_raw(daemon, method, path, body)
     return _parsed(daemon, raw) if raw else None
 
 
-def ask_raw(daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> bytes:
+def send_request_raw(daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> bytes:
     """Return the daemon's raw response. No timeout. Raises: Missing, DockerError."""
     data, kind = (b"", "") if body is None else (json.dumps(body).encode(), JSON)
     return _request(daemon, method, path, data, kind)

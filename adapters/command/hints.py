@@ -11,9 +11,9 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from adapters.command.common import ask_raw, control_socket
+from adapters.command.common import control_socket, send_request_raw
 from adapters.command.container_names import with_names
-from adapters.shared.agent_client import AgentError, ask
+from adapters.shared.agent_client import AgentError, send_request
 from adapters.shared.agent_queries import Router, fetch_peers
 from adapters.shared.command_line import is_terminal
 from adapters.shared.container_ids import SHORT_ID_SIZE
@@ -46,7 +46,7 @@ def _on_ps(args: list[str]) -> Hint:
         if missing and is_terminal():
             from adapters.command.history import why_unattached
 
-            lines += (why_unattached(name, ask_raw).strip() for name in missing)
+            lines += (why_unattached(name, send_request_raw).strip() for name in missing)
         return "\n".join(filter(None, lines))
 
     return hint
@@ -134,7 +134,7 @@ def _is_served(service: dict[str, Any], me: str) -> bool:
 
 def _fetch(path: str) -> str | None:
     try:
-        return ask(control_socket(), "GET", path, timeout_s=TIMEOUT_S)
+        return send_request(control_socket(), "GET", path, timeout_s=TIMEOUT_S)
     except AgentError:
         return None
 

@@ -26,7 +26,7 @@ from adapters.shared.command_line import (
     Failure,
     exec_program,
     is_terminal,
-    tell,
+    print_stderr,
     warn,
 )
 from adapters.shared.last_launch import data_directory, last_settings, settings_of
@@ -203,7 +203,7 @@ def _save_configuration(runtime: Path) -> bool:
 def _remind_of_shells() -> None:
     """Warn at a terminal that the proxy stops. Under sudo, there is no way to know whether this shell uses it."""
     if is_terminal() and ((runtime_directory() / PROXY_SOCKET).exists() or "ORIG_DOCKER_HOST" in os.environ):
-        tell(PROXY_ENDS)
+        print_stderr(PROXY_ENDS)
 
 
 def _warn_of_attached(options: list[str]) -> None:

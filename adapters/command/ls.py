@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from adapters.command.common import UsageError, ask_raw, control_socket
+from adapters.command.common import UsageError, control_socket, send_request_raw
 from adapters.command.container_names import with_names
 from adapters.command.docker_queries import unattached_containers
 from adapters.command.status_summaries import LINES_MAX, counted, first_of
@@ -54,7 +54,7 @@ VERBS = {"ls": ls}
 
 def _hosts() -> list[Item]:
     """Return the agent's host list, merged with its problems and Docker's container list. Raises: AgentError."""
-    hosts: list[Item] = json.loads(ask_raw("GET", "/hosts"))
+    hosts: list[Item] = json.loads(send_request_raw("GET", "/hosts"))
     by_name, local = {host["Name"]: host for host in hosts}, hosts[0]
     for host in hosts:
         host |= {"Troubles": [NOT_CONNECTED] if host["State"] == "not connected" else [], "NotAttached": []}

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from adapters.command.common import UsageError, ask_raw, container_of, request_or_fail
+from adapters.command.common import UsageError, container_of, request_or_fail, send_request_raw
 from adapters.shared.agent_client import AgentError, RouteNotFound
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
@@ -180,7 +180,7 @@ def _resolve_target(target: str) -> str:
 def _is_name(host: str) -> bool:
     """Return whether a DNS name is registered on the network, other than by an export."""
     try:
-        domain, entries = ask_raw("GET", "/domain"), json.loads(ask_raw("GET", "/name"))
+        domain, entries = send_request_raw("GET", "/domain"), json.loads(send_request_raw("GET", "/name"))
     except RouteNotFound:
         # DNS is disabled.
         return False

@@ -11,12 +11,12 @@ from typing import Any
 
 from adapters.command.common import (
     UsageError,
-    ask_raw,
     control_socket,
     docker_endpoints,
     docker_id,
     expect_no_args,
     request_or_fail,
+    send_request_raw,
 )
 from adapters.command.container_names import SHORT_SIZE, container_names, with_names
 from adapters.shared.agent_client import AgentError, RouteNotFound, fetch_version
@@ -46,7 +46,7 @@ def status(args: list[str]) -> str:
     if not args:
         return with_names(f"\n{request_or_fail('GET', '/status')}\n")
     try:
-        text = with_names(ask_raw("GET", f"/status/{quoted(args[0])}"))
+        text = with_names(send_request_raw("GET", f"/status/{quoted(args[0])}"))
     except RouteNotFound as error:
         raise UsageError(f"Invalid 'weave status' sub-command: {args[0]}") from error
     except AgentError as error:
@@ -185,7 +185,7 @@ def _query_history(verb: str, args: list[str]) -> str:
     from adapters.command import history
 
     try:
-        answer = history.VERBS[verb](args, ask_raw)
+        answer = history.VERBS[verb](args, send_request_raw)
     except history.BadArguments as error:
         raise UsageError from error
     except history.QueryFailed as error:

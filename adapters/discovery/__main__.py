@@ -33,12 +33,14 @@ async def serve(parent: socket.socket, setup: Setup) -> None:
         if b"\n" not in data:
             return
         *lines, partial[:] = partial.split(b"\n")
-        for is_whole, rows, removed in map(json.loads, lines):
-            server.publish(catalogue.update([ListedContainer(*row) for row in rows], removed, is_whole=is_whole))
+        for is_full_sync, rows, removed in map(json.loads, lines):
+            server.publish(
+                catalogue.update([ListedContainer(*row) for row in rows], removed, is_full_sync=is_full_sync)
+            )
             has_list.set()
 
     service = HelperService(parent, setup, lambda: listeners, partial.clear, on_data)
-    service.report_job_failures(_log.note)
+    service.report_job_failures(_log.write)
     become_nobody("the discovery socket")
     try:
         await first_of(has_list.wait(), service.leaving.wait())

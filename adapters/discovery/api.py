@@ -56,10 +56,11 @@ class Catalogue:
         self._summaries: dict[str, bytes] = {}
         """The encoded list entry of each container with labels."""
 
-    def update(self, updated: Sequence[ListedContainer], removed: Iterable[str], *, is_whole: bool) -> list[bytes]:
-        """Apply changes or, if `is_whole`, replace all containers; return the events that announce the difference."""
+    def update(self, updated: Sequence[ListedContainer], removed: Iterable[str], *, is_full_sync: bool) -> list[bytes]:
+        """Apply changes or, if `is_full_sync`, replace all containers; return the events that announce the
+        difference."""
         events = []
-        if is_whole:
+        if is_full_sync:
             removed = self._containers.keys() - {container.id for container in updated}
         for ident in removed:
             self._containers.pop(ident, None)

@@ -46,7 +46,7 @@ class Subnets:
         return any(first <= address <= last for first, last in self._bounds)
 
 
-class Asker:
+class Querier:
     """A client, in the form in which queries are matched against it."""
 
     def __init__(self, client: RelayClient) -> None:
@@ -66,25 +66,25 @@ class LocalContainers:
 
     def __init__(self) -> None:
         self.allocation_range = Subnets()
-        self._by_name: dict[bytes, dict[str, Asker]] = {}
+        self._by_name: dict[bytes, dict[str, Querier]] = {}
         """By container name and by the names of reverse lookups; then by the key of the relay."""
 
-    def add(self, key: str, container: Asker) -> None:
+    def add(self, key: str, container: Querier) -> None:
         """Add a container under the key of its relay."""
         for name in _own_names(container):
             self._by_name.setdefault(name, {})[key] = container
 
-    def remove(self, key: str, container: Asker) -> None:
+    def remove(self, key: str, container: Querier) -> None:
         """Remove a container that was added."""
         for name in _own_names(container):
             del self._by_name[name][key]
             if not self._by_name[name]:
                 del self._by_name[name]
 
-    def addresses(self, name: bytes, asker: Asker) -> list[bytes]:
+    def addresses(self, name: bytes, querier: Querier) -> list[bytes]:
         """Return the addresses that the container with a name has on the networks of a client."""
         containers = self._by_name.get(name, {}).values()
-        return [address for container in containers for address in container.addresses if address in asker.subnets]
+        return [address for container in containers for address in container.addresses if address in querier.subnets]
 
 
 def select(table: Table, name: bytes, addresses: Sequence[bytes]) -> Sequence[Member] | Referral:
@@ -96,26 +96,26 @@ def select(table: Table, name: bytes, addresses: Sequence[bytes]) -> Sequence[Me
 
 
 def select_on_plugin_network(
-    table: Table, name: bytes, asker: Asker, local: LocalContainers
+    table: Table, name: bytes, querier: Querier, local: LocalContainers
 ) -> Sequence[Member] | Referral:
     """Do the same as `select`, for a container that also has Docker's embedded server."""
-    (members, reserved_by), is_of_group = _membership(table, name, asker.addresses)
-    if name in asker.private_names:
+    (members, reserved_by), is_of_group = _membership(table, name, querier.addresses)
+    if name in querier.private_names:
         # Docker searches all networks of the client, so it may prefer a local container of ours with the same name.
         is_ambiguous = any(member.rank == LOCAL for member in table.membership(name[:-1] + table.domain).members)
-        return asker.private_names[name] if is_ambiguous else Referral.FORWARD
-    named = local.addresses(name, asker)
-    own = [member for member in members if asker.project and member.project == asker.project]
-    if is_of_group or own or (asker.project and asker.project in reserved_by):
+        return querier.private_names[name] if is_ambiguous else Referral.FORWARD
+    named = local.addresses(name, querier)
+    own = [member for member in members if querier.project and member.project == querier.project]
+    if is_of_group or own or (querier.project and querier.project in reserved_by):
         members = members if is_of_group else own
-        return [member for member in members if member.address in named] or _by_readiness(members, asker.addresses)
+        return [member for member in members if member.address in named] or _by_readiness(members, querier.addresses)
     if named:
         return Referral.FORWARD
     if not members:
         return Referral.TABLE
     if not name.endswith(table.domain):
-        members = [it for it in members if it.address in asker.subnets or it.address not in local.allocation_range]
-    return _by_readiness(members, asker.addresses) or Referral.FORWARD
+        members = [it for it in members if it.address in querier.subnets or it.address not in local.allocation_range]
+    return _by_readiness(members, querier.addresses) or Referral.FORWARD
 
 
 def packed_address(text: str) -> bytes:
@@ -140,7 +140,7 @@ def _by_readiness(members: Sequence[Member], addresses: Sequence[bytes]) -> Sequ
     return members if is_starting else preferred(members)
 
 
-def _own_names(container: Asker) -> dict[bytes, None]:
+def _own_names(container: Querier) -> dict[bytes, None]:
     return dict.fromkeys((container.name, *map(reverse_name, container.addresses))) if container.name else {}
 
 

@@ -12,7 +12,7 @@ import socket
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from adapters.dns_server.client_view import Asker, LocalContainers
+from adapters.dns_server.client_view import LocalContainers, Querier
 from adapters.dns_server.held_queries import HeldQueries
 from adapters.dns_server.upstream import IN_FLIGHT_MAX, Upstream
 from adapters.dns_server.upstream_query import address_for
@@ -39,7 +39,7 @@ class RelaySockets:
         self.upstream = Upstream(poll, FALLBACK_TIMEOUT_MS, now_ms, forwarders, duplicates_max=IN_FLIGHT_MAX)
         self.held = HeldQueries(now_ms)
         """The queries that wait until the container is identified."""
-        self.asker: Asker | None = None
+        self.querier: Querier | None = None
         self.is_removed = False
         """It only forwards from now on."""
         self.close_at_ms = 0
@@ -71,7 +71,7 @@ class Relays:
         self._poll = poll
         self._now_ms = now_ms
         self._by_key: dict[str, RelaySockets] = {}
-        self._askers: dict[str, Asker] = {}
+        self._queriers: dict[str, Querier] = {}
         self._active: dict[RelaySockets, None] = {}
         """The relays that have exchanges or held queries, or that drain."""
         self._closer = ThreadPoolExecutor(1)
@@ -87,31 +87,31 @@ class Relays:
         old = self._by_key.pop(key, None)
         if sockets:
             relay = self._by_key[key] = RelaySockets(self._poll, sockets, servers, self._now_ms)
-            relay.asker = self._askers.get(key)
+            relay.querier = self._queriers.get(key)
             self.by_descriptor.update(dict.fromkeys(relay.descriptors, relay))
         if old is not None:
-            old.close_at_ms, old.is_removed = self._now_ms() + DRAIN_MS, not sockets or old.asker is None
+            old.close_at_ms, old.is_removed = self._now_ms() + DRAIN_MS, not sockets or old.querier is None
             old.held.release()
-            self.note_activity(old)
+            self.record_activity(old)
 
     def describe(self, key: str, client: RelayClient | None) -> None:
         """Set the container of a relay, and answer the queries that waited for it; None forgets it."""
-        if key in self._askers:
-            self.local.remove(key, self._askers.pop(key))
+        if key in self._queriers:
+            self.local.remove(key, self._queriers.pop(key))
         if client is not None:
-            asker = self._askers[key] = Asker(client)
-            self.local.add(key, asker)
+            querier = self._queriers[key] = Querier(client)
+            self.local.add(key, querier)
             if relay := self._by_key.get(key):
-                relay.asker = asker
+                relay.querier = querier
                 relay.held.release()
 
     def keep_only(self, keys: Collection[str]) -> None:
         """Remove all other relays."""
-        for key in [key for key in {**self._by_key, **self._askers} if key not in keys]:
+        for key in [key for key in {**self._by_key, **self._queriers} if key not in keys]:
             self.open(key, (), ())
             self.describe(key, None)
 
-    def note_activity(self, relay: RelaySockets) -> None:
+    def record_activity(self, relay: RelaySockets) -> None:
         """Record that a relay has something that can time out."""
         self._active[relay] = None
 

@@ -71,8 +71,8 @@ class Resolver:
         if _is_rejected(reply):
             return reply
         selection = Referral.FORWARD if relay.is_removed else self._selection(relay, query, client)
-        if relay.asker is None and reply is not None and not relay.is_removed:
-            self._relays.note_activity(relay)
+        if relay.querier is None and reply is not None and not relay.is_removed:
+            self._relays.record_activity(relay)
             return relay.held.hold(query, client, again)
         if not isinstance(selection, Referral):
             reply = self.table.answer_with(query, selection, is_tcp=client.is_tcp)
@@ -80,17 +80,17 @@ class Resolver:
             return self._held.hold(query, client, again)
         if selection is Referral.FORWARD or (selection is Referral.TABLE and _is_for_others(query, reply)):
             if relay.servers:
-                self._relays.note_activity(relay)
+                self._relays.record_activity(relay)
             return _forward(query, client, relay.upstream, relay.servers)
         return reply
 
     def _selection(self, relay: RelaySockets, query: bytes, client: Client) -> Sequence[Member] | Referral:
-        asker, name = relay.asker, _name_of(query)
-        if asker is None:
+        querier, name = relay.querier, _name_of(query)
+        if querier is None:
             return Referral.TABLE
-        if asker.name:
-            return select_on_plugin_network(self.table, name, asker, self._relays.local)
-        return select(self.table, name, asker.addresses or (packed_address(client.address),))
+        if querier.name:
+            return select_on_plugin_network(self.table, name, querier, self._relays.local)
+        return select(self.table, name, querier.addresses or (packed_address(client.address),))
 
     def _answer_by_source(self, query: bytes, client: Client) -> bytes | None:
         reply = self._answer(query, client)
@@ -112,7 +112,7 @@ class Resolver:
 def _forward(query: bytes, client: Client, upstream: Upstream, servers: tuple[tuple[str, int], ...]) -> bytes | None:
     if not servers:
         return failure(query, SERVFAIL)
-    upstream.ask(query, client, servers)
+    upstream.forward(query, client, servers)
     return None
 
 

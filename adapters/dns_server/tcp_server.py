@@ -109,7 +109,7 @@ class TcpClients:
         """Send the response to a held or forwarded query."""
         if not client.is_open:
             return
-        self._note_activity(client)
+        self._record_activity(client)
         _queue(client, message)
         if not client.is_busy:
             try:
@@ -124,7 +124,7 @@ class TcpClients:
             if now_ms - client.active_ms < IDLE_MS:
                 return
             if client.waiting:
-                self._note_activity(client)
+                self._record_activity(client)
             else:
                 self._close(client)
 
@@ -176,11 +176,11 @@ class TcpClients:
                 _queue(client, answer)
         client.is_busy = False
         if at and client.is_open:
-            self._note_activity(client)
+            self._record_activity(client)
             del received[:at]
         return is_drained
 
-    def _note_activity(self, client: TcpClient) -> None:
+    def _record_activity(self, client: TcpClient) -> None:
         client.active_ms = self._now_ms()
         self._clients.move_to_end(client.fd)
 

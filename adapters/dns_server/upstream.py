@@ -1,7 +1,7 @@
 """Forwards queries for external names to the host's upstream DNS servers, with failover.
 
-The event loop (`worker.py`) passes queries to `ask` and epoll events to `handle`, and calls `expire` periodically. Each
-query gets exactly one response.
+The event loop (`worker.py`) passes queries to `forward` and epoll events to `handle`, and calls `expire` periodically.
+Each query gets exactly one response.
 
 The servers are tried in order. The next server is queried immediately after an error, or after `FAILOVER_MS` without a
 response, because clients give up within seconds. A late response from an earlier server is still accepted.
@@ -113,7 +113,7 @@ class Upstream:
         """Whether any server's response is outstanding."""
         return bool(self._exchanges)
 
-    def ask(self, message: bytes, client: Client, servers: tuple[tuple[str, int], ...]) -> None:
+    def forward(self, message: bytes, client: Client, servers: tuple[tuple[str, int], ...]) -> None:
         """Forward a query. The client always gets a response: SERVFAIL if no server responds."""
         question, now_ms = question_of(message).lower(), self._now_ms()
         if self._same_questions.get(question, 0) >= self._duplicates_max:
@@ -141,7 +141,7 @@ class Upstream:
             answer = exchange.handle(events)
         except OSError as error:
             if isinstance(error, ConnectionError):
-                self._health.note_response(exchange.target)
+                self._health.record_response(exchange.target)
             self._end_exchange(exchange, query)
             query.next_ms = now_ms
         else:
@@ -149,7 +149,7 @@ class Upstream:
                 if exchange.events != before:
                     self._poll.modify(fd, exchange.events)
                 return True
-            self._health.note_response(exchange.target)
+            self._health.record_response(exchange.target)
             self._end_exchange(exchange, query)
             self._keep_best(query, exchange, answer, now_ms)
         self._advance(query, now_ms)
@@ -202,7 +202,7 @@ class Upstream:
         # Do not wait for a server that is down: query the next one at the same time.
         is_silent = self._health.is_silent(target, now_ms)
         query.next_ms = now_ms if is_silent else now_ms + min(FAILOVER_MS, self._timeout_ms)
-        self._health.note_query(target, now_ms)
+        self._health.record_query(target, now_ms)
         self._exchanges[exchange] = query
         query.exchanges.append(exchange)
 
@@ -255,7 +255,7 @@ class Silence:
     def __init__(self) -> None:
         self._states: dict[Target, _State] = {}
 
-    def note_query(self, target: Target, now_ms: int) -> None:
+    def record_query(self, target: Target, now_ms: int) -> None:
         """Record that a query was sent."""
         if target not in self._states and len(self._states) >= TRACKED_MAX:
             self._states.clear()
@@ -264,7 +264,7 @@ class Silence:
         if state.unanswered_since_ms is None:
             state.unanswered_since_ms = now_ms
 
-    def note_response(self, target: Target) -> None:
+    def record_response(self, target: Target) -> None:
         """Record a response, including an error."""
         if target in self._states:
             self._states[target].unanswered_since_ms = None

@@ -50,7 +50,7 @@ PEERS_S = 5.0
 """The interval for polling the swarm's nodes."""
 
 _log = ChildLog("plugin")
-_note = _log.note
+_write_log = _log.write
 
 
 class Plugin:
@@ -78,13 +78,13 @@ class Plugin:
         agent = Agent(options.agent, MANAGED_AGENT_TIMEOUTS if parent is None else AGENT_TIMEOUTS)
         docker = Docker(options.docker or "unix:///", timeout_s=DOCKER_TIMEOUT_S, only_if_running=True)
         networks = Networks(
-            Path(options.state) if options.state else None, _note, relay_on_default=options.relay_on_default
+            Path(options.state) if options.state else None, _write_log, relay_on_default=options.relay_on_default
         )
         subnet = options.subnet if options.network else ""
         drivers = tuple(driver.name for driver in options.drivers)
-        default = DefaultNetwork(docker, _note, drivers=drivers, subnet=subnet, ip_range=options.ip_range)
-        watch = Watch(docker, agent, networks, _note, default=default, domain=options.domain)
-        relays = RelayWatch(docker, agent, networks, watch.name_from_disk, _note)
+        default = DefaultNetwork(docker, _write_log, drivers=drivers, subnet=subnet, ip_range=options.ip_range)
+        watch = Watch(docker, agent, networks, _write_log, default=default, domain=options.domain)
+        relays = RelayWatch(docker, agent, networks, watch.name_from_disk, _write_log)
         # Without Docker's API, the names of the containers are unknown.
         watchers: list[EventWatcher] = [watch, relays] if options.domain and options.docker else [watch]
         service = None
@@ -101,10 +101,10 @@ class Plugin:
 
         if parent is not None and setup is not None:
             service = HelperService(parent, setup, lambda: listeners, on_new_agent)
-            service.report_job_failures(_note)
-            watchers.append(NetworkWatch(docker, networks, default, _note, on_change=on_networks_read))
+            service.report_job_failures(_write_log)
+            watchers.append(NetworkWatch(docker, networks, default, _write_log, on_change=on_networks_read))
         else:
-            asyncio.get_running_loop().set_exception_handler(JobFailures(_note).handle)
+            asyncio.get_running_loop().set_exception_handler(JobFailures(_write_log).handle)
         servers = self._servers(agent, docker, networks, watch, default, relays if relays in watchers else None)
         relays.daemon_pid = lambda: servers[-1].client_pid
         for server, listener in zip(servers, listeners.values(), strict=True):
@@ -179,12 +179,14 @@ class Plugin:
                 free_later=watch.free_later,
                 on_discovered=on_discovered,
                 name=name,
-                note=_note,
+                log=_write_log,
                 relays=relays,
             )
             ipam = IpamDriver(agent, options.subnet, watch.free_later, networks, default.remedy)
             servers.append(
-                PluginServer(Path(driver.socket), methods_of(network, ipam if driver.scope == LOCAL else None), _note)
+                PluginServer(
+                    Path(driver.socket), methods_of(network, ipam if driver.scope == LOCAL else None), _write_log
+                )
             )
         return servers
 
@@ -197,9 +199,9 @@ class Plugin:
                     if peer not in known:
                         await agent.connect(peer)
                         known[peer] = None
-                        _note(LogLevel.INFO, f"connecting to swarm node {peer}")
+                        _write_log(LogLevel.INFO, f"connecting to swarm node {peer}")
             except RequestError as error:
-                _note(LogLevel.DEBUG, f"cannot list the swarm's nodes yet: {error}")
+                _write_log(LogLevel.DEBUG, f"cannot list the swarm's nodes yet: {error}")
             await asyncio.sleep(PEERS_S)
 
 

@@ -47,13 +47,13 @@ class Watch(EventWatcher):
         docker: Docker,
         agent: Agent,
         networks: Networks,
-        note: WriteLog,
+        log: WriteLog,
         *,
         default: DefaultNetwork,
         domain: str,
     ) -> None:
         """`domain` is our DNS domain; empty if DNS is disabled."""
-        super().__init__(docker, note)
+        super().__init__(docker, log)
         self._agent = agent
         self._networks = networks
         self._default = default
@@ -110,7 +110,7 @@ class Watch(EventWatcher):
             await asyncio.sleep(pause_s)
             # Without an agent, this raises, and the job is retried.
             await self._agent.attached()
-            if await start_failed(self._docker, self._networks, self._note):
+            if await start_failed(self._docker, self._networks, self._log):
                 return
 
     # DNS names.
@@ -152,7 +152,7 @@ class Watch(EventWatcher):
                 yield
         except (RequestError, TimeoutError) as error:
             # The names will be registered after the start event.
-            self._note(LogLevel.DEBUG, f"cannot register DNS names for endpoint {endpoint[:12]} yet: {error}")
+            self._log(LogLevel.DEBUG, f"cannot register DNS names for endpoint {endpoint[:12]} yet: {error}")
 
     async def _register_stored(self, endpoint: str, stored: Mapping[str, Any], settings: Mapping[str, Any]) -> None:
         # The state comes first, so that a shared name never resolves to a container that is starting.
@@ -190,7 +190,7 @@ class Watch(EventWatcher):
                 self._unknown_since_s.pop(endpoint, None)
             elif endpoint in failed or self._is_old(self._unknown_since_s.setdefault(endpoint, now_s)):
                 await self._agent.gone(ENDPOINT + endpoint)
-                self._note(
+                self._log(
                     LogLevel.INFO, f"removed the interface of endpoint {endpoint[:12]}, which Docker no longer has"
                 )
             else:
@@ -201,7 +201,7 @@ class Watch(EventWatcher):
             # If the address was assigned after the failed release, it belongs to another container now.
             if failed.get(item.address, 0.0) > item.since_s or self._is_old(item.since_s):
                 await self._agent.free(item.holder, item.address)
-                self._note(LogLevel.INFO, f"released {item.address}, which Docker no longer uses")
+                self._log(LogLevel.INFO, f"released {item.address}, which Docker no longer uses")
             else:
                 is_complete = False
         self._unknown_since_s = {item: at_s for item, at_s in self._unknown_since_s.items() if item in endpoints}

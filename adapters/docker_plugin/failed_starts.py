@@ -21,7 +21,7 @@ CONTAINER_FILE = "containers/{}/config.v2.json"
 """The path of a container's on-disk configuration, relative to the daemon's data directory."""
 
 
-async def start_failed(docker: Docker, networks: Networks, note: WriteLog) -> bool:
+async def start_failed(docker: Docker, networks: Networks, log: WriteLog) -> bool:
     """Try once to start each such container; return whether all have started. Raises: DockerError."""
     failed = list(filter(None, await asyncio.gather(*(_if_failed(docker, ident) for ident in await docker.exited()))))
     ours = [inspected for inspected in failed if await _is_on_ours(docker, networks, inspected)]
@@ -37,9 +37,9 @@ async def start_failed(docker: Docker, networks: Networks, note: WriteLog) -> bo
         name = inspected["Name"].removeprefix("/")
         try:
             await docker.start(inspected["Id"])
-            note(LogLevel.INFO, f"started container {name}, which Docker had failed to start")
+            log(LogLevel.INFO, f"started container {name}, which Docker had failed to start")
         except DockerError as error:
-            note(LogLevel.WARNING, f"cannot start container {name}: {error}")
+            log(LogLevel.WARNING, f"cannot start container {name}: {error}")
             all_started = False
     return all_started
 

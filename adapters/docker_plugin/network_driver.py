@@ -25,7 +25,7 @@ from core.log_level import LogLevel, WriteLog
 CONNECTED = 1
 """libnetwork's route type for a route without a next hop."""
 MULTICAST_ROUTE = {"Destination": "224.0.0.0/4", "RouteType": CONNECTED, "NextHop": ""}
-NAME_SERVER_ROUTE = {**MULTICAST_ROUTE, "Destination": DNS_SERVER_SUBNET}
+DNS_SERVER_ROUTE = {**MULTICAST_ROUTE, "Destination": DNS_SERVER_SUBNET}
 DOCKER_SPACE = "LocalDefault"
 """The address space of Docker's own IPAM driver."""
 NODE = 1
@@ -49,13 +49,13 @@ class NetworkDriver:
         free_later: Callable[[str], None],
         on_discovered: Callable[[str], Awaitable[None]],
         name: Callable[[str, str], Awaitable[None]],
-        note: WriteLog,
+        log: WriteLog,
         relays: RelayWatch | None = None,
     ) -> None:
         """`multicast` is the default for networks without that option. `on_discovered` gets a new host's address.
 
         `free_later` gets the ID of an endpoint whose interface could not be removed. `name` gets the network and
-        endpoint IDs of a container that is about to start. `note` logs a message, given its level and text.
+        endpoint IDs of a container that is about to start. `log` logs a message, given its level and text.
         """
         self._scope = scope
         self._agent = agent
@@ -65,7 +65,7 @@ class NetworkDriver:
         self._free_later = free_later
         self._on_discovered = on_discovered
         self._register_names = name
-        self._note = note
+        self._log = log
         self._relays = relays
         self._addresses: dict[str, str] = {}
         """The CIDR of each endpoint, from its creation until it joins a container."""
@@ -78,7 +78,7 @@ class NetworkDriver:
         """Accept a swarm network. Docker replaces the user's options with the response, so they are echoed."""
         identity(body, "NetworkID")
         options = mapping(body, "Options")
-        wants_multicast(options, self._multicast, self._note)
+        wants_multicast(options, self._multicast, self._log)
         return {"Options": options}
 
     async def free_network(self, body: Body) -> Body:
@@ -143,7 +143,7 @@ class NetworkDriver:
         network, endpoint = identity(body, "NetworkID"), identity(body, "EndpointID")
         routes = [MULTICAST_ROUTE] if await self._wants_multicast(network) else []
         if self._networks.claim_dns_route(endpoint, text(body, "SandboxKey")):
-            routes.append(NAME_SERVER_ROUTE)
+            routes.append(DNS_SERVER_ROUTE)
         await self._register_names(network, endpoint)
         if self._relays is not None:
             await self._relays.join(network, endpoint, text(body, "SandboxKey"), self._addresses.pop(endpoint, ""))
@@ -176,7 +176,7 @@ class NetworkDriver:
         spaces = [item.get("AddressSpace") for item in data if isinstance(item, dict)] if isinstance(data, list) else []
         if self._scope == LOCAL and DOCKER_SPACE in spaces:
             text = "a network uses Docker's own IPAM driver, so its addresses may conflict with those on other hosts"
-            self._note(LogLevel.WARNING, f"{text}: recreate it with --ipam-driver set to the same value as --driver")
+            self._log(LogLevel.WARNING, f"{text}: recreate it with --ipam-driver set to the same value as --driver")
 
     async def _wants_multicast(self, network: str) -> bool:
         known = self._networks.multicast(network)
@@ -186,13 +186,13 @@ class NetworkDriver:
         try:
             self._store(network, await self._fetch_options(network))
         except RequestError as error:
-            self._note(LogLevel.WARNING, f"options of network {network[:12]} are unknown, using the defaults: {error}")
+            self._log(LogLevel.WARNING, f"options of network {network[:12]} are unknown, using the defaults: {error}")
             return self._multicast
         return bool(self._networks.multicast(network))
 
     def _store(self, network: str, options: Body) -> None:
         """Store a network with its options. Raises: PluginError."""
-        multicast = wants_multicast(options, self._multicast, self._note)
+        multicast = wants_multicast(options, self._multicast, self._log)
         self._networks.add(network, multicast=multicast, relay=wants_relay(options))
 
 

@@ -30,12 +30,12 @@ class NetworkWatch(EventWatcher):
         docker: Docker,
         networks: Networks,
         default: DefaultNetwork,
-        note: WriteLog,
+        log: WriteLog,
         *,
         on_change: Callable[[str], None],
     ) -> None:
         """`on_change` is called with the current alarm, which may be empty, whenever the networks have been read."""
-        super().__init__(docker, note)
+        super().__init__(docker, log)
         self._networks = networks
         self._default = default
         self._on_change = on_change

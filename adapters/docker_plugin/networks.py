@@ -48,8 +48,8 @@ KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
 class Networks:
     """The networks that Docker has created on this host, and the failed releases."""
 
-    def __init__(self, path: Path | None, note: WriteLog, *, relay_on_default: bool = True) -> None:
-        """Load the state file, if there is one. `note` logs a message, given its level and text."""
+    def __init__(self, path: Path | None, log: WriteLog, *, relay_on_default: bool = True) -> None:
+        """Load the state file, if there is one. `log` logs a message, given its level and text."""
         self._relay_on_default = relay_on_default
         self._without_relay: dict[str, None] = {}
         self._names: dict[str, str] = {}
@@ -76,7 +76,7 @@ class Networks:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, AttributeError, TypeError, KeyError) as error:
-            note(LogLevel.WARNING, f"cannot read {path}, so the saved network options are ignored: {error!r}")
+            log(LogLevel.WARNING, f"cannot read {path}, so the saved network options are ignored: {error!r}")
 
     def add(self, network: str, *, multicast: bool, relay: bool = True) -> None:
         """Store a network. Raises: PluginError."""
@@ -173,11 +173,11 @@ class Networks:
             raise PluginError(f"{self._path}: {error.strerror}", 500) from error
 
 
-def wants_multicast(options: Body, default: bool, note: WriteLog) -> bool:
+def wants_multicast(options: Body, default: bool, log: WriteLog) -> bool:
     """Return whether the options of a network (`docker network create -o`) enable multicast. Raises: PluginError."""
     for name in options:
         if name not in (MULTICAST, DNS):
-            note(LogLevel.WARNING, f"ignoring unrecognized network option {name[:80]!r}")
+            log(LogLevel.WARNING, f"ignoring unrecognized network option {name[:80]!r}")
     return _flag(options, MULTICAST, default)
 
 
@@ -198,7 +198,7 @@ class DefaultNetwork:
     """The default network of one Docker daemon."""
 
     def __init__(
-        self, docker: Docker, note: WriteLog, *, drivers: tuple[str, ...], subnet: str, ip_range: str = ""
+        self, docker: Docker, log: WriteLog, *, drivers: tuple[str, ...], subnet: str, ip_range: str = ""
     ) -> None:
         """`drivers` are our driver names; the network uses the last one. An empty `subnet` disables the network.
 
@@ -206,7 +206,7 @@ class DefaultNetwork:
         """
         self._range = ip_range or subnet
         self._docker = docker
-        self._note = note
+        self._log = log
         self._drivers = drivers
         self._subnet = subnet
         self.outdated: Mapping[str, Any] | None = None
@@ -240,14 +240,14 @@ class DefaultNetwork:
             try:
                 await self._docker.create_network(NAME, driver, self._subnet, {MULTICAST: "true"})
             except DockerError as error:
-                self._note(LogLevel.WARNING, f"cannot create the Docker network {NAME}: {error}")
+                self._log(LogLevel.WARNING, f"cannot create the Docker network {NAME}: {error}")
                 return
-            self._note(LogLevel.INFO, f"created the Docker network {NAME} with subnet {self._subnet}")
+            self._log(LogLevel.INFO, f"created the Docker network {NAME} with subnet {self._subnet}")
             await self._move_stopped_containers()
             return
         if (network.get("Driver") != driver or _subnet_of(network) != self._subnet) and not self.is_outdated(network):
             text = f"the Docker network {NAME} exists with another driver, or a subnet other than {self._subnet}"
-            self._note(LogLevel.WARNING, f"{text}: remove it with 'docker network rm {NAME}', and it will be recreated")
+            self._log(LogLevel.WARNING, f"{text}: remove it with 'docker network rm {NAME}', and it will be recreated")
 
     async def remove(self) -> None:
         """Remove the network, unless a container uses it."""
@@ -258,7 +258,7 @@ class DefaultNetwork:
             if network is not None and network.get("Driver") in self._drivers:
                 await self._docker.remove_network(NAME)
         except DockerError as error:
-            self._note(LogLevel.WARNING, f"cannot remove the Docker network {NAME}, try 'docker network rm': {error}")
+            self._log(LogLevel.WARNING, f"cannot remove the Docker network {NAME}, try 'docker network rm': {error}")
 
     async def _move_stopped_containers(self) -> None:
         """Move stopped containers from the removed network to this one. Raises: DockerError."""
@@ -271,7 +271,7 @@ class DefaultNetwork:
                 await self._docker.reconnect(container, NAME, settings_to_keep(container, settings))
             except DockerError as error:
                 text = f"cannot move container {container[:12]} to the recreated network {NAME}"
-                self._note(LogLevel.WARNING, f"{text}: {error}; try 'docker network connect {NAME} {container[:12]}'")
+                self._log(LogLevel.WARNING, f"{text}: {error}; try 'docker network connect {NAME} {container[:12]}'")
 
 
 def _subnet_of(network: Mapping[str, Any]) -> str:

@@ -52,9 +52,9 @@ class RelayWatch(EventWatcher):
     ACTIONS = ("create", "start", "die", "rename", "destroy", "connect", "disconnect")
 
     def __init__(
-        self, docker: Docker, agent: Agent, networks: Networks, register_names: RegisterNames, note: WriteLog
+        self, docker: Docker, agent: Agent, networks: Networks, register_names: RegisterNames, log: WriteLog
     ) -> None:
-        super().__init__(docker, note)
+        super().__init__(docker, log)
         self._agent = agent
         self._networks = networks
         self._register_names = register_names
@@ -79,7 +79,7 @@ class RelayWatch(EventWatcher):
         try:
             await self._request(endpoint, Relay(sandbox, DOCKER_DNS_SERVER, SERVERS))
         except AgentError as error:
-            self._note(LogLevel.WARNING, f"no DNS relay for endpoint {endpoint[:12]} yet: {error}")
+            self._log(LogLevel.WARNING, f"no DNS relay for endpoint {endpoint[:12]} yet: {error}")
         self.begin(self._identify, endpoint)
 
     def leave(self, endpoint: str) -> None:
@@ -182,7 +182,7 @@ class RelayWatch(EventWatcher):
             await self._agent.set_relay(ENDPOINT + endpoint, relay.to_text())
         except Refused as error:
             # The agent has raised an alarm.
-            self._note(LogLevel.DEBUG, f"no DNS relay for endpoint {endpoint[:12]}: {error}")
+            self._log(LogLevel.DEBUG, f"no DNS relay for endpoint {endpoint[:12]}: {error}")
         self._requested[endpoint] = relay
 
     def _wanted(self) -> dict[str, Relay]:

@@ -77,11 +77,11 @@ def methods_of(network: NetworkDriver, ipam: IpamDriver | None) -> Mapping[str, 
 class PluginServer:
     """The server on one socket."""
 
-    def __init__(self, path: Path, methods: Mapping[str, Method], note: WriteLog) -> None:
-        """`path` is the socket file. `note` logs a message, given its level and text."""
+    def __init__(self, path: Path, methods: Mapping[str, Method], log: WriteLog) -> None:
+        """`path` is the socket file. `log` logs a message, given its level and text."""
         self._path = path
         self._methods = methods
-        self._note = note
+        self._log = log
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
         self._inode = 0
@@ -141,10 +141,10 @@ class PluginServer:
                 body = _parse(await request.read())
             return _response(200, await method(body))
         except PluginError as error:
-            self._note(LogLevel.WARNING, f"{name}: {error}")
+            self._log(LogLevel.WARNING, f"{name}: {error}")
             return _failure(error)
         except AgentError as error:
-            self._note(LogLevel.WARNING, f"{name}: {error}")
+            self._log(LogLevel.WARNING, f"{name}: {error}")
             # Docker interprets 404 as an unimplemented method.
             return _failure(PluginError(str(error), UNAVAILABLE if error.status == UNAVAILABLE else 400))
         except web.HTTPRequestEntityTooLarge:

@@ -42,7 +42,7 @@ AGENT_TIMEOUTS = AgentTimeouts(restart_s=60.0, answer_s=60.0, address_s=None)
 """A busy host may take 30 s to start an agent. Address requests have no timeout; `fail_if_stuck` cancels them."""
 
 _log = ChildLog("proxy")
-_note = _log.note
+_write_log = _log.write
 
 
 class Proxy:
@@ -63,12 +63,12 @@ class Proxy:
         agent_client = Agent(options.control, AGENT_TIMEOUTS)
         # Background requests must not socket-activate a stopped daemon.
         docker = Docker(options.docker, self._context_to_daemon, only_if_running=True)
-        attacher = Attacher(docker, agent_client, options, _note)
-        static_addresses = StaticAddresses(docker, Path(options.shim).with_name(STATIC_ADDRESSES_FILE), _note)
-        watch = Watch(docker, agent_client, attacher, static_addresses, _note)
+        attacher = Attacher(docker, agent_client, options, _write_log)
+        static_addresses = StaticAddresses(docker, Path(options.shim).with_name(STATIC_ADDRESSES_FILE), _write_log)
+        watch = Watch(docker, agent_client, attacher, static_addresses, _write_log)
         intercept = Interceptor(Docker(options.docker, self._context_to_daemon), attacher, options)
         service = HelperService(agent, setup, lambda: listeners, watch.resync_all)
-        service.report_job_failures(_note)
+        service.report_job_failures(_write_log)
         accepting = [self._accept(listener, intercept) for listener in listeners.values()]
         self._publish(options.listen)
         service.begin()
@@ -92,7 +92,7 @@ class Proxy:
         try:
             proxy_addresses.publish(Path(self._options.control).parent, addresses)
         except OSError as error:
-            _note(
+            _write_log(
                 LogLevel.WARNING, f"cannot publish the proxy's addresses, so 'weave env' works only for root: {error}"
             )
 
@@ -107,7 +107,7 @@ class Proxy:
                 connection, _ = await loop.sock_accept(listener)
             except OSError as error:
                 # The process is out of file descriptors, or the client has already disconnected.
-                _note(LogLevel.WARNING, f"cannot accept a client connection: {error}")
+                _write_log(LogLevel.WARNING, f"cannot accept a client connection: {error}")
                 await asyncio.sleep(0.1)
                 continue
             if len(self._clients) >= CLIENTS_MAX:
@@ -145,7 +145,7 @@ async def _follow_addresses(attacher: Attacher) -> None:
         try:
             await attacher.follow_addresses()
         except RequestError as error:
-            _note(LogLevel.DEBUG, f"cannot check the addresses of containers, will retry: {error}")
+            _write_log(LogLevel.DEBUG, f"cannot check the addresses of containers, will retry: {error}")
 
 
 def main() -> int:
@@ -158,7 +158,7 @@ def main() -> int:
     try:
         asyncio.run(_main(options, agent, setup))
     except ProxyError as error:
-        _note(LogLevel.ERROR, str(error))
+        _write_log(LogLevel.ERROR, str(error))
         return 1
     return 0
 

@@ -22,7 +22,7 @@ from adapters.docker_proxy.rewrite_create import has_shim, names_of, wanted_addr
 from adapters.docker_proxy.static_addresses import bare
 from adapters.shared.agent_client import Agent, NotRunning, Refused
 from adapters.shared.container_ids import ENDPOINT
-from adapters.shared.dns.container_resolv_conf import name_servers
+from adapters.shared.dns.container_resolv_conf import dns_servers
 from adapters.shared.dns.container_resolv_conf_file import uses_our_server
 from adapters.shared.dns.relay import RelayClient
 from adapters.shared.docker.client import Docker, Missing
@@ -77,12 +77,12 @@ class Entry:
 class Attacher:
     """Tracks the attachments of one Docker daemon's containers."""
 
-    def __init__(self, docker: Docker, agent: Agent, options: ProxyOptions, note: WriteLog) -> None:
+    def __init__(self, docker: Docker, agent: Agent, options: ProxyOptions, log: WriteLog) -> None:
         self._docker = docker
         self._agent = agent
         self._options = options
-        self._note = note
-        self._restorer = Restorer(agent, self._pid, note)
+        self._log = log
+        self._restorer = Restorer(agent, self._pid, log)
         self._entries: dict[str, Entry] = {}
         self._failures: dict[str, tuple[int, str]] = {}
         """The sequence number and message of the last attach failure, by container ID."""
@@ -283,7 +283,7 @@ class Attacher:
             if pid := await self._pid(container):
                 write_line(pid, text)
         except OSError as error:
-            self._note(LogLevel.WARNING, f"cannot write to the log of container {container[:12]}: {error}")
+            self._log(LogLevel.WARNING, f"cannot write to the log of container {container[:12]}: {error}")
 
     async def kill(self, container: str) -> None:
         """Kill a container's init process, so that its restart policy still applies. Raises: RequestError."""
@@ -299,15 +299,15 @@ class Attacher:
             finally:
                 os.close(fd)
 
-    async def name_server(self) -> str:
+    async def dns_server(self) -> str:
         """Return the DNS server address for containers; empty if there is none. Raises: NotRunning."""
         try:
-            return await self._agent.name_server()
+            return await self._agent.dns_server()
         except NotRunning:
             # Without a DNS server, the container could never resolve a name.
             raise
         except RequestError as error:
-            self._note(LogLevel.WARNING, f"cannot get the DNS server's address for new containers: {error}")
+            self._log(LogLevel.WARNING, f"cannot get the DNS server's address for new containers: {error}")
             return ""
 
     def wants(self, inspected: Mapping[str, Any]) -> tuple[str, ...] | None:
@@ -402,22 +402,22 @@ class Attacher:
         return not self._options.without_dns and bool(self._options.dns_domain)
 
     async def _write_resolver(self, inspected: Mapping[str, Any], cidrs: Sequence[str]) -> None:
-        if not self._sets_dns or not (server := await self.name_server()):
+        if not self._sets_dns or not (server := await self.dns_server()):
             return
         container, domain = str(inspected["Id"]), self._options.dns_domain
-        servers = name_servers(other_servers(inspected, domain), server)
+        servers = dns_servers(other_servers(inspected, domain), server)
         if relay := relay_for(inspected, server, domain):
             try:
                 await self._agent.set_relay(container, replace(relay, client=RelayClient(tuple(cidrs))).to_text())
                 servers = [relay.address]
             except Refused as error:
-                self._note(LogLevel.WARNING, f"container {container[:12]} gets a list of DNS servers: {error}")
+                self._log(LogLevel.WARNING, f"container {container[:12]} gets a list of DNS servers: {error}")
                 with contextlib.suppress(Refused):
                     await self._agent.remove_relay(container)
         try:
             write_resolver(inspected, servers, domain)
         except HostsError as error:
-            self._note(LogLevel.WARNING, f"cannot update resolv.conf of container {container[:12]}: {error}")
+            self._log(LogLevel.WARNING, f"cannot update resolv.conf of container {container[:12]}: {error}")
 
     def _write_hosts(self, inspected: Mapping[str, Any], ips: Sequence[str]) -> None:
         """Write `/etc/hosts`, first before the interface appears, because the application may read it at once."""
@@ -430,7 +430,7 @@ class Attacher:
         try:
             write_hosts(str(inspected["HostsPath"]), container, text)
         except HostsError as error:
-            self._note(LogLevel.WARNING, f"cannot update /etc/hosts of container {container[:12]}: {error}")
+            self._log(LogLevel.WARNING, f"cannot update /etc/hosts of container {container[:12]}: {error}")
 
     async def _resolve_addresses(self, container: str, addresses: tuple[str, ...]) -> list[str]:
         """Resolve address requests to IP addresses, allocating them if necessary. Raises: RequestError."""

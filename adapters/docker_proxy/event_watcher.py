@@ -26,9 +26,9 @@ class Watch(EventWatcher):
     ACTIONS = ("create", "start", "die", "destroy", "rename", "connect")
 
     def __init__(
-        self, docker: Docker, agent: Agent, attacher: Attacher, static_addresses: StaticAddresses, note: WriteLog
+        self, docker: Docker, agent: Agent, attacher: Attacher, static_addresses: StaticAddresses, log: WriteLog
     ) -> None:
-        super().__init__(docker, note)
+        super().__init__(docker, log)
         self._agent = agent
         self._attacher = attacher
         self._static_addresses = static_addresses
@@ -105,7 +105,7 @@ class Watch(EventWatcher):
                 # Without the shim, its application is already running, so it is not killed.
                 self.begin(self._attach_with_retries, container)
                 return
-            self._note(LogLevel.WARNING, f"killing container {container[:12]}, because it cannot be attached: {error}")
+            self._log(LogLevel.WARNING, f"killing container {container[:12]}, because it cannot be attached: {error}")
             await self._attacher.log_to_container(
                 container, f"killing this container, because it cannot be attached: {error}"
             )
@@ -119,7 +119,7 @@ class Watch(EventWatcher):
                 await self._attacher.ensure(container)
                 break
             except AttachError as error:
-                self._note(LogLevel.WARNING, f"cannot attach container {container[:12]}, will retry: {error}")
+                self._log(LogLevel.WARNING, f"cannot attach container {container[:12]}, will retry: {error}")
                 if pause_s == RETRY_FIRST_S:
                     await self._attacher.log_to_container(
                         container, f"cannot attach this container, will retry: {error}"

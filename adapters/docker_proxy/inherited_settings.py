@@ -53,8 +53,8 @@ class HostSettingsReader:
 
     async def read(self) -> HostSettings:
         """Return the settings for a container that is created now. Raises: NotRunning."""
-        name_server, remaps_users = await asyncio.gather(self._attacher.name_server(), self._refresh_info())
-        return HostSettings("" if self._can_write_files else name_server, _search(), remaps_users)
+        dns_server, remaps_users = await asyncio.gather(self._attacher.dns_server(), self._refresh_info())
+        return HostSettings("" if self._can_write_files else dns_server, _search(), remaps_users)
 
     async def _refresh_info(self) -> bool:
         now_s = time.monotonic()

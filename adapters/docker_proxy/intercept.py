@@ -137,7 +137,7 @@ class _Start:
             return body
         try:
             document = document_of(body)
-            rewrite_start(document, self._options, (await self._host.read()).name_server)
+            rewrite_start(document, self._options, (await self._host.read()).dns_server)
         except DocumentError:
             return body
         except NotRunning as error:

@@ -24,11 +24,11 @@ PREVIOUS_ADDRESS_WAIT_S = 3.0
 class Restorer:
     """Reapplies the attachment that the agent has saved for a container."""
 
-    def __init__(self, agent: Agent, pid_of: Callable[[str], Awaitable[int]], note: WriteLog) -> None:
+    def __init__(self, agent: Agent, pid_of: Callable[[str], Awaitable[int]], log: WriteLog) -> None:
         """`pid_of` returns the init PID for a container ID; 0 if the container is not running."""
         self._agent = agent
         self._pid_of = pid_of
-        self._note = note
+        self._log = log
 
     async def restore(self, inspected: Mapping[str, Any]) -> None:
         """Restore whatever a running container is missing; `inspected` is its inspect result. Raises: RequestError."""
@@ -46,7 +46,7 @@ class Restorer:
             if problem:
                 instead = ", so it has a new address" if has_other else ""
                 text = f"cannot restore {cidr} from 'weave attach' to container {container[:12]}{instead}"
-                self._note(LogLevel.WARNING, f"{text}: {problem}")
+                self._log(LogLevel.WARNING, f"{text}: {problem}")
         networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
         docker_addresses = [
             network.get(name) for network in networks.values() for name in ("IPAddress", "GlobalIPv6Address")

@@ -14,7 +14,7 @@ from typing import Any
 
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.user_settings import mark, members_of
-from adapters.shared.dns.container_resolv_conf import name_servers
+from adapters.shared.dns.container_resolv_conf import dns_servers
 from adapters.shared.docker.dns_names import GENERATED, MARK, ONE_OFF, dns_names, name_of
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM, WAIT, WAIT_NO_MULTICAST
 from adapters.shared.options.docker_proxy import ProxyOptions
@@ -45,7 +45,7 @@ class ImageSettings:
 class HostSettings:
     """Settings that a new container gets from the host."""
 
-    name_server: str
+    dns_server: str
     """The DNS server for `HostConfig.Dns`. Usually empty, because `resolv.conf` is rewritten instead."""
     search: tuple[str, ...] = ()
     """The host's search domains."""
@@ -103,8 +103,8 @@ def rewrite(
         body.set("Cmd", list(command))
     if not options.without_dns and options.dns_domain:
         _set_name(body, host, query, options, host_settings)
-        if host_settings.name_server:
-            host.set("Dns", name_servers(_string_list(host, "Dns"), host_settings.name_server))
+        if host_settings.dns_server:
+            host.set("Dns", dns_servers(_string_list(host, "Dns"), host_settings.dns_server))
             if not _string_list(host, "DnsSearch"):
                 host.set("DnsSearch", searched(body, options.dns_domain, host_settings.search))
     mark(body, host, before)
@@ -122,7 +122,7 @@ def rewrite_start(body: JsonEdit, options: ProxyOptions, dns: str) -> None:
     is_unmanaged = str(host.get("NetworkMode") or "") not in NETWORKS
     _mount(host, f"{options.shim}/{NO_WAIT}" if is_unmanaged else shim_directory(options))
     if not is_unmanaged and not options.without_dns and options.dns_domain and dns:
-        host.set("Dns", name_servers(_string_list(host, "Dns"), dns))
+        host.set("Dns", dns_servers(_string_list(host, "Dns"), dns))
     if host is not body:
         body.set("HostConfig", host)
 

@@ -25,19 +25,17 @@ NAMED_MAX = 4_096
 class StaticAddresses:
     """The static addresses of one daemon's containers."""
 
-    def __init__(self, docker: Docker, path: Path, note: WriteLog) -> None:
+    def __init__(self, docker: Docker, path: Path, log: WriteLog) -> None:
         self._docker = docker
         self._path = path
-        self._note = note
+        self._log = log
         self._by_container: dict[str, list[str]] = {}
         try:
             self._by_container = {name: list(bare(texts)) for name, texts in json.loads(path.read_bytes()).items()}
         except FileNotFoundError:
             pass
         except (OSError, ValueError, AttributeError, TypeError) as error:
-            note(
-                LogLevel.WARNING, f"cannot read {path}, so static addresses are unknown until Docker responds: {error}"
-            )
+            log(LogLevel.WARNING, f"cannot read {path}, so static addresses are unknown until Docker responds: {error}")
 
     def all(self) -> list[str]:
         """Return the addresses, without prefix lengths."""
@@ -54,7 +52,7 @@ class StaticAddresses:
         try:
             atomic_write(self._path, json.dumps(merged).encode())
         except OSError as error:
-            self._note(
+            self._log(
                 LogLevel.WARNING, f"{self._path}: {error.strerror}; static addresses may be reassigned after a reboot"
             )
         return True

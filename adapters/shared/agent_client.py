@@ -1,7 +1,7 @@
 """The client for the local agent's HTTP API on its control socket (`adapters/agent/http/`).
 
-The CLI uses the blocking `ask`. The Docker proxy and the Docker plugin use the asynchronous `Agent`. Every CLI command
-imports this module, so asyncio and json are imported only in the functions that need them.
+The CLI uses the blocking `send_request`. The Docker proxy and the Docker plugin use the asynchronous `Agent`. Every CLI
+command imports this module, so asyncio and json are imported only in the functions that need them.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class SavedAttachment(NamedTuple):
     """CIDRs; none if there are only names."""
 
 
-def ask(
+def send_request(
     path: Path | str, method: str, route: str, form: Sequence[tuple[str, str]] = (), *, timeout_s: float | None = None
 ) -> str:
     """Return the agent's response. Without a timeout, only Ctrl-C ends the wait.
@@ -114,9 +114,9 @@ def ask(
 def fetch_version(path: Path | str, *, timeout_s: float | None = None) -> str:
     """Return the version of the agent. Raises: AgentError."""
     try:
-        return ask(path, "GET", VERSION, timeout_s=timeout_s)
+        return send_request(path, "GET", VERSION, timeout_s=timeout_s)
     except RouteNotFound:
-        return ask(path, "GET", VERSION_IN_REPORT, timeout_s=timeout_s)
+        return send_request(path, "GET", VERSION_IN_REPORT, timeout_s=timeout_s)
 
 
 def _request_once(
@@ -275,7 +275,7 @@ class Agent:
             # An agent of 0.7.0 does not follow the health of containers.
             return
 
-    async def name_server(self) -> str:
+    async def dns_server(self) -> str:
         """Return the DNS server address for attached containers; empty if DNS is disabled."""
         try:
             return (await self._request("GET", "/dns-address-attached")).strip()

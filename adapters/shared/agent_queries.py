@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any, TypedDict
 
-from adapters.shared.agent_client import RouteNotFound, ask
+from adapters.shared.agent_client import RouteNotFound, send_request
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -105,6 +105,6 @@ def fetch_waiting(socket_path: Path | str) -> Waiting:
 
 def _excerpt(socket_path: Path | str, route: str, timeout_s: float | None) -> Any:  # the caller knows the JSON's type
     try:
-        return json.loads(ask(socket_path, "GET", route, timeout_s=timeout_s))
+        return json.loads(send_request(socket_path, "GET", route, timeout_s=timeout_s))
     except RouteNotFound:
-        return json.loads(ask(socket_path, "GET", "/report", timeout_s=timeout_s))
+        return json.loads(send_request(socket_path, "GET", "/report", timeout_s=timeout_s))

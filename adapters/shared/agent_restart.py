@@ -1,6 +1,6 @@
 """Lets a command wait for an agent that is just starting, as after a restart by Docker or systemd.
 
-`agent_client.ask` imports this module only when no agent listens. If no agent is starting, it does not wait.
+`agent_client.send_request` imports this module only when no agent listens. If no agent is starting, it does not wait.
 """
 
 from __future__ import annotations

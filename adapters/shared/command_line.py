@@ -83,7 +83,7 @@ def show(text: str) -> None:
     print(sanitize_for_terminal(text) if sys.stdout is not None and sys.stdout.isatty() else text, end="")
 
 
-def tell(text: str) -> None:
+def print_stderr(text: str) -> None:
     """Print a message to standard error; nothing if it is empty."""
     if text:
         print(sanitize_for_terminal(text), file=sys.stderr)
@@ -91,7 +91,7 @@ def tell(text: str) -> None:
 
 def warn(text: str) -> None:
     """Print a warning to standard error, whether or not that is a terminal; nothing if it is empty."""
-    tell(text and f"WARNING: {text}")
+    print_stderr(text and f"WARNING: {text}")
 
 
 def ensure_root() -> None:

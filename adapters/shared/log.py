@@ -136,6 +136,6 @@ class ChildLog:
         """Write lines of this level and above from now on."""
         self._log = Log(None, sys.stderr, level=level)
 
-    def note(self, level: LogLevel, text: str) -> None:
+    def write(self, level: LogLevel, text: str) -> None:
         """Write a line, or count it if it is repeated."""
         self._log.write(level, f"{self._name}: {text}")

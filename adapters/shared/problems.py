@@ -10,7 +10,7 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from adapters.shared.agent_client import ask
+from adapters.shared.agent_client import send_request
 from adapters.shared.command_line import sudo
 from core.health.diagnostic import PEER_NAME, Finding, ReportedProblem
 
@@ -21,7 +21,8 @@ TIMEOUT_S = 20.0
 def fetch_problems(control: Path) -> list[ReportedProblem]:
     """Return the problems of the agent at a control socket. Raises: AgentError."""
     problems = [
-        ReportedProblem(**item) for item in json.loads(ask(control, "GET", "/troubles?code=true", timeout_s=TIMEOUT_S))
+        ReportedProblem(**item)
+        for item in json.loads(send_request(control, "GET", "/troubles?code=true", timeout_s=TIMEOUT_S))
     ]
     others = [problem for problem in problems if problem.what != PEER_NAME]
     clone = next((problem for problem in problems if problem.what == PEER_NAME), None)

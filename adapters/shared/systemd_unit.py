@@ -52,7 +52,7 @@ class Unit(NamedTuple):
     is_enabled: bool
     is_starting: bool
     """The unit is activating, or has a start job queued."""
-    is_over: bool
+    is_inactive: bool
     """No agent is running or starting."""
     pid: int
     """The main PID; 0 for none."""
@@ -121,7 +121,7 @@ def state() -> Unit | None:
         file=values.get("FragmentPath", "") if is_loaded else "",
         is_enabled=values.get("UnitFileState", "").startswith("enabled"),
         is_starting=(state == "activating" and not is_pausing) or (is_down and has_job),
-        is_over=is_pausing or (is_down and not has_job),
+        is_inactive=is_pausing or (is_down and not has_job),
         pid=int(values.get("MainPID") or 0),
     )
 

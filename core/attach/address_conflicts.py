@@ -223,7 +223,7 @@ class AddressConflicts(Component):
             if is_waiting:
                 self._write(address, 0)
             if self._winners.pop(address, None) is not None and is_given:
-                self._context.note(LogLevel.INFO, f"{address_text(address)} was restored to its container on this host")
+                self._context.log(LogLevel.INFO, f"{address_text(address)} was restored to its container on this host")
             return was_lost
         self._winners[address] = winner
         if is_waiting and address not in self._waiting and address not in self._waiting_since_restart:
@@ -236,7 +236,7 @@ class AddressConflicts(Component):
                 f"{address_text(address)} was removed from its container on this host: {winner} has assigned it to "
                 "another container"
             )
-            self._context.note(
+            self._context.log(
                 LogLevel.WARNING, f"{text}; detach that container, or attach this one again once that host is gone"
             )
         return not was_lost

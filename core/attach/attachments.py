@@ -343,7 +343,7 @@ class Attachments(Component):
 
     def is_changing(self, attachment: AttachmentId) -> bool:
         """Return whether a new request for an interface should be queued. It is not if it could wait forever."""
-        is_kept_out = self._context.barred and not self._context.in_sync
+        is_kept_out = self._context.rejection and not self._context.in_sync
         return self._on_all_detached is None and not is_kept_out and self._is_busy(attachment)
 
     def is_known(self, attachment: AttachmentId) -> bool:
@@ -366,13 +366,13 @@ class Attachments(Component):
 
     def _refuse_while_rejected(self) -> None:
         """Reject pending requests if the network does not admit this host."""
-        barred, self._is_timer_set = self._context.barred, False
-        if barred and not self._context.in_sync:
+        rejection, self._is_timer_set = self._context.rejection, False
+        if rejection and not self._context.in_sync:
             # Nothing is committed in this state, because the facts would be gossiped.
-            self.disk_failed(barred)
+            self.disk_failed(rejection)
             for removal in self._detaching.values():
                 for request in removal.requests:
-                    self._context.refuse(request, f"it will be detached when this is resolved: {barred}")
+                    self._context.refuse(request, f"it will be detached when this is resolved: {rejection}")
                 removal.requests = ()
         self._set_timer()
 

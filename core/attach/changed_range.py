@@ -83,9 +83,9 @@ class ChangedRange(Component):
         context.following.append(DetachRequested(NOBODY, *EXPOSED, (str(old),)))
         change = f"the address range is now {universe}, so {old} on the bridge"
         if new is None:
-            context.note(LogLevel.WARNING, f"{change} is removed; 'weave expose' allocates an address in the new range")
+            context.log(LogLevel.WARNING, f"{change} is removed; 'weave expose' allocates an address in the new range")
             return
-        context.note(LogLevel.INFO, f"{change} becomes {new}")
+        context.log(LogLevel.INFO, f"{change} becomes {new}")
         masquerade = context.facts.get(context.me, unmasked_key(str(old.subnet)), UnmaskedRecord) is None
         is_closed = context.facts.get(context.me, closed_key(str(old.subnet)), ClosedRecord) is not None
         context.following.append(

@@ -49,11 +49,11 @@ class Exposure(Component):
         config = self._context.config
         facts, me = self._context.facts, self._context.me
         unmasked = {body.subnet: None for _, body in facts.of(me, UnmaskedRecord)}
-        barred = {body.subnet: None for _, body in facts.of(me, ClosedRecord)}
+        closed_subnets = {body.subnet: None for _, body in facts.of(me, ClosedRecord)}
         subnets = _subnets(record.addresses)
-        networks = tuple(subnet for subnet in subnets if subnet not in barred)
+        networks = tuple(subnet for subnet in subnets if subnet not in closed_subnets)
         masqueraded = tuple(network for network in networks if network not in unmasked)
-        closed = tuple(subnet for subnet in subnets if subnet in barred)
+        closed = tuple(subnet for subnet in subnets if subnet in closed_subnets)
         yield NatRules(config.bridge, networks, masqueraded, self._local() if config.no_masq_local else (), closed)
         for cidr in record.addresses:
             yield BridgeAddress(config.bridge, cidr)

@@ -175,7 +175,7 @@ class Orphans(Component):
     def awaits_adoption(self, attachment: AttachmentId) -> bool:
         """Return whether Weave Net may have created an interface that has no record yet. A request would replace it."""
         is_orphan = self._orphans is None or attachment in self._orphans
-        is_kept_out = self._context.barred and not self._context.in_sync
+        is_kept_out = self._context.rejection and not self._context.in_sync
         return self._is_imported and is_orphan and not is_kept_out and not self._attachments.is_known(attachment)
 
     def objects(self, attachments: tuple[AttachmentId, ...] | None = None) -> Iterator[KernelObject]:
@@ -197,7 +197,7 @@ class Orphans(Component):
 
         def claimed(result: tuple[Cidr, ...] | str) -> None:
             if isinstance(result, str):
-                self._context.note(LogLevel.WARNING, f"an address on a Docker network may be in use twice: {result}")
+                self._context.log(LogLevel.WARNING, f"an address on a Docker network may be in use twice: {result}")
 
         for cidr in map(cidr_of, orphan.addresses if self._is_imported else ()):
             if self._allocator.leases.at(cidr.address) is None:
@@ -214,7 +214,7 @@ class Orphans(Component):
                 self._context.kernel.dirty()
                 self._context.mark("strays.refused")
                 text = f"removing unknown interface {what}: {result}; attach the container"
-                self._context.note(LogLevel.WARNING, f"{text} again to get a new address")
+                self._context.log(LogLevel.WARNING, f"{text} again to get a new address")
                 return
             has_route = any(isinstance(obj, ContainerRoute) and obj.destination == MULTICAST for obj in orphan.objects)
             at_ms = self._context.at.wall_ms
@@ -226,7 +226,7 @@ class Orphans(Component):
                 self._context.write(put(unmasked_key(subnet), UnmaskedRecord(subnet, at_ms)))
             for subnet in orphan.closed:
                 self._context.write(put(closed_key(subnet), ClosedRecord(subnet, at_ms)))
-            self._context.note(LogLevel.INFO, f"adopted existing interface {what}, which was not in the journal")
+            self._context.log(LogLevel.INFO, f"adopted existing interface {what}, which was not in the journal")
 
         return claimed
 

@@ -138,7 +138,7 @@ class Renumbering(Component):
         def done(result: tuple[Cidr, ...] | str) -> None:
             what = f"{address_text(old.address)} of {ident} is in use on {PeerLabels(self._context).of(rival)}"
             if isinstance(result, str):
-                self._context.note(LogLevel.WARNING, f"{what} and cannot be replaced: {result}; restart the container")
+                self._context.log(LogLevel.WARNING, f"{what} and cannot be replaced: {result}; restart the container")
                 return
             del self._requested[old.address]
             carriers = self._interfaces_with(ident, old)
@@ -148,7 +148,7 @@ class Renumbering(Component):
             for attachment, record in carriers.items():
                 self._add(attachment, record, old, result[0])
             self._copy_names(ident, old.address, result[0].address)
-            self._context.note(
+            self._context.log(
                 LogLevel.WARNING, f"{what}, in the network that this host has rejoined: its new address is {result[0]}"
             )
 

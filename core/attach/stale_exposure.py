@@ -57,5 +57,5 @@ class StaleExposure(Component):
         text = (
             f"{had} is no longer exposed: this host was removed while it was down, so another host may own the address"
         )
-        self._context.note(LogLevel.WARNING, f"{text}; run 'weave expose' to get a new one")
+        self._context.log(LogLevel.WARNING, f"{text}; run 'weave expose' to get a new one")
         self._context.following.append(ContainerGone(EXPOSED[0], is_removed=True))

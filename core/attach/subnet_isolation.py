@@ -52,7 +52,7 @@ class SubnetIsolation(Component):
                 record = self._context.facts.get(peer, key, AttachmentRecord)
                 # 0.0.0.0/0 would include all external addresses and make them unreachable.
                 subnets = dict.fromkeys(str(cidr.subnet) for cidr in cidrs_of(record) if cidr.prefix)
-                self._note((peer, key), tuple(subnets))
+                self._record((peer, key), tuple(subnets))
         self._changed_keys.clear()
         if tuple(self._use_counts) != before:
             self._context.kernel.dirty()
@@ -61,7 +61,7 @@ class SubnetIsolation(Component):
         """Return all subnets, sorted."""
         return map(IsolatedSubnet, sorted(self._use_counts))
 
-    def _note(self, peer_and_key: tuple[PeerName, str], subnets: tuple[str, ...]) -> None:
+    def _record(self, peer_and_key: tuple[PeerName, str], subnets: tuple[str, ...]) -> None:
         for subnet in subnets:
             self._use_counts[subnet] = self._use_counts.get(subnet, 0) + 1
         for subnet in self._subnets_of.pop(peer_and_key, ()):

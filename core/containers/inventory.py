@@ -58,7 +58,7 @@ class Inventory(Component):
         """The containers whose state or labels wait for room in the stream."""
         self._left_out_at_size = 0
         """The free bytes of the stream when a container was last left out."""
-        self._is_over = False
+        self._has_left = False
 
     @property
     def left_out(self) -> tuple[str, ...]:
@@ -70,7 +70,7 @@ class Inventory(Component):
     def inspected(self, event: ContainerInspected) -> None:
         """Record the description of a container."""
         description = event.container
-        if self._is_over or (description.id not in self._containers and len(self._containers) >= CONTAINERS_MAX):
+        if self._has_left or (description.id not in self._containers and len(self._containers) >= CONTAINERS_MAX):
             return
         container = self._containers.setdefault(description.id, _Container())
         container.description = description
@@ -93,7 +93,7 @@ class Inventory(Component):
 
     def clear(self) -> None:
         """Delete everything before this host is reset."""
-        self._is_over = True
+        self._has_left = True
         self.listed(ContainersListed(()))
 
     def timer(self, name: str) -> None:

@@ -3,7 +3,7 @@
 DNS_DOMAIN = "weave.local."
 DNS_TTL_S = 1
 DNS_PORT = 53
-NAME_SERVER, NAME_SERVER_IPV6 = "169.254.53.53", "fd77:6561:7665::53"
+DNS_SERVER, DNS_SERVER_IPV6 = "169.254.53.53", "fd77:6561:7665::53"
 """The DNS server's address for containers, on every host. `datapath/bpf/weave.bpf.c` also defines these addresses."""
 DNS_NO_RECURSION_ADDRESS = "169.254.53.54"
 """At this address the DNS server refuses external names, so that a container falls back to its own DNS servers."""

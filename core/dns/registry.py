@@ -131,7 +131,7 @@ class Registry(Component):
             try:
                 name = absolute(text, self._context.config.domain)
             except InvalidDnsName as error:
-                self._context.note(LogLevel.DEBUG, f"name {text[:64]!r} of {container} is not registered: {error}")
+                self._context.log(LogLevel.DEBUG, f"name {text[:64]!r} of {container} is not registered: {error}")
                 continue
             for address in addresses:
                 record = NameRecord(container, name, address, -1, ALIAS if index else ATTACH, self._context.at.wall_ms)
@@ -172,7 +172,7 @@ class Registry(Component):
             key = _key_of(record)
             excess = self._excess(((key, record),))
             if excess:
-                self._context.note(LogLevel.WARNING, f"cannot restore name {record.name} of {container}: {excess}")
+                self._context.log(LogLevel.WARNING, f"cannot restore name {record.name} of {container}: {excess}")
                 return
             self._write(key, record)
             self._kept.drop(kept)
@@ -207,7 +207,7 @@ class Registry(Component):
             try:
                 name = absolute(text, self._context.config.domain)
             except InvalidDnsName as error:
-                self._context.note(LogLevel.INFO, f"name {text[:64]!r} of {container} is not registered: {error}")
+                self._context.log(LogLevel.INFO, f"name {text[:64]!r} of {container} is not registered: {error}")
                 continue
             why = EXPOSE if container == EXPOSED[0] else ALIAS if index else ATTACH
             at_ms = self._context.at.wall_ms
@@ -217,7 +217,7 @@ class Registry(Component):
             )
             excess = self._excess(wanted)
             if excess:
-                self._context.note(LogLevel.WARNING, f"name {name} of {container} is not registered: {excess}")
+                self._context.log(LogLevel.WARNING, f"name {name} of {container} is not registered: {excess}")
                 break
             for key, record in wanted:
                 if self._context.facts.get(self._context.me, key, NameRecord) is None:
@@ -225,7 +225,7 @@ class Registry(Component):
                     keys.append(key)
             warning = self._services.shadowed_service(wanted[0][1]) if wanted else ""
             if warning:
-                self._context.note(LogLevel.WARNING, warning)
+                self._context.log(LogLevel.WARNING, warning)
         return tuple(keys)
 
     def undone(self, keys: tuple[str, ...]) -> None:

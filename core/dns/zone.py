@@ -176,12 +176,12 @@ class Zone(Component):
         self.has_caught_up = self.has_caught_up or self._knows_all_names()
         if not self._context.config.dns:
             return
-        is_whole, is_partial = self._is_server_ready, not self.has_caught_up
-        if is_whole:
+        is_full_sync, is_partial = self._is_server_ready, not self.has_caught_up
+        if is_full_sync:
             updates = [self._served[key] for key in sorted(self._served)]
-        if is_whole or updates or (self._is_partial_at_server and not is_partial):
+        if is_full_sync or updates or (self._is_partial_at_server and not is_partial):
             self._is_server_ready, self._is_partial_at_server = False, is_partial
-            self._context.emit(ServeNames(tuple(updates), is_whole, is_partial))
+            self._context.emit(ServeNames(tuple(updates), is_full_sync, is_partial))
 
     def _knows_all_names(self) -> bool:
         """Return whether this host has received the records of its peers, and knows which of those it reaches."""

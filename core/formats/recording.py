@@ -19,7 +19,7 @@ from hashlib import blake2b
 import msgpack
 
 from core.config import Config, Recovered
-from core.effects import Effect, Note
+from core.effects import Effect, EmitLog
 from core.events import Event
 from core.formats.serialization import PlainError, codec_of
 from core.formats.stored_names import stored_name
@@ -138,10 +138,10 @@ def encode(record: Record) -> bytes:
 def effect_digests(effects: Sequence[Effect]) -> Decided:
     """Return the digests of effects.
 
-    Full effects would double the file size, and a replay reproduces them. Log messages (`Note`) are excluded, because
-    their wording can change between versions without any change in behaviour.
+    Full effects would double the file size, and a replay reproduces them. Log messages (`EmitLog`) are excluded,
+    because their wording can change between versions without any change in behaviour.
     """
-    return Decided(tuple(_decision(effect) for effect in effects if not isinstance(effect, Note)))
+    return Decided(tuple(_decision(effect) for effect in effects if not isinstance(effect, EmitLog)))
 
 
 class Recording:

@@ -17,7 +17,7 @@ from functools import cache
 from typing import Any, NewType, TypeVar
 
 from core.errors import PeerFault
-from core.formats.stored_names import stored_name
+from core.formats.stored_names import stored_field, stored_name
 from core.protocol import wire
 from core.protocol.messages import Message
 from crdt.fact import Delta
@@ -151,7 +151,7 @@ def _named(kind: type) -> Codec:
     """Return the codec of a dataclass or named tuple."""
     hints = typing.get_type_hints(kind)
     names, secrets, optional = _fields_of(kind)
-    written = {name: codec_of(hints[name]) for name in names if name not in secrets}
+    written = {stored_field(name): (name, codec_of(hints[name])) for name in names if name not in secrets}
     for name in secrets:
         if name not in optional:
             raise TypeError(f"{kind.__name__}.{name} is secret and has no default")
@@ -162,17 +162,20 @@ def _named(kind: type) -> Codec:
             if name not in written:
                 raise PlainError(f"unknown field; expected one of {', '.join(written)}", _printable(name))
         arguments: dict[str, object] = {}
-        for name, codec in written.items():
-            if name in record:
-                arguments[name] = _at(name, codec, record[name])
+        for key, (name, codec) in written.items():
+            if key in record:
+                arguments[name] = _at(key, codec, record[key])
             elif name not in optional:
-                raise PlainError("missing", name)
+                raise PlainError("missing", key)
         try:
             return kind(**arguments)
         except ValueError as error:
             raise PlainError(str(error)) from None
 
-    return Codec(lambda value: {name: codec.plain(getattr(value, name)) for name, codec in written.items()}, typed)
+    def plain(value: object) -> object:
+        return {key: codec.plain(getattr(value, name)) for key, (name, codec) in written.items()}
+
+    return Codec(plain, typed)
 
 
 def _has_names(kind: object) -> bool:

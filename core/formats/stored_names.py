@@ -1,4 +1,4 @@
-"""Maps renamed classes to their original names, so that existing recordings (`--record`) can still be replayed.
+"""Maps renamed classes and fields to their original names, so that existing recordings can still be replayed.
 
 A recording stores the agent's inputs with their class names, and hashes of its outputs that also depend on class names.
 A renamed class must therefore keep its original name in recordings.
@@ -17,6 +17,7 @@ _STORED_NAMES = {
     "DnsPort": "NameServerPort",
     "DnsServerStarted": "NamesAsked",
     "EgressFirewall": "PolicyGate",
+    "EmitLog": "Note",
     "EspAssociation": "Association",
     "EspPolicy": "Seal",
     "IsolatedSubnet": "Territory",
@@ -37,8 +38,14 @@ _STORED_NAMES = {
     "Unchanged": "AlreadySo",
     "UnderlayChanged": "UnderlaySeen",
 }
+_STORED_FIELDS = {"has_exited": "is_over", "is_full_sync": "is_whole", "is_intact": "is_whole"}
 
 
 def stored_name(kind: type) -> str:
     """Return the name of a type in a recording."""
     return _STORED_NAMES.get(kind.__name__, kind.__name__)
+
+
+def stored_field(name: str) -> str:
+    """Return the name of a field in a recording."""
+    return _STORED_FIELDS.get(name, name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-OK, LOOK, WRONG = "ok", "look", "wrong"
+OK, WARNING, ERROR = "ok", "look", "wrong"
 """The verdicts: healthy, a warning, and a current or imminent failure."""
 PEER_NAME = "peer name"
 """The check that finds another host with this host's name. The command completes its advice."""

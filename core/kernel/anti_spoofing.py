@@ -38,7 +38,7 @@ class AgentPortFirewall:
     """The control port, for TCP and UDP. VXLAN uses the next port."""
     peers: tuple[str, ...]
     """The IP addresses of the other hosts, sorted as strings."""
-    is_whole: bool = True
+    is_intact: bool = True
     """All rules are present, for every container bridge. Always True in the desired state."""
 
     stage = Stage.ROUTE

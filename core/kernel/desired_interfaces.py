@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from core.config import Config
-from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER_SUBNET, NAME_SERVER, NAME_SERVER_IPV6
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DNS_SERVER_IPV6, DNS_SERVER_SUBNET
 from core.facts.types import AttachmentRecord
 from core.kernel.ifnames_and_macs import host_ifname, inner_ifname
 from core.kernel.objects import (
@@ -23,7 +23,7 @@ from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.subnets import membership
 
 MULTICAST = "224.0.0.0/4"
-NAME_SERVER_ROUTES = {NAME_SERVER: DNS_SERVER_SUBNET, NAME_SERVER_IPV6: f"{NAME_SERVER_IPV6}/128"}
+DNS_SERVER_ROUTES = {DNS_SERVER: DNS_SERVER_SUBNET, DNS_SERVER_IPV6: f"{DNS_SERVER_IPV6}/128"}
 
 
 def in_order(objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
@@ -54,27 +54,25 @@ def attachment_objects(config: Config, container: str, ifname: str, record: Atta
     for cidr in record.addresses:
         yield ContainerAddress(container, ifname, netns, cidr)
     yield ContainerLinkUp(container, ifname, netns)
-    for server, route in NAME_SERVER_ROUTES.items():
-        if server in config.name_server_addresses and any((":" in cidr) == (":" in route) for cidr in record.addresses):
+    for server, route in DNS_SERVER_ROUTES.items():
+        if server in config.dns_server_addresses and any((":" in cidr) == (":" in route) for cidr in record.addresses):
             yield ContainerRoute(container, ifname, netns, route)
     # IPv6 needs no multicast route: the kernel adds one to each interface, and senders select the interface.
     if record.multicast_route and any(":" not in cidr for cidr in record.addresses):
         yield ContainerRoute(container, ifname, netns, MULTICAST)
 
 
-def name_server_addresses(*, has_ipv6: bool) -> tuple[str, ...]:
+def dns_server_addresses(*, has_ipv6: bool) -> tuple[str, ...]:
     """Return the fixed addresses of a host's DNS server."""
     return (
-        (NAME_SERVER, DNS_NO_RECURSION_ADDRESS, NAME_SERVER_IPV6)
-        if has_ipv6
-        else (NAME_SERVER, DNS_NO_RECURSION_ADDRESS)
+        (DNS_SERVER, DNS_NO_RECURSION_ADDRESS, DNS_SERVER_IPV6) if has_ipv6 else (DNS_SERVER, DNS_NO_RECURSION_ADDRESS)
     )
 
 
 def dns_server_for(addresses: Iterable[str]) -> str:
     """Return the DNS server address for a container with these addresses."""
     is_ipv6 = [":" in address for address in addresses]
-    return NAME_SERVER_IPV6 if is_ipv6 and all(is_ipv6) else NAME_SERVER
+    return DNS_SERVER_IPV6 if is_ipv6 and all(is_ipv6) else DNS_SERVER
 
 
 def host_side_ifname(config: Config, attachment: AttachmentId) -> str:

@@ -25,10 +25,10 @@ class NatRules:
     closed: tuple[str, ...] = ()
     """Subnets in which this host has an address only for services. They are masqueraded, and inbound connections are
     accepted only after DNAT."""
-    is_whole: bool = True
+    is_intact: bool = True
     """All rules are present, and no third-party rule drops what they accept. Always True in the desired state."""
 
-    stage = Stage.GUARD
+    stage = Stage.FIREWALL
 
     @property
     def key(self) -> tuple[str, ...]:
@@ -84,7 +84,7 @@ class Services:
 
     listeners: tuple[Listener, ...]
     """Sorted by protocol, address and port, without duplicates."""
-    is_whole: bool = True
+    is_intact: bool = True
     """All rules are present. Always True in the desired state."""
 
     stage = Stage.UP

@@ -222,13 +222,13 @@ class OverlayFirewall:
 
     port: int
     """The VXLAN port."""
-    is_whole: bool = True
+    is_intact: bool = True
     """All rules are present. Always True in the desired state."""
     first_trusted: tuple[str, ...] = field(default=(), compare=False, repr=False)
     """Addresses whose `PlaintextPeer` is created in the same transaction as the rules, so that their traffic is not
     interrupted."""
 
-    stage = Stage.GUARD
+    stage = Stage.FIREWALL
 
     @property
     def key(self) -> tuple[str, ...]:
@@ -262,7 +262,7 @@ class EspPolicy:
     """The VXLAN port."""
     spi: int
     """The SPI of the outbound security association, chosen by the neighbour; 0 while there is none."""
-    is_whole: bool = True
+    is_intact: bool = True
     """Both XFRM policies and the firewall exception are present. Always True in the desired state."""
 
     stage = Stage.TUNNEL
@@ -293,7 +293,7 @@ class EspAssociation:
     size_bytes: int = field(default=0, compare=False)
     """Its byte counter when it was observed. It is 0 in the desired state, and comparisons ignore it."""
 
-    stage = Stage.GUARD
+    stage = Stage.FIREWALL
 
     @property
     def key(self) -> tuple[str, ...]:
@@ -319,7 +319,7 @@ class ContainerVeth:
     """The MAC address of the container side."""
     mtu: int
     """Bytes."""
-    is_whole: bool = True
+    is_intact: bool = True
     """The host side is a bridge port, is up and has its eBPF programs. Always True in the desired state."""
     membership: Membership = FREE
     """The subnets to which it belongs."""
@@ -356,7 +356,7 @@ class LibnetworkVeth:
     frames."""
     addresses: tuple[str, ...]
     """The CIDRs that libnetwork assigns to it."""
-    is_whole: bool = True
+    is_intact: bool = True
     """The host side is a bridge port, is up and has its eBPF programs. Always True in the desired state."""
     membership: Membership = FREE
     """The subnets to which it belongs."""
@@ -496,7 +496,7 @@ class Refused:
     """The kernel's error, and the object that it concerns."""
     hint: str
     """What to do."""
-    is_over: bool = False
+    has_exited: bool = False
     """The container has exited. This is expected, and is not logged."""
 
 

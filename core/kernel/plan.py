@@ -183,7 +183,7 @@ def _precedes_repair(item: KernelObject, kept: Objects) -> bool:
     if not isinstance(item, PolicyPort) or item.key in kept:
         return False
     pairs = (kept.get((kind, item.container, item.ifname)) for kind in ("endpoint", "pair"))
-    return any(isinstance(pair, ContainerVeth | LibnetworkVeth) and not pair.is_whole for pair in pairs)
+    return any(isinstance(pair, ContainerVeth | LibnetworkVeth) and not pair.is_intact for pair in pairs)
 
 
 def _fits_in_place(before: KernelObject, after: KernelObject) -> bool:
@@ -194,7 +194,7 @@ def _fits_in_place(before: KernelObject, after: KernelObject) -> bool:
         return before.port == after.port
     if isinstance(before, ContainerVeth) and isinstance(after, ContainerVeth):
         # It is repaired in place, so the container keeps its interface and its open connections.
-        return replace(before, is_whole=True, mtu=after.mtu, membership=after.membership, limits=after.limits) == after
+        return replace(before, is_intact=True, mtu=after.mtu, membership=after.membership, limits=after.limits) == after
     if isinstance(before, LibnetworkVeth) and isinstance(after, LibnetworkVeth):
         # Libnetwork would not move a new pair into the running container.
         return (before.host_ifname, before.mac) == (after.host_ifname, after.mac)

@@ -109,10 +109,10 @@ class EgressFirewall:
     are dropped."""
     rules: tuple[EgressRules, ...]
     """Of every set in `sources`, ascending by `out_of`."""
-    is_whole: bool = True
+    is_intact: bool = True
     """The table is complete and the routing rule exists. Always True in the desired state."""
 
-    stage = Stage.GUARD
+    stage = Stage.FIREWALL
 
     @property
     def key(self) -> tuple[str, ...]:
@@ -180,7 +180,7 @@ class PolicyTables:
 
     entries: tuple[PolicyEntry, ...]
 
-    stage = Stage.GUARD
+    stage = Stage.FIREWALL
 
     @property
     def key(self) -> tuple[str, ...]:
@@ -202,7 +202,7 @@ class PolicyChange:
     removed: tuple[PolicyEntry, ...]
     """The entries with their old values."""
 
-    stage = Stage.GUARD
+    stage = Stage.FIREWALL
 
     @property
     def key(self) -> tuple[str, ...]:

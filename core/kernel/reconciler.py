@@ -407,9 +407,9 @@ class Reconciler(Component):
         """Compute the next retry from the previous failure, and log a new error."""
         if isinstance(result, Refused):
             delay_ms = RETRY_MAX_MS
-            if not result.is_over and (before is None or before.result != result):
+            if not result.has_exited and (before is None or before.result != result):
                 name = " ".join(op.object.key)
-                self._context.note(
+                self._context.log(
                     LogLevel.WARNING, f"kernel refused to {op.verb.value} {name}: {result.why}; {result.hint}"
                 )
         else:

@@ -12,7 +12,7 @@ class Stage(IntEnum):
     """Ascending. A container's interface comes up last, so it carries no traffic before its firewall rules and policies
     exist."""
 
-    GUARD = 1
+    FIREWALL = 1
     DEVICE = 2
     IDENTITY = 3
     TUNNEL = 4

@@ -103,7 +103,7 @@ class Incarnations(Component):
         context = self._context
         me = Origin(context.me, max(seen, context.facts.me.incarnation) + 1)
         context.mark("replica.reborn")
-        context.note(
+        context.log(
             LogLevel.WARNING,
             "the journal was rolled back: peers hold newer facts from this host; continuing as incarnation "
             f"{me.incarnation}",

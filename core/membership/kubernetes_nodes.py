@@ -115,8 +115,8 @@ class ClusterNodes(Component):
         }
         is_main_part = event.nodes[0].uid in present or 2 * len(present) > len(listed)
         delay_ms = GATHER_MS if is_main_part else CUT_OFF_MS
-        is_over = self._context.at.mono_ms - bootstrap.needed_since_ms >= delay_ms
-        return tuple(sorted(present.values()))[:NAMES_MAX] if is_over or len(present) == len(listed) else ()
+        has_waited = self._context.at.mono_ms - bootstrap.needed_since_ms >= delay_ms
+        return tuple(sorted(present.values()))[:NAMES_MAX] if has_waited or len(present) == len(listed) else ()
 
     def listed(self, event: NodesListed) -> None:
         """Process a list. One that is older than an earlier one is ignored for `OLD_MS`."""
@@ -146,7 +146,7 @@ class ClusterNodes(Component):
         alarms = self.alarms()
         for alarm in alarms:
             if alarm not in self._logged:
-                self._context.note(LogLevel.WARNING, alarm)
+                self._context.log(LogLevel.WARNING, alarm)
         self._logged = alarms
         self._context.timer(TIMER, CHECK_MS)
 
@@ -248,7 +248,7 @@ class ClusterNodes(Component):
         new = [peer for peer in lost if peer not in self._lost_ms]
         if new:
             text = f"their addresses will be reclaimed once they have been unreachable for {GONE_MS // 1000} s"
-            self._context.note(LogLevel.INFO, f"nodes were deleted: {self._labels.listed(new)}; {text}")
+            self._context.log(LogLevel.INFO, f"nodes were deleted: {self._labels.listed(new)}; {text}")
         self._lost_ms = {peer: self._lost_ms.get(peer, now_ms) for peer in lost}
         self.wants_list = bool(self._due()) and now_ms >= self._retry_at_ms
         if not lost:
@@ -320,7 +320,7 @@ class ClusterNodes(Component):
         due, context = self._due(), self._context
         if not due:
             return
-        context.note(LogLevel.INFO, f"reclaiming the addresses of deleted nodes: {self._labels.listed(due)}")
+        context.log(LogLevel.INFO, f"reclaiming the addresses of deleted nodes: {self._labels.listed(due)}")
         self.wants_list = False
         self._retry_at_ms = context.at.mono_ms + self._retry_ms
         self._retry_ms = min(self._retry_ms * 2, RETRY_MAX_MS)

@@ -189,7 +189,7 @@ class Purge(Component):
             if len(purged) == PART_ENTRIES:
                 break
         if purged:
-            context.note(LogLevel.INFO, f"forgetting hosts that have departed: {PeerLabels(context).listed(purged)}")
+            context.log(LogLevel.INFO, f"forgetting hosts that have departed: {PeerLabels(context).listed(purged)}")
             self._add_to_list(entries)
 
     def _add_to_list(self, entries: dict[PeerName, Position]) -> None:

@@ -196,7 +196,7 @@ class Mesh(Component):
         of_passwords = password_alarms(self._context.config, self.sessions.all())
         of_names = tuple(clash.alarm for clash in self.sessions.duplicate_peers.clashes())
         context = self._context
-        full = context.barred if context.is_shut_out else full_alarm(context.config, context.store.count)
+        full = context.rejection if context.is_shut_out else full_alarm(context.config, context.store.count)
         return self.gossip.alarms + of_names + of_passwords + ((full,) if full else ())
 
     def describe(self) -> MeshStatus:

@@ -80,7 +80,7 @@ class PendingWrites(Component):
         if event.ticket == self._retry:
             self._retry, context.journal_error = None, ""
             context.mark("commits.disk-recovered")
-            context.note(LogLevel.INFO, "the journal is writable again")
+            context.log(LogLevel.INFO, "the journal is writable again")
         context.saved = commit.own
         if commit.own is not None:
             result = context.store.join(commit.own)
@@ -96,7 +96,7 @@ class PendingWrites(Component):
         if not self._context.journal_error:
             self._context.mark("commits.disk-refused")
             text = f"cannot save: {event.reason}; changes are not sent to peers until the journal recovers"
-            self._context.note(LogLevel.ERROR, text)
+            self._context.log(LogLevel.ERROR, text)
         self._retry, self._context.journal_error = None, event.reason
         self._context.timer(DISK, DISK_RETRY_MS)
 

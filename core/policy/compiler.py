@@ -114,10 +114,10 @@ class Tables:
         """Add, change or remove a policy."""
         before = self.policies.pop(key, None)
         if before is not None:
-            self._note_selected(before)
+            self._record_selected(before)
             self._release(self._by_namespace[_space_of(before)].pop(key))
         if policy is not None:
-            self._note_selected(policy)
+            self._record_selected(policy)
             self.policies[key] = policy
             self._by_namespace.setdefault(_space_of(policy), {})[key] = self._acquire(policy)
 
@@ -292,7 +292,7 @@ class Tables:
         if names:
             self.classes.use_port_names(dict.fromkeys(self._port_names))
 
-    def _note_selected(self, policy: Policy) -> None:
+    def _record_selected(self, policy: Policy) -> None:
         """Note the containers of this host that a policy selects."""
         for workload_id in self._local:
             workload = self.classes.workloads[workload_id]

@@ -196,8 +196,8 @@ class Enforcement(Component):
 
     def _enforced(self) -> str:
         """Return the digest of the policies that the kernel enforces; empty if there are none, or not all."""
-        is_whole = self._reconciler.knows_policy and not self.problem and bool(self.registry.known)
-        return f"{self.registry.digest:016x}" if is_whole else ""
+        is_complete = self._reconciler.knows_policy and not self.problem and bool(self.registry.known)
+        return f"{self.registry.digest:016x}" if is_complete else ""
 
     def _reported(self) -> str:
         record = self._context.facts.get(self._context.me, enforced_key(), EnforcedRecord)

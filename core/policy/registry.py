@@ -229,14 +229,14 @@ class PolicyRegistry:
 
         Unenforceable policies fail closed, and the status reports them.
         """
-        listed = {} if event.is_whole or self._listed is None else self._listed
+        listed = {} if event.is_full_sync or self._listed is None else self._listed
         before, self._listed = {} if self._listed is None else self._listed, listed
         changed = dict.fromkeys(event.removed)
         for document in event.documents:
             try:
                 key, canonical = _canonical(_loaded(document))
             except PolicyError as error:
-                self._context.note(LogLevel.WARNING, f"cannot parse a policy or namespace from the API server: {error}")
+                self._context.log(LogLevel.WARNING, f"cannot parse a policy or namespace from the API server: {error}")
                 continue
             old = before.get(key)
             if old is None or old.document != canonical:
@@ -275,7 +275,7 @@ class PolicyRegistry:
             name = key.partition("/")[2]
             if not self._context.room:
                 why = "this host has too many facts; remove containers, names or services"
-                self._context.note(
+                self._context.log(
                     LogLevel.WARNING, f"policy {name} is not replicated to hosts without the API server: {why}"
                 )
                 continue
@@ -284,7 +284,7 @@ class PolicyRegistry:
                     "allows nothing on hosts without the API server: it is too large to replicate; split it into "
                     "several policies"
                 )
-                self._context.note(LogLevel.WARNING, f"policy {name} {why}")
+                self._context.log(LogLevel.WARNING, f"policy {name} {why}")
             self._write(key, document, KUBERNETES, self._cluster)
         self._forget_old()
 

@@ -16,7 +16,7 @@ from core.dns.records import EXPORTED, IMPORTED
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key, service_key
 from core.facts.types import NameRecord, PeerRecord, ServiceRecord
-from core.services.registry import EXPORT, REMOVED, is_sound, targets_of
+from core.services.registry import EXPORT, REMOVED, is_valid_service, targets_of
 from core.types import PeerName
 
 DOCKER_ID_SIZE, SHOWN_ID_SIZE = 64, 12
@@ -58,7 +58,7 @@ class NameConflicts:
             (record.revision, peer, record) for peer in facts.peers() if (record := facts.get(peer, key, ServiceRecord))
         ]
         newest = max(revisions)[2] if revisions else None
-        if newest is None or newest.kind == REMOVED or not is_sound(newest) or _forwards_to(newest, name):
+        if newest is None or newest.kind == REMOVED or not is_valid_service(newest) or _forwards_to(newest, name):
             return ""
         what = f"{name.name} now resolves to {_shown(name)} instead of the service {label}"
         return f"{what}: rename one of them"

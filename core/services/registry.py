@@ -54,7 +54,7 @@ class ServiceRegistry:
             for key in keys:
                 self._drop(peer, key)
                 service = facts.get(peer, key, ServiceRecord)
-                if service is not None and is_sound(service) and key == service_key(service.name):
+                if service is not None and is_valid_service(service) and key == service_key(service.name):
                     self._records.setdefault(service.name, {})[peer] = service
                     self._keys[peer, key] = service.name
                     self._endpoints_by_name.pop(service.name, None)
@@ -152,7 +152,7 @@ def targets_of(texts: tuple[str, ...]) -> tuple[Target, ...]:
     return tuple(target_of(text) for text in texts)
 
 
-def is_sound(record: ServiceRecord) -> bool:
+def is_valid_service(record: ServiceRecord) -> bool:
     """Validate a service, which any host may have written."""
     if not record.name or "." in record.name or problem_of(f"{record.name}.") or record.name != record.name.lower():
         return False

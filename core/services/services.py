@@ -66,7 +66,7 @@ class Services(Component):
         self._rebound_ms: dict[str, int] = {}
         self._has_seen_kernel = False
         self._takes_part = True
-        self._is_over = False
+        self._has_left = False
 
     def checked(self, event: EndpointsChecked) -> None:
         """Process the results of health checks."""
@@ -92,13 +92,13 @@ class Services(Component):
 
     def leave(self) -> None:
         """Stop taking part, because this host is being reset. Other hosts keep the services."""
-        self._is_over = True
+        self._has_left = True
         self._local_endpoints.clear()
 
     def facts_changed(self) -> None:
         """Process changed facts. Cheap if there are none; otherwise O(services and attachments of this host)."""
         self._registry.refresh()
-        if self._is_over or not self._incarnations.is_complete or not self._has_seen_kernel:
+        if self._has_left or not self._incarnations.is_complete or not self._has_seen_kernel:
             return
         facts, reached = self._context.facts, self._context.network.next_hops
         kinds = (AttachmentRecord, NameRecord, TurnRecord)

@@ -10,7 +10,7 @@ from core.containers.shared_labels import NO_ROOM, TOO_LARGE, WHY_NOT_SHARED
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
-from core.health.diagnostic import LOOK, Finding
+from core.health.diagnostic import WARNING, Finding
 from core.policy.bypass import REMEDY, networks_text, selected_with_bypass
 from core.policy.compiler import Tables
 from core.types import PeerName
@@ -36,7 +36,7 @@ def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[F
                 f"unless that is intended, run 'docker compose rm --stop {service}' on the other hosts, and set "
                 "'scale: 0' for the service in their override files"
             )
-            yield Finding(LOOK, "containers", result, advice)
+            yield Finding(WARNING, "containers", result, advice)
 
 
 def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[Finding]:
@@ -51,14 +51,14 @@ def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[Finding]:
             f"published ports and traffic from its neighbours there. These selected containers have one: "
             f"{_listed(containers)}"
         )
-        yield Finding(LOOK, "policy", result, REMEDY)
+        yield Finding(WARNING, "policy", result, REMEDY)
 
 
 def unpublished(names: tuple[str, ...]) -> Iterator[Finding]:
     """Yield a finding for this host's containers whose state does not fit into its stream."""
     if names:
         result = f"this host has no room to publish the state of {_listed(list(names))}, so they always count as ready"
-        yield Finding(LOOK, "containers", result, "remove stopped containers, or spread containers over more hosts")
+        yield Finding(WARNING, "containers", result, "remove stopped containers, or spread containers over more hosts")
 
 
 def unshared_labels(facts: FactIndex) -> Iterator[Finding]:
@@ -67,7 +67,7 @@ def unshared_labels(facts: FactIndex) -> Iterator[Finding]:
         if record.sharing in (TOO_LARGE, NO_ROOM):
             why, _, advice = WHY_NOT_SHARED[record.sharing].partition("; ")
             result = f"{record.name} on {_nickname(facts, peer)} is not listed for reverse proxies: {why}"
-            yield Finding(LOOK, "discovery", result, advice)
+            yield Finding(WARNING, "discovery", result, advice)
 
 
 def _nickname(facts: FactIndex, peer: PeerName) -> str:

@@ -11,8 +11,8 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import replace
 
-from core.defaults import NAME_SERVER
-from core.health.diagnostic import LOOK, PEER_NAME, WRONG, ReportedProblem
+from core.defaults import DNS_SERVER
+from core.health.diagnostic import ERROR, PEER_NAME, WARNING, ReportedProblem
 from core.health.problems import Problem
 from core.mesh.capacity import REMEDY, nearly_full_warning
 from core.mesh.status import ConnectionStatus, NameClash, PeerLink
@@ -29,7 +29,7 @@ def alarms(status: Status) -> tuple[str, ...]:
 
     A problem with the verdict `wrong` is shown as an alarm unless the status has a section for it.
     """
-    problems = (problem for problem in (*_dns_server(status), *_connections(status)) if problem.verdict == WRONG)
+    problems = (problem for problem in (*_dns_server(status), *_connections(status)) if problem.verdict == ERROR)
     tables = (f"{item.what}: {item.why}" for item in status.kernel if item.is_alarm)
     return tuple(dict.fromkeys((*status.alarms, *tables, *(problem.result for problem in problems))))
 
@@ -38,27 +38,27 @@ def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
     """Return all problems, those with the verdict `wrong` first."""
     problems = [*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
     if warning := nearly_full_warning(status.config, status.origins):
-        problems.append(ReportedProblem(LOOK, "peers", warning, REMEDY, code=Problem.NEARLY_FULL))
+        problems.append(ReportedProblem(WARNING, "peers", warning, REMEDY, code=Problem.NEARLY_FULL))
     known = {problem.result: None for problem in problems}
     known |= {f"{item.what}: {item.why}": None for item in status.kernel}
     clashes = {clash.alarm: clash for clash in status.mesh.name_clashes}
     problems[:0] = [
         *(_alarm(status, text, clashes.get(text)) for text in status.alarms if text not in known),
         *(
-            ReportedProblem(WRONG, "agent", f"{item.what}: {item.why}", item.hint, code=Problem.KERNEL_OPERATION)
+            ReportedProblem(ERROR, "agent", f"{item.what}: {item.why}", item.hint, code=Problem.KERNEL_OPERATION)
             for item in status.kernel
         ),
     ]
-    return tuple(sorted(problems, key=lambda problem: problem.verdict != WRONG))
+    return tuple(sorted(problems, key=lambda problem: problem.verdict != ERROR))
 
 
 def _alarm(status: Status, text: str, clash: NameClash | None) -> ReportedProblem:
     if clash is None or status.config.is_node:
-        return ReportedProblem(WRONG, "agent", text, code=Problem.ALARM if clash is None else clash.code)
+        return ReportedProblem(ERROR, "agent", text, code=Problem.ALARM if clash is None else clash.code)
     if clash.code is Problem.NAME_CONFLICT:
         advice = "'weave doctor' on the refused host prints the command that renames it"
-        return ReportedProblem(WRONG, "agent", clash.summary, advice, code=clash.code)
-    return ReportedProblem(WRONG, PEER_NAME, clash.summary, code=clash.code)
+        return ReportedProblem(ERROR, "agent", clash.summary, advice, code=clash.code)
+    return ReportedProblem(ERROR, PEER_NAME, clash.summary, code=clash.code)
 
 
 def _dns_server(status: Status) -> Iterator[ReportedProblem]:
@@ -66,10 +66,10 @@ def _dns_server(status: Status) -> Iterator[ReportedProblem]:
         return
     text = f"DNS server: {status.server.problem}"
     if status.server.has_failed:
-        yield ReportedProblem(WRONG, "names", text, "see the agent's log", code=Problem.DNS_SERVER_FAILED)
+        yield ReportedProblem(ERROR, "names", text, "see the agent's log", code=Problem.DNS_SERVER_FAILED)
     else:
-        advice = f"containers that query {NAME_SERVER} do not depend on the host's addresses"
-        yield ReportedProblem(LOOK, "names", text, advice, code=Problem.DNS_LISTENER)
+        advice = f"containers that query {DNS_SERVER} do not depend on the host's addresses"
+        yield ReportedProblem(WARNING, "names", text, advice, code=Problem.DNS_LISTENER)
 
 
 def _connections(status: Status) -> Iterator[ReportedProblem]:
@@ -97,12 +97,12 @@ def _link(status: Status, line: ConnectionStatus) -> Iterator[ReportedProblem]:
     attributes, name = dict(line.attributes), line.nickname or line.peer
     causes = [code for code in line.path_codes if code not in (Problem.TRANSPORT_DISABLED, Problem.NOT_PROBED)]
     is_probing = not line.path_codes or Problem.NOT_PROBED in line.path_codes
-    verdict = LOOK
+    verdict = WARNING
     if Problem.ENCRYPTION_CHANGING in causes:
         text = f"{name}: {line.why}"
     elif line.state != "established":
         text = f"{name} is connected, but container traffic does not pass ({line.why or 'not probed yet'})"
-        verdict = LOOK if is_probing or line.peer in dict(status.mesh.next_hops) else WRONG
+        verdict = WARNING if is_probing or line.peer in dict(status.mesh.next_hops) else ERROR
     elif any(code is not Problem.TRANSPORT_DISABLED for code in line.path_codes):
         text = f"traffic to {name} uses the slower {attributes['name']}, with MTU {attributes['mtu']} ({line.why})"
     else:
@@ -117,7 +117,7 @@ def _departed(line: ConnectionStatus) -> Iterator[ReportedProblem]:
     """Yield a departed host that the operator has named. Other targets disappear without any action."""
     if line.named_as:
         advice = f"run 'weave forget {shlex.quote(line.named_as)}', unless a host will be launched there again"
-        yield ReportedProblem(LOOK, "peers", f"{line.address} has departed: {line.info}", advice, code=line.code)
+        yield ReportedProblem(WARNING, "peers", f"{line.address} has departed: {line.info}", advice, code=line.code)
 
 
 def _no_connection(line: ConnectionStatus, own_port: int) -> ReportedProblem:
@@ -126,42 +126,42 @@ def _no_connection(line: ConnectionStatus, own_port: int) -> ReportedProblem:
     advice = advice_for((line.code,), host, int(port) if line.outbound and port.isdecimal() else own_port)
     if not line.outbound:
         return ReportedProblem(
-            LOOK, "peers", f"a connection from {host} has failed: {line.info}", advice, code=line.code
+            WARNING, "peers", f"a connection from {host} has failed: {line.info}", advice, code=line.code
         )
     reason = line.info.partition(": ")[2] if line.info.startswith("dial tcp ") else line.info
     text = f"no connection to {line.address}: {reason or 'no answer yet'}"
     host_to_ping = host if line.code is Problem.HOST_UNREACHABLE else ""
-    return ReportedProblem(LOOK, "peers", text, advice, host_to_ping=host_to_ping, code=line.code)
+    return ReportedProblem(WARNING, "peers", text, advice, host_to_ping=host_to_ping, code=line.code)
 
 
 def _containers(status: Status) -> Iterator[ReportedProblem]:
     for text in () if status.ipam is None else status.ipam.warnings:
-        yield ReportedProblem(LOOK, "addresses", text, code=Problem.ADDRESS_SPACE)
+        yield ReportedProblem(WARNING, "addresses", text, code=Problem.ADDRESS_SPACE)
     waiting = () if status.ipam is None else status.ipam.pending
     for wait in waiting:
         text = f"{wait.ident} is waiting for an address: {wait.why}"
-        yield ReportedProblem(LOOK, "addresses", text, "see 'weave status ipam'", code=Problem.ADDRESS_PENDING)
+        yield ReportedProblem(WARNING, "addresses", text, "see 'weave status ipam'", code=Problem.ADDRESS_PENDING)
     known = {wait.ident: None for wait in waiting}
     for item in status.attachments:
         if item.waits_for and item.container not in known:
             text = f"the interface of {item.container} is not up: {item.waits_for}"
-            yield ReportedProblem(LOOK, "containers", text, code=Problem.INTERFACE_DOWN)
+            yield ReportedProblem(WARNING, "containers", text, code=Problem.INTERFACE_DOWN)
 
 
 def _services_and_policies(status: Status) -> Iterator[ReportedProblem]:
     for service in status.services:
         if service.problem:
             text = f"{service.name}: {service.problem}"
-            yield ReportedProblem(LOOK, "services", text, "see 'weave service ls'", code=Problem.SERVICE)
+            yield ReportedProblem(WARNING, "services", text, "see 'weave service ls'", code=Problem.SERVICE)
     if status.policy is None:
         return
     for policy in status.policy.policies:
         if policy.problem:
             text = f"{policy.name}: {policy.problem}"
-            yield ReportedProblem(LOOK, "policy", text, "see 'weave policy ls'", code=Problem.POLICY_INVALID)
+            yield ReportedProblem(WARNING, "policy", text, "see 'weave policy ls'", code=Problem.POLICY_INVALID)
     if status.policy.problem:
         text = f"this host enforces stricter rules than the policies specify: {status.policy.problem}"
-        yield ReportedProblem(LOOK, "policy", text, code=Problem.POLICY_STRICTER)
+        yield ReportedProblem(WARNING, "policy", text, code=Problem.POLICY_STRICTER)
 
 
 def _host(line: ConnectionStatus | PeerLink) -> str:

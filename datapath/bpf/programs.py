@@ -56,7 +56,7 @@ SELF, NEIGHBOUR, TREE = struct.Struct("<III"), struct.Struct("<IHH"), struct.Str
 """`struct self`, `struct neighbour`, and the fields of `struct tree` before its children."""
 HOME = struct.Struct("<II6s2x")
 """The fields of `struct home` before those of network policy."""
-NAME_SERVER = struct.Struct("<24sI4s")
+DNS_SERVER = struct.Struct("<24sI4s")
 """`struct home`, with the field `names` in the middle."""
 TRAFFIC = struct.Struct("<QQQQ")
 """`struct traffic`: packets and bytes sent, packets and bytes received. The map is per-CPU."""
@@ -189,15 +189,15 @@ class Programs:
         HOME.pack_into(value, 0, ifindex, HOME.unpack_from(value)[1], bytes.fromhex(mac.replace(":", "")))
         syscall.map_update(self._maps["home"], bytes(4), bytes(value))
 
-    def name_server(self) -> int:
+    def dns_server(self) -> int:
         """Return the ifindex of the DNS server's bridge port, or 0 if it is not set."""
-        ifindex: int = NAME_SERVER.unpack(self._read_home())[1]
+        ifindex: int = DNS_SERVER.unpack(self._read_home())[1]
         return ifindex
 
     def set_dns_port(self, ifindex: int) -> None:
         """Set the interface to which the programs redirect packets for the DNS server."""
-        before, _, after = NAME_SERVER.unpack(self._read_home())
-        syscall.map_update(self._maps["home"], bytes(4), NAME_SERVER.pack(before, ifindex, after))
+        before, _, after = DNS_SERVER.unpack(self._read_home())
+        syscall.map_update(self._maps["home"], bytes(4), DNS_SERVER.pack(before, ifindex, after))
 
     # Routes.
 

@@ -62,7 +62,7 @@ class DirectNeighbours:
     - The neighbour has an IPv4 address, the route to it uses an Ethernet device, and no SNAT rule changes the source
       address.
 
-    `datapath.driver` calls `refresh` when it dumps the kernel state, `note` for each next hop, and `add_pending`
+    `datapath.driver` calls `refresh` when it dumps the kernel state, `record` for each next hop, and `add_pending`
     shortly afterwards. It calls `stop` before it creates the overlay firewall.
     """
 
@@ -101,7 +101,7 @@ class DirectNeighbours:
             if index not in used or tc_filters.has_filters(index):
                 os.close(self._links.pop(index))
 
-    def note(self, address: str, *, is_reached: bool) -> None:
+    def record(self, address: str, *, is_reached: bool) -> None:
         """Record whether a neighbour uses VXLAN. Raises: OSError."""
         if is_reached:
             self._pending[address] = None

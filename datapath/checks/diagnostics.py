@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from core.health.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import ERROR, OK, WARNING, Finding
 from core.types import host_port_of
 from datapath.bpf import tc_filters, translated_connections
 from datapath.checks.foreign_marks import mark_findings
@@ -38,7 +38,7 @@ WEAVE_NET_DEVICES = ("vethwe-bridge", "vethwe-datapath", "vethwe-pcap", "datapat
 
 
 @dataclass(frozen=True, slots=True)
-class Case:
+class LaunchSettings:
     """The launch settings against which the host is checked."""
 
     bridge: str
@@ -59,11 +59,11 @@ class Case:
     """Whether the host is a Kubernetes node."""
 
 
-def kernel_findings(case: Case) -> Iterator[Finding]:
+def kernel_findings(case: LaunchSettings) -> Iterator[Finding]:
     """Run all kernel checks and yield their findings."""
     yield _version()
     if os.geteuid() != 0:
-        yield Finding(WRONG, "rights", "cannot inspect devices and rules without root", "run this as root")
+        yield Finding(ERROR, "rights", "cannot inspect devices and rules without root", "run this as root")
         return
     checks: tuple[tuple[str, Callable[[], Iterable[Finding]]], ...] = (
         ("kernel features", lambda: _features(case)),
@@ -83,7 +83,7 @@ def kernel_findings(case: Case) -> Iterator[Finding]:
             yield from check()
         except OPERATING_ERRORS as error:
             # One failed check must not hide the results of the others.
-            yield Finding(LOOK, name, f"check failed: {error}", "run this again, and report it if it persists")
+            yield Finding(WARNING, name, f"check failed: {error}", "run this again, and report it if it persists")
 
 
 def _version() -> Finding:
@@ -92,39 +92,39 @@ def _version() -> Finding:
     is_supported = numbers is not None and tuple(map(int, numbers.groups())) >= KERNEL_MIN
     minimum = ".".join(map(str, KERNEL_MIN))
     return Finding(
-        OK if is_supported else WRONG,
+        OK if is_supported else ERROR,
         "kernel",
         f"{release}; {minimum} or later is required",
         "" if is_supported else "upgrade the kernel",
     )
 
 
-def _features(case: Case) -> Iterator[Finding]:
+def _features(case: LaunchSettings) -> Iterator[Finding]:
     missing = missing_features()
     for text in missing:
         problem, _, advice = text.partition(": ")
-        yield Finding(WRONG, "kernel features", problem, advice)
+        yield Finding(ERROR, "kernel features", problem, advice)
     if not missing:
         yield Finding(OK, "kernel features", "eBPF, clsact, TUN, veth, bridges and VXLAN in external mode")
     yield from nftables_findings()
     esp_problem = why_no_esp()
     if case.has_password and (firewall_problem := overlay_firewall.unsupported_reason()):
         problem, _, advice = firewall_problem.partition(": ")
-        yield Finding(WRONG, "encryption", problem, advice)
+        yield Finding(ERROR, "encryption", problem, advice)
     elif esp_problem:
         reason, _, advice = esp_problem.partition(": ")
         text = f"IPsec is unavailable, so encryption runs in userspace (sleeve): {reason}"
-        yield Finding(LOOK, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
+        yield Finding(WARNING, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
     elif has_ipv6() and not has_esp_ipv6():
         text = "the kernel can encrypt VXLAN over IPv4, but not over IPv6"
         advice = "load the esp6 module (CONFIG_INET6_ESP) if hosts are connected over IPv6"
-        yield Finding(LOOK, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
+        yield Finding(WARNING, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
     else:
         yield Finding(OK, "encryption", "the kernel can encrypt VXLAN (IPsec ESP)")
     needs_ipv6 = 6 in _versions(case)
     if needs_ipv6 and not has_ipv6():
         yield Finding(
-            WRONG, "IPv6", "required by --ipalloc-range, but disabled in the kernel", "boot without 'ipv6.disable=1'"
+            ERROR, "IPv6", "required by --ipalloc-range, but disabled in the kernel", "boot without 'ipv6.disable=1'"
         )
 
 
@@ -135,13 +135,13 @@ def nftables_findings() -> Iterator[Finding]:
         yield Finding(OK, "nftables", "filtering and source NAT are supported")
     except OSError as error:
         advice = _nftables_advice(error, "nf_tables, nft_ct, nft_masq and nf_nat", "weave expose")
-        yield Finding(WRONG, "nftables", error.strerror or str(error), advice)
+        yield Finding(ERROR, "nftables", error.strerror or str(error), advice)
     try:
         nftables.check(services.trial_script())
         yield Finding(OK, "services", "nftables can forward ports to several endpoints")
     except OSError as error:
         advice = _nftables_advice(error, "nft_numgen, nft_fib_inet and nft_nat", "weave service")
-        yield Finding(LOOK, "services", error.strerror or str(error), advice)
+        yield Finding(WARNING, "services", error.strerror or str(error), advice)
 
 
 def _nftables_advice(error: OSError, modules: str, command: str) -> str:
@@ -155,27 +155,27 @@ def _nftables_advice(error: OSError, modules: str, command: str) -> str:
     return HINTS.get(number_of(error), HINT)
 
 
-def _devices(case: Case) -> Iterator[Finding]:
+def _devices(case: LaunchSettings) -> Iterator[Finding]:
     bridge, overlay = find(case.bridge), find(f"vxlan-{case.port}")
     if bridge is not None and not bridge_and_vxlan.is_bridge(bridge):
         text = f"{case.bridge} is {bridge.kind or 'a physical device'}, not a bridge"
-        yield Finding(WRONG, "devices", text, "remove or rename it, or use 'weave set --weave-bridge'")
+        yield Finding(ERROR, "devices", text, "remove or rename it, or use 'weave set --weave-bridge'")
     if overlay is not None and not bridge_and_vxlan.is_overlay(overlay):
         text = f"vxlan-{case.port} exists but is not weavenet's VXLAN device"
-        yield Finding(WRONG, "devices", text, "remove it, or choose another port with 'weave set --port'")
+        yield Finding(ERROR, "devices", text, "remove it, or choose another port with 'weave set --port'")
     for link in interfaces():
         is_other_vxlan = link.kind == "vxlan" and link.name != f"vxlan-{case.port}"
         if is_other_vxlan and bridge_and_vxlan.vxlan_port(link) == case.port:
             text = f"{link.name} uses UDP port {case.port}, which weavenet's VXLAN device needs"
-            yield Finding(WRONG, "devices", text, "change its port, or choose another with 'weave set --port'")
+            yield Finding(ERROR, "devices", text, "change its port, or choose another with 'weave set --port'")
     leftovers = [name for name in WEAVE_NET_DEVICES if find(name) is not None]
     if leftovers:
         text = f"devices from Weave Net still exist: {', '.join(leftovers)}"
         if leftovers == ["datapath"]:
-            yield Finding(LOOK, "devices", text, "'weave import --clean' removes it after the migration")
+            yield Finding(WARNING, "devices", text, "'weave import --clean' removes it after the migration")
         else:
             advice = "migrate this host with 'weave import'; a 'weave reset' would disconnect its containers"
-            yield Finding(WRONG, "devices", text, advice)
+            yield Finding(ERROR, "devices", text, advice)
     if bridge is None and not leftovers:
         yield Finding(OK, "devices", f"bridge {case.bridge} does not exist yet, and there are no conflicting devices")
     elif (
@@ -184,10 +184,10 @@ def _devices(case: Case) -> Iterator[Finding]:
         and (overlay is None or bridge_and_vxlan.is_overlay(overlay))
     ):
         state = "is up" if bridge.is_up else "is down"
-        yield Finding(OK if bridge.is_up else LOOK, "devices", f"bridge {case.bridge} {state}")
+        yield Finding(OK if bridge.is_up else WARNING, "devices", f"bridge {case.bridge} {state}")
 
 
-def _mtu(case: Case) -> Finding:
+def _mtu(case: LaunchSettings) -> Finding:
     bridge, link_mtu = find(case.bridge), underlay_mtu(case.peers, ignore_device=case.bridge)
     mtu = (
         bridge.mtu
@@ -199,14 +199,14 @@ def _mtu(case: Case) -> Finding:
     vxlan_overhead = VXLAN_OVERHEAD_IPV6 if is_ipv6 else VXLAN_OVERHEAD
     if mtu + vxlan_overhead > link_mtu:
         return Finding(
-            WRONG,
+            ERROR,
             "MTU",
             f"{text}: VXLAN adds {vxlan_overhead}",
             f"run 'weave set --mtu {link_mtu - case.overhead}' on all hosts, and reattach the containers",
         )
     if case.has_password and mtu + case.overhead > link_mtu:
         return Finding(
-            LOOK,
+            WARNING,
             "MTU",
             f"{text}: encrypted VXLAN may add {case.overhead}",
             f"run 'weave set --mtu {link_mtu - case.overhead}'",
@@ -214,17 +214,17 @@ def _mtu(case: Case) -> Finding:
     return Finding(OK, "MTU", text)
 
 
-def _ranges(case: Case) -> Iterator[Finding]:
+def _ranges(case: LaunchSettings) -> Iterator[Finding]:
     for cidr in case.ranges:
         route = overlapping_route(cidr, ignore_device=case.bridge)
         if route:
             advice = "choose another --ipalloc-range on all hosts, or remove the route"
-            yield Finding(WRONG, "address range", f"{cidr} overlaps with this host's route {route}", advice)
+            yield Finding(ERROR, "address range", f"{cidr} overlaps with this host's route {route}", advice)
         else:
             yield Finding(OK, "address range", f"{cidr} does not overlap with any route on this host")
 
 
-def _forwarding(case: Case) -> Iterator[Finding]:
+def _forwarding(case: LaunchSettings) -> Iterator[Finding]:
     rules = nat.observe()
     if rules is None:
         yield Finding(OK, "forwarding", "this host is not exposed, so nothing is forwarded for containers")
@@ -234,14 +234,14 @@ def _forwarding(case: Case) -> Iterator[Finding]:
     if disabled:
         names = " and ".join(f"IPv{version}" for version in disabled)
         yield Finding(
-            WRONG,
+            ERROR,
             "forwarding",
             f"IP forwarding is disabled for {names}, but is required for {', '.join(subnets)}",
             "sysctl net.ipv4.ip_forward=1",
         )
-    elif not rules.is_whole:
+    elif not rules.is_intact:
         yield Finding(
-            WRONG,
+            ERROR,
             "forwarding",
             "the NAT and forwarding rules are incomplete",
             "'weave launch --resume' repairs them",
@@ -255,7 +255,7 @@ def _forwarding(case: Case) -> Iterator[Finding]:
         if file.exists() and file.read_text(encoding="ascii").strip() == RP_FILTER_STRICT:
             text = f"rp_filter is strict on {device}: asymmetrically routed container traffic is dropped"
             yield Finding(
-                LOOK, "forwarding", text, f"if routing is asymmetric, run: sysctl net.ipv4.conf.{device}.rp_filter=2"
+                WARNING, "forwarding", text, f"if routing is asymmetric, run: sysctl net.ipv4.conf.{device}.rp_filter=2"
             )
 
 
@@ -269,10 +269,10 @@ def conntrack_findings() -> Iterator[Finding]:
         f"sysctl net.netfilter.nf_conntrack_max={2 * limit}. VXLAN uses no entries if the firewall accepts its port "
         "without 'ct state new' and no NAT rule translates it"
     )
-    yield Finding(WRONG if count >= limit else LOOK, "conntrack", text, advice)
+    yield Finding(ERROR if count >= limit else WARNING, "conntrack", text, advice)
 
 
-def _translated(case: Case) -> Iterator[Finding]:
+def _translated(case: LaunchSettings) -> Iterator[Finding]:
     overlay = find(f"vxlan-{case.port}")
     maps = {} if overlay is None else tc_filters.attached_maps(overlay.index)
     try:
@@ -287,10 +287,10 @@ def _translated(case: Case) -> Iterator[Finding]:
         yield Finding(OK, "translated connections", text)
         return
     advice = "spread the clients of services over more hosts"
-    yield Finding(LOOK, "translated connections", f"{text}, so idle ones may break", advice)
+    yield Finding(WARNING, "translated connections", f"{text}, so idle ones may break", advice)
 
 
-def _versions(case: Case) -> tuple[int, ...]:
+def _versions(case: LaunchSettings) -> tuple[int, ...]:
     return _versions_of(case.ranges) or (4,)
 
 

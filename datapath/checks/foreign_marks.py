@@ -11,7 +11,7 @@ import errno
 import re
 from collections.abc import Iterator
 
-from core.health.diagnostic import LOOK, Finding
+from core.health.diagnostic import WARNING, Finding
 from datapath.firewall import iptables_accept, nftables
 
 IPTABLES_OVERWRITE = re.compile(r"-j (MARK --set-xmark \w+/|CONNMARK --restore-mark --nfmask )0xffffffff\b")
@@ -33,14 +33,14 @@ def mark_findings(bridge: str, port: int) -> Iterator[Finding]:
     rules += _nftables_overwrites(lines, skipped={f"{FAMILIES.get(program)} {table}" for program, table, _ in saved})
     if unreadable:
         text = f"nft crashes on tables written by a newer nft, so these were not checked: {', '.join(unreadable)}"
-        yield Finding(LOOK, "firewall", text, "weavenet is not affected; a newer nft can list them")
+        yield Finding(WARNING, "firewall", text, "weavenet is not affected; a newer nft can list them")
     excludes_bridge = re.compile(rf'(! -i |iif(name)? != "){re.escape(bridge)}[" ]')
     advice = (
         f"restrict the rule to its own bits (a mask such as 0xffff), or exclude packets from {bridge} "
         f"""('! -i {bridge}', 'iifname != "{bridge}"') and to UDP port {port}"""
     )
     for rule in [rule for rule in rules if not excludes_bridge.search(rule)][:RULES_MAX]:
-        yield Finding(LOOK, "firewall", f"a rule overwrites the whole packet mark ({rule}): {EFFECT}", advice)
+        yield Finding(WARNING, "firewall", f"a rule overwrites the whole packet mark ({rule}): {EFFECT}", advice)
 
 
 def _iptables_rules() -> Iterator[tuple[str, str, str]]:

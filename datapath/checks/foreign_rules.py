@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from core.health.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import ERROR, OK, WARNING, Finding
 from datapath.firewall import iptables_accept, nat, nftables, overlay_firewall
 
 OWN_TABLES = (nat.TABLE, overlay_firewall.TABLE)
@@ -31,7 +31,7 @@ def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bo
         if iptables_accept.would_drop(listing, "INPUT") and not _mentions_ports(program, port):
             text = f"{program} drops incoming packets by default, and no rule mentions weavenet's ports"
             advice = f"allow TCP {port - 1}, UDP {port - 1} and UDP {port} from all other hosts"
-            yield Finding(LOOK, "firewall", text, advice)
+            yield Finding(WARNING, "firewall", text, advice)
     for program, listing in iptables_accept.chains(versions):
         if iptables_accept.would_drop(listing):
             missing = [rule for rule in iptables_accept.marked(bridge) if iptables_accept.is_missing(rule, listing)]
@@ -40,7 +40,7 @@ def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bo
             if has_edge and not is_accepted:
                 commands = " && ".join(f"{program} -A FORWARD {rule.text}" for rule in missing)
                 advice = f"run 'weave launch --resume', which appends its rules, or run: {commands}"
-                yield Finding(WRONG, "firewall", f"{problem}, including the traffic of this exposed host", advice)
+                yield Finding(ERROR, "firewall", f"{problem}, including the traffic of this exposed host", advice)
             else:
                 remedy = (
                     "weavenet's rules accept the traffic of this exposed host"
@@ -54,21 +54,21 @@ def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bo
             f"run 'weave launch --resume', which appends a rule, or run: {program} -A FORWARD "
             f"{iptables_accept.within(bridge).text}"
         )
-        yield Finding(LOOK, "firewall", text, advice)
+        yield Finding(WARNING, "firewall", text, advice)
 
 
 def _nftables(bridge: str, *, has_edge: bool) -> Iterator[Finding]:
     try:
         chains = [chain for chain in nftables.list_chains() if chain.get("hook") == "forward"]
     except OSError as error:
-        yield Finding(LOOK, "firewall", f"cannot read the nftables rules: {error.strerror}", "see 'nftables' above")
+        yield Finding(WARNING, "firewall", f"cannot read the nftables rules: {error.strerror}", "see 'nftables' above")
         return
     for chain in chains:
         if chain.get("policy") == "drop" and not _is_checked_elsewhere(chain):
             where = f"{chain['family']} {chain['table']} {chain['name']}"
             text = f"nftables chain {where} drops forwarded packets by default"
             advice = f"add to that chain: iifname {bridge} accept; oifname {bridge} accept"
-            yield Finding(WRONG if has_edge else LOOK, "firewall", text, advice)
+            yield Finding(ERROR if has_edge else WARNING, "firewall", text, advice)
     if any((chain["family"], chain["table"]) == FIREWALLD for chain in chains):
         yield _firewalld(bridge, has_edge=has_edge)
 
@@ -77,7 +77,9 @@ def _firewalld(bridge: str, *, has_edge: bool) -> Finding:
     zone = _zone_of(bridge)
     if zone is None:
         text = f"firewalld did not report the zone of {bridge} within {ZONE_TIMEOUT_S} s"
-        return Finding(LOOK, "firewall", text, f"it should be 'trusted': firewall-cmd --get-zone-of-interface={bridge}")
+        return Finding(
+            WARNING, "firewall", text, f"it should be 'trusted': firewall-cmd --get-zone-of-interface={bridge}"
+        )
     text = f"firewalld has {bridge} in zone {zone}" if zone else f"firewalld has no zone for {bridge}"
     if zone == "trusted":
         return Finding(OK, "firewall", text)
@@ -85,7 +87,7 @@ def _firewalld(bridge: str, *, has_edge: bool) -> Finding:
         f"firewall-cmd --permanent --zone=trusted --add-interface={bridge} && firewall-cmd --reload; "
         "other programs cannot add rules to its chains"
     )
-    return Finding(WRONG if has_edge and not zone else LOOK, "firewall", text, advice)
+    return Finding(ERROR if has_edge and not zone else WARNING, "firewall", text, advice)
 
 
 def _zone_of(bridge: str) -> str | None:

@@ -17,7 +17,7 @@ import ipaddress
 import re
 from collections.abc import Iterable, Iterator
 
-from core.health.diagnostic import OK, WRONG, Finding
+from core.health.diagnostic import ERROR, OK, Finding
 from datapath.firewall import nftables
 from datapath.firewall.iptables_accept import PROGRAMS, legacy_tables
 
@@ -48,7 +48,7 @@ def kube_proxy_findings(ranges: Iterable[str]) -> Iterator[Finding]:
         advice = (
             f"run kube-proxy with --cluster-cidr={cidr} (clusterCIDR in its configuration), or weave with {configured}"
         )
-        yield Finding(WRONG, "kube-proxy", text, f"{advice} (IPALLOC_RANGE)")
+        yield Finding(ERROR, "kube-proxy", text, f"{advice} (IPALLOC_RANGE)")
 
 
 def cluster_cidrs(rules: Iterable[str]) -> tuple[str, ...]:

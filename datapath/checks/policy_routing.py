@@ -10,7 +10,7 @@ import ipaddress
 import socket
 from collections.abc import Iterator
 
-from core.health.diagnostic import WRONG, Finding
+from core.health.diagnostic import ERROR, Finding
 from datapath.devices import exposed_addresses, interfaces
 from datapath.devices.interfaces import TABLE_LOCAL, Interface
 
@@ -46,7 +46,7 @@ def routing_findings(bridge_name: str) -> Iterator[Finding]:
             priority = min((PRIORITY_MAX, *(max(1, rule.priority - 1) for rule in rules if rule.priority)))
             command = f"ip{' -6' * (subnet.version == 6)} rule add to {subnet} lookup main priority {priority}"
             advice = f"see 'ip rule' and 'ip route show table all'; if a VPN's rule is the cause, run: {command}"
-            yield Finding(WRONG, "routing", f"this host cannot reach containers in {subnet}: {detour}", advice)
+            yield Finding(ERROR, "routing", f"this host cannot reach containers in {subnet}: {detour}", advice)
 
 
 def _detour(address: str, bridge: Interface) -> str:

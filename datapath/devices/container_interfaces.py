@@ -90,9 +90,9 @@ def observe(link: Interface, bridge_index: int | None, programs: Programs) -> It
         return
     is_on_bridge = bool(link.master) and link.is_up
     is_set_up = inner.has_address_list and link.mtu == inner.mtu
-    is_whole = is_on_bridge and is_set_up and tc_filters.has_container_programs(index, programs.fds)
+    is_intact = is_on_bridge and is_set_up and tc_filters.has_container_programs(index, programs.fds)
     membership = programs.membership(index)
-    yield ContainerVeth(container, ifname, link.name, netns, inner.mac, inner.mtu, is_whole, membership, inner.limits)
+    yield ContainerVeth(container, ifname, link.name, netns, inner.mac, inner.mtu, is_intact, membership, inner.limits)
     for cidr in inner.addresses:
         yield ContainerAddress(container, ifname, netns, cidr)
     if inner.is_up:

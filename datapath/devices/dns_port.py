@@ -72,7 +72,7 @@ class Namespace:
 
 def observe(link: Interface | None, namespace: Namespace, programs: Programs) -> DnsPort | None:
     """Return the port's state; None if it is incomplete or connects to another namespace. Raises: OSError."""
-    if link is None or not link.is_up or programs.name_server() != link.index:
+    if link is None or not link.is_up or programs.dns_server() != link.index:
         return None
     master = find_by_index(link.master) if link.master else None
     if master is None or not tc_filters.runs(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM]):

@@ -1,6 +1,6 @@
 """Duplicate address detection: probes the container network for an address before it is assigned.
 
-The agent calls `Prober.ask`, polls `fileno`, and collects the replies with `read`.
+The agent calls `Prober.probe`, polls `fileno`, and collects the replies with `read`.
 
 Probes are sent from the bridge with an unspecified source address. They therefore update no neighbour caches, and Linux
 replies only for its own addresses, never as a proxy. Replies go to the bridge's MAC address (ARP) or to all nodes
@@ -60,7 +60,7 @@ class Prober:
         self._close_sockets()
         self._epoll.close()
 
-    def ask(self, addresses: Iterable[Ip]) -> None:
+    def probe(self, addresses: Iterable[Ip]) -> None:
         """Send a request for each address. Raises: OSError."""
         if socket.if_nametoindex(self._bridge) != self._index:
             self._close_sockets()

@@ -29,10 +29,10 @@ def observe(link: Interface, bridge_index: int | None, programs: Programs) -> Li
         return None
     container, ifname, inner, mac, addresses = match.groups()
     is_on_bridge = bool(link.master) and link.is_up
-    is_whole = is_on_bridge and tc_filters.has_container_programs(link.index, programs.fds)
+    is_intact = is_on_bridge and tc_filters.has_container_programs(link.index, programs.fds)
     cidrs = tuple(addresses.split(",")) if addresses else ()
     membership = programs.membership(link.index)
-    return LibnetworkVeth(container, ifname, link.name, inner, mac, link.mtu, cidrs, is_whole, membership)
+    return LibnetworkVeth(container, ifname, link.name, inner, mac, link.mtu, cidrs, is_intact, membership)
 
 
 def is_ours(link: Interface) -> bool:

@@ -58,7 +58,7 @@ def observe(bridges: ContainerBridges, rules: NftablesCache) -> tuple[AgentPortF
         return ()
     table, filtered = current
     return (
-        table if filtered == _bridges_to_filter(bridges, filtered, table.peers) else replace(table, is_whole=False),
+        table if filtered == _bridges_to_filter(bridges, filtered, table.peers) else replace(table, is_intact=False),
     )
 
 

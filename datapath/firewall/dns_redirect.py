@@ -13,7 +13,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Iterator
 
-from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER_HOST_PORT, NAME_SERVER, OTHER_DOCKER_BRIDGES
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DNS_SERVER_HOST_PORT, OTHER_DOCKER_BRIDGES
 from datapath.firewall import nftables
 from datapath.firewall.nftables_cache import NftablesCache
 
@@ -81,7 +81,7 @@ def _unknown_chains() -> str | None:
 @functools.cache
 def _is_supported() -> bool:
     """Raises: OSError, which is not cached."""
-    chains = "\n".join(_chains((NAME_SERVER,), "lo", NAME_SERVER))
+    chains = "\n".join(_chains((DNS_SERVER,), "lo", DNS_SERVER))
     return nftables.is_supported(f"table {FAMILY} {TABLE} {{\n{chains}\n}}\n")
 
 
@@ -109,6 +109,6 @@ def _chains(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Ite
         yield "chain prerouting { type nat hook prerouting priority -120;"
         for bridge in (docker_bridge, *OTHER_DOCKER_BRIDGES):
             query = f'iifname "{bridge}" meta l4proto {{ tcp, udp }} th dport 53'
-            yield f"ip daddr {NAME_SERVER} {query} dnat ip to {docker_host}"
+            yield f"ip daddr {DNS_SERVER} {query} dnat ip to {docker_host}"
             yield f"ip daddr {DNS_NO_RECURSION_ADDRESS} {query} dnat ip to {docker_host}:{CLOSED_PORT}"
         yield "}"

@@ -56,7 +56,7 @@ FAMILIES = (socket.AF_INET, socket.AF_INET6)
 def observe(bridge: str, rules: NftablesCache) -> EgressFirewall | None:
     """Return the table's state; None if it does not exist. Raises: OSError."""
     table = rules.recall(lambda: _read(bridge), TABLE)
-    return table if table is None or has_routing_rule() else replace(table, is_whole=False)
+    return table if table is None or has_routing_rule() else replace(table, is_intact=False)
 
 
 def ensure(wanted: EgressFirewall, bridge: str) -> None:
@@ -268,7 +268,7 @@ def _read(bridge: str) -> EgressFirewall | None:
     rules = tuple(EgressRules(SetId(number), tuple(_parse(comments[f"set{number}"]))) for number in sets)
     firewall = EgressFirewall(networks, tuple(sorted(sources)), rules)
     wanted = {chain: [comment for comment, _ in rules] for chain, rules in _rules(firewall, bridge).items()}
-    return replace(firewall, is_whole=chains == CHAINS and comments == wanted)
+    return replace(firewall, is_intact=chains == CHAINS and comments == wanted)
 
 
 def _sources(table: dict[str, Any]) -> Iterator[tuple[str, SetId]]:

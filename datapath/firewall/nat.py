@@ -69,7 +69,7 @@ def observe(rules: NftablesCache | None = None, docker_bridge: str = "") -> NatR
     observed, blocked_bridge = table
     if docker_bridge in ("", blocked_bridge) and all(is_forwarding(version) for version in _versions(observed)):
         return observed
-    return replace(observed, is_whole=False)
+    return replace(observed, is_intact=False)
 
 
 def needs_marks(rules: NftablesCache) -> bool:
@@ -302,10 +302,10 @@ def _parse(items: list[dict[str, Any]]) -> tuple[NatRules, str]:
     observed = NatRules(bridge, networks, masqueraded, tuple(local), closed)
     has_marks = UNMARK in chains
     expected = sorted((chain, comment) for chain, comment, _ in _rules(observed, docker_bridge, with_marks=has_marks))
-    is_whole = (
+    is_intact = (
         chains == _chains(with_marks=has_marks) and sorted(rules) == expected and _passes_iptables(observed, has_marks)
     )
-    return replace(observed, is_whole=is_whole), docker_bridge
+    return replace(observed, is_intact=is_intact), docker_bridge
 
 
 def _passes_iptables(nat_rules: NatRules, has_marks: bool) -> bool:

@@ -46,7 +46,7 @@ class Table:
 
     port: int
     """The protected UDP port; 0 if the rule that matches it is missing."""
-    is_whole: bool
+    is_intact: bool
     """Whether all rules are present."""
     trusted: tuple[str, ...]
     """The addresses for which plaintext VXLAN is accepted, sorted."""
@@ -70,8 +70,8 @@ def observe(rules: NftablesCache | None = None) -> Table | None:
     policies = overlay_firewall_by_ipsec.observe()
     if policies is None:
         return None
-    port, is_whole, trusted = policies
-    return Table(port, is_whole, trusted, (), {})
+    port, is_intact, trusted = policies
+    return Table(port, is_intact, trusted, (), {})
 
 
 def ensure(port: int, trusted: tuple[str, ...] = ()) -> None:
@@ -242,9 +242,9 @@ def _parse(items: list[dict[str, Any]]) -> Table:
     set_names = (TRUSTED, SEALED, TRUSTED + IPV6_SUFFIX, SEALED + IPV6_SUFFIX)
     expected |= {f"{hook}-overlay": [name for name in set_names if name in sets] + ["drop"] for hook in HOOKS}
     expected |= {LAST: ["drop"]} if can_match_source() else {}
-    is_whole = sorted(hooks) == sorted((*HOOKS, LAST)) and rules == expected and TRUSTED + IPV6_SUFFIX in sets
+    is_intact = sorted(hooks) == sorted((*HOOKS, LAST)) and rules == expected and TRUSTED + IPV6_SUFFIX in sets
     trusted, sealed = (sets.get(name, ()) + sets.get(name + IPV6_SUFFIX, ()) for name in (TRUSTED, SEALED))
-    return Table(port, is_whole, trusted, sealed, drops)
+    return Table(port, is_intact, trusted, sealed, drops)
 
 
 def _rule(chain: str, comment: str, *expressions: dict[str, Any]) -> Command:

@@ -65,11 +65,11 @@ def observe(bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows) -> Serv
     table = rules.recall(lambda: _read(bridge), TABLE)
     if table is None:
         return None
-    if table.services.is_whole:
+    if table.services.is_intact:
         # This completes the deletions of a previous agent, or of an operation that failed after its transaction.
         udp_flows.reset(table.services.listeners, table.services.listeners)
     is_accepted = (table.has_marks or not needs_marks(rules)) and _has_right_accept_rule(table.services, bridge, rules)
-    return table.services if is_accepted and loopback.is_routed(bridge) else replace(table.services, is_whole=False)
+    return table.services if is_accepted and loopback.is_routed(bridge) else replace(table.services, is_intact=False)
 
 
 def ensure(wanted: Services, bridge: str, rules: NftablesCache, udp_flows: StaleUdpFlows) -> bool:
@@ -80,17 +80,17 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache, udp_flows: Stale
     """
     table = rules.recall(lambda: _read(bridge), TABLE)
     with_marks = needs_marks(rules) or (table is not None and table.has_marks)
-    is_whole = table is not None and table.services.is_whole and table.has_marks == with_marks
-    current = table.services.listeners if table is not None and is_whole else ()
+    is_intact = table is not None and table.services.is_intact and table.has_marks == with_marks
+    current = table.services.listeners if table is not None and is_intact else ()
     old, new = (
         dnat_load_balancing.difference(current, wanted.listeners),
         dnat_load_balancing.difference(wanted.listeners, current),
     )
     has_changed_rule = _ensure_accept_rule(wanted, bridge, rules)
-    if is_whole and not old and not new:
+    if is_intact and not old and not new:
         return loopback.route(bridge, is_on=True) or has_changed_rule
     try:
-        if is_whole:
+        if is_intact:
             nftables.change_table(TABLE, _change(old, new))
         else:
             nftables.define_table(TABLE, _script(wanted, bridge, with_marks=with_marks))
@@ -249,12 +249,12 @@ def _read(bridge: str) -> _Table | None:
     elements = MAPS.parse(items)
     listeners = _listeners(elements)
     has_marks = UNMARK in chains
-    is_whole = (
+    is_intact = (
         chains == _chains(with_marks=has_marks)
         and rules == [(chain, comment) for chain in chains for comment, _ in _rules(chain, bridge)]
         and elements == _elements(listeners)
     )
-    return _Table(Services(listeners, is_whole=is_whole), has_marks)
+    return _Table(Services(listeners, is_intact=is_intact), has_marks)
 
 
 def _listeners(elements: Elements) -> tuple[Listener, ...]:

@@ -76,8 +76,8 @@ class Esp:
             policies.setdefault(_neighbour(policy.selector), {})[policy.direction] = policy
         for address, by_direction in sorted(policies.items()):
             out = by_direction.get(OUT)
-            is_whole = address in exceptions and IN in by_direction and out is not None and by_direction[IN].spi == 0
-            yield EspPolicy(address, self._port, 0 if out is None else out.spi, is_whole)
+            is_intact = address in exceptions and IN in by_direction and out is not None and by_direction[IN].spi == 0
+            yield EspPolicy(address, self._port, 0 if out is None else out.spi, is_intact)
 
     def ensure_association(self, item: EspAssociation) -> None:
         """Derive the key of an SA and install it.

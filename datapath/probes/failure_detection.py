@@ -174,7 +174,7 @@ class Liveness:
             self.answers = True
             self.due_ms = min(self.due_ms, max(now_ms, self._sent_ms + ANSWER_MIN_MS))
 
-    def note_traffic(self, now_ms: int) -> None:
+    def record_traffic(self, now_ms: int) -> None:
         """Record traffic other than a probe from the neighbour. It keeps `hears` true, but never sets it."""
         if self.hears:
             self._heard_ms = now_ms

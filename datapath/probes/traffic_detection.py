@@ -63,7 +63,7 @@ class Usage:
             # Reading is not permitted here.
             self._sent, are_all_used = {}, True
         for number, neighbour in neighbours.items():
-            neighbour.note_usage(now_ms, is_used=are_all_used or self._is_used(number, now_ms))
+            neighbour.record_usage(now_ms, is_used=are_all_used or self._is_used(number, now_ms))
         return self._due_ms
 
     def _read(self, short_ids: tuple[int, ...], now_ms: int) -> None:

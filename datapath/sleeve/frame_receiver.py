@@ -123,7 +123,7 @@ class FrameReceiver:
             if receiving is None:
                 continue
             neighbour = self._tunnels.by_receiver[receiving.receiver]
-            neighbour.note_traffic(now_ms)
+            neighbour.record_traffic(now_ms)
             if receiving.replay.top > neighbour.newest:
                 neighbour.newest = receiving.replay.top
                 if remote != neighbour.endpoint.remote:

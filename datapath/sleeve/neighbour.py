@@ -148,7 +148,7 @@ class Neighbour:
         self._reconnects = 0
         self._last_remote: Address = (wanted.address, wanted.port)
         self.is_used = True
-        """Whether frames may go to this neighbour, so that its path must be watched closely. Set by `note_usage`."""
+        """Whether frames may go to this neighbour, so that its path must be watched closely. Set by `record_usage`."""
         self._used_ms = now_ms
         self.due_ms = now_ms
         """When to call `tick` again."""
@@ -170,7 +170,7 @@ class Neighbour:
             self._reported.pop(FASTDP, None)
         return (before.address, before.port) != (wanted.address, wanted.port)
 
-    def note_usage(self, now_ms: int, *, is_used: bool) -> None:
+    def record_usage(self, now_ms: int, *, is_used: bool) -> None:
         """Record whether frames go to this neighbour. A new neighbour counts as used until it is marked idle. After
         the last frame, the path is still watched until a probe has proved that it works."""
         if is_used:
@@ -186,9 +186,9 @@ class Neighbour:
         """Whether frames take the TCP stream; only while no datagrams get through."""
         return self._stream.is_up and not self._sleeve.is_up
 
-    def note_traffic(self, now_ms: int, *, by_stream: bool = False) -> None:
+    def record_traffic(self, now_ms: int, *, by_stream: bool = False) -> None:
         """Record that an authentic datagram has come through the sleeve, or through the TCP stream."""
-        (self._stream if by_stream else self._sleeve).note_traffic(now_ms)
+        (self._stream if by_stream else self._sleeve).record_traffic(now_ms)
 
     def use_stream(self, stream: Stream, now_ms: int) -> None:
         """Use a stream that has been authenticated as this neighbour's, in place of any other."""

@@ -148,18 +148,18 @@ class NativeForwarder:
         for number, neighbour in zip(tuple(self._numbers), senders, strict=True):
             _, neighbour.sending.counter, _, _, _, count, errors = _LANE_COUNTERS.unpack_from(state, at)
             neighbour.endpoint.errors += errors
-            _note_lane_use(self._numbers, number, count)
+            _record_lane_use(self._numbers, number, count)
             at += _LANE.size
         at = _IN_AT
         for neighbour in receivers:
             word, top, _, size, at_ms, count, errors = _LANE_COUNTERS.unpack_from(state, at)
             at += _LANE.size
-            _note_lane_use(self._words, word, count)
+            _record_lane_use(self._words, word, count)
             if count:
                 neighbour.receiving.replay.accept_next(count)
                 neighbour.receiving.bytes += size
                 neighbour.newest = max(neighbour.newest, top)
-                neighbour.note_traffic(at_ms)
+                neighbour.record_traffic(at_ms)
                 self._decoder.drops[Drop.MALFORMED] += errors
         drops = _DROPS.unpack_from(state, _DROPS_AT)
         if any(drops):
@@ -180,7 +180,7 @@ def load() -> ctypes.CDLL | None:
         return None
 
 
-def _note_lane_use(calls: dict[int, int], key: int, count: int) -> None:
+def _record_lane_use(calls: dict[int, int], key: int, count: int) -> None:
     """Record whether a lane was used, and drop it after `CALLS_MAX` calls without traffic."""
     calls[key] = CALLS_MAX if count else calls[key] - 1
     if calls[key] == 0:

@@ -97,7 +97,7 @@ class Sleeve:
         it."""
         self._process = process
         self._directory = directory
-        self.is_over = False
+        self.is_final = False
         """Set this if no agent follows, so that `close` stops the worker."""
         self._lock = threading.RLock()
         self._poll = select.epoll()
@@ -213,7 +213,7 @@ class Sleeve:
     def close(self) -> None:
         """Disconnect from the worker, and stop it unless another agent will take it over."""
         with self._lock:
-            if self.is_over:
+            if self.is_final:
                 self._stop_worker()
             elif self._socket is not None:
                 self._disconnect()

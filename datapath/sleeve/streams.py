@@ -49,7 +49,7 @@ class Streams:
         """Whether the datagrams that the decoder is working on have come through a stream."""
         return self._read_from is not None
 
-    def note_message(self, neighbour: Neighbour, body: bytes, now_ms: int) -> None:
+    def record_message(self, neighbour: Neighbour, body: bytes, now_ms: int) -> None:
         """Check whether an authentic message from a neighbour authenticates the stream on which it arrived.
 
         Call this before the neighbour handles the message.
@@ -62,7 +62,7 @@ class Streams:
         ):
             self._mark_authenticated(stream, neighbour, now_ms)
 
-    def ask(self, neighbour: Neighbour, now_ms: int) -> None:
+    def open(self, neighbour: Neighbour, now_ms: int) -> None:
         """Open a stream to a neighbour."""
         try:
             sock = connect(self._host, (neighbour.wanted.address, neighbour.wanted.stream_port))
@@ -136,7 +136,7 @@ class Streams:
                 if not stream.is_proved:
                     raise StreamProtocolError("the other end failed to authenticate as the neighbour")
                 if receiving is neighbour.receiving:
-                    neighbour.note_traffic(now_ms, by_stream=True)
+                    neighbour.record_traffic(now_ms, by_stream=True)
                     neighbour.newest = max(neighbour.newest, receiving.replay.top)
                 elif receiving is not None:
                     raise StreamProtocolError("received datagrams of another tunnel")

@@ -85,7 +85,7 @@ class Tunnels:
                 return old if old is not None and is_in_use and self.carries(old) else None
         return None
 
-    def note_path(self, path: Path) -> None:
+    def record_path(self, path: Path) -> None:
         """Record the state of a transport that a neighbour reports."""
         if path.is_up:
             self._working[path.session, path.transport] = None

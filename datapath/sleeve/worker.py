@@ -172,7 +172,7 @@ class Worker:
             self._send_by_stream(neighbour.stream, neighbour, body)
 
     def request_stream(self, neighbour: Neighbour, now_ms: int) -> None:
-        self._streams.ask(neighbour, now_ms)
+        self._streams.open(neighbour, now_ms)
 
     def close_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
         self._streams.end(neighbour, why, now_ms)
@@ -182,7 +182,7 @@ class Worker:
 
     def report(self, message: Message) -> bool:
         if isinstance(message, Path):
-            self._tunnels.note_path(message)
+            self._tunnels.record_path(message)
             if not message.is_up and message.transport != FASTDP and self._tunnels.previous_in_use(message.session):
                 # The former tunnel still carries frames, so the agent need not know yet. The next tick tries again.
                 return False
@@ -207,7 +207,7 @@ class Worker:
     def handle_message(self, receiving: ReceiveState, body: bytes) -> None:
         neighbour = self._tunnels.by_receiver[receiving.receiver]
         if self._streams.is_reading:
-            self._streams.note_message(neighbour, body, self.now_ms())
+            self._streams.record_message(neighbour, body, self.now_ms())
         neighbour.handle_message(body, self.now_ms(), self, by_stream=self._streams.is_reading)
         self._schedule(neighbour)
 

@@ -55,7 +55,7 @@ class AllowedDuplicates:
         self._decided: dict[tuple[PeerName, str], tuple[RetiredRecord, dict[PeerName, None]]] = {}
         self._written: dict[tuple[PeerName, str], tuple[Origin, int]] = {}
 
-    def note_removals(self) -> None:
+    def record_removals(self) -> None:
         """Process new removals. Every address that an affected host uses may now be allocated again."""
         now = {(taker, key): record for taker, key, record in self._facts.all(RetiredRecord)}
         fresh = {fact_id: record for fact_id, record in now.items() if self._published.get(fact_id) != record}
@@ -78,7 +78,7 @@ class AllowedDuplicates:
                 if isinstance(item, ContainerAddress):
                     self._expected.allowed_duplicates[item.cidr.partition("/")[0]] = None
 
-    def note_decisions(self, host: Host, effects: Sequence[Effect]) -> None:
+    def record_decisions(self, host: Host, effects: Sequence[Effect]) -> None:
         """Record which hosts a removal skips, and what a host allocates before it can know of its own removal."""
         own = [
             (delta.origin, fact)
@@ -115,7 +115,7 @@ class AllowedDuplicates:
             elif isinstance(body, RingClaim) and self._may_accept(PeerName(body.owner), host):
                 self._allow(body.lo, body.hi)
 
-    def note_isolated_founder(self, host: Host) -> None:
+    def record_isolated_founder(self, host: Host) -> None:
         """Record the allocations that a reinstalled host made before its former peers reconnected."""
         assert host.replica is not None, "it has just handled an event"
         for _, lease in host.replica.facts.of(host.config.peer, AddressRecord):

@@ -184,9 +184,9 @@ class Checks:
         self._rings.applied(host)
         self._policies.applied(host)
         self._purge.applied(host, effects)
-        self._duplicates.note_decisions(host, effects)
+        self._duplicates.record_decisions(host, effects)
         if reinstalls.is_isolated_after_reinstall(self._simulation, host):
-            self._duplicates.note_isolated_founder(host)
+            self._duplicates.record_isolated_founder(host)
 
     def stepped(self, host: Host) -> None:
         """Record which peers the host reaches. `snapshot` checks whole stores."""
@@ -306,7 +306,7 @@ class Checks:
         """Add a host's own facts to the observer. Clones are ignored, because the original writes under their name."""
         if host.is_copy:
             return
-        reinstalls.note_renumbering(self._simulation, host, deltas)
+        reinstalls.record_renumbering(self._simulation, host, deltas)
         for delta in deltas:
             if delta.origin.peer != host.config.peer:
                 continue
@@ -315,7 +315,7 @@ class Checks:
             if isinstance(result, Joined):
                 self._facts.absorb(delta.origin, result.changed, result.removed)
                 if any(fact.key.startswith(RETIRED_PREFIX) for fact in delta.facts):
-                    self._duplicates.note_removals()
+                    self._duplicates.record_removals()
 
     def _check_durable(self, host: Host, origin: Origin, seq: int) -> None:
         if host.replica is None or origin != host.replica.facts.me:

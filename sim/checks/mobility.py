@@ -61,8 +61,8 @@ class MobilityChecks:
         if not self._simulation.scenario.kernels:
             return
         self._snapshots += 1
-        self._note_arrivals()
-        self._note_link_changes()
+        self._record_arrivals()
+        self._record_link_changes()
         now_us, lost = self._simulation.world.now_us, dict[Flow, tuple[object, int]]()
         self._written_us = max(self._written_us, *(now_us + host.disk.slow_us for host in self._hosts))
         for host, plug, ip in self._flows():
@@ -93,7 +93,7 @@ class MobilityChecks:
         )
         return has_left and host.index not in trace.arrivals and sent_us >= self._links_changed[holder.index][1]
 
-    def _note_link_changes(self) -> None:
+    def _record_link_changes(self) -> None:
         """Record which agents have seen a link change since the previous snapshot."""
         for host in self._hosts:
             version = host.replica.facts.version(LinkRecord) if isinstance(host.replica, Replica) else ()
@@ -101,7 +101,7 @@ class MobilityChecks:
                 self._links_changed[host.index] = (version, self._previous_us)
         self._previous_us = self._simulation.world.now_us
 
-    def _note_arrivals(self) -> None:
+    def _record_arrivals(self) -> None:
         """Record the holders of the moving addresses, and whether a notification of the move may have been lost."""
         now_us = self._simulation.world.now_us
         links = [host.netlink for host in self._hosts]
@@ -144,7 +144,7 @@ class MobilityChecks:
         cached = self._traffic.neighbours.look_up(host, plug, ip)
         if not cached or cached == target.mac or not self._can_announce(other, host):
             return None
-        return (other, target) if self._traffic.neighbours.ask(host, plug, ip) == target.mac else None
+        return (other, target) if self._traffic.neighbours.resolve(host, plug, ip) == target.mac else None
 
     def _can_announce(self, holder: Host, host: Host) -> bool:
         """Return whether the holder's agent can announce the move, and is connected to the sender's agent."""

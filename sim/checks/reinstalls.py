@@ -26,7 +26,7 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 
 
-def note_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ...]) -> None:
+def record_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ...]) -> None:
     """Update the expected address of each container that a host has renumbered. Raises: Violation."""
     own = (delta for delta in deltas if simulation.scenario.default_init and delta.origin.peer == host.config.peer)
     for fact in (fact for delta in own for fact in delta.facts):

@@ -13,7 +13,7 @@ class ExpectedPods:
         self._labels: dict[tuple[int, str], str] = {}
         """A label is empty while a request to change it is pending."""
 
-    def ask(self, host: int, container: str) -> None:
+    def record_request(self, host: int, container: str) -> None:
         """Record a request to label a pod."""
         self._labels[host, container] = ""
 

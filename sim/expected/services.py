@@ -41,7 +41,7 @@ class ExpectedServices:
         expected = self._services.get(service)
         return expected is not None and expected.host == host and expected.is_sure and not expected.is_gone
 
-    def ask(self, host: int, service: int, container: str) -> bool:
+    def record_request(self, host: int, service: int, container: str) -> bool:
         """Record a request to create or update a service. Return False if that host may not change it now."""
         expected = self._services.get(service)
         if expected is not None and (expected.host != host or not expected.is_sure):

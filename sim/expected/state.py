@@ -99,7 +99,7 @@ class ExpectedState:
         """Return whether a user has a pending request."""
         return any(pending.user == name for pending in self.pending[host].values())
 
-    def ask(self, host: int, request: RequestId, pending: Pending) -> None:
+    def record_request(self, host: int, request: RequestId, pending: Pending) -> None:
         """Record a request."""
         self.pending[host][request] = pending
 

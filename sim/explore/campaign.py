@@ -55,7 +55,7 @@ class Watcher(Protocol):
         """The campaign has finished."""
 
 
-class Here:
+class InProcess:
     """An engine that runs seeds in this process."""
 
     def __init__(self, profile: str = "all") -> None:
@@ -135,7 +135,7 @@ def explore(
     Raises: EngineError, LedgerError.
     """
     if engine is None:
-        engine = Here(profile) if jobs == 0 else Workers(jobs or os.cpu_count() or 1, profile)
+        engine = InProcess(profile) if jobs == 0 else Workers(jobs or os.cpu_count() or 1, profile)
     campaign = Campaign(len(seeds))
     before = {} if ledger is None else ledger.done
     try:

@@ -22,7 +22,7 @@ CLAIM_USED_PROBABILITY = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class Take(HostAction):
+class AllocateAddresses(HostAction):
     """Allocate one address for each identifier."""
 
     idents: tuple[str, ...]
@@ -41,7 +41,7 @@ class Take(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class ClaimAgain(HostAction):
+class ReclaimAddress(HostAction):
     """Claim the address that an identifier already has, as a restarted container does."""
 
     ident: str
@@ -87,7 +87,7 @@ class ClaimAddress(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class GiveBack(HostAction):
+class ReleaseAddresses(HostAction):
     """Release the addresses of some identifiers."""
 
     idents: tuple[str, ...]
@@ -109,7 +109,7 @@ class GiveBack(HostAction):
 def taken(context: GeneratorContext, host: Host) -> Iterator[Action]:
     """Allocate an address for a new identifier."""
     if has_room(context, host):
-        yield Take(HostIndex(host.index), (new_name(context),))
+        yield AllocateAddresses(HostIndex(host.index), (new_name(context),))
 
 
 def concurrent_allocations(context: GeneratorContext) -> Iterator[Action]:
@@ -122,14 +122,14 @@ def given_back(context: GeneratorContext, host: Host) -> Iterator[Action]:
     """Release an address."""
     name = context.user(host, is_attached=False)
     if name:
-        yield GiveBack(HostIndex(host.index), (name,))
+        yield ReleaseAddresses(HostIndex(host.index), (name,))
 
 
 def repeated_claims(context: GeneratorContext, host: Host) -> Iterator[Action]:
     """Claim an address again for its current holder."""
     name = context.user(host, is_attached=False)
     if name:
-        yield ClaimAgain(HostIndex(host.index), name)
+        yield ReclaimAddress(HostIndex(host.index), name)
 
 
 def claimed(context: GeneratorContext, host: Host) -> Iterator[Action]:
@@ -151,8 +151,8 @@ def bursts(context: GeneratorContext, host: Host) -> Iterator[Action]:
     index = HostIndex(host.index)
     names = tuple(new_name(context) for _ in range(BURST))
     until_ms = context.simulation.world.now_us // 1000 + BURST_MS
-    context.schedule.plan(until_ms, lambda: iter((GiveBack(index, names),)))
-    yield Take(index, names)
+    context.schedule.plan(until_ms, lambda: iter((ReleaseAddresses(index, names),)))
+    yield AllocateAddresses(index, names)
 
 
 def release_idle_addresses(simulation: Simulation) -> None:
@@ -160,7 +160,7 @@ def release_idle_addresses(simulation: Simulation) -> None:
     for host in simulation.world.hosts:
         free = [name for name, user in simulation.expected.users[host.index].items() if not user.is_attached]
         if free:
-            GiveBack(HostIndex(host.index), tuple(free)).apply(simulation)
+            ReleaseAddresses(HostIndex(host.index), tuple(free)).apply(simulation)
     while simulation.abandoned:
         (index, name), _ = simulation.abandoned.popitem()
         if name not in simulation.expected.users[index]:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from sim.action import Action, ActionCategory, HostAction, HostIndex
-from sim.faults.containers import Attach, EndContainer, has_room, new_name, pod
+from sim.faults.containers import Attach, ExitContainer, has_room, new_name, pod
 from sim.faults.generator import Choice, GeneratorContext
 from sim.faults.links import Heal, Split
 from sim.faults.machines import CutPower, starting
@@ -100,7 +100,7 @@ class SlowApiServer(Action):
 
 
 @dataclass(frozen=True, slots=True)
-class AnswerYesterday(HostAction):
+class ServeStaleResponses(HostAction):
     """One host receives stale responses from the API server."""
 
     behind: int
@@ -131,7 +131,7 @@ class LabelPod(HostAction):
         user = simulation.expected.users[host.index].get(self.container)
         if host.replica is None or user is None or not user.is_attached:
             return False
-        simulation.expected.pods.ask(host.index, self.container)
+        simulation.expected.pods.record_request(host.index, self.container)
         simulation.command(host, f"{self.container} {self.label}", "label", pod(self.container, self.label))
         return True
 
@@ -198,8 +198,8 @@ def api_server_faults(context: GeneratorContext) -> Iterator[Action]:
         yield from _hide_node(context)
     else:
         index = HostIndex(context.entropy.choice(context.simulation.world.hosts).index)
-        yield AnswerYesterday(index, context.entropy.choice(BEHIND))
-        context.end_later(AnswerYesterday(index, 0))
+        yield ServeStaleResponses(index, context.entropy.choice(BEHIND))
+        context.end_later(ServeStaleResponses(index, 0))
 
 
 def _hide_node(context: GeneratorContext) -> Iterator[Action]:
@@ -211,8 +211,8 @@ def _hide_node(context: GeneratorContext) -> Iterator[Action]:
     others = [HostIndex(other.index) for other in context.simulation.world.hosts if other is not host]
     yield Split((HostIndex(host.index),))
     for index in others:
-        yield AnswerYesterday(index, behind)
-    repairs = (Heal(), *(AnswerYesterday(index, 0) for index in others))
+        yield ServeStaleResponses(index, behind)
+    repairs = (Heal(), *(ServeStaleResponses(index, 0) for index in others))
     context.later(APART_MS, lambda: iter(repairs))
 
 
@@ -229,7 +229,7 @@ def pods(context: GeneratorContext) -> Iterator[Action]:
     elif name and draw < 0.8:
         yield LabelPod(index, name, label)
     elif name:
-        yield EndContainer(index, name)
+        yield ExitContainer(index, name)
 
 
 def policies(context: GeneratorContext) -> Iterator[Action]:

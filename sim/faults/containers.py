@@ -53,7 +53,7 @@ class Attach(HostAction):
         workload = None
         if self.label:
             workload = pod(name, self.label)
-            simulation.expected.pods.ask(host.index, name)
+            simulation.expected.pods.record_request(host.index, name)
         names = name_of(name), TOGETHER
         request = simulation.new_request(host, name, "attach-given" if addresses else "attach", label=self.label)
         request_event = AttachRequested(
@@ -125,7 +125,7 @@ class Move(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class EndContainer(HostAction):
+class ExitContainer(HostAction):
     """A container exits, and its network namespace is destroyed."""
 
     container: str
@@ -226,7 +226,7 @@ def ended(context: GeneratorContext, host: Host) -> Iterator[Action]:
     name = context.user(host, is_attached=True)
     if name:
         index = HostIndex(host.index)
-        yield EndContainer(index, name)
+        yield ExitContainer(index, name)
         if context.entropy.random() < RESTARTED:
             context.later(RESTART_MS, lambda: iter((Attach(index, name),)))
 

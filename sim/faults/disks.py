@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from sim.action import Action, ActionCategory, HostAction, HostIndex
-from sim.faults.addresses import Take
+from sim.faults.addresses import AllocateAddresses
 from sim.faults.generator import DOWN_MS, PAUSE_MS, REPAIR_MS, Choice, GeneratorContext
 from sim.faults.machines import CutPower, Start, starting
 from sim.simulation import Simulation
@@ -35,7 +35,7 @@ class FillDisk(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class EmptyDisk(HostAction):
+class FreeDiskSpace(HostAction):
     """The disk has space again."""
 
     tone = ActionCategory.REPAIR
@@ -97,7 +97,7 @@ class MountWritable(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class LieAboutSync(HostAction):
+class IgnoreFsync(HostAction):
     """The disk acknowledges fsync while the data is only in its cache, so a power failure loses synced writes.
 
     This is outside the fault model, and is skipped unless the scenario allows `lying-fsync`.
@@ -174,7 +174,7 @@ def full_disks(context: GeneratorContext) -> Iterator[Action]:
     if host is not None:
         index = HostIndex(host.index)
         yield FillDisk(index)
-        context.later(REPAIR_MS[0], lambda: iter((EmptyDisk(index),)))
+        context.later(REPAIR_MS[0], lambda: iter((FreeDiskSpace(index),)))
 
 
 def slow_disks(context: GeneratorContext) -> Iterator[Action]:
@@ -206,8 +206,8 @@ def lying_disks(context: GeneratorContext) -> Iterator[Action]:
     host = context.host()
     if host is not None:
         index = HostIndex(host.index)
-        yield LieAboutSync(index, True)
-        context.later(REPAIR_MS[0], lambda: iter((CutPower(index), LieAboutSync(index, False))))
+        yield IgnoreFsync(index, True)
+        context.later(REPAIR_MS[0], lambda: iter((CutPower(index), IgnoreFsync(index, False))))
         context.later(REPAIR_MS[1], starting(host))
 
 
@@ -236,7 +236,7 @@ def _start_and_take(context: GeneratorContext, host: Host) -> Choice:
         index = HostIndex(host.index)
         yield Start(index)
         if context.entropy.random() < EARLY_REQUEST_PROBABILITY:
-            yield Take(index, (f"early{host.index}-{host.life}",))
+            yield AllocateAddresses(index, (f"early{host.index}-{host.life}",))
 
     return start
 

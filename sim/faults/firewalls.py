@@ -54,7 +54,7 @@ class Unblock(LinkAction):
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetIdle(HostAction):
+class ExpireNatMappings(HostAction):
     """The NAT in front of a host starts to expire idle mappings."""
 
     after_ms: int
@@ -110,5 +110,5 @@ def nat_faults(context: GeneratorContext) -> Iterator[Action]:
     if context.entropy.random() < 0.3:
         yield RestartNat(host)
     else:
-        yield ForgetIdle(host, context.entropy.choice(IDLE_MS))
-        context.end_later(ForgetIdle(host, 0))
+        yield ExpireNatMappings(host, context.entropy.choice(IDLE_MS))
+        context.end_later(ExpireNatMappings(host, 0))

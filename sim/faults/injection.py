@@ -52,7 +52,7 @@ GENERATORS: dict[str, Generator] = {
     "gaps": machines.crashes_between_effects,
     "upgrades": machines.upgrades,
     "pauses": machines.pauses,
-    "name-server": machines.name_server_restarts,
+    "name-server": machines.dns_server_restarts,
     "disk": disks.full_disks,
     "slow-disk": disks.slow_disks,
     "read-only": disks.read_only_disks,
@@ -173,7 +173,7 @@ def end_faults(simulation: Simulation) -> None:
     Paths are repaired first, then machines, then the operators' settings. Unresponsive service endpoints stay that way,
     because the cluster must converge in that state too.
     """
-    simulation.is_over = True
+    simulation.have_faults_ended = True
     for topic in (links, kernels, machines, operators, clusters):
         topic.end_faults(simulation)
     simulation.world.tunnels.look()

@@ -41,7 +41,7 @@ KINDS_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
-class KernelTrouble(HostAction):
+class FailKernelOperations(HostAction):
     """Some kernel operations fail from now on."""
 
     percent: int
@@ -61,7 +61,7 @@ class KernelTrouble(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class MuteKernel(HostAction):
+class DropNetlinkEvents(HostAction):
     """The kernel's netlink notifications no longer reach the agent."""
 
     phrases = ("kernel notifications are lost", "kernel notifications are lost {} times")
@@ -75,7 +75,7 @@ class MuteKernel(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class UnmuteKernel(HostAction):
+class RestoreNetlinkEvents(HostAction):
     """Notifications arrive again. Those that were lost are not repeated."""
 
     tone = ActionCategory.REPAIR
@@ -91,7 +91,7 @@ class UnmuteKernel(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class LoseObject(HostAction):
+class DeleteKernelObject(HostAction):
     """Another process deletes a managed kernel object, or sets an interface down (key `up c1 ethwe`)."""
 
     key: str
@@ -104,7 +104,7 @@ class LoseObject(HostAction):
         if item is None:
             return False
         host.kernel.lose(item, is_held=host.replica is not None)
-        simulation.world.tell(host, item)
+        simulation.world.notify(host, item)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -112,7 +112,7 @@ class LoseObject(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Unplug(HostAction):
+class UnplugVeth(HostAction):
     """Another process removes a container's veth from the bridge."""
 
     key: str
@@ -125,7 +125,7 @@ class Unplug(HostAction):
         if not isinstance(item, ContainerVeth):
             return False
         host.kernel.unplug(item)
-        simulation.world.tell(host, item)
+        simulation.world.notify(host, item)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -133,7 +133,7 @@ class Unplug(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Squat(HostAction):
+class CreateForeignDevice(HostAction):
     """Another process deletes a managed device, and creates its own with the same name."""
 
     key: str
@@ -146,7 +146,7 @@ class Squat(HostAction):
         if not isinstance(item, Bridge | VxlanPort | ContainerVeth) or host.kernel.foreign:
             return False
         host.kernel.squat(item)
-        simulation.world.tell(host, item)
+        simulation.world.notify(host, item)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -154,7 +154,7 @@ class Squat(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class ClearAway(HostAction):
+class DeleteForeignDevice(HostAction):
     """The foreign device is deleted."""
 
     tone = ActionCategory.REPAIR
@@ -168,7 +168,7 @@ class ClearAway(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class LeaveBehind(HostAction):
+class LeaveStaleObjects(HostAction):
     """While the agent is down, stale objects of a much earlier agent appear in the kernel.
 
     They are a misconfigured bridge, a container's interface, a route and a broadcast tree.
@@ -210,7 +210,7 @@ class LeaveBehind(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Intrude(HostAction):
+class ConnectForeignMachine(HostAction):
     """An unknown machine is connected to a host's bridge, and uses an address that was not allocated to it."""
 
     address: str
@@ -232,7 +232,7 @@ class Intrude(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Expel(HostAction):
+class DisconnectForeignMachines(HostAction):
     """All foreign machines are disconnected from a host."""
 
     tone = ActionCategory.REPAIR
@@ -249,7 +249,7 @@ class Expel(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class EndSleeve(HostAction):
+class KillSleeve(HostAction):
     """The sleeve process exits and loses its tunnels. The agent is notified and recreates them."""
 
     phrases = ("a sleeve process exits", "sleeve processes exit {} times")
@@ -257,7 +257,7 @@ class EndSleeve(HostAction):
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
         gone = host.kernel.end_sleeve()
-        simulation.world.tell(host, *gone)
+        simulation.world.notify(host, *gone)
         return bool(gone)
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -269,7 +269,7 @@ def initial_failures(context: GeneratorContext) -> Iterator[Action]:
     for host in context.simulation.world.hosts:
         for kind in context.entropy.sample(FAULTS, context.entropy.randint(1, KINDS_MAX)):
             percent = context.entropy.randint(0, KERNEL_FAULT_MAX_PERCENT)
-            yield KernelTrouble(HostIndex(host.index), percent, kind)
+            yield FailKernelOperations(HostIndex(host.index), percent, kind)
 
 
 def deleted_objects(context: GeneratorContext) -> Iterator[Action]:
@@ -280,16 +280,16 @@ def deleted_objects(context: GeneratorContext) -> Iterator[Action]:
         return
     item, index = context.entropy.choice(objects), HostIndex(host.index)
     if isinstance(item, ContainerVeth) and context.entropy.random() < 0.5:
-        yield Unplug(index, " ".join(item.key))
+        yield UnplugVeth(index, " ".join(item.key))
     else:
-        yield LoseObject(index, " ".join(item.key))
+        yield DeleteKernelObject(index, " ".join(item.key))
 
 
 def sleeve_exits(context: GeneratorContext) -> Iterator[Action]:
     """Terminate a sleeve process."""
     host = context.host()
     if host is not None:
-        yield EndSleeve(HostIndex(host.index))
+        yield KillSleeve(HostIndex(host.index))
 
 
 def lost_kernel_events(context: GeneratorContext) -> Iterator[Action]:
@@ -298,11 +298,11 @@ def lost_kernel_events(context: GeneratorContext) -> Iterator[Action]:
     if host is None:
         return
     index = HostIndex(host.index)
-    yield MuteKernel(index)
-    context.later(REPAIR_MS[0], lambda: iter((UnmuteKernel(index),)))
+    yield DropNetlinkEvents(index)
+    context.later(REPAIR_MS[0], lambda: iter((RestoreNetlinkEvents(index),)))
     objects = _deletable(host)
     if objects:
-        yield LoseObject(index, " ".join(context.entropy.choice(objects).key))
+        yield DeleteKernelObject(index, " ".join(context.entropy.choice(objects).key))
 
 
 def _deletable(host: Host) -> tuple[KernelObject, ...]:
@@ -317,8 +317,8 @@ def foreign_devices(context: GeneratorContext) -> Iterator[Action]:
     named = [item for item in objects if isinstance(item, Bridge | VxlanPort | ContainerVeth)]
     if host is not None and named and not host.kernel.foreign:
         index = HostIndex(host.index)
-        yield Squat(index, " ".join(context.entropy.choice(named).key))
-        context.later(context.entropy.choice(REPAIR_MS), lambda: iter((ClearAway(index),)))
+        yield CreateForeignDevice(index, " ".join(context.entropy.choice(named).key))
+        context.later(context.entropy.choice(REPAIR_MS), lambda: iter((DeleteForeignDevice(index),)))
 
 
 def leftovers(context: GeneratorContext) -> Iterator[Action]:
@@ -330,7 +330,7 @@ def leftovers(context: GeneratorContext) -> Iterator[Action]:
     numbers = [other.kernel.tables().number for other in context.simulation.world.hosts]
     yield Kill(index)
     number = entropy.choice((*numbers, SHORT_ID_MAX)) or SHORT_ID_MAX
-    yield LeaveBehind(index, f"left{entropy.randint(1, 999)}", number, entropy.random() < 0.5)
+    yield LeaveStaleObjects(index, f"left{entropy.randint(1, 999)}", number, entropy.random() < 0.5)
     context.later(DOWN_MS, starting(host))
 
 
@@ -345,8 +345,8 @@ def strangers(context: GeneratorContext) -> Iterator[Action]:
     used = [item.cidr.partition("/")[0] for item in host.kernel.observe() if isinstance(item, ContainerAddress)]
     start = address_of(entropy.choice(used)) if used else part.lo
     for offset in range(1, entropy.randint(2, FOREIGN_ADDRESSES_MAX)):
-        yield Intrude(index, address_text(Address(min(start + offset, part.hi - 1))))
-    context.later(entropy.choice(REPAIR_MS), lambda: iter((Expel(index),)))
+        yield ConnectForeignMachine(index, address_text(Address(min(start + offset, part.hi - 1))))
+    context.later(entropy.choice(REPAIR_MS), lambda: iter((DisconnectForeignMachines(index),)))
 
 
 def end_faults(simulation: Simulation) -> None:
@@ -364,5 +364,5 @@ def _find(host: Host, key: str) -> KernelObject | None:
 def _clear(simulation: Simulation, host: Host) -> bool:
     """Delete a host's foreign devices, and return whether there were any."""
     gone, host.kernel.foreign = host.kernel.foreign, ()
-    simulation.world.tell(host, *gone)
+    simulation.world.notify(host, *gone)
     return bool(gone)

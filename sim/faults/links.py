@@ -121,7 +121,7 @@ class Reset(Action):
 
 
 @dataclass(frozen=True, slots=True)
-class Sever(HostAction):
+class MakeHalfOpen(HostAction):
     """A host's connections to a peer become half-open: the peer notices only when it next sends."""
 
     other: HostIndex
@@ -145,7 +145,7 @@ class Sever(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Lose(Action):
+class LosePackets(Action):
     """All paths lose packets from now on. Each loss costs a retransmission."""
 
     percent: int
@@ -189,7 +189,7 @@ class Delay(LinkAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Disturb(LinkAction):
+class ImpairLink(LinkAction):
     """One direction of a path loses, duplicates and reorders packets. Three zeros end the fault.
 
     Within a TCP connection, a duplicate has no effect, and a late packet only causes head-of-line blocking.
@@ -240,7 +240,7 @@ class Throttle(LinkAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Clog(LinkAction):
+class StallLink(LinkAction):
     """All traffic from one host to another is held for a while, and then delivered at once."""
 
     for_ms: int
@@ -319,7 +319,7 @@ def resets(context: GeneratorContext) -> Iterator[Action]:
 
 def packet_loss(context: GeneratorContext) -> Iterator[Action]:
     """Add packet loss to all paths."""
-    yield Lose(context.entropy.randint(1, LOSS_MAX_PERCENT))
+    yield LosePackets(context.entropy.randint(1, LOSS_MAX_PERCENT))
 
 
 def initial_latencies(context: GeneratorContext) -> Iterator[Action]:
@@ -352,10 +352,10 @@ def noise(context: GeneratorContext) -> Iterator[Action]:
     """Make one direction lose, duplicate and reorder packets for a while."""
     draw = context.entropy.randint
     for source, target in context.pair():
-        yield Disturb(
+        yield ImpairLink(
             source, target, draw(0, LOSS_MAX_PERCENT), draw(0, SHUFFLE_MAX_PERCENT), draw(0, SHUFFLE_MAX_PERCENT)
         )
-        context.end_later(Disturb(source, target, 0, 0, 0))
+        context.end_later(ImpairLink(source, target, 0, 0, 0))
 
 
 def slow_links(context: GeneratorContext) -> Iterator[Action]:
@@ -382,8 +382,8 @@ def _clogging(context: GeneratorContext, host: HostIndex, for_ms: int) -> Callab
     def clog() -> Iterator[Action]:
         for other in range(len(context.simulation.world.hosts)):
             if other != host:
-                yield Clog(host, HostIndex(other), for_ms)
-                yield Clog(HostIndex(other), host, for_ms)
+                yield StallLink(host, HostIndex(other), for_ms)
+                yield StallLink(HostIndex(other), host, for_ms)
 
     return clog
 
@@ -405,7 +405,7 @@ def black_holes(context: GeneratorContext) -> Iterator[Action]:
 def half_open_connections(context: GeneratorContext) -> Iterator[Action]:
     """Leave the connections from one host to another half-open."""
     for host, other in context.pair():
-        yield Sever(host, other)
+        yield MakeHalfOpen(host, other)
 
 
 def end_faults(simulation: Simulation) -> None:

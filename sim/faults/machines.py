@@ -57,7 +57,7 @@ class CutPower(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Doom(HostAction):
+class CrashBetweenEffects(HostAction):
     """The agent crashes between two effects of an event. If it is down, this applies after it has started."""
 
     gap: int
@@ -140,7 +140,7 @@ class Pause(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class RestartNames(HostAction):
+class RestartDnsServer(HostAction):
     """The DNS server exits. After a while, a new one requests all records from the agent."""
 
     for_ms: int
@@ -240,7 +240,7 @@ def crashes_between_effects(context: GeneratorContext) -> Iterator[Action]:
     host = context.host()
     if host is not None:
         gap, power = context.entropy.randint(0, GAP_MAX), context.entropy.random() < 0.5
-        yield Doom(HostIndex(host.index), gap, power)
+        yield CrashBetweenEffects(HostIndex(host.index), gap, power)
         context.later(DOWN_MS, starting(host))
 
 
@@ -260,11 +260,11 @@ def pauses(context: GeneratorContext) -> Iterator[Action]:
         yield Pause(HostIndex(host.index), for_ms, with_sleeve=for_ms % 2 == 1)
 
 
-def name_server_restarts(context: GeneratorContext) -> Iterator[Action]:
+def dns_server_restarts(context: GeneratorContext) -> Iterator[Action]:
     """Restart a DNS server."""
     host = context.host()
     if host is not None:
-        yield RestartNames(HostIndex(host.index), context.entropy.randint(*SILENCE_MS))
+        yield RestartDnsServer(HostIndex(host.index), context.entropy.randint(*SILENCE_MS))
 
 
 def clock_steps(context: GeneratorContext) -> Iterator[Action]:

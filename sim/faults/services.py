@@ -35,7 +35,9 @@ class Export(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], name_of(self.service)
-        if host.replica is None or not simulation.expected.services.ask(host.index, self.service, self.container):
+        if host.replica is None or not simulation.expected.services.record_request(
+            host.index, self.service, self.container
+        ):
             return False
         hosts = ("all",) if self.is_everywhere else ()
         port = simulation.expected.services.port_of(self.service)
@@ -64,7 +66,7 @@ class BindService(HostAction):
         if (
             host.replica is None
             or not is_there
-            or not simulation.expected.services.ask(host.index, self.service, self.container)
+            or not simulation.expected.services.record_request(host.index, self.service, self.container)
         ):
             return False
         simulation.command(host, name, "set-service", ServiceBind(name, _targets(self.container)))
@@ -94,7 +96,7 @@ class RemoveService(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
-class Sicken(HostAction):
+class SetEndpointHealth(HostAction):
     """The program in a running container stops responding, or recovers."""
 
     container: str
@@ -140,8 +142,8 @@ def silenced(context: GeneratorContext, host: Host) -> Iterator[Action]:
     """Make a container's program unresponsive for a while."""
     name, index = context.user(host, is_attached=True), HostIndex(host.index)
     if name:
-        yield Sicken(index, name)
-        context.later(SICK_MS, lambda: iter((Sicken(index, name, is_sick=False),)))
+        yield SetEndpointHealth(index, name)
+        context.later(SICK_MS, lambda: iter((SetEndpointHealth(index, name, is_sick=False),)))
 
 
 def _targets(container: str) -> tuple[str, ...]:

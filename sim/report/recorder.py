@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 
 from core.config import Recovered
-from core.effects import Answer, Effect, Hangup, Note, Ok, Persist, Refusal, Send
+from core.effects import Answer, Effect, EmitLog, Hangup, Ok, Persist, Refusal, Send
 from core.events import (
     AttachRequested,
     CommandReceived,
@@ -37,7 +37,7 @@ from sim.report.run_log import (
     DeliveryStatus,
     Ended,
     LogEntry,
-    Noted,
+    Logged,
     Operated,
     PathsCut,
     Performed,
@@ -55,7 +55,7 @@ PATHS_HOSTS_MAX = 64
 """With more hosts, comparing all paths after each action would be too slow."""
 
 
-def tell(scenario: Scenario, make: MakeReplica = Replica, *, profile: str = "") -> RunLog:
+def record_run(scenario: Scenario, make: MakeReplica = Replica, *, profile: str = "") -> RunLog:
     """Run a scenario and return its log. With a profile, the actions are generated from its seed."""
     run = Run(scenario, make, profile=profile)
     recorder = RunRecorder(run)
@@ -190,8 +190,8 @@ class RunRecorder:
                         self._writes[host.index, ticket] = (self._now_us, own)
                 case Answer(request, reply):
                     self._end_request(host.index, request, reply)
-                case Note(level, text):
-                    self._record(Noted(self._now_us, host.index, level, text))
+                case EmitLog(level, text):
+                    self._record(Logged(self._now_us, host.index, level, text))
                 case _:
                     pass
 

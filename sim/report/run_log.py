@@ -122,7 +122,7 @@ class Operated:
 
 
 @dataclass(frozen=True, slots=True)
-class Noted:
+class Logged:
     """An agent logged a message."""
 
     at_us: int
@@ -142,7 +142,7 @@ class PathsCut:
 
 
 Kind = TypeVar("Kind")
-LogEntry = Performed | Began | Ended | Wrote | Sent | Asked | ContainerEnded | Operated | Noted | PathsCut
+LogEntry = Performed | Began | Ended | Wrote | Sent | Asked | ContainerEnded | Operated | Logged | PathsCut
 
 
 @dataclass(frozen=True, slots=True)

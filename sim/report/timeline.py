@@ -16,7 +16,7 @@ from core.replica import Replica
 from sim.generate import draw
 from sim.report.picture.drawing import svg_file
 from sim.report.picture.page import html_page
-from sim.report.recorder import tell
+from sim.report.recorder import record_run
 from sim.report.run_log import RunLog
 from sim.report.transcript import transcript
 from sim.run import MakeReplica, Report
@@ -77,8 +77,8 @@ def show(
     The scenario runs again, so an injected bug must still be in place.
     """
     if isinstance(source, int):
-        log = tell(draw(source, profile), make, profile=profile)
+        log = record_run(draw(source, profile), make, profile=profile)
     else:
-        log = tell(source.scenario if isinstance(source, Report) else source, make)
+        log = record_run(source.scenario if isinstance(source, Report) else source, make)
     until_us = None if until_s is None else round(until_s * 1_000_000)
     return Picture(log, from_us=round(from_s * 1_000_000), until_us=until_us)

@@ -12,7 +12,7 @@ from core.effects import Ok
 from core.events import AttachRequested
 from core.log_level import LogLevel
 from sim.action import ActionCategory
-from sim.faults.containers import EndContainer
+from sim.faults.containers import ExitContainer
 from sim.report.describe import Describer
 from sim.report.grouping import Batch, MessageGroup, batches, flights
 from sim.report.result_text import result_text_of, summary
@@ -23,7 +23,7 @@ from sim.report.run_log import (
     DeliveryStatus,
     Ended,
     LogEntry,
-    Noted,
+    Logged,
     Operated,
     PathsCut,
     Performed,
@@ -103,7 +103,7 @@ class _TranscriptWriter:
         self.head = "".join(f"{name:<{self._width}}" for name in self._names)
         performed = log.all(Performed)
         self._ended = {
-            (item.at_us, item.action.container): None for item in performed if isinstance(item.action, EndContainer)
+            (item.at_us, item.action.container): None for item in performed if isinstance(item.action, ExitContainer)
         }
         self._done_to = {(item.at_us, item.action.place, item.action.tone): None for item in performed}
         cut_at = {item.at_us: None for item in log.all(PathsCut)}
@@ -149,7 +149,7 @@ class _TranscriptWriter:
             case ContainerEnded(at_us, host, event):
                 if (at_us, event.container) not in self._ended:
                     yield self._at(at_us, host, "notices", f"{event.container} has exited")
-            case Noted(at_us, host, level, text):
+            case Logged(at_us, host, level, text):
                 if level in ALARMS:
                     yield self._at(at_us, host, "warns", self._describer.plain(text))
             case Sent() | Operated() | PathsCut():

@@ -143,7 +143,7 @@ class ApiServer:
             self._policies_sent[host.index] = current
             documents = tuple(self.policies[cluster].values())
             # Changes arrive in order, as in a watch.
-            self._world.later(host, self._entropy.randint(*ANSWER_US), PoliciesListed(documents, is_whole=True))
+            self._world.later(host, self._entropy.randint(*ANSWER_US), PoliciesListed(documents, is_full_sync=True))
 
     def _receive_division(self, host: Host) -> None:
         """Store an agent's proposal for the division of the range, unless another arrived first."""

@@ -29,7 +29,7 @@ class EndpointChecks:
         self._wanted: dict[int, CheckEndpoints] = {}
         self._known: dict[int, dict[Check, CheckResult]] = {}
 
-    def ask(self, host: Host, wanted: CheckEndpoints) -> None:
+    def set_endpoints(self, host: Host, wanted: CheckEndpoints) -> None:
         """Replace the set of endpoints that a host checks."""
         self._wanted[host.index] = wanted
         self._known[host.index] = {}

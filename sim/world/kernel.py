@@ -340,7 +340,7 @@ class FakeKernel:
     def _degrade(self, pair: ContainerVeth, lack: dict[Key, None]) -> None:
         if pair.key in self._objects:
             lack[pair.key] = None
-            self._objects[pair.key] = replace(pair, is_whole=False)
+            self._objects[pair.key] = replace(pair, is_intact=False)
 
     def _missing(self, item: KernelObject) -> str:
         """Describe a missing prerequisite of an object; empty if there is none."""

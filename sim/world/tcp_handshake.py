@@ -38,7 +38,7 @@ class Call:
     """The target as the dialler specified it."""
     syn_count: int = 0
     """Number of SYNs that were sent."""
-    is_over: bool = False
+    is_finished: bool = False
     """Whether it has succeeded or failed."""
 
 
@@ -65,7 +65,7 @@ class TcpHandshakes:
         """Start a dial, cancelling any earlier one to the same target. The agent is notified of the result."""
         before = self._in_progress.pop((host.index, target), None)
         if before is not None:
-            before.is_over = True
+            before.is_finished = True
         name, _, port = target.partition(":")
         other = self._by_address.get(name)
         if other is None or other.config.port != (int(port) if port else host.config.port):
@@ -87,7 +87,7 @@ class TcpHandshakes:
         return True
 
     def _send_syn(self, attempt: Call) -> None:
-        if attempt.is_over or attempt.host.life != attempt.life:
+        if attempt.is_finished or attempt.host.life != attempt.life:
             return
         for delay_us in self._network.datagrams_us(attempt.host.index, attempt.other.index):
             self._schedule(delay_us, lambda: self._receive_syn(attempt))
@@ -100,7 +100,7 @@ class TcpHandshakes:
     def _receive_syn(self, attempt: Call) -> None:
         other = attempt.other
         if (
-            attempt.is_over
+            attempt.is_finished
             or other.is_powered_off
             or other.clock.is_stopped
             or self._network.nat(other.index) is not None
@@ -116,7 +116,7 @@ class TcpHandshakes:
 
     def _establish(self, attempt: Call, other_life: int) -> None:
         host, other = attempt.host, attempt.other
-        if attempt.is_over or host.life != attempt.life:
+        if attempt.is_finished or host.life != attempt.life:
             return
         common = _common_keys(host.keys, other.keys)
         if not common:
@@ -131,12 +131,12 @@ class TcpHandshakes:
         self._apply(host, _link_up(host, near, connection, remote, attempt.target))
 
     def _fail(self, attempt: Call, reason: str, code: Problem) -> None:
-        if not attempt.is_over and attempt.host.life == attempt.life:
+        if not attempt.is_finished and attempt.host.life == attempt.life:
             self._end(attempt)
             self._apply(attempt.host, DialFailed(attempt.target, reason, code))
 
     def _end(self, attempt: Call) -> None:
-        attempt.is_over = True
+        attempt.is_finished = True
         key = (attempt.host.index, attempt.target)
         if self._in_progress.get(key) is attempt:
             del self._in_progress[key]

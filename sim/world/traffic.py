@@ -160,7 +160,7 @@ class NeighbourCaches:
             if now_us - entry.used_us < DELAY_US + PROBES_US:
                 return entry.mac
             del cache[ip]
-        mac = self.ask(host, plug, ip)
+        mac = self.resolve(host, plug, ip)
         if mac:
             entry = cache[ip] = Entry(mac, 0)
             self._confirm(entry, ip, now_us)
@@ -168,7 +168,7 @@ class NeighbourCaches:
                 del cache[next(iter(cache))]
         return mac
 
-    def ask(self, host: Host, plug: Plug, ip: str) -> str:
+    def resolve(self, host: Host, plug: Plug, ip: str) -> str:
         """Broadcast a request for an IP address, and return the MAC address of the first reply; empty without one."""
         # The first request may be directed to the address's previous host. Linux retries, and queues the packet.
         return self._solicit(host, plug, EVERYBODY, ip) or self._solicit(host, plug, EVERYBODY, ip)

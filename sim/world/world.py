@@ -22,10 +22,10 @@ from core.effects import (
     Dial,
     DumpKernel,
     Effect,
+    EmitLog,
     Execute,
     Hangup,
     LookAtKernel,
-    Note,
     Persist,
     ProbeAddresses,
     Send,
@@ -275,9 +275,9 @@ class World:
         for item in host.kernel.observe():
             if isinstance(item, ContainerVeth) and item.container == container:
                 host.kernel.lose(item)
-                self.tell(host, item)
+                self.notify(host, item)
 
-    def tell(self, host: Host, *items: KernelObject) -> None:
+    def notify(self, host: Host, *items: KernelObject) -> None:
         """Notify an agent of changes to kernel objects, if they produce notifications and those are not being lost."""
         part = notified_part(items)
         if part and not host.netlink.is_mute:
@@ -361,18 +361,18 @@ class World:
                 self.later(host, PROBE_US, AddressesProbed(probe, (*answers_to(host, addresses), *others)))
             case Announce(container, ifname, _, addresses):
                 self.traffic.announce(host, container, ifname, addresses)
-            case ServeNames(names, is_whole):
-                if is_whole:
+            case ServeNames(names, is_full_sync):
+                if is_full_sync:
                     host.served.clear()
                     host.is_serving = True
                 for answers in names if host.is_serving else ():
                     _serve(host, answers)
             case CheckEndpoints():
-                self._health_checks.ask(host, effect)
+                self._health_checks.set_endpoints(host, effect)
             case Answer():
                 if self.watcher is not None:
                     self.watcher.answered(host, effect)
-            case Note(level, text):
+            case EmitLog(level, text):
                 self.trace.add(self.now_us, host.name, f"{level} {text}")
 
     def _persist(self, host: Host, effect: Persist) -> None:
@@ -471,7 +471,7 @@ class World:
                 host.backlog.append(step)
                 return
             if not ops:
-                self.tell(host, *(op.object for op, result in done if isinstance(result, Done)))
+                self.notify(host, *(op.object for op, result in done if isinstance(result, Done)))
                 self.apply(host, OpsDone(done))
                 return
             result: OpResult | None = blocked_by_failure(ops[0], done)

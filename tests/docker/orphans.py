@@ -17,7 +17,7 @@ from typing import Protocol
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from adapters.shared.agent_client import RouteNotFound, ask
+from adapters.shared.agent_client import RouteNotFound, send_request
 from core.kernel.ifnames_and_macs import host_ifname
 from tests.support.waiting import eventually_equal
 
@@ -101,7 +101,7 @@ def _has_exited(name: str, running: dict[str, str]) -> bool:
 
 def _agent_get(host: CheckedHost, path: str) -> str:
     runtime = Path(host.lab.environment(host.host)["WEAVE_RUNTIME_DIR"])
-    return ask(runtime / "control.sock", "GET", path)
+    return send_request(runtime / "control.sock", "GET", path)
 
 
 def _docker(host: CheckedHost, *args: str) -> str:

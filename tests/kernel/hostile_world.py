@@ -183,7 +183,7 @@ class World:
     def is_firewall_intact(self) -> bool:
         """Return whether A's overlay firewall is intact."""
         table = self.host_a.run(overlay_firewall.observe)
-        return table is not None and table.is_whole
+        return table is not None and table.is_intact
 
     def ping(self, *options: str, source: str = "A.a", target: str = "b", count: int = 3) -> str:
         """Ping between the containers."""

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from adapters.command.lab.hosts import Lab
-from core.defaults import NAME_SERVER
+from core.defaults import DNS_SERVER
 from tests.support.labs import lab_file
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually_contains
@@ -73,7 +73,7 @@ def weave(lab: Lab, host: str, *args: str) -> str:
 
 def dig(lab: Lab, location: str, *args: str) -> list[str]:
     """Return the addresses that `dig` prints, in a host or container, sorted."""
-    server = SERVERS.get(location, NAME_SERVER)
+    server = SERVERS.get(location, DNS_SERVER)
     result = lab.run(location, "dig", f"@{server}", "+short", "+tries=1", "+time=2", *args, timeout_s=TIMEOUT_S)
     return sorted(result.stdout.split())
 
@@ -89,7 +89,7 @@ class Resolvers:
         self.musl = str(directory / "client")
         subprocess.run(("musl-gcc", "-static", "-o", self.musl, str(directory / "client.c")), check=True)
 
-    def run(self, location: str, *args: str, options: str = "", server: str = NAME_SERVER) -> str:
+    def run(self, location: str, *args: str, options: str = "", server: str = DNS_SERVER) -> str:
         """Run a program with `server` as its first nameserver, and return its output."""
         conf = self._directory / "resolv.conf"
         conf.write_text(f"nameserver {server}\nsearch weave.local\n{options}\n")

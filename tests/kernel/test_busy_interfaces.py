@@ -13,7 +13,7 @@ import pytest
 
 from adapters.agent import main as agent
 from adapters.shared.options.settings import parse
-from core.health.diagnostic import WRONG
+from core.health.diagnostic import ERROR
 from core.kernel.objects import ContainerVeth
 from core.kernel.scope import EVERYTHING, Part
 from datapath import netns
@@ -139,7 +139,7 @@ def test_doctor_finishes_in_time_on_a_host_with_500_interfaces_and_churn(host: H
     with interface_churn(host, others=500):
         begin = time.thread_time()
         findings, seconds = host.run(lambda: (tuple(agent.diagnose_host(settings)), time.thread_time()))
-    wrong = [item for item in findings if item.verdict == WRONG and item.what in ("devices", "MTU", "kernel features")]
+    wrong = [item for item in findings if item.verdict == ERROR and item.what in ("devices", "MTU", "kernel features")]
     assert wrong == []
     assert any(item.what == "devices" for item in findings)
     assert seconds - begin < DOCTOR_S

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from core.defaults import DNS_PORT, DNS_RELAY_SOURCE, DOCKER_DNS_SERVER, NAME_SERVER
+from core.defaults import DNS_PORT, DNS_RELAY_SOURCE, DNS_SERVER, DOCKER_DNS_SERVER
 from datapath.firewall import dns_relay
 from tests.support.timeouts import TIMEOUT_S
 
@@ -22,7 +22,7 @@ UNKNOWN_FLAG = 1 << 30
 
 @pytest.mark.parametrize("user_namespace", [(), ("--map-root-user",)], ids=["host's users", "userns-remap"])
 @pytest.mark.parametrize("owner", [dns_relay.OWNER, UNKNOWN_FLAG], ids=["owner", "no owner"])
-@pytest.mark.parametrize("address", [DOCKER_DNS_SERVER, NAME_SERVER])
+@pytest.mark.parametrize("address", [DOCKER_DNS_SERVER, DNS_SERVER])
 def test_queries_reach_the_newest_open_relay(user_namespace: tuple[str, ...], owner: int, address: str) -> None:
     command = ("unshare", "--net", *user_namespace, sys.executable, "-m", MODULE, str(owner), address)
     result = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)
@@ -53,7 +53,7 @@ def udp_socket(local: tuple[str, int]) -> socket.socket:
 
 def scenario(address: str) -> None:
     """Runs in a new network namespace."""
-    subprocess.run(("sh", "-ec", f"ip link set lo up; ip addr add {NAME_SERVER} dev lo"), check=True)
+    subprocess.run(("sh", "-ec", f"ip link set lo up; ip addr add {DNS_SERVER} dev lo"), check=True)
     original = udp_socket((address, DNS_PORT))
 
     def client(source: str = "127.0.0.1") -> socket.socket:

@@ -16,7 +16,7 @@ from adapters.agent import main as agent
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared.options.settings import parse as parse_options
-from core.health.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import ERROR, OK, WARNING, Finding
 from core.kernel.nat_objects import NatRules
 from datapath.checks.foreign_marks import mark_findings
 from datapath.firewall import nat
@@ -89,11 +89,11 @@ def test_doctor_reports_a_port_in_use_and_the_option_that_changes_it(
         return holder
 
     with run_in(str(lab.namespace("A").path), occupy):
-        text = finding_text(lab, "ports", WRONG)
+        text = finding_text(lab, "ports", ERROR)
         if port == 6783:
             result = lab.run("A", "weave", "doctor", "--json", timeout_s=60)
             assert result.returncode == 1
-            assert WRONG in {item["verdict"] for item in json.loads(result.stdout)}
+            assert ERROR in {item["verdict"] for item in json.loads(result.stdout)}
     assert f":{port}: address already in use" in text
     assert option in text
 
@@ -127,18 +127,18 @@ def test_doctor_reports_conflicting_devices_and_routes(
 ) -> None:
     run_on_a(lab, *setup.split())
     try:
-        assert expected in finding_text(lab, what, WRONG)
+        assert expected in finding_text(lab, what, ERROR)
     finally:
         run_on_a(lab, *undo.split())
 
 
 def test_doctor_reports_a_directory_at_the_proxy_socket_path(lab: Lab, tmp_path: Path) -> None:
-    assert f"rmdir {tmp_path}" in finding_text(lab, "sockets", WRONG, "-H", f"unix://{tmp_path}")
+    assert f"rmdir {tmp_path}" in finding_text(lab, "sockets", ERROR, "-H", f"unix://{tmp_path}")
 
 
 def test_doctor_reports_an_oversized_mtu_and_an_unresolvable_peer(lab: Lab) -> None:
     findings = diagnose(lab, "--mtu", "1490", "no-such-host.invalid")
-    wrong = {item.what: item.result for item in findings if item.verdict == WRONG}
+    wrong = {item.what: item.result for item in findings if item.verdict == ERROR}
     assert "VXLAN adds 50" in wrong["MTU"]
     findings = diagnose(lab, "--mtu", "1440", "fd00::7")
     assert "VXLAN adds 70" in next(item.result for item in findings if item.what == "MTU")
@@ -153,22 +153,22 @@ def test_doctor_reports_iptables_chains_with_a_drop_policy(lab: Lab, backend: st
             run_on_a(lab, tool, "-P", chain, "DROP")
             stack.callback(lambda chain=chain: run_on_a(lab, tool, "-P", chain, "ACCEPT"))
         assert f"{tool} drops forwarded packets by default" in finding_text(lab, "firewall", OK)
-        assert "allow TCP 6783, UDP 6783 and UDP 6784" in finding_text(lab, "firewall", LOOK)
+        assert "allow TCP 6783, UDP 6783 and UDP 6784" in finding_text(lab, "firewall", WARNING)
         stack.callback(lambda: run_in(str(lab.namespace("A").path), nat.remove))
         expose(lab)
         assert "weavenet's rules accept" in finding_text(lab, "firewall", OK)
         run_on_a(lab, tool, "-F", "FORWARD")
-        assert "including the traffic of this exposed host" in finding_text(lab, "firewall", WRONG)
-        assert "NAT and forwarding rules are incomplete" in finding_text(lab, "forwarding", WRONG)
+        assert "including the traffic of this exposed host" in finding_text(lab, "firewall", ERROR)
+        assert "NAT and forwarding rules are incomplete" in finding_text(lab, "forwarding", ERROR)
 
 
 def test_doctor_suggests_a_rule_for_a_foreign_nftables_drop_chain(lab: Lab) -> None:
     run_on_a(lab, "nft", "add", "table", "inet", "theirs")
     try:
         run_on_a(lab, "nft", "add chain inet theirs way { type filter hook forward priority 0; policy drop; }")
-        assert "chain inet theirs way drops" in finding_text(lab, "firewall", LOOK)
+        assert "chain inet theirs way drops" in finding_text(lab, "firewall", WARNING)
         expose(lab)
-        assert "add to that chain: iifname weave accept" in finding_text(lab, "firewall", WRONG)
+        assert "add to that chain: iifname weave accept" in finding_text(lab, "firewall", ERROR)
     finally:
         run_in(str(lab.namespace("A").path), nat.remove)
         run_on_a(lab, "nft", "delete", "table", "inet", "theirs")
@@ -180,7 +180,7 @@ def test_doctor_reports_disabled_ip_forwarding_on_a_host_with_nat_rules(lab: Lab
     try:
         assert RANGE in finding_text(lab, "forwarding", OK)
         run_on_a(lab, "sysctl", "-qw", "net.ipv4.ip_forward=0")
-        assert "IP forwarding is disabled for IPv4" in finding_text(lab, "forwarding", WRONG)
+        assert "IP forwarding is disabled for IPv4" in finding_text(lab, "forwarding", ERROR)
     finally:
         run_in(str(lab.namespace("A").path), nat.remove)
 
@@ -214,7 +214,9 @@ def test_doctor_reports_the_wg_quick_rule_that_overwrites_packet_marks(lab: Lab)
     run_on_a(lab, "nft", f"table ip wg-quick-wg0 {{ chain premangle {{ {rules}; }}; }}")
     try:
         assert len(mark_results(lab)) == 1
-        assert "wg-quick-wg0 premangle: meta l4proto udp meta mark set ct mark" in finding_text(lab, "firewall", LOOK)
+        assert "wg-quick-wg0 premangle: meta l4proto udp meta mark set ct mark" in finding_text(
+            lab, "firewall", WARNING
+        )
     finally:
         run_on_a(lab, "nft", "delete", "table", "ip", "wg-quick-wg0")
 

@@ -360,7 +360,7 @@ def test_removing_an_esp_policy_clears_its_set_entry_and_keeps_the_firewall(host
 def test_esp_policy_is_retried_until_the_firewall_exists(host: Host) -> None:
     result = host.execute(Verb.CREATE, EspPolicy("198.18.7.8", PORT, 0))
     assert isinstance(result, RetryLater)
-    assert security_objects(host) == [EspPolicy("198.18.7.8", PORT, 0, is_whole=False)]
+    assert security_objects(host) == [EspPolicy("198.18.7.8", PORT, 0, is_intact=False)]
 
 
 def test_foreign_ipsec_policy_is_neither_replaced_nor_removed(host: Host) -> None:

@@ -59,7 +59,7 @@ def test_veth_removed_from_the_bridge_is_repaired_in_place(host: Host) -> None:
     move_into(host, owner)
     sh("ip", "-n", host.name, "link", "set", PAIR.host_ifname, "nomaster")
     veth = next(item for item in host.observe() if isinstance(item, LibnetworkVeth))
-    assert not veth.is_whole
+    assert not veth.is_intact
     assert host.execute(Verb.CHANGE, PAIR) == Done()
     assert PAIR in host.observe()
     assert "ethwe0" in owner.sh("ip", "link").stdout

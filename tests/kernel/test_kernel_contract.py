@@ -276,7 +276,7 @@ def test_deleted_bridge_detaches_its_ports_which_are_repaired_in_place(subject: 
     subject.run(*subject.all_objects())
     subject.interferer.lose(devices(NUMBER)[0])
     expected = [
-        replace(item, is_whole=False)
+        replace(item, is_intact=False)
         if isinstance(item, ContainerVeth)
         else replace(item, bridge="")
         if isinstance(item, VxlanPort)
@@ -296,7 +296,7 @@ def test_damaged_veth_pair_is_removed_when_no_longer_desired(subject: Subject) -
     pair = subject.parts(0)[0]
     assert isinstance(pair, ContainerVeth)
     subject.interferer.unplug(pair)
-    assert replace(pair, is_whole=False) in subject.observe()
+    assert replace(pair, is_intact=False) in subject.observe()
     subject.run(*(item for item in subject.all_objects() if item not in subject.parts(0)))
 
 
@@ -323,7 +323,7 @@ def test_ebpf_maps_lost_without_an_agent_are_rebuilt_and_veths_are_kept(
     subject.run(*subject.all_objects())
     subject.interferer.replace_agent()
     expected = [
-        replace(item, is_whole=False, membership=FREE) if isinstance(item, ContainerVeth) else item
+        replace(item, is_intact=False, membership=FREE) if isinstance(item, ContainerVeth) else item
         for item in subject.all_objects()
         if not isinstance(item, VxlanPort | Identity | NextHop | BroadcastTree | IsolatedSubnet)
     ]

@@ -18,7 +18,7 @@ import pytest
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
-from core.defaults import DNS_NO_RECURSION_ADDRESS, NAME_SERVER, NAME_SERVER_IPV6
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DNS_SERVER_IPV6
 from datapath.devices.dns_port import MAC
 from tests.kernel.names_world import (
     EXTERNAL_ADDRESSES,
@@ -210,7 +210,7 @@ def test_another_dns_server_can_bind_port_53_and_gets_the_hosts_queries(lab: Lab
         try:
             assert other.stdout.readline() == "serves\n"
             eventually_contains(lambda: str(dig(lab, "A", "web")), "192.0.2.99")
-            assert weave(lab, "A", "dns-args").startswith(f"--dns={NAME_SERVER} ")
+            assert weave(lab, "A", "dns-args").startswith(f"--dns={DNS_SERVER} ")
             assert dig(lab, "A.a1", "web") == ["10.46.1.1"]
             resolver_config = {"server": DNS_NO_RECURSION_ADDRESS, "options": f"nameserver {SERVERS['A']}"}
             for name, address in (("web", "10.46.1.1"), ("example.org", "192.0.2.99"), ("printer", "192.0.2.99")):
@@ -233,9 +233,7 @@ def test_dns_works_over_ipv4_and_ipv6_under_a_deny_all_policy(lab: Lab, tmp_path
     assert "fd00:1::5" in weave(lab, "A", "attach", "fd00:1::5/64", str(lab_kernel.Namespace(NAME, "A", "a1").path))
     weave(lab, "A", "policy", "apply", str(tmp_path / "closed.yaml"))
     eventually_contains(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, "100% packet loss")
-    output = [
-        lab.run("A.a1", "dig", f"@{server}", "+short", "web").stdout for server in (NAME_SERVER, NAME_SERVER_IPV6)
-    ]
+    output = [lab.run("A.a1", "dig", f"@{server}", "+short", "web").stdout for server in (DNS_SERVER, DNS_SERVER_IPV6)]
     weave(lab, "A", "policy", "rm", "closed")
     assert output == ["10.46.1.1\n"] * 2
     eventually_contains(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, " 0% packet loss")
@@ -252,8 +250,8 @@ def test_dns_works_for_a_container_that_ignores_arp_from_other_subnets(lab: Lab,
 
     # With a permanent entry the container sends no ARP request, from which the server could learn its address.
     address = f"10.47.0.{2 + is_known}"
-    permanent = f"ip neigh replace {NAME_SERVER} lladdr {MAC} dev ethwe nud permanent"
-    query = f"dig -b {address} @{NAME_SERVER} +short +tries=1 +time=5 web"
+    permanent = f"ip neigh replace {DNS_SERVER} lladdr {MAC} dev ethwe nud permanent"
+    query = f"dig -b {address} @{DNS_SERVER} +short +tries=1 +time=5 web"
     in_container(f"echo 2 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip addr add {address}/12 dev ethwe")
     try:
         if is_known:
@@ -263,15 +261,15 @@ def test_dns_works_for_a_container_that_ignores_arp_from_other_subnets(lab: Lab,
         assert in_container(f"{permanent}; {query}") == "10.46.1.1\n"
     finally:
         in_container(f"echo 0 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip addr del {address}/12 dev ethwe")
-        in_container(f"ip neigh del {NAME_SERVER} dev ethwe")
+        in_container(f"ip neigh del {DNS_SERVER} dev ethwe")
 
 
 def test_dns_server_answers_arp_even_if_its_namespace_has_arp_ignore(lab: Lab) -> None:
     agent = agent_process.running_pid(Path(lab.environment("A")["WEAVE_RUNTIME_DIR"]))
     script = f"""for fd in $(find /proc/{agent}/fd -lname 'net:*'); do
-        nsenter --net=$fd sh -c 'ip addr | grep {NAME_SERVER} && echo 2 >/proc/sys/net/ipv4/conf/all/arp_ignore'
+        nsenter --net=$fd sh -c 'ip addr | grep {DNS_SERVER} && echo 2 >/proc/sys/net/ipv4/conf/all/arp_ignore'
     done"""
-    assert NAME_SERVER in lab.run("A", "sh", "-c", script).stdout
+    assert DNS_SERVER in lab.run("A", "sh", "-c", script).stdout
     assert lab.run("A", "ip", "link", "del", "weave-names").returncode == 0
     assert lab.run("A.a1", "ip", "neigh", "flush", "dev", "ethwe").returncode == 0
     eventually_contains(lambda: str(dig(lab, "A.a1", "web")), "10.46.1.1")
@@ -339,7 +337,7 @@ def test_dns_keeps_answering_during_an_agent_upgrade_or_crash(lab: Lab) -> None:
 
 def longest_gaps(lab: Lab, replace: Callable[[], object]) -> tuple[float, ...]:
     """Return the longest DNS outage for a local and for a remote name while the agent is replaced."""
-    with lab.start("A.a1", sys.executable, "-c", QUERY_LOOP, NAME_SERVER, "web", "db") as client:
+    with lab.start("A.a1", sys.executable, "-c", QUERY_LOOP, DNS_SERVER, "web", "db") as client:
         assert client.stdout is not None
         assert client.stdout.readline() == "answered\n"
         replace()

@@ -186,13 +186,13 @@ def disturb_interface(twins: Twins, rng: random.Random, host: int, pair: Contain
     up = ContainerLinkUp(pair.container, pair.ifname, pair.netns)
     port = next((item for item in twins.fakes[host].observe() if isinstance(item, VxlanPort)), None)
     draw = rng.randrange(6)
-    if draw == 0 and pair.is_whole:
+    if draw == 0 and pair.is_intact:
         twins.unplug(host, pair)
     elif draw == 1:
         twins.lose(host, pair)
     elif draw == 2 and port is not None:
         twins.lose(host, port)
     elif draw == 3:
-        twins.execute(host, Op(Verb.CHANGE, replace(pair, is_whole=True)))
+        twins.execute(host, Op(Verb.CHANGE, replace(pair, is_intact=True)))
     else:
         twins.execute(host, Op(rng.choice((Verb.CREATE, Verb.REMOVE)), up))

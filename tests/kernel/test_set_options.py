@@ -11,7 +11,7 @@ import pytest
 
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab, peer_name
-from adapters.shared.agent_client import Refused, ask
+from adapters.shared.agent_client import Refused, send_request
 from adapters.shared.agent_process import running_pid
 from core.defaults import CONTROL_SOCKET
 from datapath.netns import run_in
@@ -109,7 +109,7 @@ def test_a_token_reaches_neither_the_agent_as_a_peer_nor_its_helper_processes(la
     token = weave(lab, "B", "token").split()[-1]
     for method, path, form in (("POST", "/forget", [("peer", token)]), ("DELETE", f"/peer/{token}", [])):
         with pytest.raises(Refused, match="a token is not a peer"):
-            ask(RUNTIME / CONTROL_SOCKET, method, path, form)
+            send_request(RUNTIME / CONTROL_SOCKET, method, path, form)
     agent = psutil.Process(running_pid(RUNTIME))
     assert "weave1-" in agent.environ()["WEAVE_ARGS"]
     environments = [repr(helper.environ()) for helper in agent.children()]

@@ -156,7 +156,7 @@ def test_sleeve_process_exits_on_a_final_shutdown(encrypted: tuple[SleeveHost, S
     one, _ = encrypted
     old_pid = one.sleeve.pid
     assert old_pid is not None
-    one.sleeve.is_over = True
+    one.sleeve.is_final = True
     one.run(one.sleeve.close)
     assert not is_alive(old_pid)
     one.replace_agent_after_close()

@@ -19,7 +19,7 @@ from core.health.diagnostic import OK
 from core.kernel.nat_objects import NatRules
 from core.kernel.objects import SLEEVE, NextHop, Tap, Verb
 from core.mesh.forwarding.forwarding_state import TAP_NAME
-from datapath.checks.diagnostics import Case, kernel_findings
+from datapath.checks.diagnostics import LaunchSettings, kernel_findings
 from datapath.netns import run_in
 from tests.kernel.datapath_world import MTU, PORT, Namespace, devices, sh
 from tests.kernel.kube_proxy_rules import PORT as SERVICE_PORT
@@ -245,7 +245,7 @@ def test_doctor_and_metrics_count_translated_connections(world: World) -> None:
     assert world.query(namespace, SERVICES[LOCAL].address, SERVICE_PORT) == (LOCAL, CLIENT)
     count = world.a.run(world.a.driver.counters).translated_connections
     assert count
-    case = Case("weave", PORT, MTU, 50, (RANGE,), (), has_password=False)
+    case = LaunchSettings("weave", PORT, MTU, 50, (RANGE,), (), has_password=False)
     findings = run_in(world.a.path, lambda: tuple(kernel_findings(case)))
     (translated,) = (finding for finding in findings if finding.what == "translated connections")
     assert translated.verdict == OK

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab.hosts import Lab, peer_name
-from adapters.shared.agent_client import ask
+from adapters.shared.agent_client import send_request
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually_contains
@@ -34,7 +34,7 @@ def weave(lab: Lab, host: str, *args: str) -> str:
 
 
 def request(host: str, method: str, path: str) -> str:
-    return ask(Path(f"/run/weavenet-lab/{NAME}/{host}/run/control.sock"), method, path)
+    return send_request(Path(f"/run/weavenet-lab/{NAME}/{host}/run/control.sock"), method, path)
 
 
 def test_why_and_at_explain_the_current_and_past_holder_of_an_address(lab: Lab) -> None:

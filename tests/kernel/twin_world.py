@@ -291,7 +291,7 @@ class Twins:
         pair = next(p for h, p in self.pairs() if h == host and p.container == item.container)
         deadline = time.monotonic() + TIMEOUT_S
         while "state forwarding" not in self.hosts[host].sh("bridge", "link", "show", "dev", pair.host_ifname).stdout:
-            if time.monotonic() > deadline or not pair.is_whole:
+            if time.monotonic() > deadline or not pair.is_intact:
                 break
         frame = Frame(pair.mac, EVERYBODY)
         for _ in range(2):

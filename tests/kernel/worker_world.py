@@ -127,7 +127,7 @@ class SleeveHost(Namespace):
         self.start()
 
     def remove(self) -> None:
-        self.sleeve.is_over = True
+        self.sleeve.is_final = True
         self.run(self.sleeve.close)
         # An earlier agent's sleeve process keeps running if its successor was stopped before it took over.
         stop_processes(self.directory)

@@ -353,13 +353,13 @@ def test_mutant_that_grants_leased_addresses_is_detected(monkeypatch: pytest.Mon
 
     original_answer = SpaceGrants.answer
 
-    def grant_leased_addresses(self, requester, ask, **options) -> str:
+    def grant_leased_addresses(self, requester, send_request, **options) -> str:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Space, "free_runs", owned_runs)
             patch.setattr(
                 Space, "free_count", lambda self, lo, hi: sum(end - at for at, end in owned_runs(self, lo, hi))
             )
-            return original_answer(self, requester, ask, **options)
+            return original_answer(self, requester, send_request, **options)
 
     monkeypatch.setattr(SpaceGrants, "answer", grant_leased_addresses)
     assert finds_a_double_owner(monkeypatch, first=10)

@@ -68,7 +68,7 @@ def test_incremental_dns_updates_equal_a_full_sync(steps: list[tuple[object, ...
                 zone.asked(DnsServerStarted())
         for effect in context.effects:
             if isinstance(effect, ServeNames):
-                served = {} if effect.is_whole else served
+                served = {} if effect.is_full_sync else served
                 served.update((name.key, name) for name in effect.names)
         context.effects.clear()
     zone.asked(DnsServerStarted())

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from core import events
 from core.config import Config
-from core.effects import Effect, Note
+from core.effects import Effect, EmitLog
 from core.formats.recording import (
     MAGIC,
     Begun,
@@ -152,8 +152,8 @@ def test_effect_digests_are_equal_only_for_equal_effects(kind: Any, data: st.Dat
     first, second = data.draw(values_of(kind)), data.draw(values_of(kind))
     (effect, *more) = effect_digests([first]).decisions or (None,)
     assert not more
-    assert effect is None if kind is Note else effect is not None
-    if kind is not Note:
+    assert effect is None if kind is EmitLog else effect is not None
+    if kind is not EmitLog:
         assert (effect_digests([first]) == effect_digests([second])) == (all_fields(first) == all_fields(second))
         assert effect_digests([first, second]) == Decided((effect, *effect_digests([second]).decisions))
 

@@ -10,29 +10,29 @@ from dataclasses import replace
 from core.kernel.objects import FASTDP, SLEEVE
 from sim.actions import (
     Action,
+    AllocateAddresses,
     Attach,
     BlackHole,
     Block,
     ClaimAddress,
     Clone,
+    ConnectForeignMachine,
     Cut,
     CutPower,
-    EndContainer,
-    Expel,
+    DisconnectForeignMachines,
+    ExitContainer,
     Export,
     Expose,
+    FailKernelOperations,
     FillDisk,
     Heal,
     HostIndex,
-    Intrude,
-    KernelTrouble,
     Kill,
     RemovePeers,
     ResetHost,
     SlowDisk,
     Split,
     Start,
-    Take,
     Unblock,
     Wipe,
 )
@@ -94,8 +94,8 @@ FORGETFUL_PROPOSER = build_scenario(
     # C gets one promise, which is not a quorum, and then loses its journal.
     (5_000, Split((A,))),
     (5_000, Split((D,))),
-    (6_000, Take(C, ("c1",))),
-    (8_000, Take(A, ("c2",))),
+    (6_000, AllocateAddresses(C, ("c1",))),
+    (8_000, AllocateAddresses(A, ("c2",))),
     (9_000, Wipe(C)),
     (9_500, Start(C)),
     (9_600, Heal()),
@@ -120,9 +120,9 @@ RARE: dict[str, Scenario] = {
         # The kernel rejects several attachments at once, so rolling back one settles the next.
         2,
         60,
-        (5_000, KernelTrouble(B, 50, "refused")),
+        (5_000, FailKernelOperations(B, 50, "refused")),
         *((6_000, Attach(B, f"c{number}")) for number in range(6)),
-        (20_000, KernelTrouble(B, 0, "refused")),
+        (20_000, FailKernelOperations(B, 0, "refused")),
     ),
     "attachments.waited-for-turn": build_scenario(
         # A host is exposed while it is allocating an address for its first service.
@@ -133,7 +133,12 @@ RARE: dict[str, Scenario] = {
         (10_000, Expose(A)),
     ),
     "commits.retry-too-early": build_scenario(
-        2, 60, (5_000, SlowDisk(A, 10_000)), (5_000, FillDisk(A)), (5_010, Take(A, ("c1",))), (6_000, Take(A, ("c2",)))
+        2,
+        60,
+        (5_000, SlowDisk(A, 10_000)),
+        (5_000, FillDisk(A)),
+        (5_010, AllocateAddresses(A, ("c1",))),
+        (6_000, AllocateAddresses(A, ("c2",))),
     ),
     "fences.split": build_scenario(
         4, 120, (5_000, CutPower(C)), (50_000, RemovePeers(A, (C,), False)), (50_000, RemovePeers(B, (C,), False))
@@ -166,7 +171,7 @@ RARE: dict[str, Scenario] = {
         2,
         60,
         (5_000, Attach(B, "c1")),
-        (8_000, EndContainer(B, "c1")),
+        (8_000, ExitContainer(B, "c1")),
         (9_000, Kill(B)),
         (10_000, Start(B)),
     ),
@@ -185,16 +190,20 @@ RARE: dict[str, Scenario] = {
         *((40_000, Unblock(source, target, by)) for source, target in ((A, B), (B, A)) for by in (FASTDP, SLEEVE)),
     ),
     "probes.claim-refused": build_scenario(
-        2, 60, (5_000, Intrude(A, "10.32.0.9")), (11_000, ClaimAddress(A, "c1", "10.32.0.9")), (30_000, Expel(A))
+        2,
+        60,
+        (5_000, ConnectForeignMachine(A, "10.32.0.9")),
+        (11_000, ClaimAddress(A, "c1", "10.32.0.9")),
+        (30_000, DisconnectForeignMachines(A)),
     ),
     "seed.adopted-vote": build_scenario(
         # C persists its value, but another host starts a higher ballot before anyone learns of that value.
         3,
         60,
-        (5_000, Take(C, ("c1",))),
+        (5_000, AllocateAddresses(C, ("c1",))),
         (5_060, SlowDisk(C, 4_000)),
         (5_600, Cut(C, A)),
-        (5_600, Take(A, ("c2",))),
+        (5_600, AllocateAddresses(A, ("c2",))),
         (20_000, Heal()),
         ring="consensus",
         absent=(B,),

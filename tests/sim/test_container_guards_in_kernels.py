@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
-from sim.actions import Attach, EndContainer, Heal, Kill, Split, Start
+from sim.actions import Attach, ExitContainer, Heal, Kill, Split, Start
 from sim.run import Run
 from sim.scenario import Scenario, Step
 from sim.world.names import address_of
@@ -17,7 +17,7 @@ def test_anti_spoofing_tables_converge_after_a_partition_and_a_restart() -> None
         Split((A,)),
         Attach(C, "c"),
         Kill(A),
-        EndContainer(B, "b"),
+        ExitContainer(B, "b"),
         Start(A),
         Heal(),
     )

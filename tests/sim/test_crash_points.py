@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from core.persistence.pending_writes import PendingWrites
-from sim.actions import Attach, Detach, EndContainer, GiveBack, HostIndex, Take
+from sim.actions import AllocateAddresses, Attach, Detach, ExitContainer, HostIndex, ReleaseAddresses
 from sim.crash_points import crash_points, effect_counts
 from sim.run import Report, play
 from sim.scenario import HostSpec, Scenario, Step
@@ -24,12 +24,12 @@ SCENARIO = Scenario(
     until_ms=3_000,
     steps=(
         Step(300, Attach(A, "one")),
-        Step(600, Take(B, ("x", "y"))),
+        Step(600, AllocateAddresses(B, ("x", "y"))),
         Step(700, Attach(B, "two")),
         Step(800, Attach(B, "three")),
         Step(900, Detach(A, "one")),
-        Step(1_000, GiveBack(B, ("x",))),
-        Step(1_200, EndContainer(B, "two")),
+        Step(1_000, ReleaseAddresses(B, ("x",))),
+        Step(1_200, ExitContainer(B, "two")),
         Step(1_300, Attach(A, "four")),
     ),
 )

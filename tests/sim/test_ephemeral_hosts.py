@@ -10,7 +10,18 @@ import pytest
 from core.facts.keys import read_retired_key
 from core.facts.types import EphemeralRecord, RetiredRecord, RingClaim
 from core.ipam.ring import owned_ranges
-from sim.actions import ConnectTo, CutPower, Heal, HostIndex, Kill, RemovePeers, ShutDown, Split, Start, Take
+from sim.actions import (
+    AllocateAddresses,
+    ConnectTo,
+    CutPower,
+    Heal,
+    HostIndex,
+    Kill,
+    RemovePeers,
+    ShutDown,
+    Split,
+    Start,
+)
 from sim.generate import autoscaling
 from sim.run import Run
 from tests.sim.turnover import TIMEOUT_S, Network
@@ -24,9 +35,9 @@ NOTICE_S = 100
 def with_containers(kinds: str, universe: str = "10.32.0.0/12") -> Network:
     """Return a network whose first host has founded the ring, and in which every running host has one container."""
     network = Network(kinds[0] + kinds[1:].upper(), universe)
-    network.do(Take(H0, ("c0",)))
+    network.do(AllocateAddresses(H0, ("c0",)))
     for index in (HostIndex(index) for index in range(1, len(kinds)) if kinds[index].islower()):
-        network.do(Start(index), Take(index, (f"c{index}",)), then_s=10)
+        network.do(Start(index), AllocateAddresses(index, (f"c{index}",)), then_s=10)
     return network
 
 
@@ -34,7 +45,7 @@ def with_containers(kinds: str, universe: str = "10.32.0.0/12") -> Network:
 def test_instances_get_a_small_block_within_three_seconds(kind: str) -> None:
     network = with_containers("p" + kind * 30)
     for index in map(HostIndex, range(1, 31)):
-        network.do(Start(index), Take(index, ("web",)), then_s=3)
+        network.do(Start(index), AllocateAddresses(index, ("web",)), then_s=3)
         assert network.address(index, "web")
         network.do(CutPower(index), then_s=0)
     assert network.owners()["h0"] == SIZE - 30 * 256
@@ -44,20 +55,20 @@ def test_new_host_gets_an_address_in_three_seconds_although_the_main_owner_is_do
     network = with_containers("ppP")
     network.do(CutPower(H0), then_s=0)
     network.run.world.hosts[H2].config = replace(network.run.world.hosts[H2].config, targets=("10.0.0.2",))
-    network.do(Start(H2), Take(H2, ("web",)), then_s=3)
+    network.do(Start(H2), AllocateAddresses(H2, ("web",)), then_s=3)
     assert network.address(H2, "web")
 
 
 def test_granted_blocks_grow_with_each_further_request() -> None:
     network = with_containers("pp", "10.32.0.0/24")
     assert network.owners()["h1"] == 4
-    network.do(Take(H1, tuple(f"web{number}" for number in range(12))))
+    network.do(AllocateAddresses(H1, tuple(f"web{number}" for number in range(12))))
     assert network.owners()["h1"] == 4 + 8 + 24
 
 
 def test_an_ephemeral_host_gets_no_share_of_the_first_division() -> None:
     network = Network("pe")
-    network.do(Take(H1, ("web",)))
+    network.do(AllocateAddresses(H1, ("web",)))
     assert network.owners() == {"h0": SIZE - 256, "h1": 256}
 
 
@@ -67,7 +78,7 @@ def test_shutdown_returns_free_addresses_but_an_agent_restart_does_not() -> None
     assert network.owners()["h1"] == 256
     network.do(ShutDown(H1))
     assert network.owners() == {"h0": SIZE - 257, "h1": 1, "h2": 256}
-    network.do(Start(H1), Take(H1, ("web",)))
+    network.do(Start(H1), AllocateAddresses(H1, ("web",)))
     assert network.address(H1, "web")
 
 
@@ -82,7 +93,7 @@ def test_hosts_that_vanish_together_are_removed_together_after_the_timeout() -> 
 
 def test_a_host_that_vanishes_as_it_gets_its_first_block_is_removed() -> None:
     network = with_containers("peE")
-    network.do(Start(H2), Take(H2, ("web",)), then_s=0)
+    network.do(Start(H2), AllocateAddresses(H2, ("web",)), then_s=0)
     while len(network.owners(H0)) == len(network.owners(H1)) == 2:
         network.wait(0.001)
     network.do(CutPower(H1), CutPower(H2), then_s=TIMEOUT_S + NOTICE_S)
@@ -121,7 +132,7 @@ def test_unreachable_permanent_host_blocks_automatic_removal_and_is_never_remove
 def test_ephemeral_host_keeps_allocating_while_one_permanent_host_is_reachable() -> None:
     network = with_containers("ppe")
     network.do(Split((H0,)), then_s=2 * TIMEOUT_S)
-    network.do(Take(H2, ("web",)))
+    network.do(AllocateAddresses(H2, ("web",)))
     assert network.address(H2, "web")
     network.do(Heal(), Split((H2,)), ConnectTo(H0, H1), then_s=TIMEOUT_S - 10)
     assert network.owners()["h2"] == 256
@@ -130,9 +141,9 @@ def test_ephemeral_host_keeps_allocating_while_one_permanent_host_is_reachable()
 def test_partitioned_ephemeral_host_stops_allocating_across_restarts_until_it_rejoins() -> None:
     network = with_containers("pee")
     network.do(Split((H1, H2)), then_s=60)
-    network.do(Take(H1, ("early",)), then_s=TIMEOUT_S - 70)
-    network.do(Take(H1, ("late",)), Kill(H2), Start(H2), then_s=20)
-    network.do(Take(H2, ("restarted",)), then_s=TIMEOUT_S)
+    network.do(AllocateAddresses(H1, ("early",)), then_s=TIMEOUT_S - 70)
+    network.do(AllocateAddresses(H1, ("late",)), Kill(H2), Start(H2), then_s=20)
+    network.do(AllocateAddresses(H2, ("restarted",)), then_s=TIMEOUT_S)
     assert network.address(H1, "early")
     assert (network.address(H1, "late"), network.address(H2, "restarted")) == ("", "")
     assert "this ephemeral host assigns no new addresses" in network.shows(H1, "pending")[0]
@@ -147,7 +158,7 @@ def test_partitioned_ephemeral_host_stops_allocating_across_restarts_until_it_re
 def test_paused_machine_learns_of_its_removal_before_it_allocates() -> None:
     network = with_containers("pe")
     network.run.world.pause(network.run.world.hosts[H1], 2 * TIMEOUT_S * 1_000_000)
-    network.do(Split((H1,)), Take(H1, ("web",)), then_s=2 * TIMEOUT_S + 5)
+    network.do(Split((H1,)), AllocateAddresses(H1, ("web",)), then_s=2 * TIMEOUT_S + 5)
     assert network.owners() == {"h0": SIZE}
     assert not network.address(H1, "web")
     network.do(Heal(), then_s=NOTICE_S)
@@ -158,7 +169,7 @@ def test_ring_claims_of_the_permanent_host_stay_bounded_under_host_churn(monkeyp
     monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 1)
     network = with_containers("p" + "E" * 16)
     for index in map(HostIndex, range(1, 17)):
-        network.do(Start(index), Take(index, ("web",)))
+        network.do(Start(index), AllocateAddresses(index, ("web",)))
         network.do(ShutDown(index) if index > 8 else CutPower(index), then_s=1)
     network.wait(TIMEOUT_S + NOTICE_S)
     assert network.owners() == {"h0": SIZE}
@@ -178,9 +189,9 @@ def test_majority_that_cannot_be_proven_suspends_allocation_until_rmpeer() -> No
     """Of the three remaining hosts, only h2 was connected to the two that vanish."""
     walls = tuple((source, target) for source in range(5) for target in range(5) if abs(source - target) > 1)
     network = Network("eeeee", walls=walls)
-    network.do(*(Take(host, (f"c{host}",)) for host in (H0, H3, H4)), then_s=30)
+    network.do(*(AllocateAddresses(host, (f"c{host}",)) for host in (H0, H3, H4)), then_s=30)
     network.do(CutPower(H3), CutPower(H4), then_s=TIMEOUT_S + 2 * NOTICE_S)
-    network.do(Take(H0, ("web",)))
+    network.do(AllocateAddresses(H0, ("web",)))
     assert not network.address(H0, "web")
     network.do(RemovePeers(H0, (H3, H4), False), then_s=60)
     assert network.address(H0, "web")
@@ -191,10 +202,10 @@ def test_addresses_in_use_on_a_removed_host_are_reallocated_last() -> None:
     network = with_containers("peP", "10.32.0.0/28")
     old_address = network.address(H1, "c1")
     network.do(CutPower(H1), then_s=TIMEOUT_S + NOTICE_S)
-    network.do(Start(H2), Take(H2, ("first",)))
+    network.do(Start(H2), AllocateAddresses(H2, ("first",)))
     names = [f"web{number}" for number in range(12)]
     for name in names:
-        network.do(Take(H0, (name,)))
+        network.do(AllocateAddresses(H0, (name,)))
     allocated = [network.address(H0, name) for name in names]
     assert allocated[-1] == old_address
     assert all(allocated)
@@ -249,7 +260,7 @@ def test_removed_host_that_boots_behind_a_partition_does_not_trust_the_links_in_
     network.do(CutPower(H1), then_s=900)
     assert "h1" not in network.owners()
     network.run.world.hosts[H2].config = replace(network.run.world.hosts[H2].config, targets=("10.0.0.2",))
-    network.do(Split((H0,)), Start(H1), Start(H2), Take(H1, ("web",)), then_s=60)
+    network.do(Split((H0,)), Start(H1), Start(H2), AllocateAddresses(H1, ("web",)), then_s=60)
     assert not network.address(H1, "web")
 
 
@@ -258,5 +269,5 @@ def test_removed_hosts_that_boot_together_behind_a_partition_do_not_vouch_for_ea
     network.do(CutPower(H1), CutPower(H2), then_s=900)
     assert "h1" not in network.owners()
     network.run.world.hosts[H2].config = replace(network.run.world.hosts[H2].config, targets=("10.0.0.2",))
-    network.do(Split((H0,)), Start(H1), Start(H2), Take(H1, ("web",)), then_s=120)
+    network.do(Split((H0,)), Start(H1), Start(H2), AllocateAddresses(H1, ("web",)), then_s=120)
     assert not network.address(H1, "web")

@@ -49,7 +49,7 @@ def test_broadcasts_pass_between_a_joining_host_and_a_host_with_a_full_disk() ->
             (20_000, actions.FillDisk(A)),
             (25_000, actions.Start(C)),
             (35_000, actions.Attach(C, "new")),
-            (60_000, actions.EmptyDisk(A)),
+            (60_000, actions.FreeDiskSpace(A)),
             absent=(C,),
         )
     )

@@ -27,7 +27,7 @@ from core.views.status import Status
 from crdt.fact import STORE_ORIGINS_MAX, Delta, Origin
 from crdt.store import Store
 from sim.action import HostIndex
-from sim.actions import ConnectTo, Heal, Kill, Split, Start, Take
+from sim.actions import AllocateAddresses, ConnectTo, Heal, Kill, Split, Start
 from sim.run import Run
 from sim.scenario import HostSpec, Scenario
 from sim.world.host import ReplicaLike
@@ -68,7 +68,12 @@ def test_doctor_warns_before_the_network_is_full() -> None:
 def test_host_beyond_the_limit_is_refused_across_restarts_and_both_sides_raise_an_alarm() -> None:
     run, late = network(LIMIT), HostIndex(LIMIT)
     for attempt in (1, 2):
-        for action in (Kill(late), Start(late), Take(late, (f"c{attempt}",)), Take(HostIndex(1), (f"d{attempt}",))):
+        for action in (
+            Kill(late),
+            Start(late),
+            AllocateAddresses(late, (f"c{attempt}",)),
+            AllocateAddresses(HostIndex(1), (f"d{attempt}",)),
+        ):
             run.simulation.apply(action)
         run.until(attempt * 200_000)
         assert run.simulation.expected.refusals == {"take": attempt}

@@ -13,6 +13,7 @@ from core.membership.migration import unclaimed
 from core.replica import Replica
 from sim.actions import (
     Action,
+    AllocateAddresses,
     Attach,
     CutPower,
     DeleteNode,
@@ -22,7 +23,6 @@ from sim.actions import (
     LabelPod,
     StartApiServer,
     StopApiServer,
-    Take,
 )
 from sim.run import Run, play
 from sim.scenario import Scenario
@@ -44,7 +44,12 @@ def removed(run: Run, host: int) -> list[str]:
 def test_deleted_node_is_taken_over_after_a_grace_period() -> None:
     run = Run(
         cluster(
-            4, 200, (5_000, Take(D, ("c1",))), (10_000, CutPower(D)), (15_000, DeleteNode(D)), (160_000, CutPower(A))
+            4,
+            200,
+            (5_000, AllocateAddresses(D, ("c1",))),
+            (10_000, CutPower(D)),
+            (15_000, DeleteNode(D)),
+            (160_000, CutPower(A)),
         )
     )
     run.until(90_000)
@@ -58,7 +63,7 @@ def test_another_node_completes_the_takeover_if_the_first_is_deleted_too() -> No
         cluster(
             4,
             400,
-            (5_000, Take(B, ("c1",))),
+            (5_000, AllocateAddresses(B, ("c1",))),
             (10_000, CutPower(D)),
             (15_000, DeleteNode(D)),
             (60_000, CutPower(A)),
@@ -93,7 +98,7 @@ def test_pods_are_attached_while_the_api_server_is_down() -> None:
 @pytest.mark.parametrize("down", [A, B, C], ids=["A", "B", "C"])
 def test_pods_get_addresses_while_any_one_node_is_down(down: HostIndex) -> None:
     requester = next(host for host in (A, B, C) if host != down)
-    run = Run(cluster(3, 120, (6_000, CutPower(down)), (10_000, Take(requester, ("c1",)))))
+    run = Run(cluster(3, 120, (6_000, CutPower(down)), (10_000, AllocateAddresses(requester, ("c1",)))))
     run.until(90_000)
     assert run.simulation.expected.users[requester]["c1"].addresses
 
@@ -119,7 +124,7 @@ def test_policies_of_two_clusters_and_a_standalone_host_do_not_interfere() -> No
 
 
 def test_migrated_cluster_that_has_lost_all_state_reclaims_its_range_once_every_node_is_present() -> None:
-    run = Run(cluster(3, 200, (7_000, CutPower(C)), (60_000, DeleteNode(C)), (61_000, Take(B, ("c1",)))))
+    run = Run(cluster(3, 200, (7_000, CutPower(C)), (60_000, DeleteNode(C)), (61_000, AllocateAddresses(B, ("c1",)))))
     run.simulation.api_server.divisions[CLUSTER] = (WEAVE_NET,)
     run.until(55_000)
     replica = run.world.hosts[B].replica

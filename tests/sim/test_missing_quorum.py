@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from core.ipam.allocation.pending_reasons import Obstacle
 from core.replica import Replica
-from sim.actions import HostIndex, Relaunch, Take
+from sim.actions import AllocateAddresses, HostIndex, Relaunch
 from sim.run import Run
 from sim.scenario import Expectation, HostSpec, Scenario, Step
 
@@ -16,7 +16,7 @@ RELAUNCHED = Scenario(
     ring="seed",
     until_ms=40_000,
     allow=("two-rings",),
-    steps=(Step(10_000, Relaunch(H2, "10.32.0.0/25", "consensus")), Step(20_000, Take(H2, ("web",)))),
+    steps=(Step(10_000, Relaunch(H2, "10.32.0.0/25", "consensus")), Step(20_000, AllocateAddresses(H2, ("web",)))),
     expect=(
         Expectation(40_000, (H0, H1, H2), "alarms", "IP allocation is split, …--ipalloc-range: …not divided yet…"),
     ),

@@ -39,7 +39,7 @@ def random_steps(entropy: random.Random) -> Iterator[Step]:
             running.append((host, f"c{serial}"))
             yield Step(at_ms, actions.Attach(host, f"c{serial}", entropy.choice(ADDRESSES)))
         elif draw < 0.65 and running:
-            yield Step(at_ms, actions.EndContainer(*running.pop(entropy.randrange(len(running)))))
+            yield Step(at_ms, actions.ExitContainer(*running.pop(entropy.randrange(len(running)))))
         elif draw < 0.8:
             yield Step(at_ms, actions.Split((host,)))
         elif draw < 0.9:
@@ -113,7 +113,7 @@ def test_neighbour_cache_is_corrected_after_an_undetected_path_failure() -> None
         (15_000, actions.Attach(B, "one")),
         (15_000, actions.Attach(B, "two")),
         (35_000, actions.Move(B, "one", "10.2.1.1/24")),
-        (40_000, actions.Clog(B, A, 5_000)),
+        (40_000, actions.StallLink(B, A, 5_000)),
         (40_100, actions.Move(B, "two", "10.2.1.1/24")),
     )
     # A TCP stream counts as down only after about ten seconds.

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from core.kernel.objects import SLEEVE, STREAM, PlaintextPeer
-from sim.actions import Block, EndSleeve, HostIndex, SetPassword
+from sim.actions import Block, HostIndex, KillSleeve, SetPassword
 from sim.scenario import HostSpec, Scenario
 from tests.unit.sim.lossless import LosslessNetwork
 from tests.unit.sim.watched import THREE, TWO, A, B
@@ -60,7 +60,7 @@ def test_enabling_a_password_loses_no_frame_if_the_sleeve_exits_with_the_agent()
     network = LosslessNetwork(tuple(replace(host, esp=True) for host in TWO))
     for passwords in (("new", "none"), ("new",)):
         for host in (A, B):
-            assert network.perform(EndSleeve(host), SetPassword(host, *passwords)) == [True, True]
+            assert network.perform(KillSleeve(host), SetPassword(host, *passwords)) == [True, True]
             network.wait(25_000)
     assert network.connections() == {"established encrypted fastdp"}
 

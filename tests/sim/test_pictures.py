@@ -8,7 +8,7 @@ from xml.sax.saxutils import escape
 
 from sim.generate import draw
 from sim.report.picture.page import html_page
-from sim.report.recorder import tell
+from sim.report.recorder import record_run
 from sim.report.run_log import RunLog
 from sim.report.transcript import transcript
 from tests.sim import planted
@@ -16,7 +16,7 @@ from tests.sim import planted
 
 def first_failure() -> RunLog:
     """Return the first run that sends a fact before it is on disk. `test_mutants` shows that such a run exists."""
-    logs = (tell(draw(seed), profile="all") for seed in count())
+    logs = (record_run(draw(seed), profile="all") for seed in count())
     return next(log for log in logs if log.report.violation.startswith("I1: "))
 
 

@@ -19,6 +19,7 @@ from core.protocol.messages import Deltas, Need
 from core.replica import Replica
 from sim.action import HostIndex
 from sim.actions import (
+    AllocateAddresses,
     ApplyPolicy,
     Attach,
     BackUp,
@@ -36,7 +37,6 @@ from sim.actions import (
     Split,
     Start,
     StepClock,
-    Take,
     Wipe,
 )
 from sim.faults.ageing import YEARS_MS
@@ -60,7 +60,7 @@ def network_of(count: int = 4, **fields: object) -> SimulatedNetwork:
     )
     settings = {"purge_ms": PURGE_MS, "kernels": False, "allow": ("amnesia", "false-death"), **fields}
     network = SimulatedNetwork(hosts, universe="10.32.0.0/16", **settings)
-    network.perform(*(Take(index, (f"first{index}",)) for index in indices))
+    network.perform(*(AllocateAddresses(index, (f"first{index}",)) for index in indices))
     network.wait(20_000)
     return network
 
@@ -88,7 +88,7 @@ def remove(network: SimulatedNetwork, remover: HostIndex, *dead: HostIndex) -> N
 
 def assert_allocates(network: SimulatedNetwork, index: HostIndex) -> None:
     """Check that a host is a member that gets addresses. The simulator checks that they are its own."""
-    network.perform(Take(index, ("new",)))
+    network.perform(AllocateAddresses(index, ("new",)))
     network.wait(30_000)
     assert network.simulation.expected.users[index]["new"].addresses
     assert network.are_equal()
@@ -128,7 +128,7 @@ def test_host_that_left_is_purged_after_a_day_and_a_stopped_one_never() -> None:
 def test_crowded_network_purges_early_and_then_admits_the_host_that_waited() -> None:
     hosts = (HostSpec("a", among=(A,)), *(HostSpec(name, (A,), starts=name != "d", ring="observer") for name in "bcd"))
     network = SimulatedNetwork(hosts, kernels=False, hosts_max=3)
-    network.perform(Take(A, ("one",)))
+    network.perform(AllocateAddresses(A, ("one",)))
     network.wait(5_000)
     remove(network, A, C)
     network.perform(Start(D))
@@ -156,7 +156,7 @@ def test_purged_host_rejoins(journal: str, clock_ms: int) -> None:
     network = network_of(3)
     network.perform(Wipe(C), Start(C))
     network.wait(30_000)
-    network.perform(BackUp(C), Take(C, ("later",)))
+    network.perform(BackUp(C), AllocateAddresses(C, ("later",)))
     network.wait(5_000)
     remove(network, A, C)
     network.wait(PURGED_MS)
@@ -245,7 +245,7 @@ def test_firewall_no_longer_lists_the_address_of_a_purged_host() -> None:
 def turn_over(network: SimulatedNetwork, count: int) -> None:
     """Let ephemeral hosts come and go on the machine B. Each leaves one address that must be taken over."""
     for number in range(1, count + 1):
-        network.perform(ReplaceMachine(B, number), Take(B, (f"c{number}",)))
+        network.perform(ReplaceMachine(B, number), AllocateAddresses(B, (f"c{number}",)))
         network.wait(3_000)
         network.perform(ShutDown(B))
         network.wait(3_000)

@@ -10,7 +10,7 @@ from sim.actions import (
     AddName,
     Attach,
     CutPower,
-    EndContainer,
+    ExitContainer,
     Export,
     HostIndex,
     Kill,
@@ -99,7 +99,7 @@ def test_state_survives_an_upgrade_and_missed_events_are_made_up_for(network: Ne
 
 def test_project_reserves_its_service_until_its_last_container_is_removed(network: Network) -> None:
     for name in "ab":
-        network.do(EndContainer(H1, name), SetContainerState(H1, name, "stopped", "shop"))
+        network.do(ExitContainer(H1, name), SetContainerState(H1, name, "stopped", "shop"))
     network.do(RemoveContainer(H1, "a"))
     assert reserved_by(network) == ("shop",)
     network.do(CutPower(H1), RemoveContainer(H1, "b"), then_s=60)
@@ -116,7 +116,7 @@ def listed(network: Network) -> dict[str, str]:
 def test_discovery_socket_lists_labelled_containers_of_present_hosts(network: Network) -> None:
     network.do(SetContainerState(H0, "proxy"), Attach(H0, "proxy"), SetContainerState(H1, "a", "stopping", "shop"))
     assert listed(network) == {"a": "stopping", "b": "ready"}
-    network.do(EndContainer(H1, "a"))
+    network.do(ExitContainer(H1, "a"))
     assert listed(network) == {"b": "ready"}
     network.do(CutPower(H1), then_s=15)
     assert listed(network) == {}
@@ -131,5 +131,5 @@ def test_discovery_socket_keeps_its_list_until_a_restarted_agent_has_heard_from_
     for step in range(200):
         network.do(*[Start(late)] * (step == 100), then_s=0.1)
         assert sorted(listed(network)) == ["a", "b", "c"]
-    network.do(EndContainer(late, "c"))
+    network.do(ExitContainer(late, "c"))
     assert sorted(listed(network)) == ["a", "b"]

@@ -9,12 +9,13 @@ import pytest
 from core.config import SeedMode
 from core.ipam.allocation.reinstalled_founder import WINDOW_MS
 from sim.actions import (
+    AllocateAddresses,
     Attach,
     ClaimAddress,
     ConnectTo,
+    CrashBetweenEffects,
     CutPower,
-    Doom,
-    EndContainer,
+    ExitContainer,
     Expose,
     Heal,
     HostIndex,
@@ -22,7 +23,6 @@ from sim.actions import (
     Reinstall,
     Split,
     Start,
-    Take,
 )
 from sim.scenario import HostSpec
 from tests.sim.turnover import Network
@@ -35,7 +35,7 @@ def reinstalled(*, renamed: bool = True, seed: SeedMode | None = None) -> Networ
     """Return a network in which h1 uses 10.32.0.2, and the reinstalled, isolated h0 uses 10.32.0.1 and 10.32.0.2."""
     network = Network("pPP", kernels=True, allow=("two-rings",), core=(H0, H1))
     network.do(Attach(H0, "former"), then_s=2)
-    network.do(Start(H1), Start(H2), ClaimAddress(H1, "old", "10.32.0.2"), Take(H2, ("far",)), then_s=10)
+    network.do(Start(H1), Start(H2), ClaimAddress(H1, "old", "10.32.0.2"), AllocateAddresses(H2, ("far",)), then_s=10)
     host = network.run.world.hosts[H0]
     if seed is not None:
         host.config = replace(host.config, seed=seed, may_give_way=False)
@@ -76,14 +76,14 @@ def test_reinstalled_host_joins_the_older_ring_even_after_an_agent_restart() -> 
 @pytest.mark.parametrize("spared", range(3, 30, 6))
 def test_reinstalled_host_finishes_joining_the_older_ring_after_a_crash(spared: int) -> None:
     network = reinstalled()
-    network.do(Heal(), Doom(H0, gap=1, power=False, spared=spared), ConnectTo(H0, H1), then_s=10)
+    network.do(Heal(), CrashBetweenEffects(H0, gap=1, power=False, spared=spared), ConnectTo(H0, H1), then_s=10)
     network.do(Start(H0), ConnectTo(H0, H1), then_s=90)
     assert_joined_older_ring(network)
 
 
 def test_conflicting_exposed_address_of_a_reinstalled_host_is_renumbered() -> None:
     network = reinstalled()
-    network.do(EndContainer(H0, "yields"), then_s=40)
+    network.do(ExitContainer(H0, "yields"), then_s=40)
     network.do(Expose(H0))
     assert network.address(H0, "weave:expose") == "10.32.0.2"
     reconnect(network)
@@ -131,6 +131,6 @@ def test_ring_that_another_host_has_joined_is_kept_and_raises_an_alarm() -> None
 
 def test_two_hosts_launched_without_peers_raise_an_alarm_when_they_connect() -> None:
     network = Network("p", allow=("two-rings",), hosts=tuple(HostSpec(name) for name in ("h0", "h1")))
-    network.do(Take(H0, ("a",)), Take(H1, ("b",)))
+    network.do(AllocateAddresses(H0, ("a",)), AllocateAddresses(H1, ("b",)))
     reconnect(network)
     assert "was launched without peers" in network.shows(H0, "alarms")[0]

@@ -20,7 +20,7 @@ from core.facts.types import FenceRecord, RetiredRecord, TakeoverRecord
 from core.ipam.removal import takeover, takeover_votes
 from core.replica import Replica
 from core.types import Instant
-from sim.actions import Action, CutPower, DeleteNode, Heal, HostIndex, RemovePeers, Split, Start, Take
+from sim.actions import Action, AllocateAddresses, CutPower, DeleteNode, Heal, HostIndex, RemovePeers, Split, Start
 from sim.run import Run, play, run_seed
 from sim.scenario import Scenario
 from sim.world.names import peer_name
@@ -67,10 +67,10 @@ LATE_HEAL = six_hosts(
     900,
     # E runs out of addresses and gets a grant from F, which no other host learns of.
     (5_000, Split((E, F))),
-    (70_000, Take(E, tuple(f"c{number}" for number in range(40)))),
+    (70_000, AllocateAddresses(E, tuple(f"c{number}" for number in range(40)))),
     (90_000, CutPower(F)),
     (100_000, RemovePeers(A, (F,), False)),
-    (150_000, Take(A, tuple(f"a{number}" for number in range(90)))),
+    (150_000, AllocateAddresses(A, tuple(f"a{number}" for number in range(90)))),
     (200_000, CutPower(B)),
     (800_000, Heal()),
 )
@@ -95,7 +95,12 @@ def test_takeover_by_simple_majority_would_reassign_addresses_in_use() -> None:
 
 def cluster_with_deleted_node(*steps: tuple[int, Action]) -> Run:
     """Return a cluster in which the node of F is deleted while E is down."""
-    first = (5_000, Take(F, ("c1",))), (20_000, CutPower(F)), (20_000, CutPower(E)), (25_000, DeleteNode(F))
+    first = (
+        (5_000, AllocateAddresses(F, ("c1",))),
+        (20_000, CutPower(F)),
+        (20_000, CutPower(E)),
+        (25_000, DeleteNode(F)),
+    )
     return Run(replace(six_hosts(600, *first, *steps), ring="consensus", cluster=True), large_network_replica)
 
 

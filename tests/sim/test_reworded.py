@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from core.attach.status import AttachmentStatus
-from core.effects import Hangup, Note, Refusal
+from core.effects import EmitLog, Hangup, Refusal
 from core.events import DialFailed, LinkDown, PathDown, PersistFailed, ProtocolViolated
 from core.facts.causes import Reason
 from core.facts.types import AttachmentRecord, RingClaim, _parse_again
@@ -34,7 +34,7 @@ MESSAGES: dict[type[Any], tuple[str, ...]] = {
     LinkDown: ("reason",),
     ProtocolViolated: ("reason",),
     NameTaken: ("why",),
-    Note: ("text",),
+    EmitLog: ("text",),
     PathDown: ("why",),
     PersistFailed: ("reason",),
     Refusal: ("why",),

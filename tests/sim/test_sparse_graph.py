@@ -122,10 +122,10 @@ def test_directed_arp_goes_to_one_host_and_recovers_from_a_stale_location() -> N
     traffic, (requester, holder, remote) = world.traffic, world.hosts[:3]
     own, wanted = (host.kernel.addresses_of(("c", "ethwe"))[0].partition("/")[0] for host in (requester, holder))
     plug, mac = traffic.plugs(requester)[0], traffic.plugs(holder)[0].mac
-    assert traffic.neighbours.ask(requester, plug, wanted) == mac
+    assert traffic.neighbours.resolve(requester, plug, wanted) == mac
     assert list(traffic.send(requester, plug, EVERYBODY, Arp(own, wanted)).arrivals) == [holder.index]
     requester.kernel.holders[wanted] = remote.kernel.tables().number
-    assert traffic.neighbours.ask(requester, plug, wanted) == mac
+    assert traffic.neighbours.resolve(requester, plug, wanted) == mac
 
 
 def test_never_withdrawing_unneeded_links_violates_an_invariant(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ from core.health.drop_counters import Counters
 from core.membership.ephemeral_hosts import EphemeralHosts
 from core.views.hosts import hosts
 from core.views.topology_map.build_snapshot import draw
-from sim.actions import Heal, HostIndex, Split, StepClock, Suspend, Take
+from sim.actions import AllocateAddresses, Heal, HostIndex, Split, StepClock, Suspend
 from sim.expected.state import Violation
 from tests.sim.turnover import TIMEOUT_S, Network
 
@@ -19,7 +19,7 @@ H0, H1 = HostIndex(0), HostIndex(1)
 def with_block() -> Network:
     """Return a permanent and an ephemeral host, which can allocate without asking for addresses."""
     network = Network("pe")
-    network.do(Take(H1, ("first",)), then_s=130)
+    network.do(AllocateAddresses(H1, ("first",)), then_s=130)
     return network
 
 
@@ -34,7 +34,7 @@ def asleep_until_removed() -> Network:
 def test_host_that_wakes_after_its_removal_allocates_only_when_it_has_rejoined(awake_s: int) -> None:
     network = asleep_until_removed()
     network.wait(awake_s)
-    network.do(Take(H1, ("web",)), then_s=60)
+    network.do(AllocateAddresses(H1, ("web",)), then_s=60)
     assert not network.address(H1, "web")
     network.do(Heal(), then_s=100)
     assert network.address(H1, "web")
@@ -44,7 +44,7 @@ def test_invariant_catches_a_lease_that_ignores_the_time_asleep(monkeypatch: pyt
     monkeypatch.setattr(EphemeralHosts, "count_sleep", lambda _: None)
     network = asleep_until_removed()
     with pytest.raises(Violation, match="I19: h1 allocated"):
-        network.do(Take(H1, ("web",)))
+        network.do(AllocateAddresses(H1, ("web",)))
 
 
 def test_short_sleeps_add_up() -> None:
@@ -53,14 +53,14 @@ def test_short_sleeps_add_up() -> None:
     for _ in range(4):
         network.do(Suspend(H1, 100_000), then_s=106)
     assert network.owners().keys() == {"h0"}
-    network.do(Take(H1, ("web",)))
+    network.do(AllocateAddresses(H1, ("web",)))
     assert not network.address(H1, "web")
 
 
 def test_short_sleep_does_not_delay_allocation() -> None:
     network = with_block()
     network.do(Suspend(H1, 60_000), then_s=60)
-    network.do(Take(H1, ("web",)))
+    network.do(AllocateAddresses(H1, ("web",)))
     assert network.address(H1, "web")
 
 
@@ -73,7 +73,7 @@ def test_clock_that_is_stepped_again_and_again_does_not_delay_allocation() -> No
 
 def test_large_clock_step_delays_allocation_by_a_minute_at_most() -> None:
     network = with_block()
-    network.do(StepClock(H1, 3_600_000), Take(H1, ("web",)), then_s=62)
+    network.do(StepClock(H1, 3_600_000), AllocateAddresses(H1, ("web",)), then_s=62)
     assert network.address(H1, "web")
 
 

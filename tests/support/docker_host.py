@@ -61,7 +61,7 @@ class DockerHost(RootHost):
         """Return the names of the running containers."""
         return sorted(self("docker", "ps", "--format={{.Names}}").split())
 
-    def name_servers(self, container: str) -> list[str]:
+    def dns_servers(self, container: str) -> list[str]:
         """Return the lines of a container's `resolv.conf` without comments and empty lines."""
         lines = self("docker", "exec", container, "cat", "/etc/resolv.conf").splitlines()
         return [line for line in lines if line and not line.startswith("#")]

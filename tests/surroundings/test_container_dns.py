@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from adapters.shared.docker.dns_names import GENERATED
-from core.defaults import DOCKER_DNS_SERVER, NAME_SERVER
+from core.defaults import DNS_SERVER, DOCKER_DNS_SERVER
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import PROXY, DockerHost
 from tests.support.waiting import eventually, eventually_equal
@@ -86,7 +86,7 @@ def inside(host: DockerHost, container: str, script: str) -> str:
 
 
 def servers(host: DockerHost, container: str) -> list[str]:
-    return [line.split()[1] for line in host.name_servers(container) if line.startswith("nameserver")]
+    return [line.split()[1] for line in host.dns_servers(container) if line.startswith("nameserver")]
 
 
 def test_proxy_plugin_and_all_containers_register_the_same_dns_names(host: DockerHost) -> None:
@@ -109,7 +109,7 @@ def test_proxy_plugin_and_all_containers_register_the_same_dns_names(host: Docke
         expected = sorted(sorted(row.names.split()) for row in NAMING_RULE)
         eventually_equal(lambda: sorted(map(sorted, records().values())), expected)
         addresses = {name: address for address, names in records().items() for name in names}
-        lookups = "; ".join(f"nslookup {addresses[row.name]} {NAME_SERVER}" for row in NAMING_RULE)
+        lookups = "; ".join(f"nslookup {addresses[row.name]} {DNS_SERVER}" for row in NAMING_RULE)
         reverse = [line.split()[-1] for line in inside(host, "plain", lookups).splitlines() if "name =" in line]
         assert reverse == [f"{row.names.split()[0]}.weave.local" for row in NAMING_RULE], method
         host("docker", "rm", "-f", *containers)
@@ -140,7 +140,7 @@ def test_own_hostname_and_custom_resolv_conf_survive_an_agent_stop(host: DockerH
         host.proxied("run", "-d", f"--name={name}", *args, *SLEEPING)
     host("docker", "run", "-d", "--name=vpn", *SLEEPING)
     addresses = {name: address_of(host, name) for name in options}
-    eventually_equal(lambda: servers(host, "vpn"), [NAME_SERVER])
+    eventually_equal(lambda: servers(host, "vpn"), [DNS_SERVER])
     inside(host, "vpn", "echo nameserver 127.0.0.9 >/etc/resolv.conf")
     resolved = {name: sorted(inside(host, name, "hostname -i").split()) for name in options}
     assert resolved == {**{name: [addresses[name]] for name in options}, "es1": sorted(list(addresses.values())[2:])}

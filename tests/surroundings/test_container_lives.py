@@ -123,7 +123,7 @@ def test_containers_that_bypass_the_proxy_are_attached_with_all_containers(host:
     assert "'weave attach lost'" in host("weave", "why", "lost")
     assert json.loads(host("weave", "why", "--json", "lost"))["kind"] == "container"
     host("weave", "stop")
-    assert host.name_servers("web") == host.name_servers("lost"), (
+    assert host.dns_servers("web") == host.dns_servers("lost"), (
         "the host's DNS servers are used while the agent is stopped"
     )
     host("docker", "run", "--rm", f"-v{PROXY.removeprefix('unix://')}:/socket", IMAGE, "hostname")

@@ -135,17 +135,17 @@ def test_containers_survive_a_purge_and_a_power_failure_on_the_newest_debian(new
         newest.proxied("run", "-d", "--restart=always", f"--name={name}", option, *program)
     newest.proxied("create", "--name=waiting", *program)
     newest("docker", "run", "-d", "--name=untouched", *program)
-    default_servers = newest.name_servers("untouched")
-    assert newest.name_servers("published") != default_servers
+    default_servers = newest.dns_servers("untouched")
+    assert newest.dns_servers("published") != default_servers
     newest("sh", "-c", "read pid _ </run/weave/weave.pid; kill -KILL $pid")
     newest("docker", "start", "waiting")
     assert "rm -r /var/lib/weave" in newest("dpkg", "--purge", "weavenet")
     assert newest("ls", "-A", "/var/lib/weave") == "shim"
     eventually(lambda: have_run(1, "waiting", *CONTAINERS))
-    assert newest.name_servers("published") == default_servers
+    assert newest.dns_servers("published") == default_servers
     assert newest("docker", "exec", "published", "hostname", "-i").startswith("172.17.")
     newest.cut_power()
     newest.start_docker()
     eventually(lambda: have_run(2, *CONTAINERS))
     assert newest.running() == sorted(CONTAINERS)
-    assert newest.name_servers("published") == default_servers
+    assert newest.dns_servers("published") == default_servers

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from core.defaults import NAME_SERVER
+from core.defaults import DNS_SERVER
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost
 from tests.support.waiting import eventually, eventually_contains, eventually_equal
@@ -115,7 +115,7 @@ def test_names_resolve_across_hosts_and_other_names_as_before(pair: Pair) -> Non
     here("docker", "network", "disconnect", "weave", "app")
     eventually_equal(lambda: lookup(here, "app", "db"), [])
 
-    start(here, "explicit", f"--dns={NAME_SERVER}")
+    start(here, "explicit", f"--dns={DNS_SERVER}")
     eventually_equal(lambda: lookup(here, "explicit", "www"), [local_web])
     assert lookup(here, "explicit", "db") == [db]
 
@@ -157,7 +157,7 @@ def test_the_proxy_forwards_to_the_servers_of_a_container(pair: Pair) -> None:
     wait_for_name(here, "db")
     here.proxied("run", "-d", "--name=app", f"--dns={PRIVATE}", IMAGE, "sleep", "1000")
     assert (lookup(here, "app", "db"), lookup(here, "app", "outside.example")) == ([db], [PRIVATE])
-    assert over_tcp(here, "app", NAME_SERVER, "db", "large.example") == [1, LARGE_COUNT]
+    assert over_tcp(here, "app", DNS_SERVER, "db", "large.example") == [1, LARGE_COUNT]
     here("docker", "network", "create", "back")
     cache = start(here, "cache", network="back")
     here("docker", "network", "connect", "back", "app")

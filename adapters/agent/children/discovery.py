@@ -1,8 +1,8 @@
 """Opens the discovery socket (`--share-labels`), supervises its process, and sends that the list of containers.
 
-Each line to the process is a JSON array `[is_whole, containers, removed IDs]`. The first line on a connection has the
-whole list, and is sent only once the list is complete (`core.containers.listing`). Changes that occur while the process
-is busy are merged, so a slow process builds no backlog.
+Each line to the process is a JSON array `[is_full_sync, containers, removed IDs]`. The first line on a connection has
+the whole list, and is sent only once the list is complete (`core.containers.listing`). Changes that occur while the
+process is busy are merged, so a slow process builds no backlog.
 
 Containers mount the socket's directory, so it is never removed or replaced: they would keep the old one.
 """
@@ -99,10 +99,10 @@ class DiscoverySocket(DockerProcess):
     async def ready(self) -> None:
         """Return at once: the socket holds its clients until the list is complete."""
 
-    async def close(self, *, is_over: bool = False) -> None:
-        """Disconnect from the process. If `is_over`, stop it and remove the socket file."""
-        await super().close(is_over=is_over)
-        if is_over:
+    async def close(self, *, is_final: bool = False) -> None:
+        """Disconnect from the process. If `is_final`, stop it and remove the socket file."""
+        await super().close(is_final=is_final)
+        if is_final:
             _remove_socket(self._options.socket)
 
     def _update(self, effect: ListContainers) -> None:
@@ -123,17 +123,17 @@ class DiscoverySocket(DockerProcess):
             await asyncio.wait([sending])
 
     async def _send(self, connection: socket.socket) -> None:
-        is_whole = True
+        is_full_sync = True
         # The reader notices a closed connection, too, and handles it.
         with contextlib.suppress(ConnectionError):
             while True:
                 self._has_changed.clear()
                 if (containers := self._containers) is not None:
-                    idents, self._unsent = containers if is_whole else self._unsent, {}
+                    idents, self._unsent = containers if is_full_sync else self._unsent, {}
                     updated = [_row(containers[ident]) for ident in idents if ident in containers]
-                    line = json.dumps([is_whole, updated, [ident for ident in idents if ident not in containers]])
+                    line = json.dumps([is_full_sync, updated, [ident for ident in idents if ident not in containers]])
                     await asyncio.get_running_loop().sock_sendall(connection, f"{line}\n".encode())
-                    is_whole = False
+                    is_full_sync = False
                 await self._has_changed.wait()
 
 

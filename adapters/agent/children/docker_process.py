@@ -66,13 +66,13 @@ class DockerProcess(AgentPart):
         """Wait until the process serves clients."""
         await self._is_ready.wait()
 
-    async def close(self, *, is_over: bool = False) -> None:
-        """Disconnect from the process and, if `is_over`, stop it.
+    async def close(self, *, is_final: bool = False) -> None:
+        """Disconnect from the process and, if `is_final`, stop it.
 
         A stopping plugin removes its Docker network, which calls back into the agent, so the agent's API must still be
         up.
         """
-        await self._supervisor.close(is_over=is_over)
+        await self._supervisor.close(is_final=is_final)
         for sock in self._sockets.values():
             sock.close()
 

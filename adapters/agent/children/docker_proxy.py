@@ -147,7 +147,7 @@ class DockerProxy(DockerProcess):
     async def _restart_with(self, tls: Tls) -> None:
         """Replace the process with one that uses TLS. If that cannot start, there is no proxy."""
         self._log(LogLevel.INFO, "Docker has started with TLS; restarting the proxy with the same settings")
-        await self.close(is_over=True)
+        await self.close(is_final=True)
         self._options = replace(self._options, tls=tls.files, tls_verify=tls.is_verifying)
         super().__init__(_process(self._options, self._runtime), self.name, self._log)
         try:

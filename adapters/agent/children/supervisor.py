@@ -44,12 +44,12 @@ class Supervisor:
         """Adopt the process of a previous agent, or start one. Returns immediately."""
         self._running = asyncio.create_task(keep_running(f"supervising {self._name}", self._run))
 
-    async def close(self, *, is_over: bool) -> None:
-        """Disconnect from the process. If `is_over`, the host is leaving the network, so also stop the process."""
+    async def close(self, *, is_final: bool) -> None:
+        """Disconnect from the process. If `is_final`, the host is leaving the network, so also stop the process."""
         if self._running is not None:
             self._running.cancel()
             await asyncio.wait([self._running])
-            if is_over:
+            if is_final:
                 await asyncio.to_thread(self._process.end)
 
     async def _run(self) -> None:

@@ -111,21 +111,21 @@ class DnsServerProcess(AgentPart):
         listeners: Listeners,
         *,
         report: Callable[[DnsServerStarted], None],
-        note: WriteLog,
+        log: WriteLog,
         relays: Relays | None = None,
     ) -> None:
         """Create it on the asyncio thread, without a worker yet. `report` is called whenever a worker needs all names.
 
-        `note` gets level and text of each line for the log.
+        `log` gets level and text of each line for the log.
         """
         self._asyncio = asyncio.get_running_loop()
         self._report = report
-        self._note = note
+        self._log = log
         self.relays = relays
         self._process = PersistentProcess(
             NAMES, module_command("adapters.dns_server", options.to_text()), runtime, alone_s=ORPHAN_TIMEOUT_S
         )
-        self._supervisor = Supervisor(self._process, "DNS server", note, connect=self._connect, follow=self._follow)
+        self._supervisor = Supervisor(self._process, "DNS server", log, connect=self._connect, follow=self._follow)
         self._has_worker_ended = asyncio.Event()
         self._end_reason = ""
         self._socket: socket.socket | None = None
@@ -196,9 +196,9 @@ class DnsServerProcess(AgentPart):
         """Queue names for the worker."""
         self._send(*(memoryview(message) for message in encode_effect(effect)))
 
-    async def close(self, *, is_over: bool = False) -> None:
-        """Disconnect from the worker. `is_over`: end it as well, because the host leaves the network for good."""
-        await self._supervisor.close(is_over=is_over)
+    async def close(self, *, is_final: bool = False) -> None:
+        """Disconnect from the worker. `is_final`: end it as well, because the host leaves the network for good."""
+        await self._supervisor.close(is_final=is_final)
         self._listeners.close()
 
     def _read_notification(self, notifications: socket.socket) -> None:
@@ -219,9 +219,7 @@ class DnsServerProcess(AgentPart):
             if (listeners.sockets, listeners.problem) != (sockets, problem):
                 self._send(listeners.sockets)
                 where = ", ".join(self.status.addresses) or "no address yet"
-                self._note(
-                    LogLevel.INFO, f"DNS server: {where}{f' ({listeners.problem})' if listeners.problem else ''}"
-                )
+                self._log(LogLevel.INFO, f"DNS server: {where}{f' ({listeners.problem})' if listeners.problem else ''}")
             if is_serving and self._is_serving and self.relays is not None:
                 await self.relays.connect(self._send_to_relays, self._own_addresses)
             if is_serving and self._is_serving:
@@ -356,11 +354,11 @@ def encode_effect(effect: ServeNames) -> Iterator[bytes]:
     """Yield the encoded messages for one effect."""
     if effect.is_partial:
         yield packed(["partial"])
-    if effect.is_whole:
+    if effect.is_full_sync:
         yield packed(["begin"])
     for at in range(0, len(effect.names), NAMES_PER_MESSAGE):
         yield packed(["names", [_row(answers) for answers in effect.names[at : at + NAMES_PER_MESSAGE]]])
-    if effect.is_whole:
+    if effect.is_full_sync:
         yield packed(["end"])
     if not effect.is_partial:
         yield packed(["complete"])

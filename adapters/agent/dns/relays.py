@@ -74,11 +74,11 @@ class Relays(AgentPart):
 
     job = "maintaining the DNS relays"
 
-    def __init__(self, settings: Settings, kernel: Diverter, note: WriteLog) -> None:
+    def __init__(self, settings: Settings, kernel: Diverter, log: WriteLog) -> None:
         self._file = settings.runtime / FILE
         self._allocation_range = tuple(map(str, universe.parts)) if (universe := settings.config.universe) else ()
         self._kernel = kernel
-        self._note = note
+        self._log = log
         self._entries = _load(self._file)
         self._send: Send | None = None
         self._own_addresses: Callable[[], Collection[str]] = tuple
@@ -160,7 +160,7 @@ class Relays(AgentPart):
                 # This coalesces the changes of containers that start together.
                 await asyncio.sleep(SWEEP_S / 3)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Stop waiting for namespaces. The settings stay for the next agent, even after `weave stop`."""
         for entry in self._entries.values():
             entry.abort_wait.set()
@@ -169,7 +169,7 @@ class Relays(AgentPart):
             try:
                 self._save(self._saved_form())
             except OSError as error:
-                self._note(LogLevel.WARNING, f"cannot save the DNS relays in {self._file}: {error.strerror}")
+                self._log(LogLevel.WARNING, f"cannot save the DNS relays in {self._file}: {error.strerror}")
 
     async def _update(self, key: str) -> None:
         """Bring the DNS server's copy of a relay up to date."""
@@ -203,7 +203,7 @@ class Relays(AgentPart):
             self.remove(key)
             return
         entry.inode, entry.problem = _inode(entry.relay.netns), getattr(error, "strerror", "") or str(error)
-        self._note(LogLevel.WARNING, with_short_ids(f"cannot install the DNS relay of {key}: {entry.problem}"))
+        self._log(LogLevel.WARNING, with_short_ids(f"cannot install the DNS relay of {key}: {entry.problem}"))
 
     def _wait_and_open(self, relay: Relay, address: str, abort: threading.Event) -> tuple[int, list[socket.socket]]:
         """Return the inode of the namespace and the sockets, once it exists. Raises: OSError."""

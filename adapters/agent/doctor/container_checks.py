@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from adapters.shared.agent_client import RouteNotFound, ask
+from adapters.shared.agent_client import RouteNotFound, send_request
 from adapters.shared.docker.client import DockerError, Missing, checked
 from adapters.shared.docker.findings import fetch_container_findings
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
@@ -17,7 +17,7 @@ from adapters.shared.docker.unattached_containers import INSPECTED_MAX, UNCHANGE
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.problems import TIMEOUT_S
-from core.health.diagnostic import LOOK, Finding
+from core.health.diagnostic import WARNING, Finding
 
 
 def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Finding]:
@@ -29,19 +29,19 @@ def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Fi
     kind, _, path = proxy.docker.partition("://")
     if kind == "unix" and SocketHolders(path).is_daemon_stopped():
         return
-    lines = map(str.split, ask(control, "GET", "/ps", timeout_s=TIMEOUT_S).splitlines())
+    lines = map(str.split, send_request(control, "GET", "/ps", timeout_s=TIMEOUT_S).splitlines())
     attached = {container: cidrs for container, _mac, *cidrs in lines}
     try:
         yield from _docker(proxy, attached)
     except (OSError, DockerError, ProxyError, ValueError, LookupError, TypeError) as error:
         yield Finding(
-            LOOK, "containers", f"cannot list the containers of Docker at {proxy.docker}: {error}", "see 'docker ps'"
+            WARNING, "containers", f"cannot list the containers of Docker at {proxy.docker}: {error}", "see 'docker ps'"
         )
 
 
 def _shared_names(control: Path) -> Iterator[Finding]:
     try:
-        shared = json.loads(ask(control, "GET", "/shared-names", timeout_s=TIMEOUT_S))
+        shared = json.loads(send_request(control, "GET", "/shared-names", timeout_s=TIMEOUT_S))
     except RouteNotFound:
         # The agent is older, which another check reports.
         return
@@ -49,7 +49,7 @@ def _shared_names(control: Path) -> Iterator[Finding]:
         result = f"{name.rstrip('.')} resolves to containers of several Compose projects: {', '.join(projects)}"
         domain = name.partition(".")[2].rstrip(".")
         advice = f"unless that is intended, set 'domainname: PROJECT.{domain}' for the services of each project"
-        yield Finding(LOOK, "names", result, advice)
+        yield Finding(WARNING, "names", result, advice)
 
 
 def _docker(proxy: ProxyOptions, attached: Mapping[str, list[str]]) -> Iterator[Finding]:
@@ -61,7 +61,7 @@ def _docker(proxy: ProxyOptions, attached: Mapping[str, list[str]]) -> Iterator[
 
     for stray in off_network(get, attached):
         if not stray.is_intended:
-            yield Finding(LOOK, "containers", f"{stray.name} is not on the network: {stray.why}", stray.remedy)
+            yield Finding(WARNING, "containers", f"{stray.name} is not on the network: {stray.why}", stray.remedy)
     publishing = [
         item["Id"]
         for item in get("/containers/json")
@@ -73,4 +73,4 @@ def _docker(proxy: ProxyOptions, attached: Mapping[str, list[str]]) -> Iterator[
         except Missing:
             continue
         for port in unreachable_ports(description, attached[container]):
-            yield Finding(LOOK, "containers", str(port), REMEDY)
+            yield Finding(WARNING, "containers", str(port), REMEDY)

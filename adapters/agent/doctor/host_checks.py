@@ -22,7 +22,7 @@ from adapters.agent.doctor import ping
 from adapters.agent.doctor.container_checks import container_findings
 from adapters.agent.runtimes.cni import install
 from adapters.shared import etc_default_weave, systemd_unit
-from adapters.shared.agent_client import AgentError, PermissionDenied, RouteNotFound, ask
+from adapters.shared.agent_client import AgentError, PermissionDenied, RouteNotFound, send_request
 from adapters.shared.agent_process import MARKER, last_options, running_pid
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.container_ids import with_short_ids
@@ -33,7 +33,7 @@ from adapters.shared.launch.dropped_options import relaunch_command
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
 from adapters.shared.problems import TIMEOUT_S, fetch_problems
-from core.health.diagnostic import LOOK, OK, WRONG, Finding, ReportedProblem
+from core.health.diagnostic import ERROR, OK, WARNING, Finding, ReportedProblem
 from core.views.problem_list import ports_text
 
 CNI_EXTENSIONS = (".conf", ".conflist", ".json")
@@ -67,19 +67,19 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
         yield from _running_agent(settings)
     except PermissionDenied as error:
         # Without root, we cannot tell whether it is an agent that uses the ports, so they are not checked.
-        yield Finding(LOOK, "agent", str(error), "run this as root")
+        yield Finding(WARNING, "agent", str(error), "run this as root")
     except AgentError as error:
         if running_pid(settings.runtime) is not None:
             text = f"the process is running, but does not respond on {settings.socket}"
-            yield Finding(WRONG, "agent", text, f"unless it is still starting, {RESTART}")
+            yield Finding(ERROR, "agent", text, f"unless it is still starting, {RESTART}")
         else:
-            yield Finding(LOOK, "agent", str(error), "start it with 'weave launch --resume'")
+            yield Finding(WARNING, "agent", str(error), "start it with 'weave launch --resume'")
             yield from _ports(settings)
             yield from _sockets(settings.proxy.listen if settings.proxy else (), is_running=False)
     if settings.config.is_node:
         yield check_pod_network(Path(install.NETWORKS))
     if warning := etc_default_weave.read().permission_warning():
-        yield Finding(LOOK, "configuration", warning)
+        yield Finding(WARNING, "configuration", warning)
     yield from _dns(settings)
     yield _clock()
     yield _disk(settings)
@@ -91,11 +91,11 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
     try:
         problems = fetch_problems(settings.socket)
     except RouteNotFound as error:
-        extensions = json.loads(ask(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))["Weavenet"]
+        extensions = json.loads(send_request(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))["Weavenet"]
         texts = [*extensions["Alarms"], *(f"{item['What']}: {item['Why']}" for item in extensions["KernelTroubles"])]
         problems = [
-            *(ReportedProblem(WRONG, "agent", text) for text in texts),
-            ReportedProblem(LOOK, "peers", f"not checked: {error}"),
+            *(ReportedProblem(ERROR, "agent", text) for text in texts),
+            ReportedProblem(WARNING, "peers", f"not checked: {error}"),
         ]
     reachable = ping.answering([problem.host_to_ping for problem in problems if problem.host_to_ping])
     for problem in problems:
@@ -107,7 +107,7 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
     if not any(problem.what == "peers" for problem in problems):
         count = sum(item["State"] == "established" for item in report["Router"]["Connections"])
         yield Finding(OK, "peers", f"connections: {count}, total peers: {len(report['Router']['Peers'])}")
-    if not any(problem.verdict == WRONG for problem in problems):
+    if not any(problem.verdict == ERROR for problem in problems):
         yield Finding(OK, "agent", f"version {report['Version']} is running with no alarms")
     listen = _proxy_addresses(settings)
     yield from _sockets(listen, is_running=True)
@@ -119,7 +119,7 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
 def _proxy_addresses(settings: Settings) -> list[str]:
     """Return the addresses at which the Docker proxy listens. Raises: AgentError."""
     try:
-        return ask(settings.socket, "GET", "/proxyaddrs", timeout_s=TIMEOUT_S).splitlines()
+        return send_request(settings.socket, "GET", "/proxyaddrs", timeout_s=TIMEOUT_S).splitlines()
     except RouteNotFound:
         return []
 
@@ -129,10 +129,10 @@ def _sockets(listen: Iterable[str], *, is_running: bool) -> Iterator[Finding]:
     for path in (Path(address.removeprefix("unix://")) for address in listen if address.startswith("unix://")):
         if os.path.isdir(path):
             text = f"{path} is a directory: Docker creates one when a container mounts a socket that does not exist"
-            yield Finding(WRONG, "sockets", text, f"rmdir {path}, then {RESTART}")
+            yield Finding(ERROR, "sockets", text, f"rmdir {path}, then {RESTART}")
         elif is_running and not path.is_socket():
             text = f"{path} was removed or replaced, so Docker clients cannot reach the proxy"
-            yield Finding(WRONG, "sockets", text, RESTART)
+            yield Finding(ERROR, "sockets", text, RESTART)
 
 
 def _next_boot(settings: Settings) -> Iterator[Finding]:
@@ -143,7 +143,7 @@ def _next_boot(settings: Settings) -> Iterator[Finding]:
     command = systemd_unit.update_command(unit)
     if command:
         text = f"{unit.file} differs from this version's unit and overrides it"
-        yield Finding(LOOK, "systemd", text, f"{command} && systemctl daemon-reload && systemctl restart weave")
+        yield Finding(WARNING, "systemd", text, f"{command} && systemctl daemon-reload && systemctl restart weave")
     if unit.is_enabled:
         yield Finding(OK, "systemd", "the agent starts at boot")
     else:
@@ -151,7 +151,7 @@ def _next_boot(settings: Settings) -> Iterator[Finding]:
         advice = f"run: {relaunch_command([option for option in options if option.name != NO_RESTART])}"
         if not unit.file:
             advice = f"{' && '.join(systemd_unit.install_commands())}; {advice}"
-        yield Finding(LOOK, "systemd", "the agent does not start at boot", advice)
+        yield Finding(WARNING, "systemd", "the agent does not start at boot", advice)
 
 
 def _ports(settings: Settings) -> Iterator[Finding]:
@@ -162,7 +162,7 @@ def _ports(settings: Settings) -> Iterator[Finding]:
         if why:
             is_in_use = True
             advice = f"find the process with 'ss -ln{name[0].lower()}p sport = :{port}', or use 'weave set {option}'"
-            yield Finding(WRONG, "ports", f"{name} {host or '*'}:{port}: {why}", advice)
+            yield Finding(ERROR, "ports", f"{name} {host or '*'}:{port}: {why}", advice)
     if not is_in_use:
         yield Finding(
             OK, "ports", f"TCP and UDP {config.port}, UDP {config.vxlan_port} and the loopback ports are free"
@@ -183,9 +183,9 @@ def _required_ports(settings: Settings) -> Iterator[tuple[str, str, int, str]]:
         host, _, port = address.rpartition(":")
         if port.isdigit():
             yield "TCP", host.strip("[]"), int(port), option
-    if config.dns and settings.name_server.host:
+    if config.dns and settings.dns_server.host:
         for name in ("TCP", "UDP"):
-            yield name, settings.name_server.host, settings.name_server.port, "--dns-listen-address"
+            yield name, settings.dns_server.host, settings.dns_server.port, "--dns-listen-address"
 
 
 def _bind_error(kind: int, host: str, port: int) -> str:
@@ -214,38 +214,38 @@ def check_pod_network(directory: Path) -> Finding:
     others = [name for name in names if name != install.NETWORK]
     if install.NETWORK not in names:
         text = f"{directory} has no {install.NETWORK}: the agent writes it once it can allocate addresses"
-        return Finding(LOOK, "pods", text, "run 'weave status' to see what it is waiting for")
+        return Finding(WARNING, "pods", text, "run 'weave status' to see what it is waiting for")
     if names[0] != install.NETWORK:
         text = f"pods use another network: {directory}/{names[0]} takes precedence over {install.NETWORK}"
         return Finding(
-            WRONG, "pods", text, "remove that file if the other network is no longer installed, and restart the pods"
+            ERROR, "pods", text, "remove that file if the other network is no longer installed, and restart the pods"
         )
     if others:
         text = f"{directory} also contains configurations of other networks: {', '.join(others)}"
-        return Finding(LOOK, "pods", text, "remove them if those networks are no longer installed")
+        return Finding(WARNING, "pods", text, "remove them if those networks are no longer installed")
     return Finding(OK, "pods", f"the container runtime uses {directory}/{install.NETWORK}")
 
 
 def _dns(settings: Settings) -> Iterator[Finding]:
-    file = settings.name_server.resolv_conf
+    file = settings.dns_server.resolv_conf
     try:
         with open(file, "rb") as resolv_conf:
             servers = servers_of(resolv_conf.read())
     except OSError as error:
         servers = ()
         yield Finding(
-            LOOK, "names", f"{file}: {error.strerror}", "external DNS queries go to 127.0.0.1; see --resolv-conf"
+            WARNING, "names", f"{file}: {error.strerror}", "external DNS queries go to 127.0.0.1; see --resolv-conf"
         )
     else:
         if servers:
             yield Finding(OK, "names", f"upstream DNS servers in {file}: {', '.join(host for host, _ in servers)}")
         else:
             effect = "external DNS queries go to 127.0.0.1" if os.path.isfile(file) else "external names do not resolve"
-            yield Finding(LOOK, "names", f"{file} lists no DNS server", effect)
+            yield Finding(WARNING, "names", f"{file} lists no DNS server", effect)
     unresolved = start_lookups(settings.config.targets)()
     for name, why in unresolved.items():
         yield Finding(
-            WRONG,
+            ERROR,
             "names",
             f"peer {name}: {why}",
             "run 'weave connect' with the peer's IP address, or fix DNS resolution on this host",
@@ -257,15 +257,15 @@ def _clock() -> Finding:
     if time.time() < CLOCK_MIN_S:
         text = f"the date is {time.strftime('%Y-%m-%d', time.gmtime())}: the clock has never been set"
         return Finding(
-            WRONG, "clock", text, "set it with 'date -s', and synchronise it with chrony or systemd-timesyncd"
+            ERROR, "clock", text, "set it with 'date -s', and synchronise it with chrony or systemd-timesyncd"
         )
     timex = ctypes.create_string_buffer(TIMEX_SIZE)
     if _libc.adjtimex(timex) < 0:
-        return Finding(LOOK, "clock", "the kernel does not report whether the clock is synchronised", "")
+        return Finding(WARNING, "clock", "the kernel does not report whether the clock is synchronised", "")
     status = int.from_bytes(timex.raw[STATUS_OFFSET : STATUS_OFFSET + 4], "little")
     if status & UNSYNCHRONISED:
         text = "not synchronised: timestamps from different hosts may be inconsistent"
-        return Finding(LOOK, "clock", text, "install chrony, or enable systemd-timesyncd")
+        return Finding(WARNING, "clock", text, "install chrony, or enable systemd-timesyncd")
     return Finding(OK, "clock", "synchronised with a time server")
 
 
@@ -276,10 +276,10 @@ def _disk(settings: Settings) -> Finding:
         directory = directory.parent
     free = shutil.disk_usage(directory).free
     if not os.access(directory, os.W_OK):
-        return Finding(WRONG, "disk", f"{directory} is not writable", "make it writable for root, or use --data-dir")
+        return Finding(ERROR, "disk", f"{directory} is not writable", "make it writable for root, or use --data-dir")
     text = f"{free >> 20} MiB are free for the journal in {settings.data}"
     if free < FREE_MIN_BYTES:
-        return Finding(WRONG, "disk", text, "free some disk space: changes that cannot be saved are rejected")
+        return Finding(ERROR, "disk", text, "free some disk space: changes that cannot be saved are rejected")
     return Finding(OK, "disk", text)
 
 

@@ -133,7 +133,7 @@ class Checker(AgentPart):
             self._steps.cancel()
         self._steps = asyncio.create_task(keep_running("checking the services' ports", self._run_steps))
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Stop all checks."""
         if self._steps is not None:
             self._steps.cancel()

@@ -78,7 +78,7 @@ class AttachRoutes(AgentPart):
             is_by_hand=is_by_hand,
             workload=workload if workload.name else None,
         )
-        return answer(await self._requests.ask(lambda number: replace(event, request=number)))
+        return answer(await self._requests.submit(lambda number: replace(event, request=number)))
 
     def _known_path(self, container: str, netns: str) -> str:
         """Return the path by which a container's namespace is attached, because another would replace the interface."""
@@ -92,23 +92,23 @@ class AttachRoutes(AgentPart):
         form = await request.post()
         addresses = tuple(str(address) for address in form.getall("address", []))
         container, ifname = (str(form.get(name, "")) for name in ("container", "ifname"))
-        return answer(await self._requests.ask(lambda number: DetachRequested(number, container, ifname, addresses)))
+        return answer(await self._requests.submit(lambda number: DetachRequested(number, container, ifname, addresses)))
 
     async def _expose(self, request: web.Request) -> web.Response:
         form = await request.post()
         addresses, names = (tuple(str(item) for item in form.getall(field, [])) for field in ("address", "name"))
         masquerade = str(form.get("masquerade", "true")) == "true"
-        return answer(await self._requests.ask(lambda number: _expose_event(number, addresses, names, masquerade)))
+        return answer(await self._requests.submit(lambda number: _expose_event(number, addresses, names, masquerade)))
 
     async def _expose_cidr(self, request: web.Request) -> web.Response:
         cidr = f"{request.match_info['ip']}/{request.match_info['plen']}"
         masquerade = request.query.get("skipNAT") != "true"
-        reply = await self._requests.ask(lambda number: _expose_event(number, (cidr,), (), masquerade))
+        reply = await self._requests.submit(lambda number: _expose_event(number, (cidr,), (), masquerade))
         return web.Response(status=204) if isinstance(reply, Ok) else answer(reply)
 
     async def _hide(self, request: web.Request) -> web.Response:
         addresses = tuple(str(address) for address in (await request.post()).getall("address", []))
-        return answer(await self._requests.ask(lambda number: DetachRequested(number, *EXPOSED, addresses)))
+        return answer(await self._requests.submit(lambda number: DetachRequested(number, *EXPOSED, addresses)))
 
     async def _container_gone(self, request: web.Request) -> web.Response:
         form = await request.post()

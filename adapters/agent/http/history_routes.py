@@ -36,7 +36,7 @@ class HistoryRoutes(AgentPart):
         """Return the routes, both of which require root."""
         return routes_for(Audience.ROOT, [("GET", "/at", self._at), ("GET", "/why", self._why)])
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Cancel queued queries, without waiting for a running one."""
         self._worker.close()
 

@@ -58,7 +58,7 @@ class HttpServer(AgentPart):
         """Return the route through which `weave stop` stops the agent."""
         return (Route("POST", "/stop", self._stop, ROOT),)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Close all listeners."""
         for listener in self._listeners:
             await listener.close()
@@ -92,7 +92,7 @@ class HttpServer(AgentPart):
         return web.Response(status=403, text=f"changes require root and the control socket: {hint}\n")
 
     async def _stop(self, _request: web.Request) -> web.Response:
-        asyncio.get_running_loop().call_soon(partial(self._loop.stop, is_over=True))
+        asyncio.get_running_loop().call_soon(partial(self._loop.stop, is_final=True))
         return web.Response(status=204)
 
 

@@ -77,7 +77,7 @@ class StatusRoutes(AgentPart):
         """Mark the agent as ready. Scripts poll `/status` until it returns 200."""
         self._status.is_ready = True
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Cancel queued reports and templates."""
         self._writing.close()
         self._rendering.close()

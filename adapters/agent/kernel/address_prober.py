@@ -38,7 +38,7 @@ class Prober(Protocol):
     def fileno(self) -> int:
         """Return the descriptor to poll for replies."""
 
-    def ask(self, addresses: Iterable[Ip]) -> None:
+    def probe(self, addresses: Iterable[Ip]) -> None:
         """Send a request for each address. Raises: OSError."""
 
     def read(self) -> Iterable[tuple[Ip, str]]:
@@ -70,23 +70,23 @@ class AddressProber(AgentPart):
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
         """Handle `ProbeAddresses`."""
-        return {ProbeAddresses: self.ask}
+        return {ProbeAddresses: self.probe}
 
     async def run(self) -> None:
         """Read replies until cancelled."""
         await keep_reading(self._prober.fileno(), self._read)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Close the sockets."""
         self._prober.close()
 
-    def ask(self, effect: ProbeAddresses) -> None:
+    def probe(self, effect: ProbeAddresses) -> None:
         """Probe addresses and report the result.
 
         If the requests cannot be sent, the addresses are considered free, and the error is logged once.
         """
         try:
-            self._prober.ask(ipaddress.ip_address(address_text(address)) for address in effect.addresses)
+            self._prober.probe(ipaddress.ip_address(address_text(address)) for address in effect.addresses)
         except OSError as error:
             message = f"cannot probe for duplicate addresses: {error.strerror or error}"
             if message != self._last_error:

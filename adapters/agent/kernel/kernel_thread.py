@@ -57,17 +57,17 @@ class KernelThread:
         *,
         report: Callable[[Event], None],
         fail: Callable[[BaseException, str], None],
-        note: WriteLog,
+        log: WriteLog,
     ) -> None:
         """Create the thread. Must be called on the asyncio thread, where all three callbacks will run.
 
-        `report` receives events, `fail` receives bugs, and `note` receives log messages.
+        `report` receives events, `fail` receives bugs, and `log` receives log messages.
         """
         self._asyncio = asyncio.get_running_loop()
         self._driver = driver
         self._report = report
         self._fail = fail
-        self._note = note
+        self._log = log
         self._thread = ThreadPoolExecutor(1, "kernel")
         self._retry_s = RETRY_MIN_S
         self._retry: asyncio.TimerHandle | None = None
@@ -139,7 +139,7 @@ class KernelThread:
         if self._is_closed:
             return
         text = f"cannot read kernel state, so changes to container interfaces are delayed: {reason}; retrying"
-        self._note(LogLevel.WARNING, f"{text} in {self._retry_s:g} s")
+        self._log(LogLevel.WARNING, f"{text} in {self._retry_s:g} s")
         self._retry = self._asyncio.call_later(self._retry_s, self.observe, part)
         self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 

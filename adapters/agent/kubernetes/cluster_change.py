@@ -93,12 +93,12 @@ def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Call
 class ClusterChange(AgentPart):
     """Saves the identity of the cluster, or raises an alarm if it is not the one to which the journal belongs."""
 
-    def __init__(self, data: Path, access: ApiAccess, identity: Callable[[], Awaitable[str]], note: WriteLog) -> None:
+    def __init__(self, data: Path, access: ApiAccess, identity: Callable[[], Awaitable[str]], log: WriteLog) -> None:
         """`data` is the directory of the journal. `identity` waits until the API server has reported it."""
         self._data = data
         self._access = access
         self._identity = identity
-        self._note = note
+        self._log = log
         self._alarm = ""
 
     def alarm(self) -> str:
@@ -114,11 +114,11 @@ class ClusterChange(AgentPart):
                 "this node, run 'weave reset' on it, and restart its agent. If the cluster was only rebuilt around "
                 f"the same nodes, delete {self._data / CLUSTER_FILE} and restart the agent"
             )
-            self._note(LogLevel.WARNING, self._alarm)
+            self._log(LogLevel.WARNING, self._alarm)
             return
         current = Membership(cluster, self._access.fingerprint(), saved.former_peers if saved else ())
         if current != saved and (warning := await asyncio.to_thread(_try_to_save, self._data, current)):
-            self._note(LogLevel.WARNING, warning)
+            self._log(LogLevel.WARNING, warning)
 
 
 async def _current_cluster(access: ApiAccess, known: Membership) -> str:

@@ -36,17 +36,17 @@ class NetworkConfigWriter(AgentPart):
         connector: Connector,
         address: str,
         offer: Callable[[], Awaitable[None]],
-        note: WriteLog,
+        log: WriteLog,
     ) -> None:
         """`address` is the host's required overlay address; empty for any.
 
-        `offer` writes the configuration, or raises InstallError. `note` logs a message, given its level and text.
+        `offer` writes the configuration, or raises InstallError. `log` logs a message, given its level and text.
         """
         self._offer = offer
         self._submit = submit
         self._connector = connector
         self._address = address
-        self._note = note
+        self._log = log
 
     async def run(self) -> None:
         """Retry until the configuration is written."""
@@ -63,8 +63,8 @@ class NetworkConfigWriter(AgentPart):
             except CniError as error:
                 why = str(error)
                 if self._address and error.code == REFUSED:
-                    self._note(LogLevel.ERROR, f"this host cannot have {self._address} in the network: {why}")
+                    self._log(LogLevel.ERROR, f"this host cannot have {self._address} in the network: {why}")
                     self._address = ""
                     continue
-            self._note(LogLevel.WARNING, f"this node is not ready for pods yet: {why}")
+            self._log(LogLevel.WARNING, f"this node is not ready for pods yet: {why}")
             await asyncio.sleep(RETRY_S)

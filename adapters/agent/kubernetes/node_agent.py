@@ -83,7 +83,7 @@ class AgentInterface:
 
 
 def node_agent(
-    options: KubernetesOptions, replica: Replica, submit: SubmitCommand, report: Callable[[Event], None], note: WriteLog
+    options: KubernetesOptions, replica: Replica, submit: SubmitCommand, report: Callable[[Event], None], log: WriteLog
 ) -> NodeAgent:
     """Return the part of an agent that talks to the API server. Raises: AccessError."""
 
@@ -103,7 +103,7 @@ def node_agent(
     side = AgentInterface(
         submit, report, lambda: nodes.wants_list, workloads, universe, nodes.division, policy_copy, cluster_policies
     )
-    return NodeAgent(load_api_access(options, os.environ), options, side, note)
+    return NodeAgent(load_api_access(options, os.environ), options, side, log)
 
 
 async def read_cluster_identity(client: ApiClient) -> str:
@@ -118,15 +118,15 @@ async def read_cluster_identity(client: ApiClient) -> str:
 class NodeAgent(AgentPart):
     """Connects one agent with the API server of its cluster."""
 
-    def __init__(self, access: ApiAccess, options: KubernetesOptions, agent: AgentInterface, note: WriteLog) -> None:
-        """`note` logs a message, given its level and text."""
+    def __init__(self, access: ApiAccess, options: KubernetesOptions, agent: AgentInterface, log: WriteLog) -> None:
+        """`log` logs a message, given its level and text."""
         self.access = access
         self.with_host_port: dict[str, None] = {}
         """The local pods that request a `hostPort`, as `namespace/name`."""
         self._client = ApiClient(access)
         self._node = node = options.node
         self._agent = agent
-        self._note = note
+        self._log = log
         self._cluster = ""
         self._is_identified = asyncio.Event()
         self._nodes: dict[str, Node] = {}
@@ -134,7 +134,7 @@ class NodeAgent(AgentPart):
         self._version = 0
         """The resource version of the node list."""
         self._divided_among: tuple[str, ...] = ()
-        self._division = RangeDivision(self._client, agent.universe, agent.division, self._divided, note)
+        self._division = RangeDivision(self._client, agent.universe, agent.division, self._divided, log)
         self._pods: dict[str, SetWorkload] = {}
         self._unpublished: dict[str, SetWorkload] = {}
         self._before = {workload.uid: workload for workload in agent.workloads()}
@@ -300,7 +300,7 @@ class NodeAgent(AgentPart):
             try:
                 await self._client.patch(f"{NODES}/{self._node}/status", {"status": {"conditions": [condition]}})
             except ApiError as error:
-                self._note(
+                self._log(
                     LogLevel.WARNING,
                     f"cannot mark the network as available in the status of node {self._node}: {error}",
                 )
@@ -358,7 +358,7 @@ class NodeAgent(AgentPart):
                 workload = self._unpublished.pop(next(iter(self._unpublished)))
                 reply = await self._agent.submit(workload)
                 if isinstance(reply, Refusal):
-                    self._note(LogLevel.WARNING, f"labels and ports of a pod are not published: {reply.why}")
+                    self._log(LogLevel.WARNING, f"labels and ports of a pod are not published: {reply.why}")
 
     # Helpers.
 
@@ -369,7 +369,7 @@ class NodeAgent(AgentPart):
         else:
             self._errors.pop(what, None)
         if bool(self._errors) != was_unreachable:
-            self._note(
+            self._log(
                 *((LogLevel.WARNING, self.alarm()) if self._errors else (LogLevel.INFO, "the API server answers again"))
             )
 

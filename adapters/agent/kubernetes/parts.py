@@ -19,7 +19,7 @@ from core.log_level import WriteLog
 
 
 def node_parts(
-    node: NodeAgent, settings: Settings, submit: SubmitCommand, connector: Connector, note: WriteLog
+    node: NodeAgent, settings: Settings, submit: SubmitCommand, connector: Connector, log: WriteLog
 ) -> list[AgentPart]:
     """Return the components, including `node`."""
     options, universe = settings.of(KubernetesOptions), settings.config.universe
@@ -27,9 +27,9 @@ def node_parts(
     plugins = NodePlugins(os.environ, lambda: node.with_host_port)
     return [
         node,
-        ClusterChange(settings.data, node.access, node.cluster_identity, note),
+        ClusterChange(settings.data, node.access, node.cluster_identity, log),
         plugins,
-        NetworkConfigWriter(submit, connector, options.expose, plugins.offer, note),
+        NetworkConfigWriter(submit, connector, options.expose, plugins.offer, log),
         ServiceRanges(ApiClient(node.access), () if universe is None else tuple(map(str, universe.parts)), os.environ),
-        Removal(ApiClient(node.access), os.environ, note),
+        Removal(ApiClient(node.access), os.environ, log),
     ]

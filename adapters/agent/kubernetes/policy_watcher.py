@@ -212,7 +212,7 @@ class PolicyWatch:
         self._listed[kind] = {key_of(kind, item): self._text(kind, item) for item in items}
         if len(self._listed) == len(PATHS):
             documents = (text for texts in self._listed.values() for text in texts.values())
-            self._report(PoliciesListed(tuple(documents), is_whole=True))
+            self._report(PoliciesListed(tuple(documents), is_full_sync=True))
 
     def _changed(self, kind: str, change: str, item: Json, _version: int) -> None:
         key, text = key_of(kind, item), self._text(kind, item)

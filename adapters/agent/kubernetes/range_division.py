@@ -46,18 +46,18 @@ class RangeDivision:
         universe: str,
         division: Callable[[], tuple[str, ...]],
         report: Callable[[tuple[str, ...]], None],
-        note: WriteLog,
+        log: WriteLog,
     ) -> None:
         """`universe` is the range; empty if its division is not stored in the API server.
 
         `division` returns what this node knows or proposes, `report` is called whenever the effective division changes,
-        and `note` logs a message, given its level and text.
+        and `log` logs a message, given its level and text.
         """
         self._client = client
         self._universe = universe
         self._division = division
         self._report = report
-        self._note = note
+        self._log = log
         self._kept: tuple[str, ...] = ()
         self._is_doubted = asyncio.Event()
         self.problem = ""
@@ -112,7 +112,7 @@ class RangeDivision:
             "an address before it does: apply the manifest of this version"
         )
         if is_new:
-            self._note(LogLevel.WARNING, self.problem)
+            self._log(LogLevel.WARNING, self.problem)
 
 
 async def keep(client: ApiClient, universe: str, names: tuple[str, ...]) -> tuple[str, ...]:

@@ -51,7 +51,7 @@ class ServiceRanges(AgentPart):
                 self._listed = [cidr for item in items for cidr in ranges_of(item)]
                 await pause(CHECK_S)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Close the connections."""
         await self._client.close()
 

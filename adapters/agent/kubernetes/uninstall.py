@@ -51,11 +51,11 @@ ANSWER_S, PAUSE_S = 3.0, 0.5
 class Removal(AgentPart):
     """Decides whether to clean up the node when its agent exits; `is_removed` has the result."""
 
-    def __init__(self, client: ApiClient, env: Mapping[str, str], note: WriteLog) -> None:
-        """`note` logs a message, given its level and text."""
+    def __init__(self, client: ApiClient, env: Mapping[str, str], log: WriteLog) -> None:
+        """`log` logs a message, given its level and text."""
         self._client = client
         self._mark = _mark(env)
-        self._note = note
+        self._log = log
         namespace, _, self._name = env.get(VARIABLE, "").partition("/")
         self._where = f"/apis/apps/v1/namespaces/{namespace}/daemonsets", f"metadata.name={self._name}"
         self._config_map = f"/api/v1/namespaces/{namespace}/configmaps", f"metadata.name={INSTALLED}"
@@ -79,16 +79,16 @@ class Removal(AgentPart):
         for ended in asyncio.as_completed(self._following):
             await ended
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Decide whether the agent was removed, and stop watching."""
         if self._is_deleted and (why := await self._why_kept()):
-            self._note(
+            self._log(
                 LogLevel.WARNING,
                 f"DaemonSet {self._name} was deleted, but {why}, so this node is not cleaned and its pods keep their "
                 "addresses. Apply weavenet's manifest to start the agents again",
             )
         elif self._is_deleted:
-            self._note(LogLevel.INFO, "weavenet was removed from the cluster: cleaning this node")
+            self._log(LogLevel.INFO, "weavenet was removed from the cluster: cleaning this node")
             self._mark.touch()
         for task in self._following:
             task.cancel()

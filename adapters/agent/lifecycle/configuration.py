@@ -84,7 +84,7 @@ class Configuration(AgentPart):
             await asyncio.sleep(SYNC_POLL_S)
         await asyncio.to_thread(self._confirm_peers)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Record that the journal has the peers, if that has happened since the last poll."""
         if self._is_in_sync():
             self._confirm_peers()

@@ -47,7 +47,7 @@ ONLY_LOCAL_PASSWORD = "password specified, but peer requested an unencrypted con
 ONLY_REMOTE_PASSWORD = "no password specified, but peer requested an encrypted connection"
 """The messages of Weave Net."""
 NOT_ACCEPTED = "authentication failed: the peer rejected this host's password"
-WRONG = "authentication failed: the peer has a different password"
+WRONG_PASSWORD = "authentication failed: the peer has a different password"
 WEAVE_NET = "the peer runs Weave Net"
 TOO_MANY = "rate limited: too many failed handshakes with this address"
 PEER_THROTTLES = "rate limited by the peer: too many failed handshakes from this host's address"
@@ -277,7 +277,7 @@ class Handshake:
 
     def _on_proof(self, data: bytes) -> bytes:
         if not hmac.compare_digest(data, self._their_proof):
-            self._refuse(Problem.WRONG_PASSWORD, WRONG)
+            self._refuse(Problem.WRONG_PASSWORD, WRONG_PASSWORD)
             return b""
         self.outcome, self._agreed = self._agreed, None
         return b"" if self._is_dialler else self._our_proof

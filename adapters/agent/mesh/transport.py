@@ -93,16 +93,16 @@ class Transport(AgentPart):
         key: bytes | None = None,
         keyring: Keyring | None = None,
         take_stream: Callable[[bytes, socket.socket], object] = lambda *_: None,
-        note: WriteLog = lambda *_: None,
+        log: WriteLog = lambda *_: None,
     ) -> None:
         """Prepare to listen on `port` of `host`, or of all addresses if `host` is empty.
 
         `key` is derived from the password; None without one. `keyring` stores the secrets of connections. `take_stream`
         is called with a connection that requests a TCP stream, and the tag of its tunnel. It must duplicate the socket
-        to keep it. `note` logs a message, given its level and text.
+        to keep it. `log` logs a message, given its level and text.
         """
         self._report = report
-        self._note = note
+        self._log = log
         self._authenticator = Authenticator(key)
         self._keyring = keyring or Keyring()
         self._take_stream = take_stream
@@ -135,7 +135,7 @@ class Transport(AgentPart):
     async def start(self) -> None:
         """Start to listen for connections. Raises: TransportError."""
         if self._authenticator.warning:
-            self._note(LogLevel.WARNING, self._authenticator.warning)
+            self._log(LogLevel.WARNING, self._authenticator.warning)
         try:
             if self._host:
                 self._server = await asyncio.start_server(self._on_accept, self._host, self._port, limit=READ_SIZE)
@@ -150,7 +150,7 @@ class Transport(AgentPart):
             where = HostPort(self._host or "*", self._port)
             raise TransportError(f"cannot listen on TCP {where}: {_error_text(error)}; {hint}") from error
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Send what is queued and close all connections, without further events. Takes at most `CLOSE_TIMEOUT_S`."""
         if self._server is not None:
             self._server.close()
@@ -192,7 +192,7 @@ class Transport(AgentPart):
             self._spawn(_close(connection.reader, connection.writer), self._closing)
 
     def _hang_up(self, effect: Hangup) -> None:
-        self._note(LogLevel.INFO, f"link {effect.link}: closing the connection: {effect.reason}")
+        self._log(LogLevel.INFO, f"link {effect.link}: closing the connection: {effect.reason}")
         self.hangup(effect.link)
 
     async def _dial(self, target: str) -> None:

@@ -55,7 +55,7 @@ class Recorder:
     """One recording. Used on the asyncio thread."""
 
     def __init__(
-        self, path: Path, *, size_max: int, note: WriteLog, create: Callable[[Path], int] | None = None
+        self, path: Path, *, size_max: int, log: WriteLog, create: Callable[[Path], int] | None = None
     ) -> None:
         """Prepare a recording of at most `size_max` bytes at `path`. No file is touched before `begin`.
 
@@ -66,7 +66,7 @@ class Recorder:
         self._create = create or _create
         self._size = 0
         self._size_max = size_max
-        self._log = note
+        self._log = log
         self._writer: _Writer | None = None
         self._is_recording = False
         self._is_end_logged = False
@@ -196,7 +196,7 @@ class Recording(AgentPart):
         """Start recording. `main` starts this last, so that a failed startup does not replace the last recording."""
         self._recorder.begin(*self._initial_state)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """End the recording and flush it."""
         self._recorder.end("the agent was stopped")
         self._recorder.close()

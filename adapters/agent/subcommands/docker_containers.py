@@ -12,14 +12,14 @@ from collections.abc import Mapping
 from typing import Any
 
 from adapters.agent.children.docker_proxy import install_shims
-from adapters.shared.command_line import Failure, tell
+from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.dns.container_resolv_conf import restored, uses_weave_dns
 from adapters.shared.dns.container_resolv_conf_file import change_resolv_conf
 from adapters.shared.docker.client import Docker, DockerError, Missing
 from adapters.shared.docker.etc_hosts import BEGIN, HostsError, change_file, hosts_text, merged, without_dns
 from adapters.shared.docker.proxy import SHIM, ProxyError, tls_contexts
 from adapters.shared.options.settings import Settings
-from core.defaults import DOCKER_NETWORK, NAME_SERVER
+from core.defaults import DNS_SERVER, DOCKER_NETWORK
 
 TIMEOUT_S = 5.0
 """The timeout for Docker API requests. A hung daemon must not keep weavenet from stopping."""
@@ -48,7 +48,7 @@ def release(settings: Settings) -> None:
     for description in asyncio.run(_containers(settings, only_running=False)):
         _restore(description, is_for_good=True)
         if problem := _remaining_dependency(description, settings.config.domain):
-            tell(f"WARNING: container {description['Name'][1:]} {problem}")
+            print_stderr(f"WARNING: container {description['Name'][1:]} {problem}")
 
 
 def _restore(description: Description, *, is_for_good: bool) -> None:
@@ -70,7 +70,7 @@ def _restore(description: Description, *, is_for_good: bool) -> None:
         if container in description["HostsPath"] and (config.get("Entrypoint") or [""])[0] == SHIM:
             change_file(description["HostsPath"], container, "hosts", change_hosts)
     except HostsError as error:
-        tell(f"WARNING: DNS may not work in container {description['Name'][1:]} until it is restarted: {error}")
+        print_stderr(f"WARNING: DNS may not work in container {description['Name'][1:]} until it is restarted: {error}")
 
 
 def _remaining_dependency(description: Description, domain: str) -> str:
@@ -78,7 +78,7 @@ def _remaining_dependency(description: Description, domain: str) -> str:
     if DOCKER_NETWORK in (description["NetworkSettings"].get("Networks") or ()):
         return "is on the Docker network weave and cannot start without weavenet: recreate it on another network"
     servers = description["HostConfig"].get("Dns") or []
-    if len(servers) == 1 and (servers == [NAME_SERVER] or domain in (description["HostConfig"].get("DnsSearch") or ())):
+    if len(servers) == 1 and (servers == [DNS_SERVER] or domain in (description["HostConfig"].get("DnsSearch") or ())):
         return f"is configured to use weavenet's DNS server {servers[0]} and cannot resolve names: recreate it"
     return ""
 
@@ -102,5 +102,5 @@ async def _inspect(docker: Docker, container: str) -> Description | None:
         return await docker.container(container)
     except DockerError as error:
         if not isinstance(error, Missing):
-            tell(f"WARNING: DNS may not work in container {container[:12]} until it is restarted: {error}")
+            print_stderr(f"WARNING: DNS may not work in container {container[:12]} until it is restarted: {error}")
         return None

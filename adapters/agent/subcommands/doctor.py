@@ -10,7 +10,7 @@ from adapters.agent import main
 from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.last_launch import last_settings
 from adapters.shared.problems import finding_text
-from core.health.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import ERROR, OK, WARNING, Finding
 
 SAME_CHECK_MAX = 10
 """The maximum number of findings printed per check: one firewall may block two hundred peers."""
@@ -26,13 +26,13 @@ def doctor(args: list[str]) -> int:
         if args
         else sanitize_for_terminal(summary(findings))
     )
-    return int(any(finding.verdict == WRONG for finding in findings))
+    return int(any(finding.verdict == ERROR for finding in findings))
 
 
 def summary(findings: Sequence[Finding]) -> str:
     """Return the failures, then the warnings, then the number of checks that passed."""
     text = ""
-    for verdict in (WRONG, LOOK):
+    for verdict in (ERROR, WARNING):
         for check in dict.fromkeys(finding.what for finding in findings):
             same = [finding for finding in findings if (finding.verdict, finding.what) == (verdict, check)]
             text += "".join(map(finding_text, same[:SAME_CHECK_MAX]))

@@ -8,7 +8,7 @@ from adapters.agent import main
 from adapters.agent.children.handover import stop_processes
 from adapters.agent.storage.journal_file import JournalError
 from adapters.agent.subcommands import docker_containers
-from adapters.shared.command_line import Failure, tell
+from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.docker.proxy import STATIC_ADDRESSES_FILE
 from adapters.shared.last_launch import last_settings, record_data_directory
 from adapters.shared.options.settings import Settings, runtime_directory
@@ -23,7 +23,7 @@ def stop(_args: list[str]) -> int:
     try:
         docker_containers.restore_dns_servers(last_settings())
     except Failure as error:
-        tell(f"WARNING: DNS may not work in Docker containers until the next launch: {error}")
+        print_stderr(f"WARNING: DNS may not work in Docker containers until the next launch: {error}")
     return 0
 
 

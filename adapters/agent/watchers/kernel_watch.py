@@ -53,7 +53,7 @@ class KernelWatch(AgentPart):
             self._report(KernelChanged())
             raise
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Close the sockets."""
         self._monitor.close()
 

@@ -19,7 +19,7 @@ from core.log_level import LogLevel, WriteLog
 class Sleeve(Protocol):
     """The agent's side of that process: `datapath/sleeve/process.py`."""
 
-    is_over: bool
+    is_final: bool
     """Whether to stop the process when the agent exits."""
     deaths: int
     """How often it has died."""
@@ -45,10 +45,10 @@ class SleeveWatch(AgentPart):
         """Start reading messages."""
         asyncio.get_running_loop().add_reader(self._sleeve.fileno(), self._read)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Stop reading. The datapath driver, which is closed later, disconnects from the process."""
         asyncio.get_running_loop().remove_reader(self._sleeve.fileno())
-        self._sleeve.is_over = is_over
+        self._sleeve.is_final = is_final
 
     def _read(self) -> None:
         deaths = self._sleeve.deaths

@@ -62,7 +62,7 @@ class UnderlayWatch(AgentPart):
             previous = event
             await self._wait_for_change(links)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Stop watching the kernel."""
         self._underlay.close()
 

@@ -72,7 +72,7 @@ class WebUiRoutes(AgentPart):
         """The number of clients of the event stream."""
         return self._event_stream.looking
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Close all event streams. Otherwise the server's shutdown would wait for them."""
         for task in tuple(self._streams):
             task.cancel()

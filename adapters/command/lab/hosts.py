@@ -23,7 +23,7 @@ from types import TracebackType
 from adapters.command.lab import kernel
 from adapters.command.lab.file import Container, Host, LabError, LabFile, Link
 from adapters.command.lab.kernel import Namespace
-from core.defaults import DNS_DOMAIN, NAME_SERVER
+from core.defaults import DNS_DOMAIN, DNS_SERVER
 
 UNDERLAY = ipaddress.IPv4Network("198.18.0.0/15")
 LINK_PREFIX = 30
@@ -191,7 +191,7 @@ class Lab:
             if host.launch is not None:
                 self._weave(host.name, "expose")
                 resolver = kernel.directory(self.file.name, host.name) / RESOLVER_NAME
-                resolver.write_text(f"nameserver {NAME_SERVER}\nsearch {DOMAIN}\n")
+                resolver.write_text(f"nameserver {DNS_SERVER}\nsearch {DOMAIN}\n")
 
     def _weave(self, host: str, *args: str) -> str:
         result = self.run(host, "weave", *args, timeout_s=ATTACH_TIMEOUT_S)

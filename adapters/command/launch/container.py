@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from adapters.command.common import ask_raw as ask_agent
-from adapters.command.docker_queries import ask, ask_raw, load
+from adapters.command.common import send_request_raw as request_agent
+from adapters.command.docker_queries import load, send_request, send_request_raw
 from adapters.command.launch.daemon import READY_TIMEOUT_S, Progress, is_ready
 from adapters.shared import saved_config
 from adapters.shared.agent_client import AgentError, NotRunning
@@ -161,13 +161,13 @@ def _run(
     """Create and start the container, and remove it if the agent does not start. Raises: as `launch`."""
     ready = settings.runtime / READY
     ready.unlink(missing_ok=True)
-    info = ask(agent_container.address, "GET", "/info")
+    info = send_request(agent_container.address, "GET", "/info")
     body = description(settings, args, env, agent_container, str(info["DockerRootDir"]), has_key=has_key)
     # Done first, because a failure below may leave a container behind.
     (settings.runtime / MARKER).write_text(json.dumps(agent_container._asdict()))
     try:
         container = _create(agent_container, body)
-        ask(agent_container.address, "POST", f"/containers/{container}/start")
+        send_request(agent_container.address, "POST", f"/containers/{container}/start")
         _wait_until_ready(agent_container.address, container, ready)
     except BaseException:
         with contextlib.suppress(LaunchError, DockerError):
@@ -190,7 +190,7 @@ def description(
     if has_key:
         internal_args += [KEY_FILE_OPTION, agent_container.key]
     # Inside the container, the machine ID and hostname are unavailable, and changes to resolv.conf are invisible.
-    resolv_conf = os.path.realpath(settings.name_server.resolv_conf)
+    resolv_conf = os.path.realpath(settings.dns_server.resolv_conf)
     internal_args += ["--name", settings.config.peer, "--nickname", settings.config.nickname]
     internal_args += ["--resolv-conf", f"{HOST}{resolv_conf}"]
     variables = {
@@ -298,7 +298,7 @@ def _state(agent_container: AgentContainer) -> str:
     Raises: DockerError.
     """
     try:
-        inspected = ask(agent_container.address, "GET", f"{_path(agent_container)}/json")
+        inspected = send_request(agent_container.address, "GET", f"{_path(agent_container)}/json")
     except Missing:
         return GONE
     return str(inspected["State"]["Status"]) if LABEL in (inspected["Config"]["Labels"] or {}) else GONE
@@ -309,7 +309,7 @@ def _stop_agent(agent_container: AgentContainer) -> None:
     try:
         # Otherwise Docker would start it again.
         _retry(
-            lambda: ask(
+            lambda: send_request(
                 agent_container.address, "POST", f"{_path(agent_container)}/update", {"RestartPolicy": {"Name": "no"}}
             )
         )
@@ -329,7 +329,7 @@ def _request_stop() -> bool:
     Return False if the agent has only just started and is not listening yet.
     """
     try:
-        ask_agent("POST", "/stop")
+        request_agent("POST", "/stop")
     except NotRunning:
         return False
     except AgentError:
@@ -343,9 +343,13 @@ def _remove(agent_container: AgentContainer, runtime: Path) -> None:
         # Another process may remove it at the same time.
         with contextlib.suppress(Missing):
             _retry(
-                lambda: ask(agent_container.address, "POST", f"{_path(agent_container)}/stop?t={STOP_TIMEOUT_S:.0f}")
+                lambda: send_request(
+                    agent_container.address, "POST", f"{_path(agent_container)}/stop?t={STOP_TIMEOUT_S:.0f}"
+                )
             )
-            _retry(lambda: ask(agent_container.address, "DELETE", f"{_path(agent_container)}?force=true&v=true"))
+            _retry(
+                lambda: send_request(agent_container.address, "DELETE", f"{_path(agent_container)}?force=true&v=true")
+            )
     (runtime / MARKER).unlink(missing_ok=True)
 
 
@@ -366,11 +370,11 @@ def _create(agent_container: AgentContainer, body: Mapping[str, Any]) -> str:
     request = (agent_container.address, "POST", f"/containers/create?name={quote(agent_container.name, safe='')}", body)
     name = str(body["Image"])
     try:
-        return str(ask(*request)["Id"])
+        return str(send_request(*request)["Id"])
     except Missing:
         _load(agent_container, name)
     try:
-        return str(ask(*request)["Id"])
+        return str(send_request(*request)["Id"])
     except Missing as error:
         raise LaunchError(_no_image(agent_container, name)) from error
 
@@ -395,7 +399,7 @@ def _wait_until_ready(docker: str, container: str, ready: Path) -> None:
     while time.monotonic() < deadline:
         progress.report_if_slow()
         # The state is read before the message: if the container has ended by then, its message is complete.
-        state = ask(docker, "GET", f"/containers/{container}/json")["State"]
+        state = send_request(docker, "GET", f"/containers/{container}/json")["State"]
         report = ready.read_text() if ready.exists() else ""
         if report.endswith("\n") and is_ready(report):
             return
@@ -411,7 +415,7 @@ def _wait_until_ready(docker: str, container: str, ready: Path) -> None:
 
 
 def _log(docker: str, container: str, lines: int = LOG_LINES) -> str:
-    raw = ask_raw(docker, "GET", f"/containers/{container}/logs?stdout=1&stderr=1&tail={lines}")
+    raw = send_request_raw(docker, "GET", f"/containers/{container}/logs?stdout=1&stderr=1&tail={lines}")
     messages = []
     while len(raw) >= 8:
         # Each frame has an eight-byte header, which ends with the payload size. Source: Docker's raw stream.

@@ -17,7 +17,7 @@ from pathlib import Path
 from adapters.command.common import control_socket
 from adapters.command.launch import container, daemon
 from adapters.shared import saved_config, systemd_unit
-from adapters.shared.agent_client import AgentError, Refused, RouteNotFound, ask
+from adapters.shared.agent_client import AgentError, Refused, RouteNotFound, send_request
 from adapters.shared.agent_process import last_options
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import warn
@@ -34,7 +34,7 @@ TIMEOUT_S = 10.0
 def key_fingerprints() -> list[str] | None:
     """Return the `password.fingerprints` of the agent; None if it is too old to report them. Raises: AgentError."""
     try:
-        return list(json.loads(ask(control_socket(), "GET", "/key-fingerprints", timeout_s=TIMEOUT_S)))
+        return list(json.loads(send_request(control_socket(), "GET", "/key-fingerprints", timeout_s=TIMEOUT_S)))
     except (RouteNotFound, Refused):
         return None
 

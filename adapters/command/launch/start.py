@@ -14,7 +14,7 @@ from adapters.command import docker_queries
 from adapters.command.launch import container, daemon, docker_tls, running_agent, systemd, token
 from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save, unused_password_warning
 from adapters.shared import agent_process, etc_default_weave, saved_config, systemd_unit
-from adapters.shared.command_line import Failure, is_terminal, protect_files, show, tell, warn
+from adapters.shared.command_line import Failure, is_terminal, print_stderr, protect_files, show, warn
 from adapters.shared.docker.client import DockerError
 from adapters.shared.last_launch import last_settings, settings_of
 from adapters.shared.launch.dropped_options import dropped_warnings
@@ -55,7 +55,7 @@ def launch(args: list[str], secret: str) -> int:
         started = _start(plan, secret)
     if started is None:
         has_token = plan.prints_token and plan.previous.config.token
-        tell(agent_process.ALREADY_RUNNING + (" 'weave token' prints the join line." if has_token else ""))
+        print_stderr(agent_process.ALREADY_RUNNING + (" 'weave token' prints the join line." if has_token else ""))
         return agent_process.EXIT_RUNNING
     env = _agent_environment(os.environ, is_unit=plan.uses_unit)
     args = agent_process.last_options(plan.settings.runtime)

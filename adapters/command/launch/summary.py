@@ -13,7 +13,7 @@ from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.problems import TIMEOUT_S, fetch_problems
 from core.defaults import DOCKER_NETWORK
-from core.health.diagnostic import WRONG
+from core.health.diagnostic import ERROR
 
 CONNECT_S = 4.0
 """How long to wait for a first connection. The kernel takes three seconds to find that a neighbour is down."""
@@ -68,7 +68,7 @@ def _connections(settings: Settings) -> Iterator[str]:
         more = f" and {len(names) - SHOWN_MAX} more" if names[SHOWN_MAX:] else ""
         yield f"It is connected to {', '.join(names[:SHOWN_MAX])}{more}."
     problems = fetch_problems(settings.socket)
-    problems = [problem for problem in problems if problem.verdict == WRONG or (problem.what == "peers" and not names)]
+    problems = [problem for problem in problems if problem.verdict == ERROR or (problem.what == "peers" and not names)]
     if problems:
         is_waiting = not names and any(problem.what in ("peers", "peer name") for problem in problems)
         yield "It is not connected yet, and keeps retrying:" if is_waiting else "Problems:"

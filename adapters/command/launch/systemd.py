@@ -144,27 +144,27 @@ def _systemctl_or_fail(*args: str) -> None:
 
 def _wait_until_ready(read_fd: int) -> None:
     """Wait until the agent reports that it is ready. Raises: LaunchError with its error."""
-    received, is_over = b"", False
+    received, is_finished = b"", False
     begin_s, progress = time.monotonic(), Progress(lambda: _log(1))
     next_poll_s = begin_s + POLL_S
     while time.monotonic() - begin_s < daemon.READY_TIMEOUT_S:
         # The report of an agent that has exited is still in the pipe.
-        if select.select([read_fd], [], [], 0 if is_over else 0.1)[0]:
+        if select.select([read_fd], [], [], 0 if is_finished else 0.1)[0]:
             data = os.read(read_fd, 65_536)
             received += data
             if data:
                 continue
-            is_over = True
-        if is_over:
+            is_finished = True
+        if is_finished:
             break
         if time.monotonic() > next_poll_s:
             state, next_poll_s = unit.state(), time.monotonic() + POLL_S
-            is_over = state is None or state.is_over
+            is_finished = state is None or state.is_inactive
         progress.report_if_slow()
     report = received.decode(errors="replace").strip()
-    if is_over and is_ready(report):
+    if is_finished and is_ready(report):
         return
-    if not is_over:
+    if not is_finished:
         report = f"the agent was not ready within {daemon.READY_TIMEOUT_S:.0f} seconds"
     raise LaunchError(
         report

@@ -44,7 +44,7 @@ def cidrs_of(link: Description) -> tuple[str, ...]:
 
 def docker(method: str, path: str, body: Description | None = None) -> Any:  # JSON of any kind
     """Return the response of the Docker daemon. Raises: DockerError."""
-    return docker_queries.ask(docker_queries.address(os.environ), method, path, body)
+    return docker_queries.send_request(docker_queries.address(os.environ), method, path, body)
 
 
 def inspect(container: str) -> Description | None:

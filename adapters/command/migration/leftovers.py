@@ -54,7 +54,7 @@ def rule_steps(settings: Settings, *, keeps_dns: bool = False) -> Iterator[Step]
 
     `keeps_dns` leaves those that admit DNS queries, which the agent may not have replaced with its own yet.
     """
-    bridge, docker_bridge, port = settings.config.bridge, settings.name_server.docker_bridge, settings.config.port
+    bridge, docker_bridge, port = settings.config.bridge, settings.dns_server.docker_bridge, settings.config.port
     for program, saved in firewall.saved_rules().items():
         for args in firewall.removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
             if keeps_dns and args[-4:] == ["--dport", "53", "-j", "ACCEPT"]:

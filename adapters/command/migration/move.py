@@ -174,13 +174,13 @@ def _attempt(router: Router, saved: State, start_agent: Callable[[], None]) -> i
 
 def _complete(saved: State) -> int:
     try:
-        is_whole = _carry_over(saved)
+        is_complete = _carry_over(saved)
     except KeyboardInterrupt as error:
         raise Failure("the migration of this host is incomplete; run 'weave import' again to complete it") from error
     saved.phase = Phase.MIGRATED
     saved.save()
     log("This host is migrated. 'weave status' shows the hosts that remain")
-    return 0 if is_whole else 1
+    return 0 if is_complete else 1
 
 
 def _prepare_and_switch(router: Router, saved: State, *, is_first: bool) -> None:

@@ -81,7 +81,7 @@ def revert(dead: Sequence[str], *, is_dry: bool) -> None:
     if saved is None or router is None or not saved.launch:
         raise Failure("this host cannot go back: it was not migrated live, or Weave Net's container has been removed")
     if saved.phase != Phase.REVERTING:
-        _note_agent_state(saved, router)
+        _record_agent_state(saved, router)
     others = {name: label for name, label in saved.others.items() if name not in dead and label not in dead}
     if others and not saved.old.domain:
         raise Failure("hosts that go back signal each other through Weave Net's DNS, which was off (--no-dns)")
@@ -104,7 +104,7 @@ def revert(dead: Sequence[str], *, is_dry: bool) -> None:
     log("This host runs Weave Net again")
 
 
-def _note_agent_state(saved: State, router: Router) -> None:
+def _record_agent_state(saved: State, router: Router) -> None:
     if router.is_running or not is_agent_running():
         raise Failure("the agent is not running, so its addresses are unknown; run 'weave launch --resume' first")
     report = json.loads(request_or_fail("GET", "/report?format=%7B%7Bjson%20.%7D%7D"))

@@ -51,7 +51,7 @@ def switch(router: Router, saved: State) -> bool:
             if parse_report(json.loads(report)).ranges != saved.old.ranges:
                 return False
             saved.report, saved.phase = report, Phase.SWITCHING
-            _note_what_to_carry_over(router, saved, known)
+            _record_what_to_carry_over(router, saved, known)
             saved.save()
             router.set_restart_policy("no")
             log("Stopping Weave Net")
@@ -154,7 +154,7 @@ def _prepare(router: Router, saved: State) -> list[interfaces.Interface]:
     return weave_interfaces
 
 
-def _note_what_to_carry_over(router: Router, saved: State, known: list[interfaces.Interface]) -> None:
+def _record_what_to_carry_over(router: Router, saved: State, known: list[interfaces.Interface]) -> None:
     """Record the DNS records, and the leases that have no interface that the agent will find."""
     endpoints = {cidr.partition("/")[0]: item.endpoint for item in known if item.endpoint for cidr in item.cidrs}
     saved.records = [

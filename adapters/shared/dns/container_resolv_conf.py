@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from adapters.shared.docker.etc_hosts import BEGIN, BLOCK, END
-from core.defaults import DNS_NO_RECURSION_ADDRESS, DOCKER_DNS_SERVER, NAME_SERVER, NAME_SERVER_IPV6
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DNS_SERVER_IPV6, DOCKER_DNS_SERVER
 
 REPLACED = "# replaced by Weave: "
 EMPTY_BLOCK = f"{BEGIN}\n{END}\n"
 
 
-def name_servers(configured: Sequence[str], ours: str) -> list[str]:
+def dns_servers(configured: Sequence[str], ours: str) -> list[str]:
     """Return the DNS servers of a container without a relay. Ours comes first, or the user's would answer NXDOMAIN."""
     users = [server for server in configured if server not in (ours, DNS_NO_RECURSION_ADDRESS)]
     return [DNS_NO_RECURSION_ADDRESS, *users] if users and ours not in configured else [ours, *users]
@@ -44,7 +44,7 @@ def uses_weave_dns(text: str) -> bool:
     """Return whether our DNS server is the first one in a file, directly or through a relay."""
     if text.startswith(f"{BEGIN}\nnameserver {DOCKER_DNS_SERVER}\n"):
         return True
-    return any(server in (NAME_SERVER, DNS_NO_RECURSION_ADDRESS, NAME_SERVER_IPV6) for server in servers_of(text)[:1])
+    return any(server in (DNS_SERVER, DNS_NO_RECURSION_ADDRESS, DNS_SERVER_IPV6) for server in servers_of(text)[:1])
 
 
 def servers_of(text: str) -> list[str]:

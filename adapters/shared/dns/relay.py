@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from core.defaults import DNS_NO_RECURSION_ADDRESS, DOCKER_DNS_SERVER, NAME_SERVER
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DOCKER_DNS_SERVER
 
 RELAYS_MAX = 2_048
 """Twice the port limit of a bridge."""
@@ -68,7 +68,7 @@ def relay_to(servers: Sequence[str], netns: str, ours: str) -> Relay | None:
         servers = tuple(str(ipaddress.ip_address(server)) for server in servers)
     except ValueError:
         return None
-    if not servers or any(server in (ours, NAME_SERVER, DNS_NO_RECURSION_ADDRESS) for server in servers):
+    if not servers or any(server in (ours, DNS_SERVER, DNS_NO_RECURSION_ADDRESS) for server in servers):
         return None
     # Without the relay, the queries reach whichever server really has the address. Only IPv4 can be diverted.
     address = DOCKER_DNS_SERVER if DOCKER_DNS_SERVER in servers or ":" in ours else ours

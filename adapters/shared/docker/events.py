@@ -37,12 +37,12 @@ class EventWatcher:
     """The event types to watch, as in `docker events --filter type=…`."""
     ACTIONS: tuple[str, ...] = ()
 
-    def __init__(self, docker: Docker, note: WriteLog) -> None:
+    def __init__(self, docker: Docker, log: WriteLog) -> None:
         self._docker = docker
         self._is_down = False
         self.is_connected = False
         """Whether Docker has responded, and its event stream is open."""
-        self._note = note
+        self._log = log
         self._pending: dict[tuple[Work, str], asyncio.Event] = {}
         """The jobs that are running or awaiting a retry. A job's event is set if it must run again."""
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -69,7 +69,7 @@ class EventWatcher:
                 is_agent = isinstance(cause, AgentError)
                 if not self._is_down:
                     service = "the agent" if is_agent else "Docker"
-                    self._note(
+                    self._log(
                         LogLevel.WARNING, f"{service} is unreachable, will retry: {str(cause) or 'event stream closed'}"
                     )
                 self._is_down = True
@@ -133,7 +133,7 @@ class EventWatcher:
                     elif error.status == NOT_FOUND:
                         # The container has been removed, which produces an event of its own.
                         continue
-                    self._note(LogLevel.DEBUG, f"{container[:12] or 'all containers'}: will retry, because {error}")
+                    self._log(LogLevel.DEBUG, f"{container[:12] or 'all containers'}: will retry, because {error}")
                     with contextlib.suppress(TimeoutError):
                         # A new event or a new agent cuts the backoff short. Up to Python 3.11, `asyncio.wait_for` would
                         # swallow a simultaneous cancellation, and `close` would hang.

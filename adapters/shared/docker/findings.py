@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from adapters.shared.agent_client import RouteNotFound, ask
+from adapters.shared.agent_client import RouteNotFound, send_request
 from adapters.shared.problems import TIMEOUT_S
 from core.health.diagnostic import Finding
 
@@ -13,7 +13,10 @@ from core.health.diagnostic import Finding
 def fetch_container_findings(control: Path | str) -> list[Finding]:
     """Return the findings of the agent at a control socket. Raises: AgentError."""
     try:
-        return [Finding(**item) for item in json.loads(ask(control, "GET", "/docker/findings", timeout_s=TIMEOUT_S))]
+        return [
+            Finding(**item)
+            for item in json.loads(send_request(control, "GET", "/docker/findings", timeout_s=TIMEOUT_S))
+        ]
     except RouteNotFound:
         # The agent is older, which the doctor reports.
         return []

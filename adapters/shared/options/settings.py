@@ -107,7 +107,7 @@ class Settings:
     """No MTU was set, so it follows the MTU of the underlay."""
     history_size_max: int
     """Bytes; 0 for no history."""
-    name_server: ServerOptions
+    dns_server: ServerOptions
     """Used only if `config.dns` is set."""
     proxy: ProxyOptions | None
     features: tuple[FeatureOptions, ...]
@@ -223,7 +223,7 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
         range_is_default=parsed.ipalloc_range is None,
         mtu_is_default=not mtu,
         history_size_max=number("--history-size", parsed.history_size, 0, HISTORY_MIB_MAX) * MIB,
-        name_server=_name_server(parsed, config, env),
+        dns_server=_dns_server(parsed, config, env),
         proxy=proxy and replace(proxy, log_level=level),
         features=features,
     )
@@ -353,7 +353,7 @@ def _ranges(parsed: argparse.Namespace) -> tuple[Universe | None, tuple[Subnet, 
     return universe, defaults
 
 
-def _name_server(parsed: argparse.Namespace, config: Config, env: Mapping[str, str]) -> ServerOptions:
+def _dns_server(parsed: argparse.Namespace, config: Config, env: Mapping[str, str]) -> ServerOptions:
     host, port = listen_address(parsed.dns_listen_address)
     return ServerOptions(
         domain=config.domain,

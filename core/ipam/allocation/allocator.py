@@ -592,10 +592,10 @@ class Allocator(Component):
         delay_of = partial(self._delay_of, {})
         for allocation in self._timeouts.expired(tuple(self._pending.values()), delay_of, is_idle=is_idle):
             if self._dequeue(allocation.key) is not None:
-                allocation.callback(self._context.barred)
-        if is_idle and self._context.barred:
+                allocation.callback(self._context.rejection)
+        if is_idle and self._context.rejection:
             for request in self._prime_requests:
-                self._context.refuse(request, self._context.barred)
+                self._context.refuse(request, self._context.rejection)
             self._prime_requests.clear()
         self._timeouts.arm((*self._pending, *self._prime_requests))
 

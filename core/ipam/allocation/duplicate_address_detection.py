@@ -193,7 +193,7 @@ class DuplicateAddressDetection:
     def _remember(self, address: Address, mac: str) -> None:
         self._context.mark("probes.answered")
         if address not in self.foreign_addresses:
-            self._context.note(LogLevel.WARNING, f"{self._describe_use(address, mac)}: see 'weave status ipam'")
+            self._context.log(LogLevel.WARNING, f"{self._describe_use(address, mac)}: see 'weave status ipam'")
         self.foreign_addresses.pop(address, None)
         if len(self.foreign_addresses) >= FOREIGN_ADDRESSES_MAX:
             del self.foreign_addresses[next(iter(self.foreign_addresses))]

@@ -65,13 +65,13 @@ class Leases:
         """Keep addresses for a request that may get them in a moment. Only in memory."""
         for address in addresses:
             self._reserved[address] = None
-            self._note_change(address)
+            self._record_change(address)
 
     def unreserve(self, addresses: Iterable[Address]) -> None:
         """End the reservation of addresses."""
         for address in addresses:
             self._reserved.pop(address, None)
-            self._note_change(address)
+            self._record_change(address)
 
     def is_reserved(self, address: Address) -> bool:
         """Return whether an address is kept for a request."""
@@ -109,7 +109,7 @@ class Leases:
             self._by_ident[ident] = tuple(sorted((*held, cidr)))
             self._by_address[cidr.address] = ident
             insort(self._sorted, cidr.address)
-            self._note_change(cidr.address)
+            self._record_change(cidr.address)
             self._version = self._context.facts.version_of_ours(AddressRecord)
 
     def record(self, ident: str, address: Address) -> AddressRecord | None:
@@ -134,10 +134,10 @@ class Leases:
             self._by_ident[ident] = tuple(cidr for cidr in self._by_ident[ident] if cidr.address != address)
             del self._by_address[address]
             del self._sorted[bisect_left(self._sorted, address)]
-            self._note_change(address)
+            self._record_change(address)
             self._version = self._context.facts.version_of_ours(AddressRecord)
 
-    def _note_change(self, address: Address) -> None:
+    def _record_change(self, address: Address) -> None:
         if self._changed is not None:
             self._changed[address] = None
 

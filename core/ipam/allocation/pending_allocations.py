@@ -309,14 +309,14 @@ class AllocationTimeouts:
         `delay_of` returns what a request waits for. `is_idle` means that this host cannot allocate at all.
         """
         self._is_armed = False
-        if is_idle and self._context.barred:
+        if is_idle and self._context.rejection:
             # Addresses in use are not refused, because their containers would lose them.
             return tuple(allocation for allocation in pending if not allocation.is_in_use)
         reasons = {allocation.ident: delay_of(allocation).why for allocation in pending}
         if reasons and reasons != self._reported:
             ident, reason = next(iter(reasons.items()))
             others = f" (and {len(reasons) - 1} others)" if len(reasons) > 1 else ""
-            self._context.note(
+            self._context.log(
                 LogLevel.WARNING, f"{ident}{others} is waiting for an address: {reason}; see 'weave status ipam'"
             )
         self._reported = reasons

@@ -126,7 +126,7 @@ class Founder(Component):
             if Mark.ADOPTED not in lease.why.marks:
                 cidr = Cidr(Address(lease.address), lease.prefix)
                 self._allocator.leases.set_reason(read_address_key(key)[0], cidr, lease.why.marked(Mark.PROVISIONAL))
-        context.note(
+        context.log(
             LogLevel.WARNING,
             "this host was launched without peers and started allocating addresses alone, but an older network, "
             f"first divided among {PeerLabels(context).listed(names)}, uses the same range: this host has joined it. "

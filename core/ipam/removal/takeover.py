@@ -385,7 +385,7 @@ class Takeover:
             if self._request is not None and peer in self._names:
                 self._results[peer] = line
             else:
-                context.note(LogLevel.INFO, line)
+                context.log(LogLevel.INFO, line)
         self._drop_targets(record, group)
         if self._request is not None and len(self._results) == len(self._names):
             context.answer(self._request, "\n".join(self._results[peer] for peer in self._names))
@@ -397,7 +397,7 @@ class Takeover:
             self._context.refuse(self._request, "\n".join((*self._results.values(), why)))
             self._request, targets = None, (*targets, *self._names)
         elif why:
-            self._context.note(LogLevel.WARNING, f"peer removal aborted: {why}")
+            self._context.log(LogLevel.WARNING, f"peer removal aborted: {why}")
         self._drop_targets(record, targets)
 
     def _drop_targets(self, record: TakeoverRecord, targets: Collection[str]) -> None:

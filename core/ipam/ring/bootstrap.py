@@ -235,7 +235,7 @@ class Bootstrap:
         if own is not None and own.value:
             self._adopt(own.value)
             if configured and configured != own.value:
-                self._context.note(
+                self._context.log(
                     LogLevel.WARNING,
                     f"--ipalloc-init seed={','.join(configured)} is ignored: the range is already divided among "
                     f"{','.join(own.value)}; run 'weave reset' to discard that",

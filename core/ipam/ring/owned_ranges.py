@@ -18,7 +18,7 @@ from core.facts.causes import SEED, taken_over
 from core.facts.keys import ring_key, ring_prefix
 from core.facts.types import NOBODY, EphemeralRecord, RetiredRecord, RingClaim, gone, put
 from core.ipam.allocation.leases import Leases, RemoteLeases
-from core.ipam.ring.ring import RANK_MAX, OwnedRange, Ring, is_sound, rank_of
+from core.ipam.ring.ring import RANK_MAX, OwnedRange, Ring, is_valid_claim, rank_of
 from core.log_level import LogLevel
 from core.types import Address, PeerName, address_text
 from crdt.fact import size_of
@@ -237,7 +237,7 @@ class Space:
 
     def adopt(self, claims: Iterable[RingClaim]) -> None:
         """Re-assert the claims of a previous incarnation of this host."""
-        sound = [claim for claim in claims if is_sound(claim, self._ring.universe)]
+        sound = [claim for claim in claims if is_valid_claim(claim, self._ring.universe)]
         additions = ((Address(claim.lo), Address(claim.hi), _statement(claim)) for claim in sound)
         self._rewrite_claims(self._within_room(additions))
 
@@ -296,7 +296,7 @@ class Space:
             left -= size_of(put(ring_key(self._ring.ring_id, lo), claim))
             if left < 0:
                 text = "this host's address ranges are too fragmented to fit into its fact stream"
-                self._context.note(LogLevel.WARNING, f"{text}; ranges from {address_text(lo)} upwards are not recorded")
+                self._context.log(LogLevel.WARNING, f"{text}; ranges from {address_text(lo)} upwards are not recorded")
                 return
             yield lo, hi, (generation, epoch, owner, why, at)
 

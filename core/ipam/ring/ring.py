@@ -271,10 +271,10 @@ class Ring:
             self._view.replace(writer, claims)
 
     def _is_ours(self, key: str, claim: RingClaim) -> bool:
-        return key.startswith(self._prefix) and is_sound(claim, self.universe)
+        return key.startswith(self._prefix) and is_valid_claim(claim, self.universe)
 
 
-def is_sound(claim: RingClaim, universe: Universe) -> bool:
+def is_valid_claim(claim: RingClaim, universe: Universe) -> bool:
     """Return whether a claim is valid for this universe. Invalid claims are ignored."""
     return (
         universe.within(claim.lo, claim.hi)

@@ -63,7 +63,7 @@ class DuplicatePeers:
 
     Once a clone has been refused, the name stays reserved for the original even while the original is briefly down. A
     refused clone receives no replicated state and allocates no addresses. It rejects address requests at once, and
-    gives the duplicate name as the reason (`Context.barred`).
+    gives the duplicate name as the reason (`Context.rejection`).
     """
 
     def __init__(self, context: Context) -> None:
@@ -96,7 +96,7 @@ class DuplicatePeers:
         refused_host = f"{hello.nickname} at {remote.host}"
         dispute = self._dispute(hello.peer)
         if dispute is None:
-            self._context.note(LogLevel.WARNING, f"two hosts have the name {hello.peer}; {refused_host} is refused")
+            self._context.log(LogLevel.WARNING, f"two hosts have the name {hello.peer}; {refused_host} is refused")
         if kept is not None:
             self._disputes.pop(hello.peer, None)
             while len(self._disputes) >= DISPUTES_MAX:
@@ -117,9 +117,9 @@ class DuplicatePeers:
         me, now = self._context.me, self._context.at.mono_ms
         why = f"another host has this host's name {me}: {hello.nickname} at {remote.host}; {REMEDY}"
         if self._duplicate is None:
-            self._context.note(LogLevel.WARNING, why)
+            self._context.log(LogLevel.WARNING, why)
         self._duplicate = _Duplicate(remote.host, why, now + DISPUTE_MS)
-        self._context.bar(why, DISPUTE_MS)
+        self._context.reject(why, DISPUTE_MS)
         return why
 
     def other_name_seen(self, remote: HostPort) -> None:
@@ -129,18 +129,18 @@ class DuplicatePeers:
         """
         if self._duplicate is not None and self._duplicate.host == remote.host:
             self._duplicate = None
-            self._context.bar("", 0)
+            self._context.reject("", 0)
 
     def refused_by(self, peer: PeerName, why: str) -> None:
         """Record that a peer refuses this host, because it knows another one of that name."""
         self._refused_by[peer] = why
-        self._context.bar(why, DISPUTE_MS)
+        self._context.reject(why, DISPUTE_MS)
 
     def accepted_by(self, peer: PeerName) -> None:
         """Record that a peer talks to this host, so it does not refuse it."""
         self._refused_by.pop(peer, None)
-        if self._context.barred and self._duplicate is None:
-            self._context.bar("", 0)
+        if self._context.rejection and self._duplicate is None:
+            self._context.reject("", 0)
 
     @property
     def is_refused(self) -> bool:

@@ -58,7 +58,7 @@ class Renewal(Component):
             return
         before_ms, self._offset_ms = self._offset_ms, at.wall_ms - at.mono_ms
         if before_ms is not None and abs(self._offset_ms - before_ms) > JUMP_MS:
-            context.note(
+            context.log(
                 LogLevel.INFO, f"the clock has jumped by {(self._offset_ms - before_ms) / 1000:+.0f} s: rekeying"
             )
             self._look_ms = at.mono_ms

@@ -205,7 +205,7 @@ class SparseGraph(Component):
             self._announce_need(peer)
         self._write_links()
         self._close_surplus(room)
-        self._note_former(published)
+        self._record_former(published)
         held = (peer for peer in published if peer not in self._sessions.links)
         lost = {peer: None for peer, since_ms in self._cut_off_since_ms.items() if now_ms - since_ms >= CUT_OFF_MS}
         missed = filter(lost.__contains__, self._missed)
@@ -218,7 +218,7 @@ class SparseGraph(Component):
         now_ms = self._context.at.mono_ms
         return peer not in self._sessions.links and now_ms - self._dialled_since_ms.get(peer, now_ms) >= SKIP_AFTER_MS
 
-    def _note_former(self, published: Iterable[PeerName]) -> None:
+    def _record_former(self, published: Iterable[PeerName]) -> None:
         """Remember the latest neighbours, because this host may be the only one that can connect to them."""
         latest = dict.fromkeys((*published, *self._missed, *self._former))
         self._former = dict.fromkeys(islice(latest, FORMER_MAX))

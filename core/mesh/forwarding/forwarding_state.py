@@ -159,9 +159,9 @@ def _devices(config: Config) -> Iterator[KernelObject]:
     yield Bridge(config.bridge, str(config.peer), config.mtu)
     # Frames from the sleeve are delivered through this device, too.
     yield VxlanPort(f"vxlan-{port}", port, config.mtu, config.bridge)
-    if config.name_server_addresses:
+    if config.dns_server_addresses:
         # The port would lose its IPv6 address with a smaller MTU.
-        yield DnsPort(DNS_SERVER_DEVICE, config.bridge, max(config.mtu, MTU_MIN_IPV6), config.name_server_addresses)
+        yield DnsPort(DNS_SERVER_DEVICE, config.bridge, max(config.mtu, MTU_MIN_IPV6), config.dns_server_addresses)
     if config.sleeve:
         yield Tap(TAP_NAME, config.mtu, config.port)
     if config.has_password:

@@ -476,7 +476,7 @@ class Gossip(Component):
     def _alarm(self, text: str) -> None:
         if text not in self._alarms and len(self._alarms) < ALARMS_MAX:
             self._alarms[text] = None
-            self._context.note(LogLevel.ERROR, text)
+            self._context.log(LogLevel.ERROR, text)
 
 
 def _is_routine(delta: Delta) -> bool:

@@ -103,7 +103,7 @@ class Underlay(Component):
     def _set_mtu(self, mtu: int) -> None:
         context = self._context
         if mtu != context.config.mtu:
-            context.note(
+            context.log(
                 LogLevel.INFO, f"the MTU changes from {context.config.mtu} to {mtu}, to fit the links between hosts"
             )
             context.config = replace(context.config, mtu=mtu)

@@ -11,7 +11,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import decided_key, read_address_key, read_attachment_key, read_retired_key, ring_prefix
 from core.facts.types import NOBODY, AddressRecord, AttachmentRecord, RetiredRecord, RingClaim, SeedAccepted
 from core.ipam.address_range import Universe
-from core.ipam.ring.ring import Ring, is_sound, rank_of
+from core.ipam.ring.ring import Ring, is_valid_claim, rank_of
 from core.ipam.ring.ring_membership import ring_id_of
 from core.types import Address, address_text, cidr_of
 from core.views.why.evidence import Evidence, ParsedFact, Step, cited, span_text
@@ -143,7 +143,7 @@ def _claims(evidence: Evidence, ring: Ring, address: Address) -> Iterator[Step]:
     newest: dict[tuple[str, int, int, str, str], ParsedFact[RingClaim]] = {}
     for fact in (*evidence.standing(RingClaim), *evidence.replaced(RingClaim)):
         claim = fact.body
-        if fact.key.startswith(prefix) and claim.lo <= address < claim.hi and is_sound(claim, ring.universe):
+        if fact.key.startswith(prefix) and claim.lo <= address < claim.hi and is_valid_claim(claim, ring.universe):
             # A claim is written again whenever a good part of it is given away; once is enough here.
             newest.setdefault((fact.peer, claim.generation, claim.epoch, claim.owner, claim.why), fact)
     chain = sorted(newest.values(), key=lambda fact: (rank_of(fact.body), fact.peer == fact.body.owner), reverse=True)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from core.facts.keys import service_key
 from core.facts.types import EndpointRecord, ServiceRecord
-from core.services.registry import REMOVED, is_sound
+from core.services.registry import REMOVED, is_valid_service
 from core.types import Address, address_text
 from core.views.why.evidence import Evidence, ParsedFact, Step, cited
 
@@ -42,7 +42,7 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
 
 
 def _is_valid(fact: ParsedFact[ServiceRecord]) -> bool:
-    return is_sound(fact.body) and fact.key == service_key(fact.body.name)
+    return is_valid_service(fact.body) and fact.key == service_key(fact.body.name)
 
 
 def _forwarding_text(record: ServiceRecord) -> str:

@@ -21,7 +21,7 @@ from sim.report.run_log import (
     Began,
     ContainerEnded,
     Ended,
-    Noted,
+    Logged,
     Operated,
     PathsCut,
     Performed,
@@ -166,7 +166,7 @@ def _flags(log: RunLog, describer: Describer) -> Iterator[Flag]:
         if (missed.at_us, missed.host, ActionCategory.USE) not in captioned:
             text = f"{missed.event.container} has exited"
             yield Flag(missed.at_us, missed.host, text, "quiet", (f"{names[missed.host]} notices: {text}",))
-    for note in log.all(Noted):
+    for note in log.all(Logged):
         if note.level in (LogLevel.WARNING, LogLevel.ERROR):
             text = describer.plain(note.text)
             yield Flag(note.at_us, note.host, "warning", "warning", (f"{names[note.host]}: {text}",))

@@ -7,22 +7,22 @@ from dataclasses import replace
 from functools import cache
 
 from sim.actions import (
+    AllocateAddresses,
     Attach,
+    CrashBetweenEffects,
     CutPower,
     Detach,
-    Doom,
-    EmptyDisk,
     FillDisk,
-    GiveBack,
+    FreeDiskSpace,
     Heal,
     HostIndex,
     Kill,
+    ReleaseAddresses,
     Split,
     Start,
     StepClock,
-    Take,
 )
-from sim.report.recorder import tell
+from sim.report.recorder import record_run
 from sim.report.run_log import RunLog
 from sim.scenario import HostSpec, Scenario, Step
 
@@ -36,7 +36,7 @@ PARTITIONED = Scenario(
     until_ms=6_000,
     steps=(
         Step(500, Attach(A, "web")),
-        Step(900, Take(B, tuple(f"name{number}" for number in range(40)))),
+        Step(900, AllocateAddresses(B, tuple(f"name{number}" for number in range(40)))),
         Step(2_000, Split((C,))),
         Step(2_300, Attach(C, "cache")),
         Step(2_400, Detach(A, "web")),
@@ -54,15 +54,15 @@ def _mixed_fault_steps() -> Iterator[Step]:
         at_ms = 1_000 + 2_500 * number
         first, second, third = (HostIndex((number + offset) % 5) for offset in (0, 1, 3))
         names = tuple(f"n{number}-{count}" for count in range(40))
-        yield Step(at_ms, Take(first, names))
+        yield Step(at_ms, AllocateAddresses(first, names))
         yield Step(at_ms + 300, Split((first, second)))
         yield Step(at_ms + 320, Attach(third, f"c{number}"))
-        yield Step(at_ms + 400, GiveBack(first, names))
+        yield Step(at_ms + 400, ReleaseAddresses(first, names))
         yield Step(at_ms + 800, FillDisk(second))
-        yield Step(at_ms + 820, Take(second, (f"refused{number}",)))
-        yield Step(at_ms + 1_000, Doom(third, 1, number % 2 == 0))
-        yield Step(at_ms + 1_010, Take(third, (f"lost{number}",)))
-        yield Step(at_ms + 1_400, EmptyDisk(second))
+        yield Step(at_ms + 820, AllocateAddresses(second, (f"refused{number}",)))
+        yield Step(at_ms + 1_000, CrashBetweenEffects(third, 1, number % 2 == 0))
+        yield Step(at_ms + 1_010, AllocateAddresses(third, (f"lost{number}",)))
+        yield Step(at_ms + 1_400, FreeDiskSpace(second))
         yield Step(at_ms + 1_600, CutPower(second))
         yield Step(at_ms + 1_700, Start(third))
         yield Step(at_ms + 2_000, Start(second))
@@ -73,7 +73,7 @@ def _long_steps() -> Iterator[Step]:
     """Yield more steps than a timeline can show."""
     for number in range(72):
         at_ms, host = 500 + 350 * number, HostIndex(number % 3)
-        yield Step(at_ms, Take(host, (f"n{number}",)) if number % 2 else Attach(host, f"c{number}"))
+        yield Step(at_ms, AllocateAddresses(host, (f"n{number}",)) if number % 2 else Attach(host, f"c{number}"))
         yield Step(at_ms + 175, Kill(host) if number % 20 == 0 else StepClock(host, 1_000))
         yield Step(at_ms + 260, Start(host))
 
@@ -91,16 +91,16 @@ LONG = replace(PARTITIONED, until_ms=26_000, steps=tuple(_long_steps()), title="
 @cache
 def partition_log() -> RunLog:
     """Return the log of a run with three hosts, a partition, a power failure and a burst of allocations."""
-    return tell(PARTITIONED)
+    return record_run(PARTITIONED)
 
 
 @cache
 def mixed_faults_log() -> RunLog:
     """Return the log of a run with five hosts and many kinds of faults."""
-    return tell(MIXED_FAULTS)
+    return record_run(MIXED_FAULTS)
 
 
 @cache
 def long_log() -> RunLog:
     """Return the log of a long run with hundreds of steps."""
-    return tell(LONG)
+    return record_run(LONG)

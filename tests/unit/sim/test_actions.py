@@ -9,7 +9,7 @@ import pytest
 
 from sim import actions
 from sim.action import Action, ActionCategory, field_types
-from sim.actions import ACTIONS, Cut, Heal, HostIndex, Kill, Relaunch, RemovePeers, Split, StepClock, Take
+from sim.actions import ACTIONS, AllocateAddresses, Cut, Heal, HostIndex, Kill, Relaunch, RemovePeers, Split, StepClock
 from sim.report.result_text import summary
 from sim.scenario import HostSpec, Scenario, Step
 from tests.unit.sim.stories import PARTITIONED, A, B, C
@@ -60,8 +60,8 @@ def test_every_action_has_a_caption_of_a_few_words(kind: type[Any]) -> None:
         (StepClock(A, -3_600_000), "clock -3600 s", ActionCategory.FAULT),
         (Relaunch(A, "10.9.0.0/24", "seed", (A, B)), "launch range 10.9.0.0/24, seed of ash birch", ActionCategory.USE),
         (Relaunch(A), "launch with the original options", ActionCategory.USE),
-        (Take(A, ("a", "b", "c")), "allocate a, b, c", ActionCategory.USE),
-        (Take(A, ("a", "b", "c", "d")), "allocate a, b and 2 more", ActionCategory.USE),
+        (AllocateAddresses(A, ("a", "b", "c")), "allocate a, b, c", ActionCategory.USE),
+        (AllocateAddresses(A, ("a", "b", "c", "d")), "allocate a, b and 2 more", ActionCategory.USE),
     ],
 )
 def test_actions_have_the_expected_caption_and_category(action: Any, text: str, tone: ActionCategory) -> None:

@@ -18,7 +18,7 @@ from core.events import Event
 from core.replica import Replica
 from core.types import Instant
 from sim import cli
-from sim.actions import HostIndex, Kill, Start, Take
+from sim.actions import AllocateAddresses, HostIndex, Kill, Start
 from sim.run import play, run_seed
 from sim.scenario import HostSpec, Scenario, Step
 from sim.scenario_file import dump, load
@@ -47,9 +47,9 @@ def inject_bug(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def failing() -> Scenario:
     steps = (
-        Step(500, Take(HostIndex(0), ("c1", "c2"))),
+        Step(500, AllocateAddresses(HostIndex(0), ("c1", "c2"))),
         Step(700, Kill(HostIndex(0))),
-        Step(1_234, Take(HostIndex(1), ("c3", "c4"))),
+        Step(1_234, AllocateAddresses(HostIndex(1), ("c3", "c4"))),
     )
     return replace(QUIET, steps=steps)
 
@@ -152,7 +152,7 @@ def test_failing_scenario_is_reported_by_replay_and_reduced_by_shrink(
     assert "reduced 3 steps on 2 hosts to 1 on 2" in stdout
     assert "\ncrash: RuntimeError: planted\n" in stdout
     shrunk = load((directory / "f-small.json").read_text())
-    assert shrunk.steps == (Step(0, Take(HostIndex(1), ("c1",))),)
+    assert shrunk.steps == (Step(0, AllocateAddresses(HostIndex(1), ("c1",))),)
     assert shrunk.title == "crash: RuntimeError: planted (seed 1)"
     assert cli.main(["shrink", "f.json", "-o", "g.json", "--max-runs", "2"]) == 0
     stdout = capsys.readouterr().out
@@ -163,7 +163,11 @@ def test_failing_scenario_is_reported_by_replay_and_reduced_by_shrink(
 def test_shrink_with_mark_finds_a_minimal_scenario_that_reaches_it(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    steps = (Step(100, Take(HostIndex(1), ("c1",))), Step(2_000, Kill(HostIndex(0))), Step(2_500, Start(HostIndex(0))))
+    steps = (
+        Step(100, AllocateAddresses(HostIndex(1), ("c1",))),
+        Step(2_000, Kill(HostIndex(0))),
+        Step(2_500, Start(HostIndex(0))),
+    )
     (directory / "s.json").write_text(dump(replace(QUIET, steps=steps)))
     assert cli.main(["shrink", "s.json", "--mark", "sessions.held-link-resumed"]) == 0
     assert "mark: sessions.held-link-resumed was reached" in capsys.readouterr().out

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from core.config import Recovered
-from core.effects import Answer, DumpKernel, Effect, Execute, Note, Refusal, SetTimer
+from core.effects import Answer, DumpKernel, Effect, EmitLog, Execute, Refusal, SetTimer
 from core.events import (
     AttachRequested,
     CommandReceived,
@@ -62,7 +62,7 @@ class ExtraLogReplica(Replica):
     """A replica that makes the same decisions, but logs an additional message."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        return [Note(LogLevel.INFO, "something new"), *super().apply(event, at)]
+        return [EmitLog(LogLevel.INFO, "something new"), *super().apply(event, at)]
 
 
 class EarlyTimerReplica(Replica):

@@ -8,7 +8,7 @@ from unittest.mock import patch
 from core.context import Context
 from core.effects import Answer, Ok
 from core.types import RequestId
-from sim.actions import CutPower, HostIndex, Start, Take
+from sim.actions import AllocateAddresses, CutPower, HostIndex, Start
 from sim.run import play
 from sim.scenario import HostSpec, Scenario, Step
 
@@ -34,10 +34,10 @@ def test_step_that_immediately_violates_an_invariant_is_recorded_for_replay() ->
 
     host = HostIndex(0)
     steps = (
-        Step(500, Take(host, ("c1",))),
+        Step(500, AllocateAddresses(host, ("c1",))),
         Step(500, CutPower(host)),
         Step(600, Start(host)),
-        Step(800, Take(host, ("c2",))),
+        Step(800, AllocateAddresses(host, ("c2",))),
     )
     scenario = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 1_000, steps, kernels=False)
     with patch.object(Context, "answer", answered_at_once):

@@ -9,7 +9,7 @@ import pytest
 
 from core.config import SeedMode
 from core.ipam.address_range import universe_of
-from sim.actions import Cut, HostIndex, Relaunch, Split, Take
+from sim.actions import AllocateAddresses, Cut, HostIndex, Relaunch, Split
 from sim.scenario import Expectation, HostSpec, Scenario, Step
 from sim.scenario_file import ScenarioError, dump, load
 
@@ -23,7 +23,7 @@ SCENARIO = Scenario(
     steps=(
         Step(5, Cut(A, B)),
         Step(6, Split((A,))),
-        Step(6, Take(B, ("x", "y"))),
+        Step(6, AllocateAddresses(B, ("x", "y"))),
         Step(7, Relaunch(B, "10.9.0.0/24", "consensus", (A, B))),
     ),
     walls=((A, B),),

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from sim.actions import Attach, CutPower, Heal, HostIndex, Kill, Split, StepClock, Take
+from sim.actions import AllocateAddresses, Attach, CutPower, Heal, HostIndex, Kill, Split, StepClock
 from sim.scenario import Expectation, HostSpec, Scenario, Step
 from sim.scenario_file import check
 from sim.shrink import NoViolationError, Shrunk, kind_of, shrink
@@ -20,7 +20,7 @@ NOISE = [
 ]
 ESSENTIAL_STEPS = (
     Step(1_003, Kill(HostIndex(3))),
-    Step(4_111, Take(HostIndex(3), tuple(f"c{index}" for index in range(900, 940)))),
+    Step(4_111, AllocateAddresses(HostIndex(3), tuple(f"c{index}" for index in range(900, 940)))),
     Step(7_777, StepClock(HostIndex(1), -3_599_999)),
 )
 SCENARIO = Scenario(
@@ -49,7 +49,7 @@ class Oracle:
         for step in scenario.steps:
             if isinstance(step.action, Kill):
                 killed[step.action.host] = None
-            elif isinstance(step.action, Take):
+            elif isinstance(step.action, AllocateAddresses):
                 has_taken = has_taken or (step.action.host in killed and bool(step.action.idents))
             elif isinstance(step.action, StepClock) and step.action.by_ms < 0 and has_taken:
                 return "I2: twice"
@@ -70,7 +70,7 @@ def test_shrinking_leaves_only_the_essential_hosts_and_steps() -> None:
         universe="10.32.0.0/24",
         ring="seed",
         until_ms=1,
-        steps=(Step(0, Kill(index)), Step(0, Take(index, ("c1",))), Step(0, StepClock(index, -1))),
+        steps=(Step(0, Kill(index)), Step(0, AllocateAddresses(index, ("c1",))), Step(0, StepClock(index, -1))),
     )
 
 

@@ -8,18 +8,18 @@ from typing import Any
 import pytest
 
 from sim.actions import (
+    AllocateAddresses,
     Attach,
+    CrashBetweenEffects,
     Cut,
+    DeleteKernelObject,
     Detach,
-    Doom,
     Heal,
     HostIndex,
     Kill,
-    LoseObject,
     RemovePeers,
     Split,
     StepClock,
-    Take,
 )
 from sim.scenario import HostSpec, Scenario, Step
 from sim.scenario_file import check, dump, load
@@ -116,10 +116,10 @@ def test_scenario_is_consistent_only_if_its_core_hosts_can_connect(changes: dict
 
 STEPS = (
     Step(1, Attach(A, "c7")),
-    Step(2, Take(A, ("c8", "c9"))),
-    Step(3, LoseObject(A, "endpoint c7 ethwe")),
+    Step(2, AllocateAddresses(A, ("c8", "c9"))),
+    Step(3, DeleteKernelObject(A, "endpoint c7 ethwe")),
     Step(4, Detach(A, "c7")),
-    Step(5, Take(A, ("c9",))),
+    Step(5, AllocateAddresses(A, ("c9",))),
     Step(6, Kill(A)),
 )
 
@@ -131,14 +131,19 @@ def test_container_names_are_collected_from_the_steps() -> None:
 def test_removing_a_container_removes_it_from_all_steps() -> None:
     scenario = replace(SCENARIO, steps=STEPS)
     assert without_containers(scenario, ["c7"]).steps == (STEPS[1], STEPS[4], STEPS[5])
-    assert without_containers(scenario, ["c9"]).steps == (*STEPS[:1], Step(2, Take(A, ("c8",))), *STEPS[2:4], STEPS[5])
+    assert without_containers(scenario, ["c9"]).steps == (
+        *STEPS[:1],
+        Step(2, AllocateAddresses(A, ("c8",))),
+        *STEPS[2:4],
+        STEPS[5],
+    )
     assert without_containers(scenario, ["c7", "c8", "c9"]).steps == (STEPS[5],)
 
 
 def test_renaming_a_container_updates_every_string_field() -> None:
     names = {"c7": "c1", "c9": "c2"}
-    assert renamed(Take(A, ("c8", "c9")), names) == Take(A, ("c8", "c2"))
-    assert renamed(LoseObject(A, "endpoint c7 ethwe"), names) == LoseObject(A, "endpoint c1 ethwe")
+    assert renamed(AllocateAddresses(A, ("c8", "c9")), names) == AllocateAddresses(A, ("c8", "c2"))
+    assert renamed(DeleteKernelObject(A, "endpoint c7 ethwe"), names) == DeleteKernelObject(A, "endpoint c1 ethwe")
     assert renamed(Kill(A), names) == Kill(A)
 
 
@@ -147,8 +152,8 @@ def test_renaming_a_container_updates_every_string_field() -> None:
     [
         (Kill(A), (), []),
         (Kill(C), (), [{"host": A}, {"host": B}]),
-        (Doom(A, 12, True), (), [{"gap": 0}, {"gap": 1}, {"gap": 6}, {"gap": 10}, {"power": False}]),
-        (Doom(A, 1, False), (), [{"gap": 0}]),
+        (CrashBetweenEffects(A, 12, True), (), [{"gap": 0}, {"gap": 1}, {"gap": 6}, {"gap": 10}, {"power": False}]),
+        (CrashBetweenEffects(A, 1, False), (), [{"gap": 0}]),
         (StepClock(A, -25), (), [{"by_ms": 0}, {"by_ms": -1}, {"by_ms": -12}, {"by_ms": -20}]),
         (Split((A, C)), (), [{"side": (C,)}, {"side": (A,)}]),
         (HostSpec("a", (B,), "none"), ("nickname",), [{"targets": ()}, {"targets": ()}, {"universe": ""}]),

@@ -50,7 +50,7 @@ class Adoption(AgentPart):
         *,
         submit: SubmitCommand,
         loop: Loop,
-        note: WriteLog,
+        log: WriteLog,
     ) -> None:
         self._state = switch.state
         self._settings = settings
@@ -59,7 +59,7 @@ class Adoption(AgentPart):
         self._kernel = switch.kernel
         self._submit = submit
         self._loop = loop
-        self._note = note
+        self._log = log
         self._started_s = time.monotonic()
         self._obstacle = ""
 
@@ -81,7 +81,7 @@ class Adoption(AgentPart):
         await self._persist(lambda: asyncio.to_thread(self._clean))
         await self._persist(self._report_done)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Close the connection to the API server."""
         await self._cluster.client.close()
 
@@ -93,7 +93,7 @@ class Adoption(AgentPart):
             await asyncio.sleep(POLL_S if time.monotonic() < self._started_s + QUIET_S else RETRY_S)
         # It writes to eBPF maps that the driver changes too.
         await self._persist(lambda: self._loop.run_on_kernel_thread(self._release))
-        self._note(LogLevel.INFO, "the pods of Weave Net are adopted")
+        self._log(LogLevel.INFO, "the pods of Weave Net are adopted")
         for pod in pods:
             # CNI DEL may have come before its labels were published.
             if self._replica.interfaces.latest((pod.workload.container, pod.interface.ifname)) is None:
@@ -106,7 +106,7 @@ class Adoption(AgentPart):
                 await step()
             except (Failure, ApiError, InstallError, OSError) as error:
                 if str(error) != self._obstacle:
-                    self._note(LogLevel.WARNING, f"migration from Weave Net: {error}; retrying")
+                    self._log(LogLevel.WARNING, f"migration from Weave Net: {error}; retrying")
                 self._obstacle = str(error)
                 await pause(RETRY_S)
             else:
@@ -145,7 +145,7 @@ class Adoption(AgentPart):
         """Raises: Failure, OSError."""
         config, pods = self._settings.config, [pod.interface for pod in self._state.pods if not pod.is_deleted]
         firewall.remove_rules(
-            bridge=config.bridge, docker_bridge=self._settings.name_server.docker_bridge, port=config.port
+            bridge=config.bridge, docker_bridge=self._settings.dns_server.docker_bridge, port=config.port
         )
         addresses = [cidr.partition("/")[0] for pod in pods for cidr in pod.cidrs if ":" not in cidr]
         self._kernel.adopt_connections(f"vxlan-{config.vxlan_port}", addresses)

@@ -36,7 +36,7 @@ def migration_parts(
     *,
     submit: SubmitCommand,
     loop: Loop,
-    note: WriteLog,
+    log: WriteLog,
 ) -> list[AgentPart]:
     """Return the migration components."""
     remote_pods = RemotePods(
@@ -47,7 +47,7 @@ def migration_parts(
         is_finished=lambda: is_finished(replica.facts, replica.allocator.ring),
         listed=switch.pods,
     )
-    parts = [Adoption(switch, settings, replica, submit=submit, loop=loop, note=note), remote_pods]
+    parts = [Adoption(switch, settings, replica, submit=submit, loop=loop, log=log), remote_pods]
     return [*parts, GatewayUplink(switch.kernel.uplink, settings)] if switch.state.is_gateway else parts
 
 

@@ -74,7 +74,7 @@ class RemotePods(AgentPart):
         self._failure = ""
         self._listed((), 0)
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Close the connection to the API server."""
         await self._client.close()
 

@@ -128,7 +128,7 @@ def _check_weave_net_is_gone(
     try:
         if (router := old_add_on.find_router()) is not None:
             router.stop()
-        firewall.remove_rules(bridge=config.bridge, docker_bridge=settings.name_server.docker_bridge, port=config.port)
+        firewall.remove_rules(bridge=config.bridge, docker_bridge=settings.dns_server.docker_bridge, port=config.port)
         kernel.pods.remove_router_devices(config.port)
         kernel.pods.remove_ipsets()
         old_add_on.remove_files(plugin_directory(os.environ), settings.data)

@@ -12,11 +12,11 @@ from core.log_level import WriteLog
 from core.replica import Replica
 
 
-def container_parts(settings: Settings, replica: Replica, report: Report, note: WriteLog) -> list[AgentPart]:
+def container_parts(settings: Settings, replica: Replica, report: Report, log: WriteLog) -> list[AgentPart]:
     """Return the components."""
     has_facts = bool(replica.facts.of(settings.config.peer, ContainerRecord))
     return [
-        DockerContainers(settings, report, note, has_facts=has_facts),
+        DockerContainers(settings, report, log, has_facts=has_facts),
         ContainerFindings(replica),
-        discovery(settings, report, note),
+        discovery(settings, report, log),
     ]

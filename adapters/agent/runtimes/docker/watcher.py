@@ -33,11 +33,11 @@ Report = Callable[[Event], None]
 class DockerContainers(AgentPart):
     """Runs the watcher, if this host uses Docker."""
 
-    def __init__(self, settings: Settings, report: Report, note: WriteLog, *, has_facts: bool) -> None:
+    def __init__(self, settings: Settings, report: Report, log: WriteLog, *, has_facts: bool) -> None:
         """`has_facts` is whether an earlier run has published containers."""
         self._settings = settings
         self._report = report
-        self._note = note
+        self._log = log
         self._has_facts = has_facts
         self._watcher: ContainerWatcher | None = None
 
@@ -53,7 +53,7 @@ class DockerContainers(AgentPart):
             discovery = settings.of(DiscoveryOptions)
             prefixes = () if discovery is None else discovery.prefixes
             describer = Describer(settings.config.domain, proxy is not None and proxy.all_containers, prefixes)
-            self._watcher = ContainerWatcher(docker, describer, self._report, self._note)
+            self._watcher = ContainerWatcher(docker, describer, self._report, self._log)
         elif self._has_facts:
             self._report(ContainersListed(()))
 
@@ -62,7 +62,7 @@ class DockerContainers(AgentPart):
         if self._watcher is not None:
             await self._watcher.run()
 
-    async def close(self, *, is_over: bool = False) -> None:
+    async def close(self, *, is_final: bool = False) -> None:
         """Cancel pending requests to Docker."""
         if self._watcher is not None:
             await self._watcher.close()
@@ -86,9 +86,9 @@ class ContainerWatcher(EventWatcher):
         *("connect", "disconnect"),
     )
 
-    def __init__(self, docker: Docker, describer: Describer, report: Report, note: WriteLog) -> None:
+    def __init__(self, docker: Docker, describer: Describer, report: Report, log: WriteLog) -> None:
         # The proxy and the plugin already warn while Docker is down.
-        super().__init__(docker, lambda _level, text: note(LogLevel.DEBUG, text))
+        super().__init__(docker, lambda _level, text: log(LogLevel.DEBUG, text))
         self._describer = describer
         self._report = report
         self._signals: dict[str, dict[int, None]] = {}

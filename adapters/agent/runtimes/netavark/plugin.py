@@ -29,7 +29,7 @@ from adapters.agent.runtimes.netavark.podman_dns import user_dns_servers
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, listeners_of
 from adapters.shared.clock import until_tick_s
 from adapters.shared.container_ids import with_short_ids
-from adapters.shared.dns.container_resolv_conf import name_servers
+from adapters.shared.dns.container_resolv_conf import dns_servers
 from adapters.shared.dns.relay import RelayClient, relay_to
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_credentials import peer_pid
@@ -59,9 +59,9 @@ class NetavarkPlugin(AgentPart):
         connector: Connector,
         state: AttachmentReader,
         ports: PublishedPorts,
-        name_server: DnsServerProcess | None = None,
+        dns_server: DnsServerProcess | None = None,
     ) -> None:
-        self._dns_server = name_server
+        self._dns_server = dns_server
         self._connector = connector
         self._state = state
         self._ports = ports
@@ -136,7 +136,7 @@ class NetavarkPlugin(AgentPart):
             if not await relays.set(container, replace(relay, client=RelayClient(cidrs))):
                 return [relay.address]
             relays.remove(container)
-        return name_servers(user_servers, ours)
+        return dns_servers(user_servers, ours)
 
     async def _teardown(self, _call: Call, request: Json) -> None:
         await self._connector.remove(_attachment(request), is_chosen=bool(request["network_options"].get("static_ips")))

@@ -52,7 +52,7 @@ export class Archive {
   }
 
   // Fetch the map at a time, with the changes since an earlier one.
-  async ask(atMs, sinceMs) {
+  async request(atMs, sinceMs) {
     this.wanted = { at_ms: Math.floor(atMs), since_ms: Math.floor(sinceMs) };
     if (this.isBusy) return;
     this.isBusy = true;

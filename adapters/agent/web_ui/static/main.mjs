@@ -30,7 +30,7 @@ const archive = new Archive(showPast, (text) => {
 });
 const time = new Time((ms, sinceMs) => {
   state.isPast = true;
-  archive.ask(ms, sinceMs);
+  archive.request(ms, sinceMs);
 }, () => {
   showLive();
   showEvents();

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.__main__ import main
-from core.health.diagnostic import WRONG, Finding
+from core.health.diagnostic import ERROR, Finding
 
 
 @pytest.fixture(autouse=True)
@@ -21,7 +21,7 @@ def test_doctor_replaces_control_characters_in_findings(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(
-        "adapters.agent.main.diagnose_host", lambda _settings: [Finding(WRONG, "names", "\x1b[31mred\x07", "do so")]
+        "adapters.agent.main.diagnose_host", lambda _settings: [Finding(ERROR, "names", "\x1b[31mred\x07", "do so")]
     )
     assert main(["doctor"]) == 1
     assert capsys.readouterr().out == "wrong  names: ?[31mred?\n       → do so\n0 checks are ok\n"

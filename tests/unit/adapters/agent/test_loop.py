@@ -32,9 +32,9 @@ from core.effects import (
     Dial,
     DumpKernel,
     Effect,
+    EmitLog,
     Execute,
     Hangup,
-    Note,
     Ok,
     Persist,
     ProbeAddresses,
@@ -140,8 +140,8 @@ class LoopHarness(AgentPart):
 
     def begin(self, replica: ScriptedReplica | Replica) -> None:
         """Create the loop. This is a separate step because a replica may need the recovered state first."""
-        self.loop = Loop(replica, self.journal, self.driver, note=self._note)
-        self.transport = Transport(self.loop.report, port=0, host=LOOPBACK, note=self._note)
+        self.loop = Loop(replica, self.journal, self.driver, log=self._write_log)
+        self.transport = Transport(self.loop.report, port=0, host=LOOPBACK, log=self._write_log)
 
     def start(self) -> None:
         """Start the loop."""
@@ -173,7 +173,7 @@ class LoopHarness(AgentPart):
         if effect.request in self.answers:
             self.answers[effect.request].set_result(effect.reply)
 
-    def _note(self, level: LogLevel, text: str) -> None:
+    def _write_log(self, level: LogLevel, text: str) -> None:
         self.outputs.append((level, text))
 
 
@@ -194,9 +194,9 @@ def run(test: Callable[[], Awaitable[None]]) -> None:
 def test_effects_are_executed_in_order(tmp_path: Path) -> None:
     async def test() -> None:
         effects: list[Effect] = [
-            Note(LogLevel.INFO, "one"),
+            EmitLog(LogLevel.INFO, "one"),
             Answer(RequestId(1), Ok("two")),
-            Note(LogLevel.WARNING, "three"),
+            EmitLog(LogLevel.WARNING, "three"),
             Answer(RequestId(2), Refusal("four")),
         ]
         async with loop_harness(tmp_path, {Started: effects}) as (harness, _):
@@ -222,19 +222,19 @@ def test_an_event_caused_by_an_effect_comes_after_all_effects(tmp_path: Path) ->
     async def test() -> None:
         replica = ScriptedReplica(
             {
-                Started: [Note(LogLevel.INFO, "first"), Note(LogLevel.INFO, "second")],
-                KernelChanged: [Note(LogLevel.INFO, "x")],
+                Started: [EmitLog(LogLevel.INFO, "first"), EmitLog(LogLevel.INFO, "second")],
+                KernelChanged: [EmitLog(LogLevel.INFO, "x")],
             }
         )
         harness = LoopHarness(tmp_path)
-        note = harness._note
+        write_log = harness._write_log
 
         def echo(level: LogLevel, text: str) -> None:
-            note(level, text)
+            write_log(level, text)
             if text == "first":
                 harness.loop.report(KernelChanged())
 
-        harness._note = echo
+        harness._write_log = echo
         harness.begin(replica)
         harness.start()
         assert [text for _, text in harness.outputs] == ["first", "second", "x"]  # type: ignore[misc]
@@ -463,7 +463,7 @@ def test_failed_job_raises_an_alarm_and_does_not_stop_the_loop(tmp_path: Path, e
 
         async with loop_harness(tmp_path, {}) as (harness, _):
             harness.start()
-            job = PeriodicJob("the check", check, 1, harness._note)
+            job = PeriodicJob("the check", check, 1, harness._write_log)
             running = asyncio.create_task(keep_running(job.job, job.run))
             while not harness.loop.job_failures.alarm():
                 await asyncio.sleep(0.001)
@@ -568,7 +568,7 @@ def test_exception_in_the_history_does_not_stop_the_journal(tmp_path: Path, monk
         post = asyncio.get_running_loop().call_soon_threadsafe
         journal, _ = Journal.open(tmp_path / "journal.db", ME, post=post, history_size_max=2**24)
         replica = ScriptedReplica({Started: [Persist(Ticket(1), (), (), sync=True)]})
-        loop = Loop(replica, journal, Driver(), note=lambda *_: None)
+        loop = Loop(replica, journal, Driver(), log=lambda *_: None)
         loop.begin(())
         while not loop.job_failures.alarm():
             await asyncio.sleep(0.01)

@@ -30,14 +30,14 @@ def get_hint(monkeypatch: pytest.MonkeyPatch) -> GetHint:
     """Return a function that gets a command's hint, given the agent's responses by route; other requests fail."""
 
     def hint(verb: str, args: str, responses: dict[str, object]) -> str:
-        def ask(_path: Path, _method: str, route: str, **_: object) -> str:
+        def send_request(_path: Path, _method: str, route: str, **_: object) -> str:
             if route not in responses:
                 raise NotRunning("it was stopped")
             response = responses[route]
             return response if isinstance(response, str) else json.dumps(response)
 
-        monkeypatch.setattr(hints, "ask", ask)
-        monkeypatch.setattr(agent_queries, "ask", ask)
+        monkeypatch.setattr(hints, "send_request", send_request)
+        monkeypatch.setattr(agent_queries, "send_request", send_request)
         return hints.hint_for(verb, args.split())("")
 
     return hint

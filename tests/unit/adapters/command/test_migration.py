@@ -39,7 +39,7 @@ def test_migrated_host_keeps_its_peer_name_and_ranges() -> None:
     assert (config.peer, config.nickname, config.fastdp) == ("4a:d9:88:27:5a:6a", "host2", False)
     ends = ("10.40.0.224", "10.40.1.0", "10.44.0.0", "10.48.0.0")
     assert [end for inherited in config.seed.inherited for end in inherited] == list(map(address_of, ends))
-    assert settings.name_server.host == "", "the agent must start before Docker has created its bridge"
+    assert settings.dns_server.host == "", "the agent must start before Docker has created its bridge"
 
 
 @pytest.mark.parametrize(

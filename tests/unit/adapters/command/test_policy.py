@@ -19,11 +19,11 @@ Requests = list[tuple[str, str, list[tuple[str, str]]]]
 def requests(monkeypatch: pytest.MonkeyPatch) -> Requests:
     recorded: Requests = []
 
-    def ask(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
+    def send_request(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
         recorded.append((method, path, form or []))
         return "done\n"
 
-    monkeypatch.setattr(policy, "request_or_fail", ask)
+    monkeypatch.setattr(policy, "request_or_fail", send_request)
     monkeypatch.setenv("SUDO_USER", "anna")
     return recorded
 

@@ -94,13 +94,13 @@ def test_arguments_are_translated_into_service_commands(run_service: RunService,
 def test_rm_continues_with_the_other_services_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     requests = []
 
-    def ask(method: str, path: str) -> str:
+    def send_request(method: str, path: str) -> str:
         requests.append(f"{method} {path}")
         if path.endswith("gone"):
             raise Failure("there is no service 'gone'")
         return ""
 
-    monkeypatch.setattr(services, "request_or_fail", ask)
+    monkeypatch.setattr(services, "request_or_fail", send_request)
     with pytest.raises(Failure, match="there is no service 'gone'"):
         service(["rm", "web", "gone", "db"])
     assert requests == ["DELETE /services/web", "DELETE /services/gone", "DELETE /services/db"]

@@ -23,7 +23,7 @@ HIDDEN = ListedContainer("c" * 64, "caddy", "ready", ("10.32.0.4/12",), (), ())
 @pytest.fixture
 def catalogue() -> Catalogue:
     catalogue = Catalogue()
-    catalogue.update([SHOP, BLOG, HIDDEN], (), is_whole=True)
+    catalogue.update([SHOP, BLOG, HIDDEN], (), is_full_sync=True)
     return catalogue
 
 
@@ -86,7 +86,7 @@ def test_other_requests_get_an_error(catalogue: Catalogue, method: str, path: st
 
 def test_whole_list_of_a_new_agent_causes_events_only_for_differences(catalogue: Catalogue) -> None:
     def actions(*containers: ListedContainer) -> list[str]:
-        return [json.loads(line)["Action"] for line in catalogue.update(containers, (), is_whole=True)]
+        return [json.loads(line)["Action"] for line in catalogue.update(containers, (), is_full_sync=True)]
 
     assert actions(SHOP, BLOG) == []
     assert actions(replace(SHOP, state="stopping")) == ["die", "health_status: unhealthy"]

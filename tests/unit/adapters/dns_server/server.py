@@ -36,9 +36,9 @@ class Server:
     pid: int
     control: socket.socket
 
-    def serve(self, *names: NameAnswers, is_whole: bool = False) -> None:
+    def serve(self, *names: NameAnswers, is_full_sync: bool = False) -> None:
         """Send records to the server. They are applied asynchronously, so the next query may not see them yet."""
-        for message in encode_effect(ServeNames(tuple(names), is_whole)):
+        for message in encode_effect(ServeNames(tuple(names), is_full_sync)):
             self.control.sendall(message)
 
     def query_udp(self, query: bytes, *, timeout_s: float = UNIT_TIMEOUT_S) -> bytes:

@@ -10,8 +10,8 @@ from dnslib import RCODE, DNSRecord
 
 from adapters.dns_server.answers import Table
 from adapters.dns_server.client_view import (
-    Asker,
     LocalContainers,
+    Querier,
     Referral,
     Subnets,
     packed_address,
@@ -50,9 +50,9 @@ def on_plugin_network(table: Table, name: str, *neighbours: RelayClient, **field
     local = LocalContainers()
     local.allocation_range = Subnets(("10.32.0.0/12",))
     for neighbour in neighbours:
-        local.add(neighbour.name, Asker(neighbour))
-    asker = Asker(RelayClient((f"{OWN}/24",), "app", **fields))  # type: ignore[arg-type]
-    return shown(select_on_plugin_network(table, name_bytes(name), asker, local))
+        local.add(neighbour.name, Querier(neighbour))
+    querier = Querier(RelayClient((f"{OWN}/24",), "app", **fields))  # type: ignore[arg-type]
+    return shown(select_on_plugin_network(table, name_bytes(name), querier, local))
 
 
 def question(name: str, kind: str = "A") -> bytes:
@@ -129,10 +129,14 @@ def test_a_short_name_omits_the_subnets_of_other_networks(table: Table) -> None:
 
 
 def test_a_response_with_selected_members_is_well_formed(table: Table) -> None:
-    def ask(kind: str, members: list[Member], *, is_tcp: bool = False) -> DNSRecord:
+    def query(kind: str, members: list[Member], *, is_tcp: bool = False) -> DNSRecord:
         return DNSRecord.parse(table.answer_with(question("Db", kind), members, is_tcp=is_tcp))
 
     many = [member(f"10.32.1.{number}") for number in range(100)]
-    assert (ask("A", many).header.tc, len(ask("A", many, is_tcp=True).rr)) == (1, 100)
-    assert (ask("AAAA", many).header.rcode, ask("AAAA", many).rr, len(ask("AAAA", many).auth)) == (RCODE.NOERROR, [], 1)
-    assert ask("A", []).header.rcode == RCODE.NXDOMAIN
+    assert (query("A", many).header.tc, len(query("A", many, is_tcp=True).rr)) == (1, 100)
+    assert (query("AAAA", many).header.rcode, query("AAAA", many).rr, len(query("AAAA", many).auth)) == (
+        RCODE.NOERROR,
+        [],
+        1,
+    )
+    assert query("A", []).header.rcode == RCODE.NXDOMAIN

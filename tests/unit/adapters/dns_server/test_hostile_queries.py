@@ -23,7 +23,7 @@ HEADER = b"\x12\x34\1\0\0\1\0\0\0\0\0\0"
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
     with running() as dns_server:
-        dns_server.serve(host_answers("web.weave.local.", ["10.32.0.1"]), is_whole=True)
+        dns_server.serve(host_answers("web.weave.local.", ["10.32.0.1"]), is_full_sync=True)
         dns_server.wait_for("web.weave.local.")
         yield dns_server
 

@@ -28,7 +28,7 @@ def query(name: str) -> bytes:
 def server() -> Iterator[Server]:
     """A server whose agent has not caught up with its peers."""
     with running() as started:
-        send(started, ServeNames((WEB,), is_whole=True, is_partial=True))
+        send(started, ServeNames((WEB,), is_full_sync=True, is_partial=True))
         started.wait_for("web.weave.local.")
         yield started
 

@@ -30,7 +30,7 @@ from tests.unit.adapters.dns_server.server import free_port, host_answers
 QUERIES = 20
 """Enough queries that, if two servers were reading from the socket, each would receive some."""
 QUERY = DNSRecord.question("web.weave.local").pack()
-NAMES = ServeNames((host_answers("web.weave.local.", ["10.32.0.1"]),), is_whole=True)
+NAMES = ServeNames((host_answers("web.weave.local.", ["10.32.0.1"]),), is_full_sync=True)
 
 
 def free_options() -> ServerOptions:
@@ -82,7 +82,7 @@ class Agent:
             directory,
             Listeners(options, (), Namespace(), NoRules(), host_addresses),
             report=self._on_started,
-            note=self._note,
+            log=self._write_log,
         )
         self._running = asyncio.get_running_loop().create_task(self._run())
 
@@ -99,12 +99,12 @@ class Agent:
     def send_records(self) -> None:
         self.server.serve(self.names)
 
-    def _note(self, level: LogLevel, text: str) -> None:
+    def _write_log(self, level: LogLevel, text: str) -> None:
         self.log.append(f"{level} {text}")
 
-    async def stop(self, *, is_over: bool = False) -> None:
+    async def stop(self, *, is_final: bool = False) -> None:
         self._running.cancel()
-        await self.server.close(is_over=is_over)
+        await self.server.close(is_final=is_final)
 
 
 async def crash_and_restart(directory: Path) -> None:
@@ -125,7 +125,7 @@ async def crash_and_restart(directory: Path) -> None:
     agent.send_records()
     assert await waiting == ["10.32.0.1"], "queries wait until the server has all records"
     second = agent.server.pid
-    await agent.stop(is_over=True)
+    await agent.stop(is_final=True)
     assert second is not None
     assert is_gone(second)
     assert not list(directory.iterdir())
@@ -150,7 +150,7 @@ async def hold_starts(directory: Path) -> None:
         await until(lambda: agent.record_requests == 2)
     second = asyncio.ensure_future(agent.server.wait_until_serving())
     await until(second.done)
-    await agent.stop(is_over=True)
+    await agent.stop(is_final=True)
 
 
 def test_container_start_waits_for_the_dns_server_with_a_timeout(
@@ -169,7 +169,7 @@ async def hand_over(directory: Path, second_options: Callable[[ServerOptions], S
     before = first.server.pid
     await first.stop()
     assert await resolve(options) == ["10.32.0.1"], "the server keeps running without an agent"
-    new_records = ServeNames((host_answers("web.weave.local.", ["10.32.0.2"]),), is_whole=True)
+    new_records = ServeNames((host_answers("web.weave.local.", ["10.32.0.2"]),), is_full_sync=True)
     second = Agent(directory, second_options(options), new_records)
     second.sends_records = False
     await until(lambda: not second.server.status.problem)
@@ -187,7 +187,7 @@ async def hand_over(directory: Path, second_options: Callable[[ServerOptions], S
     if after != before:
         await until(lambda: is_gone(before))
         assert await resolve(options) == ["10.32.0.2"]
-    await second.stop(is_over=True)
+    await second.stop(is_final=True)
     await until(lambda: is_gone(after))
     return before, after
 
@@ -210,13 +210,13 @@ async def send_to_stalled_server(directory: Path) -> None:
     assert stuck is not None
     os.kill(stuck, signal.SIGSTOP)
     many = tuple(host_answers(f"{'x' * 60}.n{number}.weave.local.", ["10.32.0.1"]) for number in range(20_000))
-    agent.server.serve(ServeNames(many, is_whole=True))
+    agent.server.serve(ServeNames(many, is_full_sync=True))
     assert await asyncio.wait_for(asyncio.sleep(0, "the agent goes on"), UNIT_TIMEOUT_S)
     os.kill(stuck, signal.SIGCONT)
     agent.server.serve(NAMES)
     while await resolve(options) != ["10.32.0.1"]:
         await asyncio.sleep(0.02)
-    await agent.stop(is_over=True)
+    await agent.stop(is_final=True)
 
 
 def test_stalled_dns_server_does_not_block_the_agent(tmp_path: Path) -> None:
@@ -255,7 +255,7 @@ async def inspect_worker(directory: Path) -> tuple[tuple[str, ...], str]:
     agent = Agent(directory, options)
     await asyncio.wait_for(agent.server.ready(), UNIT_TIMEOUT_S)
     result = agent.server.status.upstreams, Path(f"/proc/{agent.server.pid}/status").read_text()
-    await agent.stop(is_over=True)
+    await agent.stop(is_final=True)
     return result
 
 

@@ -12,10 +12,10 @@ def test_upstream_is_marked_unresponsive_after_a_timeout_until_it_responds() -> 
     silence, target = Silence(), ALL[0]
     assert not silence.is_silent(target, 0)
     for at_ms in (1_000, 1_500):
-        silence.note_query(target, at_ms)
+        silence.record_query(target, at_ms)
     assert not silence.is_silent(target, 1_000 + SILENT_MS - 1)
     assert silence.is_silent(target, 1_000 + SILENT_MS)
-    silence.note_response(target)
+    silence.record_response(target)
     assert not silence.is_silent(target, 9_000)
     assert not silence.is_silent((FIRST, True), 9_000), "TCP is tracked separately"
 
@@ -23,12 +23,12 @@ def test_upstream_is_marked_unresponsive_after_a_timeout_until_it_responds() -> 
 def test_unresponsive_upstreams_are_tried_last_and_retried_periodically() -> None:
     silence = Silence()
     assert silence.ordered(ALL, 0) == list(ALL)
-    silence.note_query(ALL[0], 0)
-    silence.note_query(ALL[1], 100)
+    silence.record_query(ALL[0], 0)
+    silence.record_query(ALL[1], 100)
     assert silence.ordered(ALL, 100 + SILENT_MS) == [ALL[2], ALL[0], ALL[1]]
     assert silence.ordered(ALL, UNRESPONSIVE_RETRY_MS) == [ALL[0], ALL[2], ALL[1]]
-    silence.note_query(ALL[0], UNRESPONSIVE_RETRY_MS)
+    silence.record_query(ALL[0], UNRESPONSIVE_RETRY_MS)
     assert silence.ordered(ALL, UNRESPONSIVE_RETRY_MS) == [ALL[2], ALL[1], ALL[0]]
-    silence.note_response(ALL[0])
-    silence.note_response(ALL[1])
+    silence.record_response(ALL[0])
+    silence.record_response(ALL[1])
     assert silence.ordered(ALL, 2 * UNRESPONSIVE_RETRY_MS) == list(ALL)

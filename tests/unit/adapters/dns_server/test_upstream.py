@@ -93,7 +93,7 @@ def server_with_upstreams(
     conf = directory / "resolv.conf"
     conf.write_text("".join(f"nameserver {upstream.address}\n" for upstream in upstreams))
     with running(str(conf), timeout_ms=timeout_ms) as server:
-        server.serve(host_answers("web.weave.local.", ["10.32.0.1"]), is_whole=True)
+        server.serve(host_answers("web.weave.local.", ["10.32.0.1"]), is_full_sync=True)
         server.wait_for("web.weave.local.")
         yield server, upstreams
     for upstream in upstreams:

@@ -43,7 +43,7 @@ class UpstreamHarness:
 
     def query(self) -> FakeClient:
         client = FakeClient()
-        self.upstream.ask(QUERY, client, self.addresses)
+        self.upstream.forward(QUERY, client, self.addresses)
         return client
 
     def wait(self, span_ms: int) -> None:

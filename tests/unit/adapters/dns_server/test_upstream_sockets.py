@@ -38,7 +38,7 @@ def test_concurrent_queries_get_their_own_responses_and_only_from_the_server(fam
         server.settimeout(UNIT_TIMEOUT_S)
         upstream = Upstream(poll, 5_000, lambda: 0, ContainerSockets(poll, shared, ()))
         for client in clients:
-            upstream.ask(client.query, client, (server.getsockname(),))
+            upstream.forward(client.query, client, (server.getsockname(),))
         for query, source in reversed([server.recvfrom(512) for _ in clients]):
             stranger.sendto(query[:2] + b"\x81\x83" + query[4:], source)
             server.sendto(query[:2] + b"\x81\x80" + query[4:], source)

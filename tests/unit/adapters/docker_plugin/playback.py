@@ -96,7 +96,7 @@ class PluginHarness:
         self.notes: list[str] = []
         self.to_be_freed: list[str] = []
         self.options: dict[str, Body] = {}
-        self.networks = Networks(directory / "state.json", self.note)
+        self.networks = Networks(directory / "state.json", self.write_log)
         agent: Any = self.agent
         network = NetworkDriver(
             scope,
@@ -107,10 +107,10 @@ class PluginHarness:
             free_later=self.to_be_freed.append,
             on_discovered=self.agent.connect,
             name=self.name,
-            note=self.note,
+            log=self.write_log,
         )
         ipam = IpamDriver(agent, subnet, self.to_be_freed.append, self.networks)
-        self.server = PluginServer(self.path, methods_of(network, ipam), self.note)
+        self.server = PluginServer(self.path, methods_of(network, ipam), self.write_log)
 
     async def __aenter__(self) -> PluginHarness:
         await self.start()
@@ -123,7 +123,7 @@ class PluginHarness:
     async def __aexit__(self, *_: object) -> None:
         await self.server.close()
 
-    def note(self, level: LogLevel, text: str) -> None:
+    def write_log(self, level: LogLevel, text: str) -> None:
         self.notes.append(f"{level} {text}")
 
     async def name(self, network: str, endpoint: str) -> None:

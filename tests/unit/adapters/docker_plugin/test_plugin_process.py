@@ -44,29 +44,29 @@ def options(directory: Path) -> PluginOptions:
 def test_plugin_outlives_the_agent_and_is_adopted_or_replaced_by_the_next(tmp_path: Path) -> None:
     log: list[str] = []
 
-    def note(level: LogLevel, text: str) -> None:
+    def write_log(level: LogLevel, text: str) -> None:
         log.append(text)
 
     async def scenario() -> None:
-        first = DockerPlugin(options(tmp_path), tmp_path, note)
+        first = DockerPlugin(options(tmp_path), tmp_path, write_log)
         await first.start()
         # Docker may send requests immediately, because the sockets exist before the process starts.
         assert b'"NetworkDriver"]' in await asyncio.to_thread(activate, tmp_path / "p" / "w.sock")
         await first.ready()
-        await first.close(is_over=False)
+        await first.close(is_final=False)
         (pid,) = await asyncio.to_thread(pids, tmp_path)
         assert b"IpamDriver" in await asyncio.to_thread(activate, tmp_path / "p" / "m.sock")
-        second = DockerPlugin(options(tmp_path), tmp_path, note)
+        second = DockerPlugin(options(tmp_path), tmp_path, write_log)
         await second.start()
         await second.ready()
         assert await asyncio.to_thread(pids, tmp_path) == [pid]
-        await second.close(is_over=False)
-        third = DockerPlugin(replace(options(tmp_path), multicast=True), tmp_path, note)
+        await second.close(is_final=False)
+        third = DockerPlugin(replace(options(tmp_path), multicast=True), tmp_path, write_log)
         await third.start()
         await third.ready()
         await wait_for_exit(pid)
         assert b"200" in await asyncio.to_thread(activate, tmp_path / "p" / "w.sock")
-        await third.close(is_over=True)
+        await third.close(is_final=True)
         assert not list((tmp_path / "p").iterdir())
         assert not await asyncio.to_thread(pids, tmp_path)
         assert not log
@@ -83,7 +83,7 @@ def test_crashed_plugin_is_restarted_without_failing_dockers_request(tmp_path: P
         os.kill(first, signal.SIGKILL)
         assert b"200" in await asyncio.to_thread(activate, tmp_path / "p" / "w.sock")
         assert await asyncio.to_thread(pids, tmp_path) != [first]
-        await process.close(is_over=True)
+        await process.close(is_final=True)
 
     asyncio.run(scenario())
 
@@ -93,7 +93,7 @@ def test_plugin_process_left_by_a_previous_agent_can_be_stopped(tmp_path: Path) 
         process = DockerPlugin(options(tmp_path), tmp_path, lambda *_: None)
         await process.start()
         await process.ready()
-        await process.close(is_over=False)
+        await process.close(is_final=False)
         (pid,) = await asyncio.to_thread(pids, tmp_path)
         await asyncio.to_thread(stop_processes, tmp_path)
         await asyncio.to_thread(stop_processes, tmp_path)

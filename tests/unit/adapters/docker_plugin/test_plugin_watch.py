@@ -63,12 +63,12 @@ class WatchHarness:
         daemon: Any = self.daemon
         agent: Any = self.agent
 
-        def note(level: LogLevel, text: str) -> None:
+        def write_log(level: LogLevel, text: str) -> None:
             self.notes.append(text)
 
-        self.networks = Networks(directory / "state.json", note)
-        self.default = DefaultNetwork(daemon, note, drivers=("weave", "weavemesh"), subnet="10.32.0.0/12")
-        self.watch = Watch(daemon, agent, self.networks, note, default=self.default, domain="weave.local.")
+        self.networks = Networks(directory / "state.json", write_log)
+        self.default = DefaultNetwork(daemon, write_log, drivers=("weave", "weavemesh"), subnet="10.32.0.0/12")
+        self.watch = Watch(daemon, agent, self.networks, write_log, default=self.default, domain="weave.local.")
         self.watch._now_s = lambda: self.agent.now_s
 
     def use(self, endpoint: str, address: str) -> None:

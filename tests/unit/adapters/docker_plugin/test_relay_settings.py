@@ -22,10 +22,10 @@ def container(service: str, *, links: tuple[str, ...] = (), is_running: bool = T
     )
 
 
-def private_names(asker: Container, *others: Container) -> dict[str, tuple[str, ...]]:
-    client = client_for(asker, by_network((asker, *others)), ("weave",))
+def private_names(querier: Container, *others: Container) -> dict[str, tuple[str, ...]]:
+    client = client_for(querier, by_network((querier, *others)), ("weave",))
     assert relay_of(Relay("/ns", "127.0.0.11", (), client).to_text()).client == client
-    return {name: addresses for name, addresses in client.private_names.items() if name != asker.name}
+    return {name: addresses for name, addresses in client.private_names.items() if name != querier.name}
 
 
 def test_names_on_the_other_networks_of_a_container_are_private_even_while_stopped() -> None:

@@ -28,7 +28,7 @@ def query_agent(path: Path, while_pending: Callable[[], Awaitable[None]], *, res
     async def main() -> str:
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             pending = asyncio.ensure_future(
-                Agent(str(path), AgentTimeouts(restart_s, UNIT_TIMEOUT_S, None)).name_server()
+                Agent(str(path), AgentTimeouts(restart_s, UNIT_TIMEOUT_S, None)).dns_server()
             )
             await while_pending()
             return await pending

@@ -8,13 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from adapters.shared.agent_client import NotRunning, Refused, RouteNotFound, ask
+from adapters.shared.agent_client import NotRunning, Refused, RouteNotFound, send_request
 
 
 def query_fake_agent(
     directory: Path, response: bytes, *request: str, form: tuple[tuple[str, str], ...] = ()
 ) -> tuple[str, bytes]:
-    """Query a server that sends these `|`-separated responses; return the result of `ask` and the bytes it sent."""
+    """Query a server that sends these `|`-separated responses; return the result of `send_request` and the bytes it
+    sent."""
     path = directory / "control.sock"
     sent = bytearray()
 
@@ -33,7 +34,7 @@ def query_fake_agent(
         thread.start()
         try:
             method, route = request or ("GET", "/status")
-            return ask(path, method, route, form), bytes(sent)
+            return send_request(path, method, route, form), bytes(sent)
         finally:
             thread.join()
 
@@ -80,4 +81,4 @@ def test_error_and_malformed_responses_raise_specific_exceptions(
 
 def test_missing_control_socket_suggests_launching_the_agent(tmp_path: Path) -> None:
     with pytest.raises(NotRunning, match="Have you launched it"):
-        ask(tmp_path / "control.sock", "GET", "/status")
+        send_request(tmp_path / "control.sock", "GET", "/status")

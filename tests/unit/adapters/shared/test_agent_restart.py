@@ -14,7 +14,7 @@ from socketserver import UnixStreamServer
 import pytest
 
 from adapters.shared import agent_client, agent_restart, systemd_unit
-from adapters.shared.agent_client import NotRunning, ask
+from adapters.shared.agent_client import NotRunning, send_request
 from adapters.shared.agent_process import MARKER, write_pid
 
 Serve = Callable[[Path, Callable[[str], tuple[int, str]]], None]
@@ -55,7 +55,7 @@ def control(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, serve: Serve) -> Pa
 
 def test_command_waits_for_an_agent_process_that_is_starting(control: Path) -> None:
     write_pid(control.parent)
-    assert ask(control, "GET", "/status") == "ready"
+    assert send_request(control, "GET", "/status") == "ready"
 
 
 @pytest.mark.parametrize("state", ["running", "restarting", "exited"])
@@ -65,9 +65,9 @@ def test_command_waits_for_the_agent_container_unless_it_has_exited(control: Pat
     control.with_name(MARKER).write_text(json.dumps({"docker": str(docker), "name": "weave"}))
     if state == "exited":
         with pytest.raises(NotRunning):
-            ask(control, "GET", "/report")
+            send_request(control, "GET", "/report")
     else:
-        assert ask(control, "GET", "/report") == "ready"
+        assert send_request(control, "GET", "/report") == "ready"
 
 
 @pytest.mark.parametrize("state", ["activating", "failed"])
@@ -82,21 +82,21 @@ def test_command_waits_for_the_systemd_unit_unless_it_has_failed(
     monkeypatch.setattr(systemd_unit, "systemctl", lambda *args: subprocess.CompletedProcess(args, 3, f"{state}\n"))
     if state == "failed":
         with pytest.raises(NotRunning):
-            ask(control, "GET", "/report")
+            send_request(control, "GET", "/report")
     else:
-        assert ask(control, "GET", "/report") == "ready"
+        assert send_request(control, "GET", "/report") == "ready"
 
 
 def test_stop_and_short_timeout_requests_do_not_wait_for_the_agent(control: Path) -> None:
     write_pid(control.parent)
     with pytest.raises(NotRunning):
-        ask(control, "POST", "/stop")
+        send_request(control, "POST", "/stop")
     with pytest.raises(NotRunning):
-        ask(control, "GET", "/name", timeout_s=2)
+        send_request(control, "GET", "/name", timeout_s=2)
 
 
 def test_waiting_for_a_starting_agent_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(agent_client, "RESTART_WAIT_S", 0.2)
     write_pid(tmp_path)
     with pytest.raises(NotRunning):
-        ask(tmp_path / "control.sock", "GET", "/status")
+        send_request(tmp_path / "control.sock", "GET", "/status")

@@ -100,7 +100,7 @@ def test_lines_below_the_configured_log_level_are_dropped(
     log = ChildLog("proxy")
     log.set_level(level)
     for tag in tuple(LogLevel):
-        log.note(tag, f"a line of {tag}")
+        log.write(tag, f"a line of {tag}")
     lines = capsys.readouterr().err.splitlines()
     assert [line.partition(":")[0] for line in lines] == list(tags)
     assert all(f"proxy: a line of {tag}" in line for tag, line in zip(tags, lines, strict=True))

@@ -9,7 +9,7 @@ from dataclasses import replace
 from core.attach.orphans import WHY, Callback, Orphans
 from core.config import Config
 from core.context import Context
-from core.effects import Note
+from core.effects import EmitLog
 from core.events import ContainerGone, KernelDumped, Persisted
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key, interface_key
@@ -133,7 +133,7 @@ def test_an_orphan_whose_address_belongs_to_another_host_is_removed_and_logged()
     before = harness.changes
     harness.complete_claim("stray/a/ethwe", "address 10.32.0.1 is already owned by b")
     assert (harness.record("a"), harness.objects(), harness.changes) == (None, (), before + 1)
-    notes = [effect.text for effect in harness.context.effects if isinstance(effect, Note)]
+    notes = [effect.text for effect in harness.context.effects if isinstance(effect, EmitLog)]
     assert "ethwe of a with 10.32.0.1/12" in notes[0]
     assert "already owned by b" in notes[0]
     assert harness.context.marks["strays.refused"] == 1

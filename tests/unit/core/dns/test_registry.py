@@ -197,7 +197,7 @@ def test_dns_server_gets_a_full_sync_on_start_unless_dns_is_disabled() -> None:
     names = DnsHost()
     names.run_command(NameAdd("c1", "web", ("10.32.0.1",)))
     (serve,) = of(names.happens(DnsServerStarted()), ServeNames)
-    assert serve == ServeNames((NameAnswers(WEB, (HostAnswer(WEB, A, 1, 0),)),), is_whole=True)
+    assert serve == ServeNames((NameAnswers(WEB, (HostAnswer(WEB, A, 1, 0),)),), is_full_sync=True)
     without_dns = DnsHost(dns=False)
     assert without_dns.run_command(NameAdd("c1", "web", ("10.32.0.1",)))[1] == {}
     assert not of(without_dns.happens(DnsServerStarted()), ServeNames)

@@ -8,7 +8,7 @@ import msgpack
 import pytest
 
 from core.config import Config
-from core.effects import DumpKernel, Hangup, Note
+from core.effects import DumpKernel, EmitLog, Hangup
 from core.events import KernelChanged, LinkDown, Started
 from core.formats.recording import (
     MAGIC,
@@ -112,10 +112,10 @@ def test_strings_with_surrogates_survive_a_recording_round_trip() -> None:
 
 
 def test_log_notes_are_not_recorded_as_decisions() -> None:
-    assert effect_digests([DumpKernel(), Note(LogLevel.INFO, "x")]) == effect_digests(
-        [Note(LogLevel.WARNING, "y"), DumpKernel()]
+    assert effect_digests([DumpKernel(), EmitLog(LogLevel.INFO, "x")]) == effect_digests(
+        [EmitLog(LogLevel.WARNING, "y"), DumpKernel()]
     )
-    assert effect_digests([Note(LogLevel.INFO, "x")]) == NOTHING
+    assert effect_digests([EmitLog(LogLevel.INFO, "x")]) == NOTHING
 
 
 def test_small_event_encodes_to_fewer_than_80_bytes() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.config import SeedMode
-from core.effects import Answer, Note, Refusal
+from core.effects import Answer, EmitLog, Refusal
 from core.events import AttachRequested, CommandReceived, DetachRequested, Prime
 from core.protocol.messages import NameTaken
 from core.types import RequestId
@@ -40,10 +40,10 @@ def test_reason_for_a_pending_allocation_is_logged_once() -> None:
     host = host_without_ring()
     attach(host)
     host.book.advance(3_000)
-    notes = [note.text for note in of(host.book.fire_timer("ipam/patience"), Note)]
+    notes = [note.text for note in of(host.book.fire_timer("ipam/patience"), EmitLog)]
     assert len(notes) == 1
     assert notes[0].startswith("web is waiting for an address: ")
-    assert of(host.book.fire_timer("ipam/patience"), Note) == [], "the reason is not logged again"
+    assert of(host.book.fire_timer("ipam/patience"), EmitLog) == [], "the reason is not logged again"
 
 
 @pytest.mark.parametrize("addresses", [AUTOMATIC, STATIC])

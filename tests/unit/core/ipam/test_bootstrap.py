@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from core.config import SeedMode
-from core.effects import Note
+from core.effects import EmitLog
 from core.events import Allocate
 from core.facts.keys import decided_key, proposal_key
 from core.facts.types import RingClaim, SeedAccepted, SeedProposal, TargetRecord, put
@@ -218,7 +218,7 @@ def test_seed_list_is_ignored_with_a_warning_if_the_range_is_already_divided() -
     before = put(decided_key(universe), SeedAccepted(0, ME, (ME,)))
     journal = Stream.empty(Origin(ME, 1)).append((before,)).delta(0)
     host = Playbook(config(seed=SeedMode("seed", (HIGH, ME))), (journal,))
-    (note,) = of(host.start(), Note)
+    (note,) = of(host.start(), EmitLog)
     assert note.text.startswith(
         f"--ipalloc-init seed={ME},{HIGH} is ignored: the range is already divided among {ME}; run"
     )

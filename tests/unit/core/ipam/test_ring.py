@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from core.facts.types import RingClaim
 from core.ipam.address_range import universe_of
-from core.ipam.ring.ring import NOBODY, Conflict, RingView, is_sound
+from core.ipam.ring.ring import NOBODY, Conflict, RingView, is_valid_claim
 from core.types import Address, PeerName
 
 A, B, C = PeerName("a"), PeerName("b"), PeerName("c")
@@ -75,8 +75,8 @@ def test_out_of_range_and_malformed_claims_fail_validation() -> None:
     universe = universe_of("10.32.0.0/24,fd00::/118")
     part, other = universe.parts
     good = RingClaim(part.lo, part.hi, 0, 1, "a", 0, "", 0)
-    assert is_sound(good, universe)
-    assert is_sound(replace(good, lo=other.lo, hi=other.hi), universe)
+    assert is_valid_claim(good, universe)
+    assert is_valid_claim(replace(good, lo=other.lo, hi=other.hi), universe)
     for lo, hi, generation, epoch, owner in (
         (part.lo - 1, part.hi, 0, 1, "a"),
         (part.lo, part.hi + 1, 0, 1, "a"),
@@ -88,4 +88,4 @@ def test_out_of_range_and_malformed_claims_fail_validation() -> None:
         (part.lo, part.hi, 0, 1 << 62, "a"),
         (part.lo, part.hi, 0, 1, ""),
     ):
-        assert not is_sound(RingClaim(lo, hi, generation, epoch, owner, 0, "", 0), universe)
+        assert not is_valid_claim(RingClaim(lo, hi, generation, epoch, owner, 0, "", 0), universe)

@@ -125,21 +125,21 @@ def test_interface_is_dumped_after_a_change_that_may_have_recreated_it(host: Rec
 def test_after_a_failure_only_the_interface_concerned_is_dumped(host: RecordingHost) -> None:
     pair = host.pair_of("c5")
     host.kernel.lose(pair)
-    host.kernel.fail = lambda op: Refused("its container has ended", "", is_over=True)
+    host.kernel.fail = lambda op: Refused("its container has ended", "", has_exited=True)
     host.notify(Part((pair.host_ifname,)))
     assert set(host.dumps) == {Part((pair.host_ifname,))}
 
 
-@pytest.mark.parametrize("is_over", [True, False])
-def test_kernel_error_is_not_logged_if_the_container_has_exited(is_over: bool) -> None:
+@pytest.mark.parametrize("has_exited", [True, False])
+def test_kernel_error_is_not_logged_if_the_container_has_exited(has_exited: bool) -> None:
     host = RecordingHost()
     host.attach("c1")
     pair = host.pair_of("c1")
     host.kernel.lose(pair)
     effects = host.book.happens(KernelDumped(host.kernel.observe()))
     ops: tuple[Op, ...] = of(effects, Execute)[0].ops
-    effects = host.book.happens(OpsDone(tuple((op, Refused("no", "none", is_over=is_over)) for op in ops)))
-    assert any("kernel refused" in str(effect) for effect in effects) is not is_over
+    effects = host.book.happens(OpsDone(tuple((op, Refused("no", "none", has_exited=has_exited)) for op in ops)))
+    assert any("kernel refused" in str(effect) for effect in effects) is not has_exited
 
 
 def test_dump_scopes_combine_as_a_union() -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.config import SeedMode
-from core.effects import Dial, Effect, Note
+from core.effects import Dial, Effect, EmitLog
 from core.events import Allocate, ClusterNode, CommandReceived, Connect, NodesListed
 from core.facts.keys import link_key, node_key, peer_key, takeover_key
 from core.facts.types import LinkRecord, NodeRecord, PeerRecord, TakeoverRecord, TargetRecord, put
@@ -196,8 +196,8 @@ def test_missing_node_alarm_is_logged_only_once() -> None:
     host = Node()
     host.happens(replace(LIST, node="typo"))
     (alarm,) = host.replica.cluster_nodes.alarms()
-    assert [note.text for note in of(host.fire_timer(TIMER), Note)] == [alarm]
-    assert of(host.fire_timer(TIMER), Note) == []
+    assert [note.text for note in of(host.fire_timer(TIMER), EmitLog)] == [alarm]
+    assert of(host.fire_timer(TIMER), EmitLog) == []
 
 
 def test_duplicate_node_address_raises_an_alarm_until_it_is_fixed() -> None:

@@ -272,7 +272,7 @@ def test_kubernetes_node_takes_policies_only_from_the_api_server():
     host = PolicyHost()
     host.attach_with_labels("c2", "app=web")
     new = policy("new", {"podSelector": {}, "policyTypes": ["Ingress"], "tomorrow": 1})
-    host.process(host.book.happens(PoliciesListed((new,), is_whole=True)))
+    host.process(host.book.happens(PoliciesListed((new,), is_full_sync=True)))
     host.settle()
     assert not host.allows_ingress("c2", "10.32.0.99", 80), "a policy with unknown fields fails closed"
     assert "kubectl" in host.apply_policies(CLOSED)
@@ -503,7 +503,7 @@ def test_removal_records_for_api_server_policies_are_bounded(monkeypatch):
     host = PolicyHost()
     node = ClusterNode("n1", "u1", ("10.0.0.1",))
     host.process(host.book.happens(NodesListed("cluster", "n1", 5, (node,), is_fresh=True)))
-    host.process(host.book.happens(PoliciesListed((), is_whole=True)))
+    host.process(host.book.happens(PoliciesListed((), is_full_sync=True)))
     for number in range(5):
         host.process(host.book.happens(PoliciesListed((policy(f"p{number}", {"podSelector": {}}),))))
         host.process(host.book.happens(PoliciesListed((), (policy_key("default", f"p{number}"),))))
@@ -512,7 +512,7 @@ def test_removal_records_for_api_server_policies_are_bounded(monkeypatch):
 
 def test_non_publishing_node_keeps_no_pending_copy_of_a_deleted_policy():
     host = PolicyHost()
-    host.process(host.book.happens(PoliciesListed((CLOSED,), is_whole=True)))
+    host.process(host.book.happens(PoliciesListed((CLOSED,), is_full_sync=True)))
     host.process(host.book.happens(PoliciesListed((), (policy_key("default", "closed"),))))
     assert not host.book.replica.policy.registry.has_pending_copies
 
@@ -532,11 +532,11 @@ def test_first_node_publishes_the_api_server_policies_as_facts():
     host = PolicyHost()
     node = ClusterNode("n1", "u1", ("10.0.0.1",))
     host.process(host.book.happens(NodesListed("cluster", "n1", 5, (node,), is_fresh=True)))
-    host.process(host.book.happens(PoliciesListed((CLOSED, WEB_FROM_API), is_whole=True)))
+    host.process(host.book.happens(PoliciesListed((CLOSED, WEB_FROM_API), is_full_sync=True)))
     published = dict(host.book.replica.facts.of(ME, PolicyRecord))
     assert list(published) == ["policy/default/closed", "policy/default/web-from-api"]
     assert {record.author for record in published.values()} == {"kubernetes"}
-    host.process(host.book.happens(PoliciesListed((WEB_FROM_API,), is_whole=True)))
+    host.process(host.book.happens(PoliciesListed((WEB_FROM_API,), is_full_sync=True)))
     assert host.book.replica.facts.get(ME, "policy/default/closed", PolicyRecord).document == ""
 
 
@@ -547,7 +547,7 @@ class ClusterHost(PolicyHost):
         super().__init__()
         node = ClusterNode("n1", "u1", ("10.0.0.1",))
         self.process(self.book.happens(NodesListed("a", "n1", 5, (node,), is_fresh=True)))
-        self.process(self.book.happens(PoliciesListed(policies, is_whole=True)))
+        self.process(self.book.happens(PoliciesListed(policies, is_full_sync=True)))
         self.settle()
 
     def receive_policy(self, text: str, revision: int = 1, **more: str) -> None:
@@ -574,7 +574,7 @@ class ClusterHost(PolicyHost):
 def test_node_does_not_delete_the_policies_of_another_cluster(more: dict[str, str]) -> None:
     host = ClusterHost()
     host.receive_policy(CLOSED, **more)
-    host.process(host.book.happens(PoliciesListed((WEB_FROM_API,), is_whole=True)))
+    host.process(host.book.happens(PoliciesListed((WEB_FROM_API,), is_full_sync=True)))
     assert list(host.own_policies()) == ["policy/default/web-from-api"]
     assert {record.cluster for record in host.own_policies().values()} == {"a"}
 

@@ -76,7 +76,7 @@ def test_table_computation_scales_linearly_with_the_number_of_rules(shape: str) 
 def test_api_server_update_parses_only_the_changed_policy(monkeypatch: pytest.MonkeyPatch) -> None:
     host = Playbook()
     host.start()
-    host.happens(PoliciesListed(tuple(json.dumps(policy(number)) for number in range(50)), is_whole=True))
+    host.happens(PoliciesListed(tuple(json.dumps(policy(number)) for number in range(50)), is_full_sync=True))
     parsed, parse = [], registry.fail_closed_policy_of
     monkeypatch.setattr(registry, "fail_closed_policy_of", lambda document: parsed.append(document) or parse(document))
     host.happens(PoliciesListed((json.dumps(policy(50)),), ("policy/default/p0",)))

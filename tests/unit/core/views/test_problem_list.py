@@ -8,7 +8,7 @@ import pytest
 
 from core.config import WEAVE_NET, SeedMode
 from core.dns.status import DnsServerStatus
-from core.health.diagnostic import LOOK, WRONG
+from core.health.diagnostic import ERROR, WARNING
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
 from core.types import Instant
@@ -51,20 +51,20 @@ def test_intended_or_recovered_connection_states_are_not_problems(statuses: list
     [
         (
             [failed("dial tcp 10.0.0.5: no route to host", Problem.HOST_UNREACHABLE)],
-            LOOK,
+            WARNING,
             "6783: no route to host; if that host answers pings",
         ),
         (
             [failed("its password is another one", Problem.WRONG_PASSWORD, port) for port in (40000, 40001)],
-            LOOK,
+            WARNING,
             "the same password",
         ),
         (
             [link("sleeve", "fastdp: no VXLAN arrives", Problem.VXLAN_BLOCKED)],
-            LOOK,
+            WARNING,
             "slower sleeve, with MTU 1300 (fastdp: no VXLAN arrives)",
         ),
-        ([link("", "fastdp: no answer to probes yet", Problem.NOT_PROBED)], LOOK, "does not pass"),
+        ([link("", "fastdp: no answer to probes yet", Problem.NOT_PROBED)], WARNING, "does not pass"),
         (
             [
                 link(
@@ -74,7 +74,7 @@ def test_intended_or_recovered_connection_states_are_not_problems(statuses: list
                     Problem.SLEEVE_BLOCKED,
                 )
             ],
-            WRONG,
+            ERROR,
             "does not pass",
         ),
     ],
@@ -86,7 +86,7 @@ def test_problem_is_listed_once_and_is_an_alarm_only_if_severe(
     (reported,) = list_problems(replace(status, alarms=alarms(status)))
     assert reported.verdict == verdict
     assert text in f"{reported.result}; {reported.advice}"
-    assert alarms(status) == ((reported.result,) if verdict == WRONG else ())
+    assert alarms(status) == ((reported.result,) if verdict == ERROR else ())
 
 
 @pytest.mark.parametrize("has_failed", [False, True])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.health.diagnostic import OK, WRONG
+from core.health.diagnostic import ERROR, OK
 from datapath.checks import kube_proxy
 
 OLD = "-A KUBE-SERVICES ! -s 10.244.0.0/16 -d 10.96.0.1/32 -p tcp -m tcp --dport 443 -j KUBE-MARK-MASQ"
@@ -27,6 +27,6 @@ def test_cluster_cidr_is_parsed_from_the_rules_of_every_proxy_mode(rule: str) ->
 def test_cluster_cidr_that_does_not_cover_the_ip_range_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kube_proxy, "_rules", lambda: iter([IPTABLES]))
     (wrong,) = kube_proxy.kube_proxy_findings(["10.32.0.0/12", "fd00::/64"])
-    assert (wrong.verdict, "--cluster-cidr=10.32.0.0/12" in wrong.advice) == (WRONG, True)
+    assert (wrong.verdict, "--cluster-cidr=10.32.0.0/12" in wrong.advice) == (ERROR, True)
     (good,) = kube_proxy.kube_proxy_findings(["10.244.128.0/17"])
     assert good.verdict == OK

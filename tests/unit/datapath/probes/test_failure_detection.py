@@ -196,13 +196,13 @@ def test_probe_replies_are_rate_limited_to_ten_per_second() -> None:
 def test_data_traffic_keeps_a_path_up_but_cannot_bring_it_up() -> None:
     end = Liveness(0)
     for now_ms in range(0, 5_000, 100):
-        end.note_traffic(now_ms)
+        end.record_traffic(now_ms)
         end.tick(now_ms)
     assert not end.hears
     for now_ms in (5_000, 5_100):
         end.heard(now_ms, hears_us=True, asks=False)
     for now_ms in range(5_100, 15_000, 100):
-        end.note_traffic(now_ms)
+        end.record_traffic(now_ms)
         end.tick(now_ms)
     assert end.is_up
 

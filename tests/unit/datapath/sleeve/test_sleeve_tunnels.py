@@ -44,7 +44,7 @@ def add(tunnels: Tunnels, session: str, number: int = NUMBER) -> tuple[Neighbour
 
 
 def report_path(tunnels: Tunnels, session: str, *, is_up: bool = True) -> None:
-    tunnels.note_path(Path(session, SLEEVE, is_up, 1376 * is_up, "", ""))
+    tunnels.record_path(Path(session, SLEEVE, is_up, 1376 * is_up, "", ""))
 
 
 def test_new_tunnel_takes_over_once_confirmed_and_the_old_one_lingers() -> None:

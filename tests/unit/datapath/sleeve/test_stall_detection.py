@@ -41,7 +41,7 @@ def test_hung_worker_is_killed_but_one_in_uninterruptible_sleep_is_not(
     monkeypatch.setattr(process, "REST_MS", 20)
     monkeypatch.setattr(stall_detection, "SPINNING_S", 0.3)
     sleeve = process.Sleeve(children.ChildProcess((sys.executable, "-c", f"{BEAT}\n{code.format(pipe)}")), pipe.parent)
-    sleeve.is_over = True
+    sleeve.is_final = True
     sleeve.start("tap", 1)
     try:
         for _ in range(3000 if deaths else 20 * process.HUNG_CHECKS):

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from sim.actions import Kill, Take
+from sim.actions import AllocateAddresses, Kill
 from sim.checks.expectations import check_expectation, lines_of
 from sim.expected.state import Violation
 from sim.run import play
 from sim.scenario import PARTS, Expectation, HostSpec, Scenario, Step
 from tests.unit.sim.watched import A, B, SimulatedNetwork
 
-SCENARIO = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 9_000, (Step(2_000, Take(A, ("web",))),))
+SCENARIO = Scenario(
+    "1", (HostSpec("a"),), "10.32.0.0/24", "seed", 9_000, (Step(2_000, AllocateAddresses(A, ("web",))),)
+)
 
 
 @pytest.mark.parametrize(
@@ -36,7 +38,7 @@ def test_expectation_matches_whole_lines_with_ellipsis_as_a_wildcard(
 
 def test_every_status_section_can_be_read_by_an_expectation() -> None:
     network = SimulatedNetwork()
-    network.perform(Take(A, ("web",)))
+    network.perform(AllocateAddresses(A, ("web",)))
     network.wait(1_000)
     host = network.world.hosts[A]
     shown = {part: lines_of(network.simulation, host, part) for part in PARTS}

@@ -6,7 +6,7 @@ import pytest
 
 from core.replica import Replica
 from core.types import LinkId
-from sim.actions import CutPower, Pause, Take
+from sim.actions import AllocateAddresses, CutPower, Pause
 from sim.checks.replicas import LINKS_PER_PEER_MAX
 from sim.expected.state import Violation
 from tests.unit.sim.watched import THREE, TWO, A, B, C, SimulatedNetwork
@@ -35,7 +35,7 @@ def test_routes_to_a_powered_off_host_block_convergence_until_withdrawn() -> Non
 
 def test_grant_blocks_convergence_until_its_recipient_claims_it() -> None:
     network = SimulatedNetwork(TWO, universe="10.32.0.0/25", kernels=False)
-    network.perform(Take(A, NAMES))
+    network.perform(AllocateAddresses(A, NAMES))
     seen: list[str] = []
     for _ in range(400):
         network.wait(5)

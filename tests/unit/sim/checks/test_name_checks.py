@@ -6,7 +6,7 @@ import pytest
 
 from core.dns.reachability_hold import HOLD_DOWN_MS
 from core.replica import Replica
-from sim.actions import AddName, Attach, Pause, RemoveName, RestartNames, Split
+from sim.actions import AddName, Attach, Pause, RemoveName, RestartDnsServer, Split
 from sim.checks.dns import SLACK_MS
 from sim.expected.state import Violation
 from sim.world.host import Host
@@ -58,7 +58,7 @@ def test_removed_dns_name_that_reappears_blocks_convergence() -> None:
 def test_restarted_dns_server_serves_nothing_and_then_all_records_again() -> None:
     network, host = network_with_names()
     served = dict(host.served)
-    network.perform(RestartNames(A, 500))
+    network.perform(RestartDnsServer(A, 500))
     network.wait(100)
     assert (host.is_serving, host.served) == (False, {})
     snapshot(network)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from core.kernel.objects import FASTDP, SLEEVE, NextHop
-from sim.actions import Attach, Block, EndSleeve, KernelTrouble, Kill, Start
+from sim.actions import Attach, Block, FailKernelOperations, Kill, KillSleeve, Start
 from tests.unit.sim.watched import TWO, A, B, SimulatedNetwork
 
 CHECKS, CHECK_INTERVAL_MS = 40, 500
@@ -25,11 +25,11 @@ def transports(network: SimulatedNetwork) -> list[str]:
 
 def test_fastdp_stays_selected_during_a_long_prober_outage() -> None:
     network = connected_network()
-    network.perform(KernelTrouble(A, 100, "busy"), EndSleeve(A))
+    network.perform(FailKernelOperations(A, 100, "busy"), KillSleeve(A))
     for _ in range(CHECKS):
         network.wait(CHECK_INTERVAL_MS)
         assert transports(network) == [FASTDP, FASTDP]
-    network.perform(KernelTrouble(A, 0, "busy"))
+    network.perform(FailKernelOperations(A, 0, "busy"))
     for _ in range(CHECKS):
         network.wait(CHECK_INTERVAL_MS)
         assert transports(network) == [FASTDP, FASTDP]

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.kernel.objects import BroadcastTree, ContainerAddress, ContainerLinkUp, ContainerVeth, NextHop, Op, Verb
-from sim.actions import Attach, HostIndex, LoseObject, Squat
+from sim.actions import Attach, CreateForeignDevice, DeleteKernelObject, HostIndex
 from sim.expected.state import Violation
 from sim.scenario import HostSpec
 from sim.world.host import Host
@@ -127,7 +127,7 @@ def test_conflicting_foreign_device_missing_from_status_is_a_violation(
     line: SimulatedNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("core.kernel.reconciler.Reconciler.failures", ())
-    line.perform(Squat(A, "vxlan vxlan-6784"))
+    line.perform(CreateForeignDevice(A, "vxlan vxlan-6784"))
     with pytest.raises(Violation, match="a foreign object is named vxlan vxlan-6784 on a"):
         line.wait(20_000)
 
@@ -138,7 +138,7 @@ def test_kernel_that_never_reaches_the_desired_state_violates_i8(
     monkeypatch.setattr("core.kernel.reconciler.SWEEP_MS", 10**9)
     for host in line.world.hosts:
         host.replica.reconciler._is_busy = True  # type: ignore[union-attr]  # as if a kernel response was lost
-    line.perform(LoseObject(B, f"hop {number(line, A)}"))
+    line.perform(DeleteKernelObject(B, f"hop {number(line, A)}"))
     with pytest.raises(Violation, match=r"I8: kernel of b: missing \['hop .* for 80 s"):
         line.settle()
 

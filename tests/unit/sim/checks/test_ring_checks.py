@@ -11,7 +11,7 @@ from core.facts.keys import ring_key
 from core.facts.types import RingClaim, put
 from core.replica import Replica
 from core.types import address_of
-from sim.actions import Take
+from sim.actions import AllocateAddresses
 from sim.checks.rings import ring_of
 from sim.expected.state import Violation
 from sim.scenario import HostSpec
@@ -28,7 +28,7 @@ def test_several_rings_violate_i3_unless_the_scenario_allows_them() -> None:
 
 def test_address_allocated_in_two_rings_is_tracked_as_a_conflict() -> None:
     network = SimulatedNetwork(TWO_RINGS, allow=("two-rings",))
-    network.perform(Take(A, ("web",)), Take(B, ("db",)))
+    network.perform(AllocateAddresses(A, ("web",)), AllocateAddresses(B, ("db",)))
     network.wait(1_000)
     assert list(network.simulation.expected.shared) == ["10.32.0.1"]
     network.settle()

@@ -10,13 +10,13 @@ from sim.actions import (
     Action,
     BlackHole,
     Block,
-    Clog,
     Corrupt,
     Delay,
-    Disturb,
-    ForgetIdle,
+    ExpireNatMappings,
+    ImpairLink,
+    MakeHalfOpen,
     RestartNat,
-    Sever,
+    StallLink,
     Throttle,
     Unblock,
 )
@@ -32,12 +32,12 @@ BEHIND_NAT = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A, B), behind_n
     ("kind", "action"),
     [
         ("distances", Delay),
-        ("noise", Disturb),
+        ("noise", ImpairLink),
         ("slow-lines", Throttle),
-        ("clogs", Clog),
+        ("clogs", StallLink),
         ("garbage", Corrupt),
         ("black-holes", BlackHole),
-        ("half-open", Sever),
+        ("half-open", MakeHalfOpen),
     ],
 )
 def test_each_link_fault_generator_produces_only_its_own_action(kind: str, action: type[Action]) -> None:
@@ -54,13 +54,13 @@ def test_firewall_generator_blocks_every_transport_and_also_unblocks() -> None:
 
 def test_nat_faults_are_generated_only_if_a_host_is_behind_a_nat() -> None:
     assert generated_actions(GENERATORS["nat"]) == []
-    assert {type(item) for item in generated_actions(GENERATORS["nat"], BEHIND_NAT)} == {ForgetIdle, RestartNat}
+    assert {type(item) for item in generated_actions(GENERATORS["nat"], BEHIND_NAT)} == {ExpireNatMappings, RestartNat}
 
 
 @pytest.mark.parametrize("kind", ["noise", "slow-lines", "garbage", "black-holes"])
 def test_link_fault_generators_also_clear_their_faults(kind: str) -> None:
     clears_fault = {
-        "noise": lambda item: isinstance(item, Disturb) and not item.loss_percent + item.repeat_percent,
+        "noise": lambda item: isinstance(item, ImpairLink) and not item.loss_percent + item.repeat_percent,
         "slow-lines": lambda item: isinstance(item, Throttle) and not item.bytes_per_s,
         "garbage": lambda item: isinstance(item, Corrupt) and not item.percent,
         "black-holes": lambda item: isinstance(item, BlackHole) and not item.size_max,

@@ -9,17 +9,17 @@ import pytest
 from sim.actions import (
     Action,
     BackUp,
+    CrashBetweenEffects,
     CutPower,
-    Doom,
     DriftClock,
-    EmptyDisk,
     FillDisk,
+    FreeDiskSpace,
+    IgnoreFsync,
     Kill,
-    LieAboutSync,
     MountReadOnly,
     MountWritable,
     Pause,
-    RestartNames,
+    RestartDnsServer,
     SlowDisk,
     Start,
     StepClock,
@@ -37,11 +37,11 @@ from tests.unit.sim.watched import THREE, SimulatedNetwork, generated_actions
     [
         ("kills", (Kill, Start)),
         ("power", (CutPower, Start)),
-        ("gaps", (Doom, Start)),
+        ("gaps", (CrashBetweenEffects, Start)),
         ("upgrades", (Upgrade, Start)),
         ("pauses", (Pause,)),
-        ("name-server", (RestartNames,)),
-        ("disk", (FillDisk, EmptyDisk)),
+        ("name-server", (RestartDnsServer,)),
+        ("disk", (FillDisk, FreeDiskSpace)),
         ("slow-disk", (SlowDisk,)),
         ("read-only", (MountReadOnly, MountWritable, Start)),
         ("clocks", (StepClock,)),
@@ -92,5 +92,5 @@ def test_rollback_generator_schedules_backups() -> None:
 
 def test_lying_disk_generator_toggles_fake_fsync_and_cuts_the_power() -> None:
     applied = generated_actions(lying_disks, allow=("lying-fsync",))
-    assert {type(item) for item in applied} >= {LieAboutSync, CutPower}
-    assert {item.is_lying for item in applied if isinstance(item, LieAboutSync)} == {True, False}
+    assert {type(item) for item in applied} >= {IgnoreFsync, CutPower}
+    assert {item.is_lying for item in applied if isinstance(item, IgnoreFsync)} == {True, False}

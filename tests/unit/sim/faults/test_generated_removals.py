@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from sim.actions import Action, CutPower, Kill, RemovePeers, Split, Start, Take
+from sim.actions import Action, AllocateAddresses, CutPower, Kill, RemovePeers, Split, Start
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.removals import find_donor, interrupt, removals
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
@@ -20,7 +20,7 @@ def context_of(network: SimulatedNetwork, seed: int = 5) -> GeneratorContext:
 def test_donor_is_found_only_while_its_grant_is_in_flight() -> None:
     network = SimulatedNetwork(THREE, kernels=False, universe="10.32.0.0/25")
     assert find_donor(context_of(network)) is None, "no grant has been made yet"
-    network.perform(Take(A, NAMES))
+    network.perform(AllocateAddresses(A, NAMES))
     while find_donor(context_of(network)) is None:
         network.wait(1)
     grant = find_donor(context_of(network))
@@ -35,7 +35,7 @@ def test_removal_generator_cuts_the_power_of_a_donor_during_a_grant() -> None:
     context = context_of(network, 1)
     applied = list(removals(context))
     assert not applied, "the generator waits for a grant"
-    network.perform(Take(A, NAMES))
+    network.perform(AllocateAddresses(A, NAMES))
     while not any(isinstance(action, CutPower) for action in applied):
         network.wait((context.schedule.next_ms() or 0) - network.now_ms)
         applied += [action for action in context.schedule.take() if network.simulation.apply(action)]

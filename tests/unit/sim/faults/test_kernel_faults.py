@@ -8,19 +8,19 @@ from core.kernel.objects import Bridge, ContainerVeth
 from sim.actions import (
     Action,
     Attach,
-    ClearAway,
+    CreateForeignDevice,
+    DeleteForeignDevice,
+    DeleteKernelObject,
+    DropNetlinkEvents,
+    FailKernelOperations,
     Heal,
     HostIndex,
-    KernelTrouble,
     Kill,
-    LeaveBehind,
-    LoseObject,
-    MuteKernel,
+    LeaveStaleObjects,
+    RestoreNetlinkEvents,
     Split,
-    Squat,
     Start,
-    UnmuteKernel,
-    Unplug,
+    UnplugVeth,
 )
 from sim.world.netlink import FAULTS
 from tests.unit.sim.watched import TWO, A, B, SimulatedNetwork
@@ -52,14 +52,14 @@ def is_in_desired_state(network: SimulatedNetwork, host: HostIndex) -> bool:
 
 @pytest.mark.parametrize("key", ["bridge weave", "vxlan vxlan-6784", "endpoint web ethwe", "up web ethwe"])
 def test_lost_link_triggers_a_notification_and_is_repaired_within_a_second(network: SimulatedNetwork, key: str) -> None:
-    assert network.perform(LoseObject(A, key)) == [True]
+    assert network.perform(DeleteKernelObject(A, key)) == [True]
     assert not is_in_desired_state(network, A)
     network.wait(SOON_MS)
     assert is_in_desired_state(network, A)
 
 
 def test_lost_address_without_a_notification_is_repaired_by_the_periodic_sweep(network: SimulatedNetwork) -> None:
-    network.perform(LoseObject(A, ADDRESS))
+    network.perform(DeleteKernelObject(A, ADDRESS))
     network.wait(SOON_MS)
     assert not has(network, A, ADDRESS)
     network.wait(SWEEP_MS)
@@ -67,7 +67,7 @@ def test_lost_address_without_a_notification_is_repaired_by_the_periodic_sweep(n
 
 
 def test_suppressed_netlink_notifications_delay_the_repair_until_the_sweep(network: SimulatedNetwork) -> None:
-    network.perform(MuteKernel(A), LoseObject(A, "up web ethwe"), UnmuteKernel(A))
+    network.perform(DropNetlinkEvents(A), DeleteKernelObject(A, "up web ethwe"), RestoreNetlinkEvents(A))
     network.wait(SOON_MS)
     assert not is_in_desired_state(network, A)
     network.wait(SWEEP_MS)
@@ -77,7 +77,7 @@ def test_suppressed_netlink_notifications_delay_the_repair_until_the_sweep(netwo
 def test_interface_removed_from_the_bridge_is_reattached_and_not_recreated(network: SimulatedNetwork) -> None:
     kernel = network.world.hosts[A].kernel
     (before,) = kernel.tables().plugs
-    assert network.perform(Unplug(A, "endpoint web ethwe"), Unplug(A, ADDRESS)) == [True, False]
+    assert network.perform(UnplugVeth(A, "endpoint web ethwe"), UnplugVeth(A, ADDRESS)) == [True, False]
     network.wait(SOON_MS)
     assert is_in_desired_state(network, A)
     assert list(kernel.tables().plugs) == [before], "the same interface"
@@ -85,22 +85,28 @@ def test_interface_removed_from_the_bridge_is_reattached_and_not_recreated(netwo
 
 def test_foreign_device_with_our_name_is_reported_and_left_alone_until_removed(network: SimulatedNetwork) -> None:
     host = network.world.hosts[A]
-    assert network.perform(Squat(A, "bridge weave"), Squat(A, "vxlan vxlan-6784")) == [True, False]
+    assert network.perform(CreateForeignDevice(A, "bridge weave"), CreateForeignDevice(A, "vxlan vxlan-6784")) == [
+        True,
+        False,
+    ]
     network.wait(SOON_MS)
     assert [item.key for item in host.kernel.foreign] == [("bridge", "weave")]
     assert not any(isinstance(item, Bridge) for item in host.kernel.observe())
     status = host.replica.describe(host.clock.at(network.world.now_us))  # type: ignore[union-attr]
     assert [failure.what for failure in status.kernel if "not ours" in failure.why] == ["create bridge weave"]
-    assert network.perform(ClearAway(A), ClearAway(A)) == [True, False]
+    assert network.perform(DeleteForeignDevice(A), DeleteForeignDevice(A)) == [True, False]
     network.wait(12_000)
     assert is_in_desired_state(network, A)
 
 
 def test_orphan_is_kept_during_a_partition_and_removed_after_it_heals(network: SimulatedNetwork) -> None:
     number = network.world.hosts[A].kernel.tables().number
-    assert network.perform(LeaveBehind(B, "old", number, False)) == [False], "the agent is running"
+    assert network.perform(LeaveStaleObjects(B, "old", number, False)) == [False], "the agent is running"
     network.perform(Kill(B), Split((B,)))
-    assert network.perform(LeaveBehind(B, "old", number, True), LeaveBehind(B, "old", 1, True)) == [True, False]
+    assert network.perform(LeaveStaleObjects(B, "old", number, True), LeaveStaleObjects(B, "old", 1, True)) == [
+        True,
+        False,
+    ]
     network.perform(Start(B))
     network.wait(SOON_MS)
     assert has(network, B, "endpoint old ethwe"), "A might hold records that B has lost"
@@ -112,7 +118,7 @@ def test_orphan_is_kept_during_a_partition_and_removed_after_it_heals(network: S
 
 @pytest.mark.parametrize("kind", FAULTS)
 def test_containers_are_attached_despite_transient_kernel_faults(network: SimulatedNetwork, kind: str) -> None:
-    network.perform(KernelTrouble(A, 40, kind))
+    network.perform(FailKernelOperations(A, 40, kind))
     for index in range(5):
         network.perform(Attach(A, f"c{index}"))
     network.settle()
@@ -121,13 +127,13 @@ def test_containers_are_attached_despite_transient_kernel_faults(network: Simula
 
 
 def test_unknown_kind_of_kernel_fault_is_skipped(network: SimulatedNetwork) -> None:
-    assert network.perform(KernelTrouble(A, 40, "bad luck")) == [False]
+    assert network.perform(FailKernelOperations(A, 40, "bad luck")) == [False]
 
 
 def test_all_kernel_faults_are_cleared_when_the_fault_phase_ends() -> None:
     network = SimulatedNetwork(TWO)
-    faults: list[Action] = [KernelTrouble(A, 95, kind) for kind in FAULTS]
-    network.perform(*faults, MuteKernel(A), Squat(B, "bridge weave"), Attach(A, "web"))
+    faults: list[Action] = [FailKernelOperations(A, 95, kind) for kind in FAULTS]
+    network.perform(*faults, DropNetlinkEvents(A), CreateForeignDevice(B, "bridge weave"), Attach(A, "web"))
     network.settle()
     assert network.world.hosts[B].kernel.foreign == ()
     assert not network.world.hosts[A].netlink.is_mute
@@ -135,4 +141,4 @@ def test_all_kernel_faults_are_cleared_when_the_fault_phase_ends() -> None:
 
 def test_orphan_fault_is_skipped_without_simulated_kernels() -> None:
     network = SimulatedNetwork(kernels=False)
-    assert network.perform(Kill(B), LeaveBehind(B, "old", 7, False)) == [True, False]
+    assert network.perform(Kill(B), LeaveStaleObjects(B, "old", 7, False)) == [True, False]

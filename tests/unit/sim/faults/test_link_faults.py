@@ -8,19 +8,19 @@ from core.events import DialFailed, LinkDown, LinkUp, ProtocolViolated, Received
 from core.protocol.messages import Deltas
 from sim.actions import (
     Action,
+    AllocateAddresses,
     Attach,
     BlackHole,
-    Clog,
     Corrupt,
     Cut,
     Delay,
-    Disturb,
-    ForgetIdle,
+    ExpireNatMappings,
     HostIndex,
+    ImpairLink,
+    MakeHalfOpen,
     Reset,
     RestartNat,
-    Sever,
-    Take,
+    StallLink,
     Throttle,
 )
 from sim.faults.links import CLOG_MAX_MS
@@ -51,7 +51,7 @@ def test_bandwidth_limit_delays_large_updates_without_closing_the_connection() -
     network = SimulatedNetwork()
     network.perform(Throttle(A, B, 1_000, 60_000))
     network.clear_history()
-    network.perform(Take(A, tuple(f"c{index}" for index in range(40))))
+    network.perform(AllocateAddresses(A, tuple(f"c{index}" for index in range(40))))
     network.wait(20_000)
     assert arrivals(network, B)[-1] > 3_000, "40 facts of about 100 bytes each"
     assert not network.events(B, LinkDown)
@@ -59,7 +59,7 @@ def test_bandwidth_limit_delays_large_updates_without_closing_the_connection() -
 
 def test_stalled_link_holds_all_messages_without_closing_the_connection() -> None:
     network = SimulatedNetwork()
-    network.perform(Clog(A, B, 20_000), Attach(A, "web"))
+    network.perform(StallLink(A, B, 20_000), Attach(A, "web"))
     network.clear_history()
     network.wait(19_900)
     assert network.events(B, Received) == []
@@ -100,7 +100,7 @@ def test_severed_connection_is_half_open_until_the_hosts_reconnect() -> None:
     network.perform(Cut(B, A))
     network.wait(100)
     network.clear_history()
-    network.perform(Sever(A, B))
+    network.perform(MakeHalfOpen(A, B))
     network.wait(1_000)
     assert len(network.events(A, LinkDown)) == 1
     assert network.events(B, LinkDown) == []
@@ -127,7 +127,7 @@ def test_host_behind_a_nat_connects_outbound_but_cannot_be_dialled() -> None:
 
 def test_heartbeats_keep_a_nat_mapping_with_a_15_second_timeout_alive() -> None:
     network = SimulatedNetwork(BEHIND_NAT)
-    network.perform(ForgetIdle(B, 15_000))
+    network.perform(ExpireNatMappings(B, 15_000))
     network.clear_history()
     network.wait(200_000)
     assert network.events(B, LinkDown) == network.events(A, LinkDown) == []
@@ -135,7 +135,7 @@ def test_heartbeats_keep_a_nat_mapping_with_a_15_second_timeout_alive() -> None:
 
 def test_nat_timeout_shorter_than_the_heartbeat_interval_causes_reconnects() -> None:
     network = SimulatedNetwork(BEHIND_NAT)
-    network.perform(ForgetIdle(B, 3_000))
+    network.perform(ExpireNatMappings(B, 3_000))
     network.clear_history()
     network.wait(200_000)
     assert network.events(A, LinkDown) or network.events(B, LinkDown)
@@ -157,9 +157,9 @@ def test_hosts_converge_after_all_link_faults_at_once() -> None:
     for source, target in ((A, B), (B, C), (C, A)):
         network.perform(
             Delay(source, target, 10_000, 20_000, 60),
-            Disturb(source, target, 40, 40, 40),
+            ImpairLink(source, target, 40, 40, 40),
             Throttle(source, target, 2_000, 4_000),
-            Clog(source, target, 9_000),
+            StallLink(source, target, 9_000),
             Corrupt(source, target, 30),
             BlackHole(source, target, 500),
         )
@@ -176,17 +176,17 @@ def test_hosts_converge_after_all_link_faults_at_once() -> None:
         Delay(A, B, -1, 0, 0),
         Delay(A, B, 1, -1, 0),
         Delay(A, C, 1, 1, 0),
-        Disturb(B, B, 1, 1, 1),
+        ImpairLink(B, B, 1, 1, 1),
         Throttle(A, B, -1, 1),
         Throttle(A, B, 1, -1),
-        Clog(A, B, 0),
-        Clog(C, A, 5),
+        StallLink(A, B, 0),
+        StallLink(C, A, 5),
         Corrupt(A, A, 5),
         BlackHole(A, B, -5),
-        Sever(A, C),
-        Sever(A, A),
-        ForgetIdle(A, 5_000),
-        ForgetIdle(B, -1),
+        MakeHalfOpen(A, C),
+        MakeHalfOpen(A, A),
+        ExpireNatMappings(A, 5_000),
+        ExpireNatMappings(B, -1),
         RestartNat(A),
     ],
 )
@@ -197,9 +197,9 @@ def test_invalid_or_inapplicable_link_fault_is_skipped(action: Action) -> None:
 
 def test_fault_probabilities_stay_below_100_percent_and_link_stalls_are_capped() -> None:
     network = SimulatedNetwork()
-    network.perform(Disturb(A, B, 100, 100, 100), Corrupt(A, B, 1_000), Delay(A, B, 10, 10, 100))
+    network.perform(ImpairLink(A, B, 100, 100, 100), Corrupt(A, B, 1_000), Delay(A, B, 10, 10, 100))
     path = network.world.network._link(A, B).path
     probabilities = (path.loss_percent, path.repeat_percent, path.corrupt_percent, path.tail_percent)
     assert max(probabilities) < 100
-    network.perform(Clog(A, B, 10**9))
+    network.perform(StallLink(A, B, 10**9))
     assert network.world.network._link(A, B).clogged_until_us == network.world.now_us + CLOG_MAX_MS * 1_000

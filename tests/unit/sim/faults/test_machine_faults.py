@@ -11,22 +11,22 @@ from core.effects import Answer, Ok
 from core.events import LinkDown, Persisted, PersistFailed, Received, TimerFired
 from sim.actions import (
     Action,
+    AllocateAddresses,
     Attach,
     Clone,
+    CrashBetweenEffects,
     CutPower,
     Detach,
-    Doom,
     DriftClock,
     HostIndex,
+    IgnoreFsync,
     Kill,
-    LieAboutSync,
     MountReadOnly,
     MountWritable,
     Pause,
     SlowDisk,
     Start,
     StepClock,
-    Take,
     Wipe,
 )
 from sim.faults.machines import PAUSE_MAX_MS, STEP_MAX_MS
@@ -50,7 +50,7 @@ def responses(network: SimulatedNetwork, host: HostIndex) -> list[tuple[int, str
 
 def test_paused_agent_receives_its_queued_messages_and_timers_when_it_resumes() -> None:
     network = SimulatedNetwork()
-    network.perform(Pause(B, 20_000), Attach(A, "web"), Take(B, ("x",)))
+    network.perform(Pause(B, 20_000), Attach(A, "web"), AllocateAddresses(B, ("x",)))
     network.clear_history()
     network.wait(19_900)
     assert not any(index == B for _, index, _, _ in network.history)
@@ -75,7 +75,7 @@ def test_long_pause_times_out_the_session_and_the_agent_reconnects() -> None:
 
 def test_killing_a_paused_agent_discards_its_queued_requests() -> None:
     network = SimulatedNetwork()
-    network.perform(Pause(B, 5_000), Take(B, ("x",)))
+    network.perform(Pause(B, 5_000), AllocateAddresses(B, ("x",)))
     network.wait(1_000)
     assert network.perform(Kill(B), Start(B)) == [True, True]
     network.clear_history()
@@ -86,7 +86,7 @@ def test_killing_a_paused_agent_discards_its_queued_requests() -> None:
 
 def test_overlapping_pauses_end_when_the_longest_one_does() -> None:
     network = SimulatedNetwork()
-    network.perform(Pause(B, 3_000), Pause(B, 1_000), Take(B, ("x",)))
+    network.perform(Pause(B, 3_000), Pause(B, 1_000), AllocateAddresses(B, ("x",)))
     network.clear_history()
     network.wait(2_900)
     assert not any(index == B for _, index, _, _ in network.history)
@@ -98,7 +98,7 @@ def test_slow_disk_delays_and_batches_responses_without_closing_connections() ->
     network = SimulatedNetwork()
     network.perform(SlowDisk(A, 4_000))
     network.clear_history()
-    network.perform(Take(A, ("x", "y", "z")))
+    network.perform(AllocateAddresses(A, ("x", "y", "z")))
     network.wait(30_000)
     times = [at_ms for at_ms, _ in responses(network, A)]
     assert len(times) == 3
@@ -109,7 +109,7 @@ def test_slow_disk_delays_and_batches_responses_without_closing_connections() ->
 
 def test_read_only_disk_fails_commits_and_prevents_agent_startup() -> None:
     network = SimulatedNetwork()
-    network.perform(MountReadOnly(A), Take(A, ("x",)))
+    network.perform(MountReadOnly(A), AllocateAddresses(A, ("x",)))
     network.wait(1_000)
     assert network.events(A, PersistFailed)[0].reason == "attempt to write a readonly database"
     assert "readonly" in responses(network, A)[0][1]
@@ -118,16 +118,16 @@ def test_read_only_disk_fails_commits_and_prevents_agent_startup() -> None:
 
 
 def test_lying_fsync_fault_is_skipped_unless_the_scenario_allows_it() -> None:
-    assert SimulatedNetwork().perform(LieAboutSync(A, True)) == [False]
+    assert SimulatedNetwork().perform(IgnoreFsync(A, True)) == [False]
 
 
 def test_host_that_lost_writes_to_a_lying_fsync_converges_with_its_peers() -> None:
     lost = 0
     for seed in range(8):
         network = SimulatedNetwork(THREE, seed=str(seed), allow=("lying-fsync",))
-        network.perform(LieAboutSync(B, True))
+        network.perform(IgnoreFsync(B, True))
         for number in range(5):
-            network.perform(Take(B, (f"c{number}",)))
+            network.perform(AllocateAddresses(B, (f"c{number}",)))
             network.wait(300)
         before = network.world.hosts[B].disk.synced.copy()
         assert len(network.events(B, Persisted)) > 5
@@ -143,7 +143,7 @@ def test_host_that_lost_writes_to_a_lying_fsync_converges_with_its_peers() -> No
 
 def test_scheduled_crash_occurs_after_the_given_number_of_events_and_effects() -> None:
     network = SimulatedNetwork()
-    network.perform(Doom(A, 1, False, 2))
+    network.perform(CrashBetweenEffects(A, 1, False, 2))
     network.clear_history()
     network.wait(20_000)
     acted = [effects for _, index, _, effects in network.history if index == A and effects]
@@ -153,7 +153,7 @@ def test_scheduled_crash_occurs_after_the_given_number_of_events_and_effects() -
 
 def test_crash_scheduled_for_a_stopped_host_occurs_during_its_startup() -> None:
     network = SimulatedNetwork()
-    network.perform(Kill(A), Doom(A, 0, True), Start(A))
+    network.perform(Kill(A), CrashBetweenEffects(A, 0, True), Start(A))
     assert network.world.hosts[A].replica is None
     assert network.world.hosts[A].is_powered_off
 
@@ -232,8 +232,8 @@ def test_wall_clock_steps_do_not_affect_events_or_effects() -> None:
         Pause(A, 0),
         SlowDisk(A, -1),
         StepClock(A, STEP_MAX_MS + 1),
-        Doom(A, -1, False),
-        Doom(A, 0, False, -1),
+        CrashBetweenEffects(A, -1, False),
+        CrashBetweenEffects(A, 0, False, -1),
         Start(A),
         Wipe(A),
         Clone(B, A),
@@ -254,7 +254,9 @@ def test_stopped_agent_cannot_be_paused_and_pause_length_is_capped() -> None:
 def test_all_machine_faults_are_cleared_when_the_fault_phase_ends() -> None:
     network = SimulatedNetwork(THREE)
     for host in (A, B):
-        network.perform(SlowDisk(host, 4_000), DriftClock(host, 50_000), Doom(host, 2, True, 50), MountReadOnly(host))
+        network.perform(
+            SlowDisk(host, 4_000), DriftClock(host, 50_000), CrashBetweenEffects(host, 2, True, 50), MountReadOnly(host)
+        )
     network.perform(Pause(A, 100_000))
     begin_ms = network.now_ms
     network.settle()

@@ -9,10 +9,11 @@ from core.events import CommandReceived, ContainerGone
 from core.events import RemovePeers as RemoveCommand
 from core.ipam.address_range import universe_of
 from sim.actions import (
+    AllocateAddresses,
     Attach,
     ClaimAddress,
     CutPower,
-    EndContainer,
+    ExitContainer,
     Expose,
     Hide,
     Kill,
@@ -20,7 +21,6 @@ from sim.actions import (
     RemovePeers,
     ResetHost,
     Start,
-    Take,
 )
 from sim.expected.state import User, Violation
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
@@ -56,7 +56,7 @@ def test_container_exit_while_the_agent_is_down_is_reported_at_startup() -> None
     network.perform(Attach(A, "web"))
     network.wait(1_000)
     network.perform(Kill(A))
-    assert network.perform(EndContainer(A, "web"), EndContainer(A, "web")) == [True, False]
+    assert network.perform(ExitContainer(A, "web"), ExitContainer(A, "web")) == [True, False]
     assert network.perform(Start(A)) == [True]
     assert [event.container for event in network.events(A, ContainerGone)] == ["web"]
 
@@ -81,7 +81,7 @@ def test_exposed_address_is_restored_after_a_power_failure_and_removed_by_hide()
 def test_container_exit_fails_its_pending_attach_request() -> None:
     network = SimulatedNetwork()
     network.perform(Attach(A, "web"))
-    assert network.perform(EndContainer(A, "web")) == [True]
+    assert network.perform(ExitContainer(A, "web")) == [True]
     network.wait(1_000)
     assert list(network.simulation.expected.replies[A]) == ["no attach web: web has exited"]
     assert network.perform(Attach(A, "web")) == [True], "the name is free"
@@ -98,7 +98,7 @@ def test_simulated_rmpeer_identifies_hosts_by_nickname() -> None:
 
 def test_containers_that_outlive_a_reset_lose_their_attachments_and_leases() -> None:
     network = SimulatedNetwork()
-    network.perform(Attach(B, "db"), Take(B, ("name",)))
+    network.perform(Attach(B, "db"), AllocateAddresses(B, ("name",)))
     network.wait(3_000)
     host = network.world.hosts[B]
     assert len(network.world.traffic.plugs(host)) == 1
@@ -115,7 +115,7 @@ def test_containers_that_outlive_a_reset_lose_their_attachments_and_leases() -> 
 
 def test_claim_of_an_address_in_use_is_refused_and_its_user_is_dropped() -> None:
     network = SimulatedNetwork()
-    assert network.perform(Take(A, ("c1",)))
+    assert network.perform(AllocateAddresses(A, ("c1",)))
     network.wait(1_000)
     address = network.simulation.expected.users[A]["c1"].addresses[0]
     assert network.perform(ClaimAddress(B, "c2", address)) == [True]

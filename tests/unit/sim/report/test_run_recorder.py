@@ -7,11 +7,11 @@ import pytest
 from core.effects import Send
 from core.events import Received, TimerFired
 from core.protocol.messages import Digest
-from sim.actions import Attach, CutPower, Detach, Doom, Heal, HostIndex, Kill, Split, Start
+from sim.actions import Attach, CrashBetweenEffects, CutPower, Detach, Heal, HostIndex, Kill, Split, Start
 from sim.explore.campaign import run_seed
 from sim.generate import draw
 from sim.report import recorder as narrator
-from sim.report.recorder import RunRecorder, tell
+from sim.report.recorder import RunRecorder, record_run
 from sim.report.run_log import Asked, Began, DeliveryStatus, Ended, Operated, PathsCut, Performed, RunLog, Sent, Wrote
 from sim.run import Run, play
 from sim.scenario import HostSpec, Scenario, Step
@@ -24,12 +24,12 @@ WRITTEN_MS = 510
 
 
 def log_of(*steps: Step) -> RunLog:
-    return tell(Scenario("5", HOSTS, "10.32.0.0/24", "seed", 6_000, steps))
+    return record_run(Scenario("5", HOSTS, "10.32.0.0/24", "seed", 6_000, steps))
 
 
 def test_recording_a_run_does_not_change_its_result() -> None:
     for seed in (4, 17, 26):
-        assert tell(draw(seed), profile="all").report == run_seed(seed)
+        assert record_run(draw(seed), profile="all").report == run_seed(seed)
 
 
 def test_log_entries_are_in_time_order_and_identify_their_hosts() -> None:
@@ -92,7 +92,7 @@ def test_power_failure_loses_pending_writes_and_responses() -> None:
 
 def test_effects_after_a_crash_point_are_not_logged() -> None:
     whole = log_of(Step(500, Attach(A, "web")))
-    cut_short = log_of(Step(499, Doom(A, 0, False)), Step(500, Attach(A, "web")))
+    cut_short = log_of(Step(499, CrashBetweenEffects(A, 0, False)), Step(500, Attach(A, "web")))
     assert any(isinstance(item, Wrote) and item.at_us == WRITTEN_MS * 1000 for item in whole.entries)
     assert not any(isinstance(item, Wrote) and item.at_us == WRITTEN_MS * 1000 for item in cut_short.entries)
 
@@ -107,9 +107,9 @@ def test_messages_under_mixed_faults_are_logged_as_arrived_or_lost() -> None:
 
 def test_log_over_its_limit_drops_old_entries_but_keeps_actions(monkeypatch: pytest.MonkeyPatch) -> None:
     scenario = Scenario("5", HOSTS, "10.32.0.0/24", "seed", 6_000, (Step(500, Attach(A, "web")),))
-    before = tell(scenario)
+    before = record_run(scenario)
     monkeypatch.setattr(narrator, "RECENT_MAX", 20)
-    log = tell(scenario)
+    log = record_run(scenario)
     assert log.left_out == len(before.entries) - len(log.entries) > 0
     assert sum(isinstance(item, Performed) for item in log.entries) == 1
     assert play(scenario).proof == log.report.proof

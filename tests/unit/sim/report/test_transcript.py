@@ -15,7 +15,7 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-from sim.report.recorder import tell
+from sim.report.recorder import record_run
 from sim.report.transcript import TIME_WIDTH, heading, time_text, transcript
 from sim.scenario_file import load
 from tests.unit.sim.stories import mixed_faults_log, partition_log
@@ -28,7 +28,7 @@ VARYING = re.compile("proof [0-9a-f]+|runs version [0-9.]+")
 
 
 def test_transcript_of_a_small_scenario_matches_the_golden_file() -> None:
-    text = transcript(tell(load((GOLDEN / "split.json").read_text("utf-8"))))
+    text = transcript(record_run(load((GOLDEN / "split.json").read_text("utf-8"))))
     golden = (GOLDEN / "split.txt").read_text("utf-8")
     assert VARYING.sub("", text) == VARYING.sub("", golden), f"if the change is intended, run: {REGENERATE_COMMAND}"
 

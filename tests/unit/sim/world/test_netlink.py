@@ -56,7 +56,7 @@ def test_partially_created_veth_pair_is_down_until_a_retry_completes_it() -> Non
     kernel.execute(Op(Verb.CREATE, BRIDGE))
     assert isinstance(create("half", kernel, VETH), RetryLater)
     (veth,) = (item for item in kernel.observe() if isinstance(item, ContainerVeth))
-    assert not veth.is_whole
+    assert not veth.is_intact
     (plug,) = kernel.tables().plugs.values()
     assert (plug.is_up, plug.is_plugged, plug.has_program) == (False, False, False)
     assert kernel.execute(Op(Verb.CREATE, VETH)) == Done()

@@ -10,7 +10,7 @@ from core.facts.types import PeerRecord, parse
 from core.protocol.messages import PROTOCOL_MAX, Hello
 from core.replica import Replica
 from crdt.fact import Fact
-from sim.actions import Attach, Detach, Kill, Split, Start, Take, Upgrade
+from sim.actions import AllocateAddresses, Attach, Detach, Kill, Split, Start, Upgrade
 from sim.scenario import HostSpec
 from sim.world.names import NEXT, TODAY
 from sim.world.releases import FIELD, MOOD_KIND, MOODS, RELEASES, VERSION, is_ahead
@@ -33,7 +33,7 @@ def facts(network: SimulatedNetwork, holder: int, writer: int) -> list[Fact]:
 
 def test_newer_version_publishes_unknown_fact_types_and_fields() -> None:
     network = SimulatedNetwork(MIXED, walls=LINE)
-    network.perform(*(Take(A, (f"c{number}",)) for number in range(40)))
+    network.perform(*(AllocateAddresses(A, (f"c{number}",)) for number in range(40)))
     network.wait(5_000)
     published = facts(network, A, A)
     assert any(fact.kind == MOOD_KIND for fact in published)
@@ -49,7 +49,7 @@ def test_newer_version_publishes_unknown_fact_types_and_fields() -> None:
 
 def test_facts_of_a_newer_version_are_replicated_byte_for_byte() -> None:
     network = SimulatedNetwork(MIXED, walls=LINE)
-    network.perform(Take(A, tuple(f"c{number}" for number in range(40))))
+    network.perform(AllocateAddresses(A, tuple(f"c{number}" for number in range(40))))
     network.wait(5_000)
     assert facts(network, A, A) == facts(network, B, A) == facts(network, C, A)
     network.settle()
@@ -77,7 +77,7 @@ def test_upgrade_and_downgrade_keep_the_journal_and_unknown_facts(writes_meanwhi
     assert network.perform(Upgrade(B, NEXT), Start(B)) == [True, True]
     network.wait(10_000)
     if writes_meanwhile:
-        network.perform(Take(B, tuple(f"c{number}" for number in range(20))))
+        network.perform(AllocateAddresses(B, tuple(f"c{number}" for number in range(20))))
         network.wait(5_000)
     assert any(is_ahead(fact) for fact in facts(network, B, B))
     assert network.perform(Upgrade(B, TODAY), Start(B)) == [True, True]
@@ -91,7 +91,7 @@ def test_upgrade_and_downgrade_keep_the_journal_and_unknown_facts(writes_meanwhi
 
 def test_unknown_facts_survive_a_partition_and_a_restart_of_the_relay() -> None:
     network = SimulatedNetwork(MIXED, walls=LINE)
-    network.perform(Split((C,)), Take(A, tuple(f"c{number}" for number in range(30))))
+    network.perform(Split((C,)), AllocateAddresses(A, tuple(f"c{number}" for number in range(30))))
     network.wait(60_000)
     network.perform(Kill(B), Start(B))
     network.settle()

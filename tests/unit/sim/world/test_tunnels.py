@@ -27,12 +27,12 @@ from sim.actions import (
     Attach,
     BlackHole,
     Block,
-    Clog,
-    EndSleeve,
+    DeleteKernelObject,
     HostIndex,
     Kill,
-    LoseObject,
+    KillSleeve,
     RestartNat,
+    StallLink,
     Start,
     Unblock,
 )
@@ -95,7 +95,7 @@ def test_one_way_vxlan_block_fails_over_in_three_seconds_and_back_in_five(source
 def test_short_link_stall_does_not_take_a_path_down() -> None:
     network = connected_network()
     network.clear_history()
-    network.perform(Clog(A, B, 1_500))
+    network.perform(StallLink(A, B, 1_500))
     network.wait(5_000)
     assert not network.events(A, PathDown)
     assert not network.events(B, PathDown)
@@ -201,7 +201,7 @@ def test_host_behind_a_nat_is_dialled_only_at_its_listening_port() -> None:
 def test_sleeve_process_is_restarted_after_it_exits() -> None:
     network = connected_network(BEHIND_NAT)
     network.clear_history()
-    network.perform(EndSleeve(A))
+    network.perform(KillSleeve(A))
     assert not [item for item in network.world.hosts[A].kernel.observe() if isinstance(item, Tunnel)]
     network.wait(5_000)
     assert transports(network) == [SLEEVE, SLEEVE]
@@ -293,7 +293,7 @@ def test_key_of_a_lost_security_association_is_never_reused() -> None:
     network = connected_network(ESP, password=True)
     for is_inbound in (True, False):
         lost = next(item for item in associations(network, A) if item.is_inbound == is_inbound)
-        network.perform(LoseObject(A, " ".join(lost.key)))
+        network.perform(DeleteKernelObject(A, " ".join(lost.key)))
         network.wait(75_000)
         lost_key = (lost.session, lost.epoch, lost.from_dialler)
         now = [item for host in (A, B) for item in associations(network, host)]

@@ -48,10 +48,10 @@ class Launch:
         )
         return await self.notifications.get()
 
-    async def close(self, *, is_over: bool) -> None:
+    async def close(self, *, is_final: bool) -> None:
         self._notify_task.cancel()
         for part in self.parts:
-            await part.close(is_over=is_over)
+            await part.close(is_final=is_final)
 
 
 def test_slow_proxy_and_plugin_are_reported_as_not_ready_and_become_ready_later(
@@ -67,7 +67,7 @@ def test_slow_proxy_and_plugin_are_reported_as_not_ready_and_become_ready_later(
             assert (tmp_path / "run/weave.sock").is_socket(), "clients can already connect and wait"
             while not launch.log.getvalue().endswith(": ready\n"):
                 await asyncio.sleep(0.02)
-            await launch.close(is_over=True)
+            await launch.close(is_final=True)
 
     asyncio.run(scenario())
     assert not (tmp_path / "run/weave.sock").exists()
@@ -78,11 +78,11 @@ def test_agent_without_docker_helpers_stops_those_of_the_previous_agent(tmp_path
         async with asyncio.timeout(LIMIT_S):
             first = Launch(tmp_path, "--proxy", "--plugin=false")
             assert await first.start() == "ok"
-            await first.close(is_over=False)
+            await first.close(is_final=False)
             second = Launch(tmp_path, "--proxy=false", "--plugin=false", "--docker-api=")
             assert await second.start() == "ok"
             assert not await asyncio.to_thread(find_processes, tmp_path / "run")
-            await second.close(is_over=True)
+            await second.close(is_final=True)
 
     asyncio.run(scenario())
 
@@ -98,6 +98,6 @@ def test_new_proxy_takes_over_the_port_when_the_listen_address_changes(tmp_path:
                 assert await launch.start() == "ok"
                 _, writer = await asyncio.open_connection("127.0.0.1", port)
                 writer.close()
-                await launch.close(is_over=host == "127.0.0.1")
+                await launch.close(is_final=host == "127.0.0.1")
 
     asyncio.run(scenario())

@@ -43,7 +43,7 @@ def test_failure_to_spawn_a_helper_is_logged_and_retried(monkeypatch: pytest.Mon
         )
         process_supervisor.start()
         await asyncio.wait_for(is_followed.wait(), 20)
-        await process_supervisor.close(is_over=False)
+        await process_supervisor.close(is_final=False)
 
     asyncio.run(run())
     assert log == [

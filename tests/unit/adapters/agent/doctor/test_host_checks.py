@@ -8,16 +8,16 @@ import pytest
 
 from adapters.agent.doctor.host_checks import check_pod_network
 from adapters.agent.subcommands.doctor import summary
-from core.health.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import ERROR, OK, WARNING, Finding
 
 
 @pytest.mark.parametrize(
     ("files", "verdict", "expected"),
     [
         (("10-weave.conflist", ".10-weave.conflist.new", "cni.lock"), OK, "10-weave.conflist"),
-        ((), LOOK, "has no 10-weave.conflist"),
-        (("10-weave.conflist", "87-podman-bridge.conflist"), LOOK, "other networks: 87-podman-bridge.conflist"),
-        (("10-flannel.conflist", "10-weave.conflist"), WRONG, "10-flannel.conflist takes precedence over"),
+        ((), WARNING, "has no 10-weave.conflist"),
+        (("10-weave.conflist", "87-podman-bridge.conflist"), WARNING, "other networks: 87-podman-bridge.conflist"),
+        (("10-flannel.conflist", "10-weave.conflist"), ERROR, "10-flannel.conflist takes precedence over"),
     ],
 )
 def test_cni_config_check_reports_missing_shadowed_and_additional_configs(
@@ -31,11 +31,11 @@ def test_cni_config_check_reports_missing_shadowed_and_additional_configs(
 
 
 def test_summary_lists_errors_first_truncates_warnings_and_counts_passed_checks() -> None:
-    warnings = [Finding(LOOK, "peers", f"h{number}\nis away") for number in range(12)]
+    warnings = [Finding(WARNING, "peers", f"h{number}\nis away") for number in range(12)]
     findings = [
         Finding(OK, "kernel", "6.1"),
         *warnings,
-        Finding(WRONG, "disk", "full", "make room"),
+        Finding(ERROR, "disk", "full", "make room"),
         Finding(OK, "MTU", "1"),
     ]
     lines = summary(findings).splitlines()

@@ -30,7 +30,7 @@ class FakeBackend:
     """A fake event loop, kernel and journal that complete every request immediately."""
 
     history_error = ""
-    name_server_namespace = None
+    dns_server_namespace = None
     program_fds = None
 
     def __init__(self) -> None:

@@ -58,7 +58,7 @@ def outcome_of(kernel: Kernel, action: Callable[[KernelThread], None]) -> tuple[
             kernel,
             report=outcome.set_result,
             fail=lambda error, _: outcome.set_result(error),
-            note=lambda level, text: log.append(f"{level} {text}"),
+            log=lambda level, text: log.append(f"{level} {text}"),
         )
         try:
             action(thread)

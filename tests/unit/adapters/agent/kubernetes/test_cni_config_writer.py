@@ -24,7 +24,7 @@ class Node:
         self.refusals: list[str] = []
         self.failures: list[CniError] = []
 
-    async def ask(self, _command: Command) -> Ok | Refusal:
+    async def command(self, _command: Command) -> Ok | Refusal:
         return Refusal(self.refusals.pop()) if self.refusals else Ok("")
 
     async def expose(self, address: str) -> None:
@@ -38,7 +38,7 @@ class Node:
 
     def offer(self, address: str = "") -> None:
         offer = NetworkConfigWriter(
-            self.ask, self, address, self.write, lambda *fields: self.log.append(" ".join(fields))
+            self.command, self, address, self.write, lambda *fields: self.log.append(" ".join(fields))
         )  # type: ignore[arg-type]  # a fake
         asyncio.run(offer.run())
 

@@ -54,7 +54,7 @@ class NodeHarness:
             universe,
             lambda: self.division,
         )
-        self.agent = NodeAgent(server.access, KubernetesOptions(NODE, "", ""), interface, self._note)
+        self.agent = NodeAgent(server.access, KubernetesOptions(NODE, "", ""), interface, self._write_log)
 
     async def _ask(self, command: Command) -> Ok | Refusal:
         self._report(CommandReceived(RequestId(1), command))
@@ -64,7 +64,7 @@ class NodeHarness:
         self.reported.append(event)
         self._changed.set()
 
-    def _note(self, level: LogLevel, text: str) -> None:
+    def _write_log(self, level: LogLevel, text: str) -> None:
         self.log.append(f"{level} {text}")
         self._changed.set()
 
@@ -407,7 +407,7 @@ def test_policies_are_reported_in_full_and_then_incrementally() -> None:
     async def scenario(harness: NodeHarness) -> None:
         await harness.until(lambda: listed(harness))
         (full_list,) = listed(harness)
-        assert full_list.is_whole
+        assert full_list.is_full_sync
         assert {json.loads(text)["kind"] for text in full_list.documents} == {"Namespace"}
         await harness.server.send_events("networkpolicies", {"type": "ADDED", "object": policy})
         await harness.until(lambda: len(listed(harness)) == 2)

@@ -21,7 +21,7 @@ from adapters.agent.mesh.handshake import (
     PREAMBLE_SIZE,
     PROOF_SIZE,
     SHARE_SIZE,
-    WRONG,
+    WRONG_PASSWORD,
     Handshake,
     HandshakeSucceeded,
     Refused,
@@ -91,7 +91,7 @@ def test_matching_passwords_or_none_yield_fresh_shared_secrets(key: bytes | None
 def test_wrong_password_fails_on_both_sides_before_the_acceptor_sends_its_proof() -> None:
     dialler, acceptor = sides(KEY, OTHER)
     flights = run_handshake(dialler, acceptor)
-    assert acceptor.end() == Refused(WRONG)
+    assert acceptor.end() == Refused(WRONG_PASSWORD)
     assert dialler.end() == Refused(f"{NOT_ACCEPTED} (EOF)")
     assert dialler.machine.is_guess
     assert acceptor.machine.is_guess
@@ -188,11 +188,11 @@ def test_replayed_handshake_is_refused_in_either_role() -> None:
     victim = Side(Handshake(is_dialler=False, key=KEY))
     victim.feed(first)
     assert victim.feed(third) == b""
-    assert victim.end() == Refused(WRONG)
+    assert victim.end() == Refused(WRONG_PASSWORD)
     new_dialler = Side(Handshake(is_dialler=True, key=KEY))
     new_dialler.machine.begin()
     new_dialler.feed(second + fourth)
-    assert new_dialler.end() == Refused(WRONG)
+    assert new_dialler.end() == Refused(WRONG_PASSWORD)
 
 
 def test_reflected_handshake_messages_are_refused() -> None:
@@ -245,7 +245,7 @@ def test_dialler_gets_only_one_password_guess_per_connection() -> None:
     reply = acceptor.feed(proof)
     # The handshake is over, and the share was the only message that depended on the password.
     assert reply == b""
-    assert acceptor.end() == Refused(WRONG)
+    assert acceptor.end() == Refused(WRONG_PASSWORD)
     with pytest.raises(AssertionError):
         acceptor.machine.receive(proof)
 

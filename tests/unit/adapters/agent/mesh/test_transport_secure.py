@@ -20,7 +20,7 @@ from adapters.agent.mesh.handshake import (
     ONLY_REMOTE_PASSWORD,
     PREAMBLE_SIZE,
     TOO_MANY,
-    WRONG,
+    WRONG_PASSWORD,
     Handshake,
     Refused,
 )
@@ -171,9 +171,9 @@ def test_rekeying_on_a_live_connection_loses_no_messages(monkeypatch: pytest.Mon
     [
         (KEY, None, ONLY_LOCAL_PASSWORD, ONLY_REMOTE_PASSWORD),
         (None, KEY, ONLY_REMOTE_PASSWORD, ONLY_LOCAL_PASSWORD),
-        (KEY, OTHER, f"{NOT_ACCEPTED} (EOF)", WRONG),
-        (KEY + NEWLINE_MARKER, OTHER, f"{NOT_ACCEPTED} (EOF); {OWN_TRAILING_NEWLINE}", WRONG),
-        (KEY, OTHER + NEWLINE_MARKER, f"{NOT_ACCEPTED} (EOF)", f"{WRONG}; {OWN_TRAILING_NEWLINE}"),
+        (KEY, OTHER, f"{NOT_ACCEPTED} (EOF)", WRONG_PASSWORD),
+        (KEY + NEWLINE_MARKER, OTHER, f"{NOT_ACCEPTED} (EOF); {OWN_TRAILING_NEWLINE}", WRONG_PASSWORD),
+        (KEY, OTHER + NEWLINE_MARKER, f"{NOT_ACCEPTED} (EOF)", f"{WRONG_PASSWORD}; {OWN_TRAILING_NEWLINE}"),
     ],
 )
 def test_password_mismatch_is_reported_on_both_sides(
@@ -308,7 +308,7 @@ def test_inbound_password_guesses_are_throttled_without_blocking_outbound_dials(
                 outcome = await perform_handshake(reader, writer, OTHER)
                 assert isinstance(outcome, Refused)
                 reason = (await watcher.next(LinkDown, count)).reason
-                assert reason == (WRONG if count <= BURST else TOO_MANY)
+                assert reason == (WRONG_PASSWORD if count <= BURST else TOO_MANY)
                 writer.transport.abort()
             # Outbound connections to the throttled address still work.
             peer_a.dial(f"{LOOPBACK}:{peer_b.port}")
@@ -324,7 +324,7 @@ def test_concurrent_password_guesses_are_throttled() -> None:
             await asyncio.gather(*(perform_handshake(reader, writer, OTHER) for reader, writer in connections))
             await watcher.next(LinkDown, 4 * BURST)
             reasons = [down.reason for down in watcher.all(LinkDown)]
-            assert reasons.count(WRONG) <= BURST
+            assert reasons.count(WRONG_PASSWORD) <= BURST
             assert reasons.count(TOO_MANY) >= 3 * BURST
             for _, writer in connections:
                 writer.transport.abort()

@@ -33,10 +33,10 @@ class Agent:
         self.refusals: dict[type[Event], str] = {}
         self.is_stuck = False
         self.routed: tuple[str, ...] = ()
-        self.connector = connector.Connector(self, self.ask, self.events.append)  # type: ignore[arg-type]  # a fake
-        self.plugin = CniPlugin(self, self.ask, self.connector, self if knows_pods else None)  # type: ignore[arg-type]
+        self.connector = connector.Connector(self, self.submit, self.events.append)  # type: ignore[arg-type]  # a fake
+        self.plugin = CniPlugin(self, self.submit, self.connector, self if knows_pods else None)  # type: ignore[arg-type]
 
-    async def ask(self, make_event: Callable[[RequestId], Event]) -> Ok | Refusal:
+    async def submit(self, make_event: Callable[[RequestId], Event]) -> Ok | Refusal:
         event = make_event(RequestId(1))
         self.events.append(event)
         await asyncio.sleep(3600 if self.is_stuck else 0)

@@ -49,7 +49,7 @@ class RecorderHarness:
         self.path = path
         self.replica = FakeReplica()
         self.recorder = Recorder(
-            path, size_max=size_max, note=lambda level, text: self.log.append((level, text)), create=create
+            path, size_max=size_max, log=lambda level, text: self.log.append((level, text)), create=create
         )
         self.recorded = RecordedReplica(self.replica, self.recorder)
 

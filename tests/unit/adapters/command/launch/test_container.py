@@ -54,7 +54,7 @@ class Daemon:
         self.refusals, self.status, self.requests = refusals, status, list[str]()
         self.exists = True
 
-    def ask(self, _address: str, method: str, path: str, _body: object = None) -> object:
+    def send_request(self, _address: str, method: str, path: str, _body: object = None) -> object:
         if not self.exists:
             raise Missing(404, "no such container")
         request = f"{method} {path.partition('?')[0].rpartition('/')[2]}"
@@ -80,7 +80,7 @@ def test_stopping_a_restarting_container_retries_until_docker_accepts(
     runtime_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     docker = Daemon(refusals=2)
-    monkeypatch.setattr(container, "ask", docker.ask)
+    monkeypatch.setattr(container, "send_request", docker.send_request)
     assert container.end(runtime_dir)
     assert docker.requests == [request for request in ("POST update", "POST stop", "DELETE weave") for _ in range(3)]
     assert container.find(runtime_dir) is None
@@ -88,7 +88,7 @@ def test_stopping_a_restarting_container_retries_until_docker_accepts(
 
 def test_permanent_docker_error_is_reported_and_not_retried(runtime_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     docker = Daemon(refusals=1, status=400)
-    monkeypatch.setattr(container, "ask", docker.ask)
+    monkeypatch.setattr(container, "send_request", docker.send_request)
     with pytest.raises(Failure, match="stopped container"):
         container.end(runtime_dir)
     assert docker.requests == ["POST update", "POST stop"], "a failed update does not prevent the stop"
@@ -100,11 +100,11 @@ def test_concurrent_removal_of_the_agent_container_is_not_an_error(
 ) -> None:
     docker = Daemon(refusals=0)
 
-    def ask(*request: object) -> object:
+    def send_request(*request: object) -> object:
         docker.exists = request[1] == "GET"
-        return docker.ask(*request)  # type: ignore[arg-type]
+        return docker.send_request(*request)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(container, "ask", ask)
+    monkeypatch.setattr(container, "send_request", send_request)
     assert container.end(runtime_dir)
     assert container.find(runtime_dir) is None
 
@@ -158,13 +158,13 @@ def test_waiting_for_the_container_prints_one_progress_message(
 ) -> None:
     ready, methods = tmp_path / "ready", list[str]()
 
-    def ask(_docker: str, method: str, _path: str) -> dict[str, dict[str, str]]:
+    def send_request(_docker: str, method: str, _path: str) -> dict[str, dict[str, str]]:
         methods.append(method)
         if len(methods) == 3:
             ready.write_text("ok\n")
         return {"State": {"Status": "running"}}
 
-    monkeypatch.setattr(container, "ask", ask)
+    monkeypatch.setattr(container, "send_request", send_request)
     monkeypatch.setattr(daemon, "PROGRESS_AFTER_S", -1.0)
     container._wait_until_ready("docker.sock", "weave", ready)
     assert capsys.readouterr().err == "weave: the agent is starting ...\n"

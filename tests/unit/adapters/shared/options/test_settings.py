@@ -175,12 +175,12 @@ def test_dual_stack_ipalloc_range_may_list_ipv6_first() -> None:
 
 def test_dns_options_accept_weave_nets_syntax_and_have_its_defaults() -> None:
     settings = parse(NAME, {})
-    server = settings.name_server
+    server = settings.dns_server
     assert (settings.config.dns, settings.config.domain, settings.config.dns_ttl_s) == (True, "weave.local.", 1)
     assert (server.host, server.port, server.timeout_ms, server.resolv_conf) == ("", 53, 5_000, "/etc/resolv.conf")
     args = ("--dns-domain", "Foo.bar", "--dns-ttl", "30", "--dns-listen-address", "10.1.2.3:5300")
     settings = parse((*NAME, *args, "--dns-fallback-timeout", "1.5s", "--resolv-conf", "/r"), {})
-    server = settings.name_server
+    server = settings.dns_server
     assert (settings.config.domain, settings.config.dns_ttl_s) == ("foo.bar.", 30)
     assert (server.domain, server.ttl_s) == ("foo.bar.", 30)
     assert (server.host, server.port, server.timeout_ms, server.resolv_conf) == ("10.1.2.3", 5300, 1_500, "/r")

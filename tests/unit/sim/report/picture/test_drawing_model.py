@@ -6,17 +6,17 @@ from dataclasses import replace
 
 import pytest
 
-from sim.actions import Cut, CutPower, Doom, Heal, Kill, Split, Start, Take
+from sim.actions import AllocateAddresses, CrashBetweenEffects, Cut, CutPower, Heal, Kill, Split, Start
 from sim.report.picture import drawing_model as model
 from sim.report.picture.drawing_model import NETWORK, DrawingModel, LaneInterval, Outage, drawing_model_of
-from sim.report.recorder import tell
+from sim.report.recorder import record_run
 from sim.report.run_log import Performed, Sent
 from sim.scenario import Scenario, Step
 from tests.unit.sim.stories import HOSTS, PARTITIONED, A, B, C, mixed_faults_log, partition_log
 
 
 def model_of(*steps: Step, hosts: int = 3) -> DrawingModel:
-    return drawing_model_of(tell(replace(PARTITIONED, hosts=HOSTS[:hosts], steps=steps)))
+    return drawing_model_of(record_run(replace(PARTITIONED, hosts=HOSTS[:hosts], steps=steps)))
 
 
 def cuts_of(drawing: DrawingModel) -> dict[int, list[str]]:
@@ -67,7 +67,7 @@ def test_downtime_lasts_from_a_crash_to_the_next_start() -> None:
 
 def test_host_that_starts_late_is_shown_as_not_started_until_then() -> None:
     hosts = (HOSTS[0], replace(HOSTS[1], starts=False))
-    log = tell(Scenario("1", hosts, "10.32.0.0/24", "seed", 2_000, (Step(700, Start(B)),)))
+    log = record_run(Scenario("1", hosts, "10.32.0.0/24", "seed", 2_000, (Step(700, Start(B)),)))
     assert drawing_model_of(log).downs == (LaneInterval(0, 700_000, B, "not started", Outage.ABSENT),)
 
 
@@ -76,7 +76,9 @@ def captions(drawing: DrawingModel, lane: int) -> list[tuple[int, str, str]]:
 
 
 def test_scheduled_crash_gets_a_caption_when_it_occurs() -> None:
-    drawing = model_of(Step(1_000, Kill(C)), Step(1_495, Doom(B, 0, True)), Step(1_500, Take(B, ("x",))))
+    drawing = model_of(
+        Step(1_000, Kill(C)), Step(1_495, CrashBetweenEffects(B, 0, True)), Step(1_500, AllocateAddresses(B, ("x",)))
+    )
     assert captions(drawing, B)[:3] == [
         (1_495, "power failure after 0 effects", "fault"),
         (1_500, "allocate x", "use"),

@@ -18,7 +18,7 @@ from sim import cli
 from sim.report.picture import page
 from sim.report.picture.drawing import HOSTS_MAX, STRIPS_MAX, WIDTH, TooManyHostsError, sheet_of, svg_file, title_of
 from sim.report.picture.page import SIZE_MAX_BYTES, html_page
-from sim.report.recorder import tell
+from sim.report.recorder import record_run
 from sim.report.run_log import Performed, RunLog
 from sim.scenario_file import dump
 from tests.unit.sim.report.picture.drawings import SVG, area, captions, leader_lines, root, strips, titles, with_class
@@ -128,7 +128,7 @@ def test_timeline_shows_actions_faults_writes_and_messages() -> None:
 def test_special_characters_in_titles_and_nicknames_are_escaped_or_replaced() -> None:
     text = html_page(partition_log())
     assert f"<h1>{escape(PARTITIONED.title)}</h1>" in text
-    odd = tell(
+    odd = record_run(
         replace(PARTITIONED, title="a\x00b\ud800c", hosts=(replace(HOSTS[0], nickname="<&\x01>"), *HOSTS[1:]), steps=())
     )
     assert root(html_page(odd)).find(".//h1").text == "a\ufffdb\ufffdc"  # type: ignore[union-attr]
@@ -137,7 +137,7 @@ def test_special_characters_in_titles_and_nicknames_are_escaped_or_replaced() ->
 
 def test_untitled_scenario_is_named_after_its_seed_and_host_count() -> None:
     assert title_of(mixed_faults_log()) == "Seed 3: five hosts"
-    assert title_of(tell(replace(PARTITIONED, title="", hosts=HOSTS[:1], steps=()))) == "Seed 3: one host"
+    assert title_of(record_run(replace(PARTITIONED, title="", hosts=HOSTS[:1], steps=()))) == "Seed 3: one host"
 
 
 def test_page_reports_omitted_steps_and_messages() -> None:
