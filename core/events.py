@@ -296,6 +296,8 @@ class UnderlayChanged:
     """The host's underlay addresses as CIDRs, ascending."""
     mtu_max: int
     """The largest MTU of containers that fits the links to all neighbours; 0 without neighbours."""
+    mtus_max: tuple[int, ...] = field(default=(), repr=False)
+    """For each address, the largest MTU of containers that fits its link."""
 
 
 @dataclass(frozen=True, slots=True)

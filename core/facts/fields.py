@@ -41,7 +41,7 @@ def _read_bool(value: Any) -> bool | None:
 
 
 def _read_texts(value: Any) -> tuple[str, ...] | None:
-    return tuple(value) if isinstance(value, list) and all(isinstance(item, str) for item in value) else None
+    return tuple(value) if isinstance(value, list | tuple) and all(isinstance(item, str) for item in value) else None
 
 
 def _read_cidrs(value: Any) -> Cidrs | None:

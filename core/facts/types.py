@@ -29,6 +29,10 @@ PARSED_SIZE_MAX = 256
 VOTES_PARSED_MAX = 8
 """Votes in a cache of their own. A thousand hosts may write the same one, whose names take 40 KB when parsed."""
 
+OMITTED_AT_DEFAULT = frozenset(("by_shared_subnet", "dialable", "listen_address"))
+"""Fields that are not written while they have their default, so that recordings of older versions replay
+identically."""
+
 NOBODY = PeerName("-")
 """Owner in a merged grant: some other host, but not the writer. It sorts below every peer name."""
 
@@ -62,6 +66,9 @@ class LinkRecord:
     silence: str = ""
     """Set while kernels may keep using a link that one end reports as down; see
     `core.mesh.routing.stalled_neighbours`."""
+    by_shared_subnet: bool = False
+    """The connection uses a subnet that both ends are on. The address may mean another machine elsewhere, so discovery
+    ignores it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -568,6 +575,10 @@ class UnderlayRecord:
     """The largest MTU of containers that fits its links to other hosts; 0 if that is unknown, or `--mtu` is set."""
     mtu: int
     """The current container MTU, with which the agent starts after a restart."""
+    dialable: Cidrs = ()
+    """The addresses at which hosts on the same subnet may dial it; empty without a password or without discovery."""
+    listen_address: str = ""
+    """The value of `--host`; empty if it listens on all addresses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -666,7 +677,10 @@ NAMES: dict[type[Body], str] = {body: name for name, body in KINDS.items()}
 
 def put(key: str, body: Body) -> Change:
     """Return the change that writes `body` under `key`."""
-    packed = {name: stored(getattr(body, name)) for name, _, _ in _FIELDS[type(body)]}
+    values = ((name, getattr(body, name), default) for name, _, default in _FIELDS[type(body)])
+    packed = {
+        name: stored(value) for name, value, default in values if name not in OMITTED_AT_DEFAULT or value != default
+    }
     return Change(key, NAMES[type(body)], msgpack.packb(packed))
 
 
