@@ -139,11 +139,18 @@ class Config:
     """The number of streams at which the network admits no new host (`core.mesh.capacity`). Each needs a short ID."""
     purge_ms: int = PURGE_MS
     """How long the facts of a host that has left or was removed are kept (`core.membership.purge`)."""
+    listen_address: str = ""
+    """The address on which the host accepts connections from peers; empty for all."""
 
     @property
     def vxlan_port(self) -> int:
         """The UDP port of the fast datapath. As in Weave Net it follows the control port, and peers rely on that."""
         return self.port + 1
+
+    @property
+    def dials_shared_subnets(self) -> bool:
+        """Whether it dials, and may be dialled, over a shared subnet (`core.mesh.connections.subnet_dialler`)."""
+        return self.discovery and self.has_password and not self.accepts_none
 
     @property
     def subnets(self) -> tuple[Subnet, ...]:

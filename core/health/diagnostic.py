@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-OK, WARNING, ERROR = "ok", "look", "wrong"
-"""The verdicts: healthy, a warning, and a current or imminent failure."""
+OK, INFO, WARNING, ERROR = "ok", "info", "look", "wrong"
+"""The verdicts: healthy, healthy with a suggestion, a warning, and a current or imminent failure."""
 PEER_NAME = "peer name"
 """The check that finds another host with this host's name. The command completes its advice."""
 
@@ -15,7 +15,7 @@ class Finding:
     """What one check has found."""
 
     verdict: str
-    """`ok`, `look` or `wrong`."""
+    """`ok`, `info`, `look` or `wrong`."""
     what: str
     """What was checked."""
     result: str
