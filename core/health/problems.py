@@ -48,6 +48,10 @@ class Problem(StrEnum):
     FORMER_CLUSTER = "former-cluster"
     """A node of this host's previous Kubernetes cluster still dials it."""
     PEER_DEPARTED = "peer-departed"
+    UNEXPECTED_PEER = "unexpected-peer"
+    """An address in a shared subnet belongs to another host than the peer that published it."""
+    SHARED_SUBNET = "shared-subnet"
+    """Two hosts are on one subnet, but are not connected over it."""
     NEARLY_FULL = "nearly-full"
     """The network is close to its limit of hosts."""
 
@@ -64,6 +68,7 @@ class Problem(StrEnum):
     STREAM_FAILED = "stream-failed"
     PATH_MTU = "path-mtu"
     BEHIND_NAT = "behind-nat"
+    PACKET_LOSS = "packet-loss"
 
     # Other parts of the agent.
     ALARM = "alarm"

@@ -51,6 +51,7 @@ ADVICE = {
         f"the MTU is too large for the path, or differs between the hosts: {FIND_PATH_MTU}, and run 'weave set --mtu' "
         f"on all hosts with the same value, at least {MTU_OVERHEAD} below it"
     ),
+    Problem.PACKET_LOSS: "find where packets are lost with 'mtr {host}', and check the CPU load on both hosts",
     Problem.BEHIND_NAT: "VXLAN needs a path without NAT: connect to that host by the address that its VXLAN comes from",
 }
 """`{host}` is the other end; `{port}`, `{vxlan_port}` and `{ports}` follow from its control port."""

@@ -11,11 +11,13 @@ from dataclasses import dataclass, field
 from core.attach.status import AttachmentStatus
 from core.config import Config
 from core.dns.status import DnsServerStatus, NameStatus
+from core.health.link_quality import LinkQuality
 from core.ipam.status import IpamStatus
 from core.kernel.reconciler import FailingOperation
 from core.mesh.status import MeshStatus
 from core.policy.status import PolicyStatus
 from core.services.status import ServiceStatus
+from core.types import PeerName
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,3 +58,7 @@ class Status:
     """The `namespace/name` of all Kubernetes pods, by container ID."""
     server: DnsServerStatus | None = None
     """The status of the DNS server, which the I/O layer fills in."""
+    link_quality: Mapping[PeerName, LinkQuality] = field(default_factory=dict)
+    """The measurements of the links to neighbours, as far as they are known. The I/O layer fills them in."""
+    traffic: Mapping[PeerName, tuple[int, int]] = field(default_factory=dict)
+    """The bytes sent to and received from other hosts, over any route. The I/O layer fills them in."""

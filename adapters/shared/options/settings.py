@@ -190,6 +190,7 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
         mtu=number("--mtu", mtu or MTU_DEFAULT, mtu_min(universe), MTU_MAX),
         bridge=bridge_name(parsed.weave_bridge),
         resume=parsed.resume,
+        listen_address=parsed.host,
         fastdp=not (parsed.no_fastdp or env.get("WEAVE_NO_FASTDP")),
         has_password=has_password or bool(parsed.password or env.get(VARIABLE)),
         trusted=trusted_subnets(parsed.trusted_subnets or ""),
