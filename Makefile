@@ -99,7 +99,7 @@ test-full-node: kubernetes
 
 # A hundred simulated hosts and two real ones change their password; takes some minutes. Not in CI.
 test-passwords: setup
-	WEAVE_TEST_LONG=1 $(PY) -m pytest tests/sim/test_password_change.py tests/kernel/test_password_rollout.py
+	WEAVE_TEST_LONG=1 $(PY) -m pytest tests/sim/test_password_change.py tests/kernel/agents/test_password_rollout.py
 
 # Pin the newest versions of the Python packages that pyproject.toml allows.
 constraints:

@@ -48,7 +48,7 @@ system="tcpdump:tcpdump docker-compose:docker-compose dig:bind9-dnsutils musl-gc
     chromium:chromium /usr/share/fonts/truetype:fonts-dejavu-core etcd:etcd-server zsh:zsh fish:fish podman:podman
     runc:runc /usr/lib/cni/bridge:containernetworking-plugins gcc:gcc /usr/include/stdio.h:libc6-dev
     gpg:gpg gpg-agent:gpg-agent"
-# User-Mode Linux exists only for x86-64; elsewhere tests/vm is skipped.
+# User-Mode Linux exists only for x86-64; elsewhere the tests in a guest kernel are skipped.
 [ "$(uname -m)" != x86_64 ] || system="$system linux.uml:user-mode-linux"
 machines="qemu-system-x86_64:qemu-system-x86 mmdebstrap:mmdebstrap debugfs:e2fsprogs ssh:openssh-client
     systemctl:systemd tcpdump:tcpdump"

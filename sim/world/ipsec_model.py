@@ -3,7 +3,8 @@
 On a host that uses encryption, the firewall drops VXLAN by default. Plaintext is allowed with trusted hosts. With a
 host for which an IPsec policy exists, only ESP is allowed, and nothing is sent until there is a security association.
 Nothing is really encrypted: a packet is accepted if the receiver has an association with the same SPI and the same key
-derivation inputs. `tests/kernel/test_guard.py` and `tests/vm` test these rules on real kernels.
+derivation inputs. `tests/kernel/firewall/test_overlay_firewall.py` and `tests/kernel/ipsec` test these rules on
+real kernels.
 """
 
 from __future__ import annotations

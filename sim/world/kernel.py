@@ -2,7 +2,7 @@
 
 It stores the objects that the agent configures, such as interfaces, addresses and tunnels, as well as the entries that
 the eBPF programs learn and the changes that other programs make. `packets` uses this state to forward simulated frames.
-`tests/kernel/test_kernel_contract.py` runs the same tests against the fake and the real driver.
+`tests/kernel/test_driver_contract.py` runs the same tests against the fake and the real driver.
 """
 
 from __future__ import annotations

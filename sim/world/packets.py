@@ -1,7 +1,7 @@
 """Models frame forwarding in the simulator: where each copy of a frame is delivered, or why it is dropped.
 
 The model mirrors the Linux bridge and the eBPF programs in `datapath/bpf/weave.bpf.c`, whose rules it applies in the
-same order and under the same names. `tests/kernel/test_packets_contract.py` compares the model with a real kernel.
+same order and under the same names. `tests/kernel/bpf/test_packets_contract.py` compares the model with a real kernel.
 
 Forwarding takes no time, so tables do not change while a frame is in flight. `send` is a pure function: it returns the
 entries that the programs would learn from the frame, and the caller applies them.

@@ -12,11 +12,11 @@ import sys
 
 import pytest
 
+from tests.docker.versions.docker_pair import DNS_SERVER, PRIVATE
 from tests.kubernetes.images import BOX, PORT
 from tests.runtimes.cni_world import CONFIG, CniHost
 from tests.runtimes.podman_world import Podman
 from tests.support.waiting import eventually
-from tests.surroundings.docker_pair import DNS_SERVER, PRIVATE
 
 WHO = "cgi-bin/who"
 SHOW = f"ip -o -4 addr show eth0; ip route; cat /etc/resolv.conf; wget -qO- http://www:{PORT}/{WHO}"

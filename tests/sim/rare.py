@@ -43,13 +43,13 @@ SEEDS = tuple(str(number) for number in range(1, 9))
 """The seeds to try, in order."""
 
 UNIT: dict[str, str] = {
-    "gossip.corrupt-replaced": "core/mesh/test_gossip.py",
-    "gossip.equivocation": "core/mesh/test_gossip.py",
-    "gossip.gap": "core/mesh/test_gossip.py",
-    "ipam.note-denies": "core/ipam/test_owned_ranges.py",
-    "shortids.clash-lost": "core/mesh/test_short_ids.py",
+    "gossip.corrupt-replaced": "core/mesh/gossip/test_gossip.py",
+    "gossip.equivocation": "core/mesh/gossip/test_gossip.py",
+    "gossip.gap": "core/mesh/gossip/test_gossip.py",
+    "ipam.note-denies": "core/ipam/ring/test_owned_ranges.py",
+    "shortids.clash-lost": "core/mesh/routing/test_short_ids.py",
     "returned.not-exposed": "core/attach/test_stale_exposure.py",
-    "takeover.node-came-back": "core/ipam/test_takeover.py",
+    "takeover.node-came-back": "core/ipam/removal/test_takeover.py",
     "strays.refused": "core/attach/test_orphans.py",
 }
 """Coverage marks that a unit test reaches instead, and the file of that test.

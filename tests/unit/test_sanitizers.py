@@ -44,7 +44,7 @@ def test_the_shipped_library_has_a_stack_protector(machine: str) -> None:
 
 def test_cni_binary_handles_truncated_and_oversized_input_under_asan_and_ubsan(tmp_path: Path) -> None:
     program = build_sanitized(CNI_SOURCE, tmp_path / f"weave-net-{platform.machine()}")
-    run_again("adapters/agent/runtimes/test_cni_binary.py", "version or forwarded or netavark", program, {})
+    run_again("adapters/agent/runtimes/cni/test_binary.py", "version or forwarded or netavark", program, {})
     document, buffer_size = b'{"\\"": [], "cniVersion" : "1.0.0"}', 240 * 1024
     # The input is padded to end exactly at the end of the buffer, so that any overread is detected.
     for data in (*(document[:size].rjust(buffer_size) for size in range(len(document))), bytes(buffer_size + 1)):

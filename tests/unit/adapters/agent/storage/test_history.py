@@ -19,7 +19,7 @@ from core.effects import Persist
 from core.types import Instant, Ticket
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store
-from tests.unit.adapters.agent.journals import ME
+from tests.unit.adapters.agent.storage.journals import ME
 
 OTHER = Origin("7e:00:00:00:00:02", 5)
 MIB = 1024 * 1024

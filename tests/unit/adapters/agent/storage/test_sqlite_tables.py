@@ -10,7 +10,7 @@ import pytest
 from adapters.agent.storage import sqlite_tables as tables
 from adapters.agent.storage.journal_file import _SCHEMA
 from adapters.agent.storage.sqlite_tables import STRICT_SINCE, ignore_strict, with_strict, without_strict
-from tests.unit.adapters.agent.journals import JournalHarness
+from tests.unit.adapters.agent.storage.journals import JournalHarness
 
 SCHEMA_0_1_0 = (
     "CREATE TABLE self (peer TEXT NOT NULL, incarnation INTEGER NOT NULL, checksum BLOB NOT NULL) STRICT",

@@ -1,0 +1,84 @@
+"""Installs the oldest or newest versions of the dependencies that `pyproject.toml` allows, using the local pip.
+
+weavenet itself is not installed. It runs from the checkout through `PYTHONPATH`, so that checkouts can share the cache.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import tomllib
+from pathlib import Path
+
+from tests.support import download_cache as cache
+
+CHECKOUT = Path(__file__).parents[2]
+TEST_TOOLS = ("hypothesis", "pytest")
+TESTS = (
+    *("tests/unit/core/protocol/test_wire.py", "tests/unit/core/formats/test_recording.py", "tests/unit/crdt"),
+    *("tests/unit/adapters/agent/http/test_server.py", "tests/unit/adapters/agent/http/test_status_text.py"),
+    *(
+        "tests/unit/adapters/dns_server/test_hostile_queries.py",
+        "tests/unit/adapters/agent/web_ui/test_routes.py",
+    ),
+    *(
+        "tests/unit/adapters/agent/mesh/test_framing_encrypted.py",
+        "tests/unit/adapters/agent/mesh/test_transport_passwords.py",
+    ),
+    *(
+        "tests/unit/datapath/sleeve/test_encoder_and_decoder.py",
+        "tests/unit/sim/test_cli.py::test_usage_errors_are_explained",
+    ),
+    "tests/unit/docs/test_reference.py",
+)
+"""The tests that best exercise the libraries and the differences between Python versions."""
+WHAT = "Python packages"
+
+
+def requirements() -> tuple[str, ...]:
+    """Return the project's runtime dependencies."""
+    project = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]
+    return tuple(project["dependencies"])
+
+
+def oldest(requirement: str) -> str:
+    """Pin a requirement to its lowest allowed version: `a>=1.2,<2` becomes `a==1.2`."""
+    lowest = re.fullmatch(r"([\w.-]+)>=([\w.]+)(,.*)?", requirement)
+    assert lowest is not None, f"{requirement}: every dependency needs a lower bound"
+    return f"{lowest[1]}=={lowest[2]}"
+
+
+def oldest_environment() -> Path:
+    """Return the interpreter of a virtual environment with the oldest versions. Raises: UnavailableError."""
+    specs = (*map(oldest, requirements()), *TEST_TOOLS)
+
+    def make(path: Path) -> None:
+        cache.run(sys.executable, "-m", "venv", "--without-pip", path, what=WHAT)
+        _install(specs, python=path / "bin" / "python")
+
+    with cache.locked("python-oldest"):
+        return cache.made("python-oldest", cache.key_of((sys.version, *specs)), make) / "bin" / "python"
+
+
+def newest_for(version: str) -> Path:
+    """Return a directory with the newest versions for another Python, such as `3.14`. Raises: UnavailableError."""
+    specs = (*requirements(), *TEST_TOOLS)
+    name = f"python-{version}"
+
+    def make(path: Path) -> None:
+        _install(specs, "--target", path, "--no-compile", "--python-version", version, "--implementation", "cp")
+
+    with cache.locked(name):
+        return cache.newest(name, specs, make)
+
+
+def _install(specs: tuple[str, ...], *options: str | Path, python: Path | None = None) -> None:
+    interpreter = () if python is None else ("--python", python)
+    pip = (sys.executable, "-m", "pip", *interpreter, "install", "--quiet", "--only-binary=:all:")
+    try:
+        cache.run(*pip, *options, *specs, what=WHAT)
+    except cache.UnavailableError as error:
+        if re.search("from versions: (?!none)", str(error)):
+            # Other versions are available, so this is not a network or registry failure.
+            raise LookupError(f"pyproject.toml admits what cannot be installed: {error}") from error
+        raise

@@ -1,0 +1,52 @@
+"""Tests the oldest supported kernel, 5.10, as Debian 11's User-Mode Linux: eBPF loading, two hosts and a relaunch.
+
+This kernel has no IPv4 nftables support, so the password test also covers the fallback that blocks unencrypted VXLAN.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from datapath.bpf import elf
+from tests.support import debian_root, guest
+from tests.support.download_cache import UnavailableError
+
+SCRIPT = Path(__file__).with_name("two_hosts.py")
+UNTESTED = "NOTHING IS TESTED WITH KERNEL 5.10"
+WHY_NOT = debian_root.why_none() or ("" if os.uname().machine == "x86_64" else "User-Mode Linux is for x86-64 only")
+pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"{UNTESTED}: {WHY_NOT}")
+Results = dict[str, Any]
+
+
+@pytest.fixture(scope="module")
+def results(tmp_path_factory: pytest.TempPathFactory) -> Results:
+    """Boot the guest once and return its results."""
+    try:
+        linux = debian_root.kernel("bullseye")
+    except UnavailableError as error:
+        pytest.skip(f"{UNTESTED}: {error}")
+    out = tmp_path_factory.mktemp("guest")
+    print(guest.run(SCRIPT, out, linux=linux))
+    parsed: Results = json.loads((out / "seen.json").read_text())
+    return parsed
+
+
+def test_every_ebpf_program_loads_on_kernel_5_10(results: Results) -> None:
+    assert results["kernel"].startswith("5.10.")
+    assert results["programs"] == sorted(spec.name for spec in elf.read().programs)
+
+
+def test_fastdp_connects_two_hosts_before_and_after_a_relaunch(results: Results) -> None:
+    assert "unencrypted fastdp" in results["plain"]["connections"]
+    assert results["plain"]["reaches"]
+    assert results["plain"]["reaches_again"]
+
+
+def test_password_falls_back_to_the_encrypted_sleeve_and_traffic_flows(results: Results) -> None:
+    assert "encrypted   sleeve" in results["password"]["connections"]
+    assert results["password"]["reaches"]

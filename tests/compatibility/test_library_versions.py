@@ -1,0 +1,57 @@
+"""Tests the oldest library versions that `pyproject.toml` allows, with the local Python.
+
+`test_newest_docker.py` covers the newest versions with the newest Python. All other tests use versions in between.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.compatibility import python_packages
+from tests.compatibility.python_packages import CHECKOUT
+from tests.support.download_cache import UnavailableError
+
+UNTESTED = "NOTHING IS TESTED WITH THE OLDEST LIBRARIES"
+TIMEOUT_S = 900
+
+
+@pytest.fixture(scope="module")
+def python() -> Path:
+    """Return the interpreter of an environment with the oldest library versions."""
+    try:
+        return python_packages.oldest_environment()
+    except UnavailableError as error:
+        pytest.skip(f"{UNTESTED}: {error}")
+
+
+def run(python: Path, *args: str | Path, **environment: str) -> None:
+    """Run code from the checkout with the given interpreter; it must succeed."""
+    command = (python, *args)
+    env = {**os.environ, "PYTHONPATH": str(CHECKOUT), **environment}
+    result = subprocess.run(
+        command, cwd=CHECKOUT, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+    )
+    assert result.returncode == 0, f"{result.stdout[-8000:]}{result.stderr[-2000:]}"
+
+
+def test_library_dependent_tests_pass_with_the_oldest_versions(python: Path) -> None:
+    run(python, "-m", "pytest", "-p", "no:cacheprovider", *python_packages.TESTS)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="a lab needs root: namespaces are made for real")
+def test_two_hosts_reach_each_other_with_the_oldest_versions(python: Path, tmp_path: Path) -> None:
+    weave = tmp_path / "weave"
+    weave.write_text(f'#!/bin/sh\nexec {python} -P -m adapters.command.cli "$@"\n')
+    weave.chmod(0o755)
+    script = Path(__file__).with_name("two_hosts.py")
+    run(python, script, tmp_path, PATH=f"{tmp_path}:{os.environ['PATH']}")
+    results = json.loads((tmp_path / "seen.json").read_text())
+    assert results["plain"]["reaches"]
+    assert results["plain"]["reaches_again"]
+    assert "encrypted   sleeve" in results["password"]["connections"]
+    assert results["password"]["reaches"]

@@ -1,0 +1,139 @@
+"""Tests the Docker proxy and plugin on two hosts with Debian sid's Docker, Python, nftables and libraries."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.compatibility import python_packages
+from tests.support import debian_root
+from tests.support.busybox import IMAGE, busybox_image
+from tests.support.docker_host import PROXY, eventually
+from tests.support.download_cache import UnavailableError
+from tests.support.root_host import PRODUCT, RootHost
+
+WHY_NOT = debian_root.why_none()
+pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {WHY_NOT}")
+NAME = f"wnr{os.getpid()}"
+ADDRESSES = ("198.18.9.1", "198.18.9.2")
+Hosts = tuple[RootHost, RootHost]
+
+
+@pytest.fixture(scope="module")
+def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
+    """Two hosts that are connected by a veth pair, each with a Docker daemon, an image and an agent."""
+    try:
+        root = debian_root.newest_docker()
+        packages = python_packages.newest_for(python_version(root))
+    except UnavailableError as error:
+        pytest.skip(f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {error}")
+    names = (f"{NAME}a", f"{NAME}b")
+    machines: list[RootHost] = []
+    try:
+        create_linked_namespaces(*names)
+        for name in names:
+            machines.append(RootHost(name, root, packages, tmp_path_factory.mktemp(name)))
+            machines[-1].spawn("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
+        for host, other in zip(machines, reversed(ADDRESSES), strict=True):
+            eventually(lambda host=host: host.try_run("docker", "version").returncode == 0)
+            host("docker", "import", "-", IMAGE, data=busybox_image())
+            host("weave", "launch", "--ipalloc-init", "consensus=2", other)
+        yield machines[0], machines[1]
+    finally:
+        for host in machines:
+            host.power_off()
+        for name in names:
+            subprocess.run(("ip", "netns", "delete", name), check=False)
+
+
+def python_version(root: Path) -> str:
+    """Return the Python version of a root filesystem, such as `3.14`."""
+    return (root / "usr/bin/python3").readlink().name.removeprefix("python")
+
+
+def create_linked_namespaces(first: str, other: str) -> None:
+    """Create two network namespaces that are connected by a veth pair."""
+    script = [
+        f"netns add {first}",
+        f"netns add {other}",
+        f"link add eth0 netns {first} type veth peer name eth0 netns {other}",
+    ]
+    for name in script:
+        subprocess.run(("ip", *name.split()), check=True)
+    for name, address in ((first, ADDRESSES[0]), (other, ADDRESSES[1])):
+        for args in (f"addr add {address}/30 dev eth0", "link set eth0 up", "link set lo up"):
+            subprocess.run(("ip", "-n", name, *args.split()), check=True)
+
+
+def pings(host: RootHost, container: str, target: str) -> bool:
+    """Return whether a container can ping a target."""
+    return host.try_run("docker", "exec", container, "ping", "-c1", "-W2", target).returncode == 0
+
+
+def test_containers_started_through_the_proxy_find_each_other_by_name(hosts: Hosts) -> None:
+    a, b = hosts
+    for host, name in ((a, "web"), (b, "client")):
+        host("docker", "-H", PROXY, "run", "-d", "--name", name, IMAGE, "sleep", "1000")
+    assert a("docker", "-H", PROXY, "exec", "web", "hostname", "-f") == "web.weave.local"
+    eventually(lambda: pings(b, "client", "web"))
+    eventually(lambda: pings(a, "web", "client.weave.local"))
+    a("docker", "-H", PROXY, "restart", "-t0", "web")
+    eventually(lambda: pings(b, "client", "web"))
+
+
+def test_the_plugins_network_spans_both_hosts(hosts: Hosts) -> None:
+    a, b = hosts
+    for host, name in ((a, "one"), (b, "two")):
+        host("docker", "run", "-d", "--net=weave", "--name", name, IMAGE, "sleep", "1000")
+    template = "{{.NetworkSettings.Networks.weave.IPAddress}}"
+    address = b("docker", "inspect", "-f", template, "two")
+    eventually(lambda: pings(a, "one", address))
+
+
+def test_pruned_plugin_network_is_recreated_and_names_resolve_at_start(hosts: Hosts) -> None:
+    a, _ = hosts
+    a("docker", "run", "-d", "--net=weave", "--stop-timeout=0", "--name", "old", IMAGE, "sleep", "1000")
+    a("docker", "stop", "old")
+    a("docker", "rm", "-f", "one")
+    assert "weave" in a("docker", "network", "prune", "-f").split()
+    eventually(lambda: a.try_run("docker", "start", "old").returncode == 0)
+    server = a("weave", "dns-args").removeprefix("--dns=").split()[0]
+    lookups = f"nslookup own.weave.local {server} && nslookup host.weave.local {server}"
+    a("docker", "run", "--rm", "--net=weave", "--name=own", "--hostname=host.weave.local", IMAGE, "sh", "-c", lookups)
+
+
+def test_newest_containerd_attaches_containers_through_cni(hosts: Hosts) -> None:
+    a, b = hosts
+    a("weave", "setup-cni")
+    # Docker's own containerd serves other clients, too.
+    ctr = ("ctr", "-a", "/run/docker/containerd/containerd.sock")
+    assert " 2." in a("ctr", "--version")
+    a("sh", "-c", f"docker save {IMAGE} | {' '.join(ctr)} images import -")
+    address = b("weave", "expose").partition("/")[0]
+    a(*ctr, "run", "--rm", "--cni", f"docker.io/{IMAGE}", "cni", "/bin/ping", "-c1", "-w60", address)
+
+
+def test_doctor_reports_no_problems_with_the_newest_docker(hosts: Hosts) -> None:
+    assert hosts[0].try_run("weave", "doctor").returncode == 0
+
+
+def test_library_dependent_tests_pass_with_the_newest_python_and_libraries(hosts: Hosts) -> None:
+    args = ("-m", "pytest", "-p", "no:cacheprovider", f"--rootdir={PRODUCT}", *python_packages.TESTS)
+    result = hosts[0].try_run("env", f"--chdir={PRODUCT}", "python3", *args, timeout_s=900)
+    assert result.returncode == 0, result.stdout[-8000:]
+
+
+def test_container_start_fails_with_the_cause_if_ipalloc_ranges_differ(hosts: Hosts) -> None:
+    _, b = hosts
+    b("docker", "rm", "-f", "client", "two")
+    b("weave", "reset", "--force")
+    b("weave", "launch", "--name", "7e:00:00:00:09:03", "--ipalloc-range", "10.99.0.0/16", ADDRESSES[0])
+    for args in (("-H", PROXY, "run"), ("run", "--net=weave")):
+        refused = b.try_run("docker", *args, "-d", IMAGE, "sleep", "1000")
+        assert refused.returncode != 0
+        assert "launched with different --ipalloc-range" in refused.stderr
+    assert b("docker", "ps", "-q") == ""

@@ -1,0 +1,180 @@
+"""Tests `weave service` end to end with real agents: exported and imported ports, updates and faults."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from adapters.command.lab import kernel as lab_kernel
+from adapters.command.lab.file import parse
+from adapters.command.lab.hosts import Lab
+from adapters.shared import agent_process
+from tests.kernel.agents.services_lab import Poller, World, exchange, lab_text
+from tests.support.waiting import eventually_equal
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+NAME = f"wnv{os.getpid()}"
+DATABASE = "203.0.113.7"
+"""An address of `far` that is reachable over either of its links."""
+DROP_INPUT = "add table ip deaf; add chain ip deaf in { type filter hook input priority 0; policy drop; }"
+"""An nftables ruleset that drops all of a container's input."""
+OTHER_TABLES = {"weave-agent-ports", "weave-names"}
+"""Tables that do not belong to services."""
+DEAD_S = 3.0
+"""The time limit, on an idle machine, until no connection is forwarded to a dead endpoint."""
+TIME_FACTOR = 3.0
+"""The factor by which time limits are extended, because the test machine is shared."""
+
+
+@pytest.fixture(scope="module")
+def shared_world() -> Iterator[World]:
+    with Lab(parse(lab_text(NAME)), text=lab_text(NAME), say=lambda _: None) as lab:
+        world = World(lab)
+        for host in ("A", "B", "C"):
+            eventually_equal(lambda host=host: world.weave(host, "status", "peers").count("established"), 4)  # type: ignore[misc]
+        world.run("far", "ip", "addr", "add", f"{DATABASE}/32", "dev", "lo")
+        for host in ("B", "C"):
+            world.run(host, "ip", "route", "add", DATABASE, "via", lab.address("far", host))
+        yield world
+
+
+@pytest.fixture
+def world(shared_world: World) -> Iterator[World]:
+    """The lab without services. Afterwards, checks that the services have left nothing behind."""
+    yield shared_world
+    for host in ("A", "D"):
+        names = [
+            line.split()[0] for line in shared_world.weave(host, "service", "ls").splitlines()[1:] if line[0] != " "
+        ]
+        if names:
+            shared_world.weave(host, "service", "rm", *names)
+    for host in ("A", "B", "C", "D"):
+        eventually_equal(lambda host=host: tables(shared_world, host) - OTHER_TABLES, set())  # type: ignore[misc]
+        assert shared_world.weave(host, "ps").splitlines()[0].split()[2:] == [], "the bridge address must be released"
+
+
+def tables(world: World, host: str) -> set[str]:
+    return {word for word in world.run(host, "nft", "list", "tables").split() if word.startswith("weave")}
+
+
+def test_exported_port_forwards_to_healthy_endpoints_on_any_host(world: World) -> None:
+    host_ips = [world.lab.address(host, "out") for host in ("A", "B")]
+    for host in ("B", "C"):
+        world.weave(host, "dns-add", world.path(f"{host}.{host.lower()}1"), "-h", "web.weave.local")
+    with world.serve("B.b1", 8000):
+        server = world.serve("C.c1", 8000)
+        world.weave("A", "service", "export", "web", "80", "--to", "web:8000")
+        world.seconds_until(("B.b1", "C.c1"), "out", host_ips[0], 80)
+        assert world.query("out", host_ips[1], 80) == ""
+        with world.serve("A", 80, "127.0.0.1"):
+            world.seconds_until(("A",), "A", "127.0.0.1", 80)
+        world.seconds_until(("B.b1", "C.c1"), "A", "localhost", 80)
+        world.weave("A", "service", "export", "web", "80", "--to", "web:8000", "--on", "all")
+        world.seconds_until(("B.b1", "C.c1"), "out", host_ips[1], 80)
+        world.run("C.c1", "nft", DROP_INPUT)
+        assert world.seconds_until(("B.b1",), "out", host_ips[0], 80) < DEAD_S * TIME_FACTOR
+        assert "no answer" in world.weave("C", "service", "ls", "web")
+        world.run("C.c1", "nft", "delete table ip deaf")
+        world.seconds_until(("B.b1", "C.c1"), "out", host_ips[0], 80)
+        server.close()
+        assert world.seconds_until(("B.b1",), "out", host_ips[0], 80) < DEAD_S * TIME_FACTOR
+        with world.serve("C.c1", 8000):
+            world.seconds_until(("B.b1", "C.c1"), "out", host_ips[0], 80)
+    for host in ("B", "C"):
+        world.weave(host, "dns-remove", world.path(f"{host}.{host.lower()}1"))
+
+
+def test_imported_service_fails_over_to_hosts_that_still_reach_it(world: World) -> None:
+    with world.serve("far", 5432):
+        world.weave("A", "service", "import", "db", f"{DATABASE}:5432", "--on", "B", "--on", "C")
+        eventually_equal(lambda: len(world.weave("A", "dns-lookup", "db").split()), 2)
+        gateways = world.weave("A", "dns-lookup", "db").split()
+        for gateway in gateways:
+            eventually_equal(lambda gateway=gateway: world.query("A.a1", gateway, 5432), "far")  # type: ignore[misc]
+        world.lab.cut("B", "far")
+        eventually_equal(lambda: len(world.weave("A", "dns-lookup", "db").split()), 1)
+        assert world.query("A.a1", world.weave("A", "dns-lookup", "db"), 5432) == "far"
+        world.lab.heal("B", "far")
+        world.run("B", "ip", "route", "replace", DATABASE, "via", world.lab.address("far", "B"))
+        eventually_equal(lambda: world.weave("A", "dns-lookup", "db").split(), gateways)
+
+
+def test_bind_redirects_new_connections_and_keeps_established_ones(world: World) -> None:
+    host_ip = world.lab.address("A", "out")
+    with world.serve("A.a1", 8000), world.serve("C.c1", 9000):
+        world.weave("A", "service", "export", "web", "80", "--to", f"{world.path('A.a1')}:8000")
+        world.seconds_until(("A.a1",), "out", host_ip, 80)
+        with world.open("out", host_ip, 80) as sock:
+            assert exchange(sock) == "A.a1"
+            world.weave("B", "service", "bind", "web", f"{world.address('C.c1')}:9000")
+            world.seconds_until(("C.c1",), "out", host_ip, 80)
+            assert exchange(sock) == "A.a1"
+
+
+def test_route_forwards_an_external_client_to_an_imported_service(world: World) -> None:
+    with world.serve("far", 5432):
+        assert world.query("out", DATABASE, 5432) == ""
+        world.weave("C", "service", "import", "db", f"{DATABASE}:5432")
+        world.weave("A", "service", "route", "gate", "15432", "db")
+        world.seconds_until(("far",), "out", world.lab.address("A", "out"), 15432)
+
+
+def test_export_and_import_connect_two_overlays_with_the_same_ip_range(world: World) -> None:
+    with world.serve("D.d1", 8000), world.serve("A.a1", 8000):
+        world.weave("D", "service", "export", "shop", "80", "--to", f"{world.address('D.d1')}:8000")
+        world.weave("C", "service", "import", "shop", f"{world.lab.address('D', 'C')}:80")
+        eventually_equal(lambda: len(world.weave("A", "dns-lookup", "shop").split()), 1)
+        world.seconds_until(("D.d1",), "A.a1", world.weave("A", "dns-lookup", "shop"), 80)
+
+
+def test_services_keep_working_during_an_agent_crash_and_restart(world: World) -> None:
+    host_ip = world.lab.address("A", "out")
+    with world.serve("A.a1", 8000), world.serve("B.b1", 8000):
+        targets = [word for location in ("A.a1", "B.b1") for word in ("--to", f"{world.address(location)}:8000")]
+        world.weave("A", "service", "export", "web", "80", *targets)
+        world.seconds_until(("A.a1", "B.b1"), "out", host_ip, 80)
+        pid = agent_process.running_pid(lab_kernel.directory(NAME, "A") / "run")
+        assert pid is not None
+        with Poller(world, "out", host_ip, 80) as poller:
+            os.kill(pid, signal.SIGKILL)
+            eventually_equal(lambda: agent_process.is_alive(pid), False)
+            world.lab.launch("A")
+            eventually_equal(lambda: ": healthy" in world.weave("A", "service", "ls"), True)
+            # Long enough for the new agent to recheck everything.
+            time.sleep(2)
+        assert poller.responses.keys() == {"A.a1", "B.b1"}, poller.responses
+
+
+def test_manual_dnat_rule_works_alongside_services(world: World) -> None:
+    """Source: Weave Net's documentation, "Exporting Services"."""
+    host_ip, container_ip = world.lab.address("A", "out"), world.address("C.c1")
+    with world.serve("C.c1", 8000), world.serve("B.b1", 8000):
+        world.weave("A", "service", "export", "web", "80", "--to", f"{world.address('B.b1')}:8000")
+        world.weave("A", "expose")
+        rule = f"PREROUTING -p tcp -i to-out --dport 2211 -j DNAT --to-destination {container_ip}:8000".split()
+        world.run("A", "iptables-nft", "-t", "nat", "-A", *rule)
+        try:
+            assert world.query("out", host_ip, 2211) == "C.c1"
+            world.seconds_until(("B.b1",), "out", host_ip, 80)
+        finally:
+            world.run("A", "nft", "delete", "table", "ip", "nat")
+            world.weave("A", "hide")
+
+
+def test_reset_removes_service_ports_only_on_that_host(world: World) -> None:
+    host_ips = [world.lab.address(host, "out") for host in ("A", "B")]
+    with world.serve("C.c1", 8000):
+        world.weave("A", "service", "export", "web", "80", "--to", f"{world.address('C.c1')}:8000", "--on", "all")
+        for host_ip in host_ips:
+            world.seconds_until(("C.c1",), "out", host_ip, 80)
+        world.weave("A", "reset")
+        assert world.query("out", host_ips[0], 80) == ""
+        assert "weave" not in world.run("A", "nft", "list", "ruleset")
+        assert world.query("out", host_ips[1], 80) == "C.c1"
+        world.weave("B", "service", "rm", "web")
+        eventually_equal(lambda: world.query("out", host_ips[1], 80), "")
+        world.lab.launch("A")

@@ -1,0 +1,32 @@
+"""Tests that network policies apply to IPVS services, by running `ipvs_in_guest.py` in a guest kernel."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.support import guest
+
+SKIP_REASON = guest.why_no_guest() or (
+    "" if guest.KERNEL else "WEAVE_VM_KERNEL (guest.py) is not set: NO IPVS IS TESTED"
+)
+pytestmark = pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)
+ONE, FAR = "10.32.0.1", "198.18.3.2"
+
+
+def test_egress_policy_applies_to_ipvs_services_with_external_endpoints(tmp_path: Path) -> None:
+    print(guest.run(Path(__file__).with_name("ipvs_in_guest.py"), tmp_path))
+    results = json.loads((tmp_path / "seen.json").read_text())
+    everything = {
+        "to a container": ONE,
+        "to the outside": ONE,
+        "to the outside without a service": ONE,
+        "from the outside": FAR,
+    }
+    assert results["no policy"] == results["open"] == everything
+    closed = {**everything, "to the outside": "", "to the outside without a service": ""}
+    assert results["closed"] == closed
+    # The control: without the `leaving` chain, IPVS traffic bypasses the policy.
+    assert results["judged before routing only"] == {**closed, "to the outside": ONE}

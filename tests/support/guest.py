@@ -1,0 +1,169 @@
+"""Boots a guest kernel that shares this machine's files, and runs a Python script in it as root.
+
+The default is User-Mode Linux, where a run takes less than a minute. Its nftables cannot run the overlay firewall, so
+also run the tests in QEMU with a distribution's kernel, occasionally and after changing
+datapath/firewall/overlay_firewall.py. That takes minutes. Run `apt-get install qemu-system-x86` and
+`apt-get download linux-image-6.12…-cloud-amd64`, unpack the kernel with `dpkg -x`, and pass its directory:
+
+    WEAVE_VM_KERNEL=/tmp/kernel pytest tests/kernel -k "test_esp.py or ipvs.py or neighbour_table.py"
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+import warnings
+from pathlib import Path
+from typing import TextIO
+
+HERE = Path(__file__).parent
+LINUX, UML_MODULES = "usr/bin/linux.uml", "usr/lib/uml/modules"
+INSTALLED = Path("/")
+"""The root under which the `user-mode-linux` package is installed. Other versions may be unpacked elsewhere."""
+SILENCE_MAX_S = 300
+"""Scripts print a line after each step. A step takes seconds, or a minute alongside twenty busy processes."""
+BOOT_SILENCE_MAX_S = 120
+"""The same limit before the script starts. A boot takes seconds."""
+BOOTS_MAX = 3
+BEGAN = "began"
+"""The file that the guest creates just before it starts the script."""
+POLL_INTERVAL_S = 0.2
+KERNEL = os.environ.get("WEAVE_VM_KERNEL", "")
+"""The directory of an unpacked Debian kernel with virtiofs built in (6.12 or later, cloud flavour), for QEMU."""
+QEMU, VIRTIOFSD = "qemu-system-x86_64", "/usr/lib/qemu/virtiofsd"
+MEMORY = "1G"
+FILES = "files"
+"""The virtiofsd socket through which QEMU accesses this machine's files."""
+
+
+class GuestError(Exception):
+    """The guest failed. The message ends with the guest's last output."""
+
+
+def why_no_guest() -> str:
+    """Return why a guest cannot run on this machine, or "" if it can."""
+    if os.geteuid() != 0:
+        return "the guest's files are this machine's, and writing them needs root"
+    if KERNEL and (shutil.which(QEMU) is None or not Path(VIRTIOFSD).exists()):
+        return "qemu-system-x86 is not installed, and WEAVE_VM_KERNEL asks for it"
+    if not KERNEL and not (INSTALLED / LINUX).exists():
+        return "user-mode-linux is not installed (Debian, x86-64 only): NOTHING OF ESP IS TESTED"
+    return ""
+
+
+def run(script: Path, out: Path, *, linux: Path = INSTALLED) -> str:
+    """Boot a guest, run `script` with the directory `out` as its argument, and return its output.
+
+    A boot that fails before the script starts is not the script's fault, so it is retried with a warning. `linux` is
+    the root of the `user-mode-linux` package. Raises: GuestError.
+    """
+    for boot in range(1, BOOTS_MAX + 1):
+        for name in (BEGAN, "status", "log", FILES):
+            (out / name).unlink(missing_ok=True)
+        try:
+            return _run_once(script, out, linux)
+        except GuestError as error:
+            if boot == BOOTS_MAX or (out / BEGAN).exists():
+                raise
+            warnings.warn(f"boot {boot} of at most {BOOTS_MAX} has failed, the next begins: {error}", stacklevel=2)
+    raise AssertionError("the last boot returns or raises")
+
+
+def _run_once(script: Path, out: Path, linux: Path) -> str:
+    params = {
+        "loglevel": "3",
+        "init": str(HERE / "guest_init.sh"),
+        "weave_python": sys.executable,
+        "weave_here": str(HERE),
+        "weave_script": str(script),
+        "weave_out": str(out),
+    }
+    try:
+        with (out / "console").open("w") as console:
+            if KERNEL and linux == INSTALLED:
+                _run_qemu(params, out, console)
+            else:
+                _run_uml(params, out, console, linux)
+    except GuestError as error:
+        raise GuestError(f"{error}\n{_output_tail(out)}") from None
+    status = _text(out / "status").strip()
+    if status != "0":
+        reason = f"the script ended with status {status}" if status else "the guest ended before its script did"
+        raise GuestError(f"{reason}\n{_output_tail(out)}")
+    return _text(out / "log")
+
+
+def _run_uml(params: dict[str, str], out: Path, console: TextIO, linux: Path) -> None:
+    root = {"root": "/dev/root", "rootfstype": "hostfs", "rootflags": "/"}
+    uml_params = {"mem": MEMORY, "con": "null", "con0": "null,fd:1", "uml_dir": f"{out}/"}
+    modules = {"weave_modules": str(linux / UML_MODULES)}
+    command = (str(linux / LINUX), "rw", "quiet", *_kernel_args(root | uml_params | modules | params))
+    _wait(_start(command, console), out)
+
+
+def _run_qemu(params: dict[str, str], out: Path, console: TextIO) -> None:
+    image = next(Path(KERNEL, "boot").glob("vmlinuz-*"))
+    # Since Debian 13, the modules are under `usr`.
+    modules = next(path for directory in ("lib", "usr/lib") for path in Path(KERNEL, directory).glob("modules/*"))
+    files = out / FILES
+    root = {"root": "root", "rootfstype": "virtiofs", "console": "ttyS0", "panic": "-1"}
+    line = " ".join(("rw", *_kernel_args(root | {"weave_modules": str(modules)} | params)))
+    # Use chroot rather than the namespace sandbox, because pivot_root does not work in every environment.
+    options = ("-o", "source=/", "-o", "cache=always", "-o", "sandbox=chroot")
+    virtiofsd = _start((VIRTIOFSD, f"--socket-path={files}", *options), console)
+    while not files.exists() and virtiofsd.poll() is None:
+        time.sleep(0.05)
+    # fmt: off
+    command = (
+        QEMU, "-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", MEMORY, "-nodefaults", "-no-reboot",
+        "-display", "none", "-serial", "stdio", "-kernel", str(image), "-append", line,
+        "-object", f"memory-backend-memfd,id=memory,size={MEMORY},share=on", "-numa", "node,memdev=memory",
+        "-chardev", f"socket,id=files,path={files}", "-device", "vhost-user-fs-pci,chardev=files,tag=root",
+    )
+    # fmt: on
+    try:
+        _wait(_start(command, console), out)
+    finally:
+        _kill(virtiofsd)
+
+
+def _start(command: tuple[str, ...], console: TextIO) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True)
+
+
+def _wait(guest: subprocess.Popen[bytes], out: Path) -> None:
+    """Wait for the guest to exit, and kill it if it stops printing. Raises: GuestError."""
+    printed, since = -1, time.monotonic()
+    while guest.poll() is None:
+        now = sum(path.stat().st_size for path in (out / "console", out / "log") if path.exists())
+        if now != printed:
+            printed, since = now, time.monotonic()
+        silence_max_s = SILENCE_MAX_S if (out / BEGAN).exists() else BOOT_SILENCE_MAX_S
+        if time.monotonic() - since > silence_max_s:
+            _kill(guest)
+            raise GuestError(f"the guest has printed nothing for {silence_max_s} s, and was ended")
+        time.sleep(POLL_INTERVAL_S)
+
+
+def _kill(process: subprocess.Popen[bytes]) -> None:
+    """Kill a process and its process group."""
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
+
+
+def _kernel_args(params: dict[str, str]) -> tuple[str, ...]:
+    return tuple(f"{name}={value}" for name, value in params.items())
+
+
+def _output_tail(out: Path) -> str:
+    console, log = (_text(out / name) or "(nothing)\n" for name in ("console", "log"))
+    return f"console:\n{console[-2000:]}\nlog:\n{log[-6000:]}"
+
+
+def _text(path: Path) -> str:
+    return path.read_text("utf-8", errors="replace") if path.exists() else ""

@@ -1,0 +1,66 @@
+"""Tests that the guest runner retries a failed boot, but not a failed script. No guest kernel is needed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support import guest
+from tests.support import guest_modules as modules
+
+LINUX = """#!/bin/sh
+for word; do case $word in weave_out=*) out=${word#weave_out=} ;; esac; done
+echo boot >>"$out/boots"
+[ "$(wc -l <"$out/boots")" -gt %d ] || exit 1
+touch "$out/began"
+echo done >"$out/log"
+echo %d >"$out/status"
+"""
+
+
+def linux(directory: Path, failures: int, status: int = 0) -> Path:
+    """Return a directory with a fake kernel that fails to boot `failures` times, and then reports `status`."""
+    file = directory / guest.LINUX
+    file.parent.mkdir(parents=True)
+    file.write_text(LINUX % (failures, status))
+    file.chmod(0o755)
+    return directory
+
+
+def boots(out: Path) -> int:
+    return len((out / "boots").read_text().splitlines())
+
+
+def test_failed_boot_is_retried_with_a_warning(tmp_path: Path) -> None:
+    root = linux(tmp_path / "linux", guest.BOOTS_MAX - 1)
+    with pytest.warns(UserWarning, match="has failed, the next begins") as caught:
+        assert guest.run(tmp_path, tmp_path, linux=root) == "done\n"
+    assert (len(caught), boots(tmp_path)) == (guest.BOOTS_MAX - 1, guest.BOOTS_MAX)
+
+
+@pytest.mark.filterwarnings("ignore:boot")
+def test_a_guest_that_never_boots_is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(guest.GuestError, match="ended before its script"):
+        guest.run(tmp_path, tmp_path, linux=linux(tmp_path / "linux", guest.BOOTS_MAX))
+    assert boots(tmp_path) == guest.BOOTS_MAX
+
+
+def test_a_script_that_fails_is_not_run_again(tmp_path: Path) -> None:
+    with pytest.raises(guest.GuestError, match="status 3"):
+        guest.run(tmp_path, tmp_path, linux=linux(tmp_path / "linux", 0, status=3))
+    assert boots(tmp_path) == 1
+
+
+def test_module_load_failure_is_fatal_unless_the_module_is_optional(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "odd_one.ko").touch()
+    monkeypatch.setattr(modules, "libc", SimpleNamespace(syscall=lambda *_: -1))
+    monkeypatch.setattr("sys.argv", ["guest_modules.py", str(tmp_path), "odd-one?"])
+    modules.main()
+    assert "goes on without odd_one: " in capsys.readouterr().out
+    monkeypatch.setattr("sys.argv", ["guest_modules.py", str(tmp_path), "odd-one"])
+    with pytest.raises(OSError, match="odd_one"):
+        modules.main()

@@ -1,0 +1,208 @@
+"""Tests the web UI in a real browser with a synthetic network: labels, lists, deep links, and exporting the map.
+
+`tests/kernel/agents/test_web_ui.py` uses a real agent. These tests share one browser, because it is slow to start.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from urllib.request import urlopen
+from xml.etree import ElementTree
+
+import pytest
+
+from bench import browser as browsers
+from bench.browser import Browser
+
+pytestmark = pytest.mark.skipif(
+    browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"
+)
+ROOT = Path(__file__).parents[5]
+SVG = "{http://www.w3.org/2000/svg}"
+EVIL = "<img src=x onerror=alert(1)>&amp;"
+EXPORT_SCRIPT = """
+(async () => {
+  const made = URL.createObjectURL;
+  let file;
+  URL.createObjectURL = (blob) => { file = blob; return made.call(URL, blob); };
+  document.getElementById("save").click();
+  URL.createObjectURL = made;
+  return await file.text();
+})()
+"""
+
+
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    """Yield the URL of a network with 20 hosts and 200 containers, one of which has HTML markup as its name."""
+    program = str(Path(__file__).with_name("sample_network.py"))
+    command = (sys.executable, program, "0", "20", "200", EVIL)
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"PYTHONPATH": str(ROOT)}) as process:
+        assert process.stdout is not None, "stdout is a pipe"
+        yield process.stdout.readline().strip()
+        process.terminate()
+
+
+@pytest.fixture(scope="module")
+def browser(url: str) -> Iterator[Browser]:
+    with Browser() as opened:
+        opened.device(1440, 900)
+        yield show(opened, url)
+
+
+@pytest.fixture
+def page(browser: Browser) -> Browser:
+    return navigate(browser, "")
+
+
+def show(browser: Browser, address: str) -> Browser:
+    """Open a URL as if it were typed into a new window."""
+    browser.open("about:blank")
+    browser.open(address)
+    browser.wait_for("document.querySelectorAll('#counts li').length > 1")
+    return browser
+
+
+def navigate(page: Browser, fragment: str) -> Browser:
+    """Navigate to a URL fragment within the page."""
+    page.evaluate(f"location.hash = {fragment!r}; document.getElementById('fit').click()")
+    # The navigation takes effect before the second animation frame.
+    page.evaluate("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
+    return page
+
+
+def texts_of(page: Browser) -> list[str]:
+    """Return all text labels of the topology map, taken from its SVG export."""
+    root = ElementTree.fromstring(page.evaluate(EXPORT_SCRIPT))
+    assert {element.tag.removeprefix(SVG) for element in root.iter()} <= {"svg", "title", "rect", "path", "text"}
+    return [element.text or "" for element in root.iter(f"{SVG}text")]
+
+
+def details(page: Browser) -> str:
+    return str(page.evaluate("document.getElementById('details').innerText"))
+
+
+def column(page: Browser, number: int) -> list[str]:
+    """Return the texts of a column of the list that is shown."""
+    rows = f"[...document.querySelectorAll('#table tbody tr')].map((row) => row.children[{number}].innerText)"
+    return list(page.evaluate(rows))
+
+
+def test_map_labels_hosts_containers_services_and_policies_by_name_not_id(page: Browser, url: str) -> None:
+    texts = texts_of(page)
+    for expected in ("ams-01", "web-1", "coredns", "shop", "web :8080", "shop/only-db"):
+        assert expected in texts
+    assert "weave:expose" not in texts
+    with urlopen(f"{url}picture") as response:
+        containers = json.load(response)["containers"].values()
+    assert len(containers) == 201
+    assert page.evaluate("document.getElementById('counts').innerText").count("200"), (
+        "the host is not counted as a container"
+    )
+    hashes = [item["container"][:8] for item in containers if item["container"] != "weave:expose"]
+    assert not [text for text in texts if any(prefix in text for prefix in hashes)]
+
+
+def test_zooming_in_shows_container_addresses_and_ports(page: Browser) -> None:
+    assert "10.32.0.1" not in texts_of(page)
+    page.evaluate("document.getElementById('canvas').focus()")
+    page.press("Enter")
+    page.press("Enter")
+    for _ in range(6):
+        page.press("+")
+    assert [text for text in texts_of(page) if text.startswith("port ")]
+    assert "10.32.0.1" in texts_of(page)
+
+
+def test_arrow_keys_move_between_containers_in_layout_order(page: Browser) -> None:
+    navigate(page, "#host=ams-02")
+    page.evaluate("document.getElementById('canvas').focus()")
+    selected = []
+    for key in ("Enter", "ArrowDown", "ArrowRight", "ArrowUp"):
+        page.press(key)
+        selected.append(page.evaluate("new URLSearchParams(location.hash.slice(1)).get('container')"))
+    assert selected == ["billing-worker-7", "coredns-54kg2j92c-8kg84", "shop-cache-16", "shop-cache-14"]
+
+
+def test_markup_in_names_is_escaped_in_the_page_url_and_svg_export(page: Browser) -> None:
+    navigate(page, f"#container={EVIL.replace('&', '%26')}")
+    assert EVIL in details(page)
+    assert page.evaluate("location.hash").startswith("#container=%3Cimg")
+    page.evaluate("document.getElementById('closer').click(); document.getElementById('closer').click()")
+    assert [text for text in texts_of(page) if text.startswith("<img src=x")]
+    assert page.evaluate("document.querySelectorAll('img[src=x]').length") == 0
+
+
+def test_url_restores_the_selection_and_the_time(page: Browser) -> None:
+    page.evaluate("document.getElementById('canvas').focus()")
+    page.press("Enter")
+    page.press("ArrowRight")
+    assert page.evaluate("location.hash") == "#host=ams-02"
+    page.evaluate("document.getElementById('earlier').click()")
+    page.wait_for("location.hash.includes('&at=')")
+    page.wait_for("document.getElementById('when').textContent.includes('UTC')")
+    address, when = page.evaluate("[location.href, document.getElementById('when').textContent]")
+    reopened = show(page, address)
+    reopened.wait_for("document.body.dataset.mode === 'past'")
+    reopened.wait_for(f"document.getElementById('when').textContent === {when!r}")
+    reopened.wait_for("document.getElementById('details').innerText.includes('ams-02')")
+    reopened.evaluate("location.hash = '#service=web'")
+    reopened.wait_for("!document.body.dataset.mode && document.getElementById('details').innerText.includes('SERVICE')")
+
+
+def test_url_can_select_a_past_host_and_invalid_parameters_are_ignored(browser: Browser, url: str) -> None:
+    day_ago = datetime.now(UTC) - timedelta(hours=25)
+    page = show(browser, f"{url}#host=ann&at={day_ago:%Y-%m-%dT%H:%M:%SZ}")
+    page.wait_for("document.getElementById('details').innerText.includes('ann')")
+    assert "HOST" in details(page)
+    navigate(page, "#container=gone&at=nonsense&list=nothing&sort=-x")
+    page.wait_for("!document.body.dataset.mode")
+    assert "NETWORK" in details(page)
+    assert page.console == []
+
+
+def test_list_sorting_and_filtering_are_linked_to_the_url(page: Browser) -> None:
+    navigate(page, "#list=peers")
+    sort = "document.querySelectorAll('#table thead button')[3].click()"
+    page.evaluate(sort)
+    numbers = [int(text) for text in column(page, 3)]
+    assert numbers == sorted(numbers)
+    page.evaluate(sort)
+    assert [int(text) for text in column(page, 3)] == numbers[::-1]
+    assert page.evaluate("document.querySelector('th[aria-sort]').getAttribute('aria-sort')") == "descending"
+    assert page.evaluate("location.hash") == "#list=peers&sort=-containers"
+    navigate(page, "#list=containers&sort=-host&find=namespace:shop+web")
+    hosts, names = column(page, 2), column(page, 0)
+    assert len(names) == 25
+    assert all("web" in name for name in names)
+    assert hosts[0] == "sin-20"
+
+
+def test_no_list_overflows_horizontally(page: Browser) -> None:
+    hidden = "['table', 'list-tabs'].map((id) => document.getElementById(id)).map((e) => e.scrollWidth - e.clientWidth)"
+    for width in (390, 1366, 1440):
+        page.device(width, 900)
+        for name in ("peers", "links", "containers", "names", "services", "policies", "ranges"):
+            assert navigate(page, f"#list={name}").evaluate(hidden) == [0, 0], (width, name)
+
+
+def test_unreachable_host_count_links_to_the_filtered_list(page: Browser) -> None:
+    assert "unreachable: 1\n" in details(page)
+    page.evaluate("document.querySelector('#details a').click()")
+    page.wait_for("document.querySelector('caption')?.innerText === 'Hosts: 1'")
+    assert column(page, 2) == ["unreachable"]
+
+
+def test_narrow_window_collapses_the_legend_and_does_not_scroll_horizontally(page: Browser) -> None:
+    assert page.evaluate("document.getElementById('legend').open")
+    page.device(390, 800)
+    page.wait_for("!document.getElementById('legend').open")
+    assert page.evaluate("document.documentElement.scrollWidth") <= 390
+    page.device(1440, 900)
+    page.wait_for("document.getElementById('legend').open")
+    assert page.console == []

@@ -1,0 +1,27 @@
+"""Checks that the generated reference documentation is up to date."""
+
+from __future__ import annotations
+
+import importlib.util
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+
+REFERENCE = Path(__file__).parents[3] / "docs" / "reference"
+
+
+@pytest.fixture
+def make(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
+    monkeypatch.setenv("COLUMNS", "100")
+    spec = importlib.util.spec_from_file_location("make_reference", REFERENCE / "make.py")
+    assert spec is not None
+    assert spec.loader is not None
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+def test_the_reference_is_up_to_date(make: ModuleType) -> None:
+    for name, generate in (("facts.md", make.facts), ("cli.md", make.cli), ("weave.1", make.man)):
+        assert (REFERENCE / name).read_text() == generate(), "run: python docs/reference/make.py"
