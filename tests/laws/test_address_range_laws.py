@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from core.facts.types import RingClaim
 from core.ipam.address_range import Universe, universe_of
 from core.ipam.ring.bootstrap import _division
-from core.ipam.ring.ring import RingView, is_valid_service
+from core.ipam.ring.ring import RingView, is_valid_claim
 from core.types import Address, PeerName, Subnet, address_of
 
 NAMES = tuple(f"{index:02x}:00:00:00:00:00" for index in range(1, 10))
@@ -63,7 +63,7 @@ def test_each_address_family_is_divided_independently(universe: Universe, peers:
 def test_ring_covers_exactly_the_ip_range_of_each_family(
     data: st.DataObject, universe: Universe, peers: set[str]
 ) -> None:
-    valid_claims = [pair for pair in data.draw(claims(universe)) if is_valid_service(pair[1], universe)]
+    valid_claims = [pair for pair in data.draw(claims(universe)) if is_valid_claim(pair[1], universe)]
     view = RingView(_division(universe, tuple(sorted(peers))), valid_claims)
     for part in universe.parts:
         runs = view.between(part.lo, part.hi)

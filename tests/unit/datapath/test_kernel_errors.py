@@ -70,7 +70,7 @@ def test_enoent_means_that_the_container_has_exited_only_for_container_objects()
     veth = ContainerVeth("c1", "ethwe", "vethwepl0000001", "/no/such/netns", "02:00:00:00:02:01", 1376)
     result = result_of(FileNotFoundError(errno.ENOENT, "no such file"), veth)
     assert isinstance(result, Refused)
-    assert result.is_final
+    assert result.has_exited
     result = result_of(FileNotFoundError(errno.ENOENT, "no such file"))
     assert isinstance(result, Refused)
-    assert not result.is_final
+    assert not result.has_exited

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.http.listener import FIELDS_MAX
-from adapters.shared.agent_client import AgentError, submit
+from adapters.shared.agent_client import AgentError, send_request
 from core.config import TARGETS_MAX
 from core.events import Command, CommandReceived, Connect, Forget, PolicyRemove
 from core.types import RequestId
@@ -35,7 +35,7 @@ def test_list_of_the_maximum_length_is_not_truncated(
     tmp_path: Path, path: str, form: list[tuple[str, str]], command: Command
 ) -> None:
     async def send(_backend: FakeBackend, _get: Get) -> None:
-        await asyncio.to_thread(submit, tmp_path / "control.sock", "POST", path, form)
+        await asyncio.to_thread(send_request, tmp_path / "control.sock", "POST", path, form)
 
     assert with_server(tmp_path, (), send) == [CommandReceived(RequestId(1), command)]
 
@@ -44,7 +44,7 @@ def test_too_many_parameters_are_refused_with_the_limit(tmp_path: Path) -> None:
     async def send(_backend: FakeBackend, _get: Get) -> None:
         with pytest.raises(AgentError, match=f"more than {FIELDS_MAX} parameters"):
             await asyncio.to_thread(
-                submit, tmp_path / "control.sock", "POST", "/forget", [("peer", "a")] * 2 * FIELDS_MAX
+                send_request, tmp_path / "control.sock", "POST", "/forget", [("peer", "a")] * 2 * FIELDS_MAX
             )
 
     assert with_server(tmp_path, (), send) == []

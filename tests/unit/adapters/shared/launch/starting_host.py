@@ -24,7 +24,7 @@ from adapters.shared.peer_name import JOURNAL_FILE
 
 TOKEN = encode("secret", "host1")
 REFUSALS = (Failure, LaunchError, password.PasswordError)
-UNIT = systemd_unit.Unit("weave.service", is_enabled=True, is_starting=False, is_final=True, pid=0)
+UNIT = systemd_unit.Unit("weave.service", is_enabled=True, is_starting=False, is_inactive=True, pid=0)
 
 
 class StartingHost:
