@@ -121,6 +121,8 @@ def _import_problems(path: str, package: str, imports: Sequence[Import]) -> Iter
         top = item.module.split(".", 1)[0]
         if not top:
             yield item.line, "relative import; name the package"
+        elif top == "tests" and any(part.startswith("test_") for part in (*item.module.split("."), *item.names)):
+            yield item.line, "test files must not be imported; move what they share into a helper module"
         elif package == top == "adapters" and (other := _other_program(path, item)):
             yield item.line, f"a program must not import another one, {other}; start it, or share the code"
         elif allowed is None or top in allowed or _is_exception(path, top, item):

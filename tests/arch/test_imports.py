@@ -169,5 +169,13 @@ def test_an_entry_point_imports_only_the_standard_library_at_module_level() -> N
         assert problems_of(path, source)
 
 
+@pytest.mark.parametrize(
+    "source", ["from tests.unit.test_y import Host", "from tests.unit import test_y", "import tests.unit.test_y"]
+)
+def test_import_of_a_test_file_is_reported(source: str) -> None:
+    assert problems_of("tests/unit/test_x.py", source)
+    assert problems_of("tests/unit/test_x.py", source.replace("test_y", "helpers")) == []
+
+
 def test_violation_message_includes_the_file_and_line() -> None:
     assert problems_of("core/x.py", "\nimport time") == ["core/x.py:2: time is banned here: it reaches outside"]

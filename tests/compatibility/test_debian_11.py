@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.docker.versions.test_newest_docker import ADDRESSES, create_linked_namespaces
+from tests.docker.versions.newest_docker import ADDRESSES, create_linked_namespaces
 from tests.support import debian_root
 from tests.support.busybox import IMAGE, busybox_image
 from tests.support.download_cache import UnavailableError

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.test_plugin import PluginHost, plugin_lab
-from tests.docker.test_plugin import no_leaks as no_leaks
+from tests.docker.plugin_host import PluginHost, plugin_lab
+from tests.docker.plugin_host import no_leaks as no_leaks
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME
 from tests.support.docker_daemon import pytestmark as docker_marks

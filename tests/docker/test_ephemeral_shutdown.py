@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import json
 
+from tests.docker.systemd_agent import NAME, NEIGHBOUR, PASSWORD, PEER, launch, run
+from tests.docker.systemd_agent import host as host
 from tests.docker.systemd_host import NEEDS, SystemdHost, eventually
-from tests.docker.test_saved_config import NEIGHBOUR, PASSWORD, PEER, run
-from tests.docker.test_systemd import NAME, launch
-from tests.docker.test_systemd import host as host
 
 pytestmark = NEEDS
 SHUTDOWN_TARGET = "[Unit]\nDefaultDependencies=no\nAfter=linger.service\nWants=linger.service\n"

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.docker.systemd_agent import host as host
 from tests.docker.systemd_host import NEEDS, ROOT, SystemdHost
-from tests.docker.test_systemd import host as host
 
 pytestmark = NEEDS
 CONTROL = "Package: weavenet\nVersion: 1\nArchitecture: all\nMaintainer: tests <root@localhost>\nDescription: scripts\n"

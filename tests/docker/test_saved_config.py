@@ -16,23 +16,26 @@ from adapters.shared.join_token import decode, encode
 from adapters.shared.password import fingerprints, stretched
 from core.version import VERSION
 from tests.docker.proxied import certificates
+from tests.docker.systemd_agent import (
+    NEIGHBOUR,
+    NO_DOCKER,
+    OPTIONS,
+    PASSWORD,
+    PEER,
+    is_enabled,
+    launch,
+    reboot,
+    report,
+    run,
+    targets,
+)
+from tests.docker.systemd_agent import host as host
 from tests.docker.systemd_host import NEEDS, ROOT, WEAVE, SystemdHost, eventually
-from tests.docker.test_systemd import NO_DOCKER, OPTIONS, is_enabled, launch, reboot, report, targets
-from tests.docker.test_systemd import host as host
 from tests.support.releases import VERSION_0_6_0, released_weave
-from tests.unit.adapters.shared.test_etc_default_weave import LOSE_THE_PASSWORD, WORK
+from tests.unit.adapters.shared.etc_default_weave_samples import LOSE_THE_PASSWORD, WORK
 
 pytestmark = NEEDS
-PASSWORD, PEER = "correct horse", "198.18.0.2"
 TOKEN = encode(PASSWORD, PEER)
-NEIGHBOUR = ("nsenter", "--net=/run/netns/neighbour", "env", "WEAVE_RUNTIME_DIR=/run/b", "WEAVE_DATA_DIR=/run/b/data")
-"""Runs a command on a second host, whose agent is a plain daemon."""
-
-
-def run(host: SystemdHost, *args: str) -> str:
-    result = host.do(*args)
-    assert result.returncode == 0, result.stdout + result.stderr
-    return result.stdout.strip()
 
 
 def write_defaults(host: SystemdHost, text: str) -> None:

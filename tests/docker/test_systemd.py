@@ -4,19 +4,15 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
+from tests.docker.systemd_agent import NAME, NO_DOCKER, OPTIONS, is_enabled, launch, reboot, report, targets
+from tests.docker.systemd_agent import host as host
 from tests.docker.systemd_host import DOCKER, NEEDS, SystemdHost, eventually
 from tests.support.busybox import busybox_image
 
 pytestmark = NEEDS
-NAME = ("--name", "7e:00:00:00:0f:01")
-OPTIONS = (*NAME, "--ipalloc-init", "consensus=1", "--dns-listen-address", "127.0.0.1")
-NO_DOCKER = (*OPTIONS, "--docker-api=")
-"""Options for tests that do not need Docker; they halve the agent's startup time."""
 ALREADY_RUNNING = "weave is already running; you can stop it with 'weave stop'."
 UNIT_0_1_0 = """
 [Service]
@@ -31,41 +27,6 @@ StateDirectory=weave
 WantedBy=multi-user.target
 """
 """The unit of version 0.1.0, which users copied to /etc/systemd/system."""
-
-
-@pytest.fixture
-def host(tmp_path: Path) -> Iterator[SystemdHost]:
-    machine = SystemdHost(tmp_path / "disk")
-    machine.boot()
-    try:
-        yield machine
-    finally:
-        machine.crash()
-
-
-def launch(host: SystemdHost, *args: str, env: tuple[str, ...] = ()) -> str:
-    """Launch an agent; return its process id."""
-    result = host.do("weave", "launch", *args, env=env)
-    assert result.returncode == 0, result.stderr
-    return result.stdout.strip()
-
-
-def report(host: SystemdHost) -> dict[str, object]:
-    return dict(json.loads(host.run("weave", "report"))["Router"])
-
-
-def is_enabled(host: SystemdHost) -> bool:
-    return host.run("systemctl", "is-enabled", "weave") == "enabled"
-
-
-def targets(host: SystemdHost) -> list[str]:
-    return host.run("weave", "status", "targets").split()
-
-
-def reboot(host: SystemdHost) -> None:
-    host.crash()
-    host.boot()
-    eventually(lambda: host.run("systemctl", "is-active", "weave") == "active")
 
 
 def test_reboot_restores_options_peers_containers_and_dns(host: SystemdHost) -> None:

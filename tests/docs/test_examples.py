@@ -6,7 +6,6 @@ import json
 import os
 import re
 import shlex
-import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -14,24 +13,16 @@ from pathlib import Path
 import pytest
 
 from adapters.command.launch.token import decode
-from tests.docs.examples import Example, examples, output_matches
+from tests.docs.example_runner import DOCS, REVERSE_PROXY, ROOT, run_example
+from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.examples import Example, examples
 from tests.docs.machines import HOSTS, Machines, Shell
 
-ROOT = Path(__file__).parents[2]
-DOCS = ROOT / "docs"
 PAGES = (ROOT / "README.md", *sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
-REVERSE_PROXY = DOCS / "how-to" / "reverse-proxy.md"
-"""`test_reverse_proxy.py` runs this page, with the real programs."""
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
 PRIVATE = ("unshare", "--mount", "sh", "-c", "mount -t tmpfs tmpfs /run; mkdir -p /run/netns; exec bash")
 """A shell with a private /run, so that its labs are isolated from all others."""
-
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts are namespaces, which need root"),
-    pytest.mark.skipif(shutil.which("dockerd") is None, reason="dockerd is not installed: no example is run"),
-    pytest.mark.skipif(not Path("/bin/busybox").exists(), reason="busybox-static is not installed: no images"),
-]
 
 
 @pytest.fixture(scope="module")
@@ -130,16 +121,6 @@ def _set_up_podman_5(machines: Machines, host: str, shell: Shell, stack: ExitSta
         pytest.skip(f"examples for Podman 5 are not run: {error}")
     stack.callback(podman_5.end, machines, host, setup)
     shell.run(setup)
-
-
-def run_example(example: Example, shells: dict[str, Shell], page: Path) -> None:
-    for location, text in example.setup:
-        shells[location].run(text)
-    for location in example.locations:
-        output = shells[location].run(example.text)
-    if example.expected_output is not None:
-        where = f"{page.name}, line {example.line}"
-        assert output_matches(output, example.expected_output), f"{where}:\n{example.text}\nprints\n{output}"
 
 
 def _commands(blocks: list[Example]) -> list[tuple[str, str]]:

@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.docs.example_runner import REVERSE_PROXY, run_example
+from tests.docs.example_runner import pytestmark as pytestmark
 from tests.docs.examples import examples
 from tests.docs.machines import Machines, Shell
-from tests.docs.test_examples import REVERSE_PROXY, run_example
-from tests.docs.test_examples import pytestmark as pytestmark
 from tests.support import conda_forge
 from tests.support.busybox import busybox_image
 from tests.support.download_cache import UnavailableError

@@ -38,7 +38,7 @@ from core.ipam.address_range import Universe, universe_of
 from core.protocol.messages import Message
 from core.types import PeerName
 from crdt.fact import Delta, Origin
-from tests.laws.test_wire_laws import DELTAS, MESSAGES, VALUES
+from tests.laws.wire_strategies import DELTAS, MESSAGES, VALUES
 
 INTEGERS = st.integers(-(1 << 63), (1 << 64) - 1) | st.integers(-(1 << 130), 1 << 130)
 # Python represents file names that are not valid UTF-8 with surrogates.

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility import python_packages
-from tests.docker.versions.test_newest_docker import python_version
+from tests.docker.versions.newest_docker import python_version
 from tests.support import debian_root
 from tests.support.docker_host import DockerHost
 from tests.support.download_cache import UnavailableError

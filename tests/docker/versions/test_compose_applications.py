@@ -14,7 +14,7 @@ import pytest
 
 from tests.docker.versions.both_dockers import DOCKERS
 from tests.docker.versions.docker_pair import Pair, docker_pair, remove_containers
-from tests.docker.versions.test_newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support import debian_root
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.download_cache import UnavailableError

@@ -12,7 +12,7 @@ import pytest
 from adapters.shared.docker.dns_names import GENERATED
 from core.defaults import DNS_SERVER, DOCKER_DNS_SERVER
 from tests.docker.versions.both_dockers import DOCKERS, docker_host
-from tests.docker.versions.test_newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import PROXY, DockerHost
 from tests.support.waiting import eventually, eventually_equal

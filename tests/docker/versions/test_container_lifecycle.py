@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tests.compatibility import python_packages
-from tests.docker.versions.test_newest_docker import pytestmark as pytestmark
-from tests.docker.versions.test_newest_docker import python_version
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import python_version
 from tests.support import debian_root
 from tests.support import download_cache as cache
 from tests.support.busybox import IMAGE

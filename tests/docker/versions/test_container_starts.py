@@ -11,7 +11,7 @@ import pytest
 
 from adapters.shared.docker.stuck_allocations import POLL_INTERVAL_S
 from tests.docker.versions.both_dockers import docker_host
-from tests.docker.versions.test_newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import PROXY, DockerHost
 from tests.support.timeouts import SLOW_TIMEOUT_S

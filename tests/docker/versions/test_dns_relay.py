@@ -18,7 +18,7 @@ from tests.docker.versions.docker_pair import (
     docker_pair,
     remove_containers,
 )
-from tests.docker.versions.test_newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost
 from tests.support.waiting import eventually, eventually_contains, eventually_equal

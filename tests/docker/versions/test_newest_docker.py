@@ -5,21 +5,19 @@ from __future__ import annotations
 import os
 import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.compatibility import python_packages
+from tests.docker.versions.newest_docker import ADDRESSES, create_linked_namespaces, python_version
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support import debian_root
 from tests.support.busybox import IMAGE, busybox_image
 from tests.support.docker_host import PROXY, eventually
 from tests.support.download_cache import UnavailableError
 from tests.support.root_host import PRODUCT, RootHost
 
-WHY_NOT = debian_root.why_none()
-pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {WHY_NOT}")
 NAME = f"wnr{os.getpid()}"
-ADDRESSES = ("198.18.9.1", "198.18.9.2")
 Hosts = tuple[RootHost, RootHost]
 
 
@@ -48,25 +46,6 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
             host.power_off()
         for name in names:
             subprocess.run(("ip", "netns", "delete", name), check=False)
-
-
-def python_version(root: Path) -> str:
-    """Return the Python version of a root filesystem, such as `3.14`."""
-    return (root / "usr/bin/python3").readlink().name.removeprefix("python")
-
-
-def create_linked_namespaces(first: str, other: str) -> None:
-    """Create two network namespaces that are connected by a veth pair."""
-    script = [
-        f"netns add {first}",
-        f"netns add {other}",
-        f"link add eth0 netns {first} type veth peer name eth0 netns {other}",
-    ]
-    for name in script:
-        subprocess.run(("ip", *name.split()), check=True)
-    for name, address in ((first, ADDRESSES[0]), (other, ADDRESSES[1])):
-        for args in (f"addr add {address}/30 dev eth0", "link set eth0 up", "link set lo up"):
-            subprocess.run(("ip", "-n", name, *args.split()), check=True)
 
 
 def pings(host: RootHost, container: str, target: str) -> bool:

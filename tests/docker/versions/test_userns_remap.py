@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.docker.image_world import agent_image
 from tests.docker.versions.both_dockers import docker_host
-from tests.docker.versions.test_newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE, busybox_image
 from tests.support.root_host import PRODUCT
 

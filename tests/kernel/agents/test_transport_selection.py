@@ -5,22 +5,30 @@ from __future__ import annotations
 import itertools
 import os
 import re
-import subprocess
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator
 
-import psutil
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from tests.support.labs import HostTable, consensus, lab_file, quiet_lab
+from tests.kernel.agents.transport_lab import (
+    Capture,
+    address,
+    connection_line,
+    lab_text,
+    packets,
+    pair,
+    ping,
+    reaches,
+    rule,
+    running_lab,
+    transport,
+)
+from tests.support.labs import HostTable, consensus
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
-NUMBERS = itertools.count()
-"""Makes lab names unique, because several labs are up at once."""
 PING_EVERY_S = 0.1
 GAP_MAX_S = 4.0
 """The promise is three seconds; the margin is for busy test machines."""
@@ -31,63 +39,6 @@ NAT = (
     "nft add rule ip wall through ct state established,related accept; nft add rule ip wall through iifname {0} drop"
 )
 """The NAT and firewall rules of a home router. The placeholder is its WAN interface."""
-
-
-def lab_text(hosts: Sequence[str] | Mapping[str, HostTable], *launch: str, populated: str = "ABC") -> str:
-    """Return a line of hosts. Each host in `populated` has a container, named as the host in lower case."""
-    attached = [f"{host}.{host.lower()}" for host in populated]
-    return lab_file(f"wnp{os.getpid()}x{next(NUMBERS)}", hosts, launch=launch, attached=attached)
-
-
-def pair(launch: str = "", **tables: HostTable) -> str:
-    return lab_text({"A": {}, "B": {}, **tables}, *consensus(2), *launch.split(), populated="AB")
-
-
-@contextmanager
-def running_lab(text: str) -> Iterator[Lab]:
-    with quiet_lab(text) as lab:
-        yield lab
-
-
-def connection_line(lab: Lab, host: str, peer: str) -> str:
-    """Return a host's line in `weave status connections` for a peer, or "" if there is none."""
-    output = lab.run(host, "weave", "status", "connections", timeout_s=TIMEOUT_S).stdout
-    return next((line for line in output.splitlines() if f"({peer})" in line), "")
-
-
-def transport(lab: Lab, host: str, peer: str) -> str:
-    match = re.search(r"established (?:un)?encrypted\s+(\w+) ", connection_line(lab, host, peer))
-    return match[1] if match else ""
-
-
-def address(lab: Lab, host: str, container: str) -> str:
-    output = lab.run(f"{host}.{container}", "ip", "-4", "-o", "addr", "show", "dev", "ethwe").stdout
-    return output.split("inet ")[1].split("/")[0]
-
-
-def ping(lab: Lab, location: str, target: str, *options: str) -> str:
-    return lab.run(location, "ping", "-c", "3", "-i", "0.2", "-W", "2", *options, target, timeout_s=TIMEOUT_S).stdout
-
-
-def reaches(lab: Lab, location: str, target: str, *options: str) -> bool:
-    return " 0% packet loss" in ping(lab, location, target, *options)
-
-
-def nft(lab: Lab, host: str, *lines: str) -> None:
-    for line in lines:
-        result = lab.run(host, "nft", line)
-        assert result.returncode == 0, result.stderr
-
-
-@contextmanager
-def rule(lab: Lab, host: str, text: str, family: str = "ip") -> Iterator[None]:
-    """Add an nftables input rule on a host for the duration of the block."""
-    nft(lab, host, f"add table {family} test", f"add chain {family} test in {{ type filter hook input priority -10; }}")
-    nft(lab, host, f"add rule {family} test in {text}")
-    try:
-        yield
-    finally:
-        nft(lab, host, f"delete table {family} test")
 
 
 class Pings:
@@ -212,30 +163,6 @@ def test_relay_without_ipam_forwards_between_fastdp_and_sleeve() -> None:
         target = address(lab, "C", "c")
         eventually(lambda: reaches(lab, "A.a", target), "a path over fastdp and sleeve hops")
         assert reaches(lab, "A.a", target, "-s", "6000")
-
-
-class Capture:
-    """A tcpdump capture on a device."""
-
-    def __init__(self, lab: Lab, host: str, device: str) -> None:
-        argv = ("tcpdump", "--immediate-mode", "-U", "-w", "-", "-i", device)
-        self._process = subprocess.Popen(lab.command(host, *argv), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        assert self._process.stderr is not None
-        while b"listening on" not in self._process.stderr.readline():
-            assert self._process.poll() is None, "tcpdump has exited"
-
-    def end(self) -> bytes:
-        # On SIGTERM, tcpdump discards the packets that it has not read yet. It sleeps only when it has read all.
-        tcpdump = psutil.Process(self._process.pid)
-        eventually(lambda: tcpdump.status() == psutil.STATUS_SLEEPING, "an idle tcpdump")
-        self._process.terminate()
-        return self._process.communicate(timeout=TIMEOUT_S)[0]
-
-
-def packets(capture: bytes, expression: str) -> int:
-    argv = ("tcpdump", "-nn", "-r", "-", expression)
-    result = subprocess.run(argv, input=capture, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, check=True)
-    return len(result.stdout.splitlines())
 
 
 def test_password_encrypts_traffic_on_the_wire_and_no_vxlan_is_sent(lab: Lab) -> None:

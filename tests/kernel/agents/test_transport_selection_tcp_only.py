@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -11,44 +10,30 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from tests.kernel.agents.test_transport_selection import (
+from tests.kernel.agents.transport_lab import (
+    BULK_PORT,
+    SINK,
+    SOURCE,
     Capture,
     address,
     connection_line,
     lab_text,
+    output_of,
     packets,
     pair,
     reaches,
     rule,
     running_lab,
     transport,
+    wait_for_transport,
 )
 from tests.support.labs import consensus
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually, eventually_contains
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
-BULK_PORT = 7000
 PROPAGATION_MAX_S = 5.0
 """The time limit for a change to propagate over a saturated link. On an idle link it takes about 0.2 s."""
-SINK = """
-import socket, sys
-listener = socket.create_server(("", int(sys.argv[1])))
-taken, size = listener.accept()[0], 0
-while part := taken.recv(1 << 20):
-    size += len(part)
-print(size)
-"""
-SOURCE = """
-import socket, sys, time
-sender, data, size = socket.create_connection((sys.argv[1], int(sys.argv[2])), 30), bytes(1 << 20), 0
-until = time.monotonic() + float(sys.argv[3])
-while time.monotonic() < until:
-    sender.sendall(data)
-    size += len(data)
-sender.close()
-print(size)
-"""
 
 
 @contextmanager
@@ -58,14 +43,6 @@ def no_udp(lab: Lab, one: str = "A", other: str = "B") -> Iterator[None]:
         for here, there in ((one, other), (other, one)):
             stack.enter_context(rule(lab, here, f"iifname to-{there} meta l4proto udp drop"))
         yield
-
-
-def wait_for_transport(lab: Lab, wanted: str, one: str = "A", other: str = "B") -> None:
-    eventually(lambda: transport(lab, one, other) == transport(lab, other, one) == wanted, f"the transport {wanted}")
-
-
-def output_of(process: subprocess.Popen[str]) -> str:
-    return process.communicate(timeout=TIMEOUT_S)[0]
 
 
 @pytest.fixture(scope="module")

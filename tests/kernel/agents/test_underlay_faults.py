@@ -12,7 +12,7 @@ import pytest
 from adapters.agent.mesh import dial
 from core.kernel.nat_objects import BridgeAddress
 from datapath.checks.policy_routing import routing_findings
-from tests.kernel.agents.test_transport_selection import reaches, rule, transport
+from tests.kernel.agents.transport_lab import reaches, rule, transport
 from tests.kernel.datapath_world import Host, Namespace, devices, sh
 from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab

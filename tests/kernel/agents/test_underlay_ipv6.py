@@ -17,17 +17,21 @@ from core.mesh.forwarding.forwarding_state import NOWHERE
 from datapath.checks.kernel_features import has_esp_ipv6
 from datapath.netns import run_in
 from tests.kernel.agents.spoofed_frames import BROADCAST_MAC, IPV4, MARK_SIZE, ethernet, packet
-from tests.kernel.agents.test_transport_selection import (
+from tests.kernel.agents.transport_lab import (
+    BULK_PORT,
+    SINK,
+    SOURCE,
     address,
     connection_line,
     lab_text,
+    output_of,
     pair,
     ping,
     reaches,
     rule,
     running_lab,
+    wait_for_transport,
 )
-from tests.kernel.agents.test_transport_selection_tcp_only import BULK_PORT, SINK, SOURCE, output_of, wait_for_transport
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import HostTable, consensus
 from tests.support.waiting import eventually

@@ -30,7 +30,7 @@ from core.policy.compiler import Tables
 from core.policy.model import PROTOCOLS
 from datapath.netns import run_in
 from tests.kernel.datapath_world import MEMBERSHIP, MTU, PORT, Host, Namespace, devices, link_hosts
-from tests.unit.core.policy.test_compiler_recorded_cases import RECORDED, follow
+from tests.unit.core.policy.recorded_cases import RECORDED, follow
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 CASES = (*RECORDED["cases"][::15], *RECORDED["cases"][171:178:3])

@@ -29,11 +29,19 @@ from datapath.checks import kernel_features
 from datapath.firewall import overlay_firewall
 from datapath.netlink.events import Monitor
 from tests.kernel.datapath_world import PORT, Host, Namespace, ipv6_underlay, pair, sh
+from tests.kernel.firewall.vxlan_injection import (
+    NOBODY,
+    World,
+    check_firewall_over_ipv6,
+    gets_through,
+    inject,
+    injected_count,
+    security_objects,
+    sends_as,
+)
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 SPI = 0x1234
-SECURITY_TYPES = (OverlayFirewall, PlaintextPeer, EspPolicy, EspAssociation)
-World = tuple[Host, Host, tuple[str, str]]
 
 
 @pytest.fixture(scope="module")
@@ -63,15 +71,6 @@ def host() -> Iterator[Host]:
     host.remove()
 
 
-def gets_through(world: World) -> bool:
-    result = world[0].containers[0].sh("ping", "-c2", "-i0.05", "-W0.4", "-q", "10.32.0.2")
-    return "100% packet loss" not in result.stdout
-
-
-def security_objects(host: Host) -> list[KernelObject]:
-    return [item for item in host.observe() if isinstance(item, SECURITY_TYPES)]
-
-
 def drops_of(host: Host) -> dict[str, int]:
     return host.run(host.driver.overlay_firewall_drops)
 
@@ -82,12 +81,6 @@ def reconcile(host: Host, *desired: KernelObject) -> list[Op]:
     for op in ops:
         assert host.run(lambda op=op: host.driver.execute(op)) == Done(), op  # type: ignore[misc]  # bound now
     return list(ops)
-
-
-def inject(source: Namespace, address: str) -> None:
-    """Send a datagram with a valid VXLAN header."""
-    code = f"import socket; socket.socket(2, 2).sendto(bytes([8]) + bytes(60), ({address!r}, {PORT}))"
-    source.sh("python3", "-S", "-c", code)
 
 
 def test_outbound_vxlan_to_an_untrusted_host_is_dropped(world: World) -> None:
@@ -120,23 +113,6 @@ def test_plaintext_vxlan_passes_only_while_the_peer_is_trusted(world: World) -> 
     assert not gets_through(world)
 
 
-NOBODY = 65534
-"""An unprivileged user."""
-
-
-def sends_as(source: Namespace, address: str, user: int) -> bool:
-    """Return whether a user on a host or in a container can send a datagram with a valid VXLAN header."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    send = f"socket.socket({family:d}, 2).sendto(bytes([8]) + bytes(60), ({address!r}, {PORT}))"
-    code = f"import os, socket; os.setuid({user}); {send}"
-    return source.sh("python3", "-S", "-c", code).returncode == 0
-
-
-def injected_count(host: Host) -> int:
-    """Return how many injected packets have reached the VXLAN device, where the eBPF program drops and counts them."""
-    return host.run(host.driver.drops)["key"]
-
-
 def trust_each_other(world: World) -> World:
     a, b, (address_a, address_b) = world
     a.create(OverlayFirewall(PORT), PlaintextPeer(address_b))
@@ -167,23 +143,6 @@ def test_overlay_firewall_also_filters_an_ipv6_underlay(world: World) -> None:
             host.execute(Verb.REMOVE, PlaintextPeer(other))
             assert security_objects(host) == [EspPolicy(other, PORT, 0), OverlayFirewall(PORT)]
         assert not gets_through(world), "there is no security association"
-
-
-def check_firewall_over_ipv6(world: World, address_a: str, address_b: str) -> None:
-    """Check what the overlay firewall lets through between two hosts on an IPv6 underlay."""
-    a, b, _ = world
-    b.create(OverlayFirewall(PORT))
-    assert not gets_through(world)
-    b.create(PlaintextPeer(address_a))
-    assert gets_through(world)
-    a.create(OverlayFirewall(PORT))
-    assert not gets_through(world)
-    a.create(PlaintextPeer(address_b))
-    assert gets_through(world)
-    assert security_objects(a) == [OverlayFirewall(PORT), PlaintextPeer(address_b)]
-    before = injected_count(b)
-    sends_as(a, address_b, NOBODY)
-    assert injected_count(b) == before
 
 
 @pytest.fixture

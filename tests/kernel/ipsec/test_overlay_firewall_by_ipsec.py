@@ -14,7 +14,7 @@ from core.kernel.plan import plan
 from datapath.firewall import nftables, overlay_firewall
 from datapath.ipsec import overlay_firewall_by_ipsec
 from tests.kernel.datapath_world import PORT, Host, ipv6_underlay, pair
-from tests.kernel.firewall.test_overlay_firewall import (
+from tests.kernel.firewall.vxlan_injection import (
     NOBODY,
     SECURITY_TYPES,
     check_firewall_over_ipv6,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import signal
 import subprocess
 import time
@@ -19,12 +18,12 @@ from adapters.shared.agent_process import is_alive
 from datapath.sleeve import handover
 from datapath.sleeve.neighbour import RECONNECT_MS
 from datapath.sleeve.tunnels import LINGER_MS
+from tests.kernel.sleeve.traffic import Pings
 from tests.kernel.sleeve.worker_world import SECRET, SleeveHost, pair, tunnel
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 NEXT_SESSION, THIRD_SESSION = "fedcba9876543210", "0011223344556677"
 DROP_MTU_PROBES = "table ip mtu { chain input { type filter hook input priority 0; udp length > 1450 drop; }; }"
-INTERVAL_S = "0.005"
 BUSY_S = 2.0
 """How long the sleeve process is starved of CPU time."""
 
@@ -43,32 +42,6 @@ def encrypted(tmp_path: Path) -> Iterator[tuple[SleeveHost, SleeveHost]]:
     yield created
     for host in created:
         host.remove()
-
-
-class Pings:
-    """Sends 200 pings per second from the first host to the second during the block."""
-
-    def __init__(self, host: SleeveHost) -> None:
-        self._host = host
-        self.output = ""
-
-    def __enter__(self) -> Pings:
-        command = ("ip", "netns", "exec", self._host.name, "ping", "-q", "-i", INTERVAL_S, "-s", "1300", "10.9.0.2")
-        self._process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        time.sleep(0.3)
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        time.sleep(0.5)
-        self._process.send_signal(signal.SIGINT)
-        self.output = self._process.communicate()[0]
-
-    @property
-    def lost(self) -> int:
-        sent, received = map(int, re.findall(r"(\d+) (?:packets transmitted|received)", self.output))
-        assert sent > 100
-        # The last reply may still be in flight when ping exits.
-        return max(0, sent - received - 1)
 
 
 def renew(host: SleeveHost, other: int, *, outbound: bool, is_sealed: bool, session: str = NEXT_SESSION) -> None:

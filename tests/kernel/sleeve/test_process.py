@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import random
 import signal
 import socket
-import threading
 import time
 from collections.abc import Iterator
 from dataclasses import replace
@@ -21,6 +19,7 @@ from datapath.sleeve.__main__ import AUTOGROUP, NICENESS
 from datapath.sleeve.privileges import USER
 from datapath.sleeve.spare_sockets import POOL_SIZE
 from tests.kernel.datapath_world import sh
+from tests.kernel.sleeve.traffic import ping, transfer
 from tests.kernel.sleeve.worker_world import SECRET, TAP, UDP_PORT, SleeveHost, pair, tunnel
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -42,42 +41,6 @@ def encrypted() -> Iterator[tuple[SleeveHost, SleeveHost]]:
     yield created
     for host in created:
         host.remove()
-
-
-def ping(host: SleeveHost, *options: str, count: int = 3) -> str:
-    return host.sh("ping", f"-c{count}", "-i0.2", "-W1", "-q", *options, f"10.9.0.{3 - host.number}").stdout
-
-
-def transfer(source: SleeveHost, target: SleeveHost, size: int) -> bool:
-    """Send `size` bytes over TCP, and return whether they arrive intact."""
-
-    def listen() -> socket.socket:
-        sock = socket.create_server((f"10.9.0.{target.number}", 7000))
-        sock.settimeout(20)
-        return sock
-
-    listener = target.run(listen)
-    data = random.Random(1).randbytes(1 << 20)
-    digest = hashlib.sha256()
-
-    def receive() -> None:
-        connection, _ = listener.accept()
-        connection.settimeout(20)
-        while part := connection.recv(1 << 20):
-            digest.update(part)
-        connection.close()
-
-    receiver = threading.Thread(target=receive)
-    receiver.start()
-    sender = source.run(lambda: socket.create_connection((f"10.9.0.{target.number}", 7000), 20))
-    expected = hashlib.sha256()
-    for _ in range(size >> 20):
-        sender.sendall(data)
-        expected.update(data)
-    sender.close()
-    receiver.join(30)
-    listener.close()
-    return digest.digest() == expected.digest()
 
 
 def test_both_ends_report_the_path_up_with_its_mtu(hosts: tuple[SleeveHost, SleeveHost]) -> None:

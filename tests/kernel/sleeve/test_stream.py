@@ -15,8 +15,7 @@ from core.kernel.objects import SLEEVE, STREAM
 from core.protocol.key_derivation import STREAM_PREAMBLE
 from datapath.sleeve import keys
 from tests.kernel.datapath_world import sh
-from tests.kernel.sleeve.test_handover import Pings
-from tests.kernel.sleeve.test_process import ping, transfer
+from tests.kernel.sleeve.traffic import Pings, ping, transfer
 from tests.kernel.sleeve.worker_world import SECRET, SESSION, TAP, SleeveHost, tunnel, wire
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")

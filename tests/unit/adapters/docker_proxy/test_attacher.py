@@ -19,30 +19,10 @@ from adapters.shared.agent_client import AgentError, SavedAttachment
 from adapters.shared.docker import events as events_module
 from adapters.shared.docker import stuck_allocations
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
-from adapters.shared.options.docker_proxy import ProxyOptions
 from core.ipam.allocation.pending_reasons import Obstacle
+from tests.unit.adapters.docker_proxy.proxy_options import OPTIONS
 
 ID = "ab" * 32
-OPTIONS = ProxyOptions(
-    docker="unix:///d",
-    listen=(),
-    control="/c",
-    shim="/s",
-    bridge="nowhere0",
-    dns_domain="",
-    without_dns=True,
-    multicast_route=True,
-    rewrite_hosts=False,
-    default_ipalloc=True,
-    rewrite_inspect=False,
-    hostname_label="",
-    hostname_match="(.*)",
-    hostname_replacement="$1",
-    tls=None,
-    tls_verify=False,
-    docker_tls=None,
-    docker_tls_verify=False,
-)
 
 
 class Host:

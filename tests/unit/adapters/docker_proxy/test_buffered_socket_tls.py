@@ -17,7 +17,7 @@ from adapters.docker_proxy.buffered_socket import SecureStream, connect
 from adapters.shared.docker.proxy import ProxyError
 from adapters.shared.docker.tls import Tls
 from tests.support.timeouts import UNIT_TIMEOUT_S
-from tests.unit.adapters.docker_proxy.test_attacher import OPTIONS
+from tests.unit.adapters.docker_proxy.proxy_options import OPTIONS
 
 DATA = bytes(range(256)) * 4096
 

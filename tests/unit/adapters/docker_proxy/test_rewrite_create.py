@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import json
 from dataclasses import replace
 from pathlib import Path
@@ -24,54 +23,18 @@ from adapters.docker_proxy.rewrite_create import (
 from adapters.shared.dns.container_resolv_conf import search_of
 from adapters.shared.docker.etc_hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.tls import Tls, of_client, of_daemon
-from adapters.shared.options.docker_proxy import (
-    TLS_FILES,
-    OptionsError,
-    ProxyOptions,
-    add_options,
-    from_text,
-    normalised,
-    read_options,
+from adapters.shared.options.docker_proxy import TLS_FILES, OptionsError, from_text
+from tests.unit.adapters.docker_proxy.create_requests import (
+    DNS,
+    HOST_SETTINGS,
+    IMAGE,
+    MOUNT,
+    options,
+    proxy_options,
+    rewritten_request,
 )
 
-IMAGE = ImageSettings(("/entry",), ("image-cmd",), ())
 ADDED = "# static names added with --add-host\n"
-DNS = "172.17.0.1"
-HOST_SETTINGS = HostSettings(DNS)
-MOUNT = "/var/lib/weave/shim/wait:/w:ro,z"
-
-
-def options(*args: str, domain: str = "weave.local.", env: dict[str, str] | None = None) -> ProxyOptions | None:
-    parser = argparse.ArgumentParser()
-    add_options(parser)
-    for flag in ("--no-dns", "--without-dns"):
-        parser.add_argument(flag, action="store_true")
-    namespace = parser.parse_args(normalised(list(args)))
-    return read_options(namespace, env or {}, runtime=Path("/run/w"), data=Path("/var/lib/weave"), domain=domain)
-
-
-def proxy_options(*args: str) -> ProxyOptions:
-    parsed = options("--proxy", *args)
-    assert parsed is not None
-    return parsed
-
-
-def rewritten_request(
-    body: dict[str, Any],
-    *args: str,
-    name: str = "",
-    image: ImageSettings = IMAGE,
-    host_settings: HostSettings | None = None,
-) -> dict[str, Any] | None:
-    document = JsonEdit(json.dumps(body))
-    if (
-        rewrite(document, {"name": [name]} if name else {}, image, proxy_options(*args), host_settings or HOST_SETTINGS)
-        is None
-    ):
-        return None
-    result = json.loads(str(document))
-    assert isinstance(result, dict)
-    return result
 
 
 @pytest.mark.parametrize(

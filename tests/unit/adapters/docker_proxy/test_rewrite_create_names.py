@@ -10,7 +10,7 @@ import pytest
 
 from adapters.docker_proxy.rewrite_create import names_of
 from adapters.shared.docker.dns_names import has_shared_hostname
-from tests.unit.adapters.docker_proxy.test_attacher import OPTIONS
+from tests.unit.adapters.docker_proxy.proxy_options import OPTIONS
 
 DNS_OPTIONS = replace(OPTIONS, dns_domain="weave.local.", without_dns=False)
 COMPOSE = {"com.docker.compose.service": "web", "com.docker.compose.oneoff": "False"}

@@ -14,7 +14,7 @@ from adapters.docker_proxy.rewrite_create import HostSettings
 from adapters.docker_proxy.user_settings import own_resolver, strip_from_request
 from adapters.shared.dns.container_resolv_conf import pointed, restored
 from adapters.shared.docker.workload import CHANGES
-from tests.unit.adapters.docker_proxy.test_rewrite_create import MOUNT, rewritten_request
+from tests.unit.adapters.docker_proxy.create_requests import MOUNT, rewritten_request
 
 DOMAIN = "weave.local."
 

@@ -12,7 +12,7 @@ from core.facts.keys import attachment_key, workload_key
 from core.facts.types import WorkloadRecord
 from core.kernel.objects import ContainerAddress, ContainerLinkUp, Op, OpResult, Refused, Verb
 from core.types import RequestId
-from tests.unit.core.attach.test_attachments import NETNS, Host, replies
+from tests.unit.core.attach.attaching_host import NETNS, Host, replies
 from tests.unit.core.playbook import ME, of
 
 POD = SetWorkload("", "default", "web-0", "u1", ("app=web",))

@@ -7,7 +7,7 @@ import pytest
 from core.events import AttachRequested, CommandReceived, ContainerGone, DetachRequested, KernelDumped, Leave
 from core.kernel.objects import LibnetworkVeth
 from core.types import RequestId
-from tests.unit.core.attach.test_attachments import Host, replies
+from tests.unit.core.attach.attaching_host import Host, replies
 
 MAC = "02:57:0a:20:00:05"
 

@@ -7,7 +7,7 @@ import pytest
 from core.events import AttachRequested, DetachRequested, NodesListed
 from core.ipam.address_range import universe_of
 from sim.world.kernel import FakeKernel
-from tests.unit.core.attach.test_exposure import Host
+from tests.unit.core.attach.exposing_host import Host
 
 NETNS = "/run/netns/old"
 

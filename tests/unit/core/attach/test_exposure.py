@@ -6,52 +6,16 @@ import pytest
 
 from core.attach.exposure import HOST_NETNS
 from core.effects import Answer
-from core.events import AttachRequested, CommandReceived, DetachRequested, KernelChanged, Leave, TimerFired
+from core.events import AttachRequested, CommandReceived, KernelChanged, Leave, TimerFired
 from core.facts.keys import attachment_key
-from core.facts.types import AttachmentRecord, NameRecord, UnmaskedRecord
+from core.facts.types import AttachmentRecord
 from core.kernel.nat_objects import BridgeAddress, NatRules
 from core.kernel.objects import Op, OpResult, Refused, Verb
 from core.kernel.plan import EXPOSED, plan
 from core.protocol.messages import Buckets, Deltas, Have
 from core.types import RequestId
-from crdt.fact import Delta
-from sim.world.kernel import FakeKernel
-from tests.unit.core.driven import Driven
+from tests.unit.core.attach.exposing_host import Host
 from tests.unit.core.playbook import LOW, ME, Playbook, config, of
-
-
-class Host(Driven):
-    """A host that can be exposed."""
-
-    def __init__(self, streams: tuple[Delta, ...] = (), kernel: FakeKernel | None = None, **changes: object) -> None:
-        super().__init__(config(datapath=True, **changes), streams, kernel)
-
-    def expose(self, *addresses: str, name: str = "", masquerade: bool = True) -> str:
-        names = (name,) if name else ()
-        return self.send_request(
-            lambda request: AttachRequested(
-                request, *EXPOSED, HOST_NETNS, addresses, False, names, masquerade=masquerade
-            )
-        )
-
-    def hide(self, *addresses: str) -> str:
-        return self.send_request(lambda request: DetachRequested(request, *EXPOSED, addresses))
-
-    def addresses(self) -> list[str]:
-        return [item.cidr for item in self.kernel.observe() if isinstance(item, BridgeAddress)]
-
-    def nat_rules(self) -> NatRules | None:
-        return next((item for item in self.kernel.observe() if isinstance(item, NatRules)), None)
-
-    def names(self) -> list[tuple[str, str]]:
-        records = self.book.replica.facts.of(ME, NameRecord)
-        return [(record.name, str(record.why)) for _, record in records]
-
-    def unmasked(self) -> list[str]:
-        return [record.subnet for _, record in self.book.replica.facts.of(ME, UnmaskedRecord)]
-
-    def held(self) -> list[str]:
-        return [str(cidr) for cidr in self.book.replica.allocator.held(EXPOSED[0])]
 
 
 def test_expose_adds_a_bridge_address_and_nat_rules_and_is_idempotent() -> None:

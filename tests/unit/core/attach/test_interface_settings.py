@@ -14,7 +14,7 @@ from core.facts.types import InterfaceRecord
 from core.ipam.allocation.delayed_release import RELEASE_DELAY_MS, TIMER
 from core.kernel.objects import ContainerRoute, ContainerVeth
 from core.types import RequestId
-from tests.unit.core.attach.test_attachments import NETNS, Host
+from tests.unit.core.attach.attaching_host import NETNS, Host
 from tests.unit.core.playbook import ME
 
 ROUTE = "0.0.0.0/0 10.32.0.1"

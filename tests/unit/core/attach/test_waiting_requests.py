@@ -17,7 +17,7 @@ from core.events import (
 )
 from core.kernel.plan import EXPOSED
 from core.types import RequestId
-from tests.unit.core.attach.test_attachments import NETNS, Host, replies
+from tests.unit.core.attach.attaching_host import NETNS, Host, replies
 from tests.unit.core.playbook import Playbook, config, of
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from core.events import PolicyExplain, RemotePod, RemotePodsListed
-from tests.unit.core.policy.test_enforcement import WEB_FROM_API, PolicyHost
+from tests.unit.core.policy.policy_host import WEB_FROM_API, PolicyHost
 
 ADDRESS = "10.32.0.77"
 

@@ -20,7 +20,7 @@ from adapters.agent.watchers.traffic_watch import TrafficWatch
 from adapters.shared import clock
 from adapters.shared.options.dns import ServerOptions
 from core.events import KernelChanged, PeerTrafficSeen, TimerFired
-from tests.unit.adapters.agent.test_loop import loop_harness, run
+from tests.unit.adapters.agent.loop_harness import loop_harness, run
 
 
 @contextlib.asynccontextmanager

@@ -8,7 +8,7 @@ import pytest
 
 from adapters.shared.options.docker_access import alarm_of, notice_of
 from adapters.shared.options.docker_proxy import ProxyOptions
-from tests.unit.adapters.docker_proxy.test_rewrite_create import options
+from tests.unit.adapters.docker_proxy.create_requests import options
 
 REMOTE = "tcp://h:2376"
 

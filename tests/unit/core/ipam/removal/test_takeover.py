@@ -2,25 +2,14 @@
 
 from __future__ import annotations
 
-from core.events import ContainerGone, RemovePeers
+from core.events import ContainerGone
 from core.facts.keys import node_key
 from core.facts.types import FenceRecord, NodeRecord, RetiredRecord, TakeoverRecord, put
 from core.ipam.address_range import hosts_of
 from core.protocol.messages import SpaceAsk
 from core.types import address_of, subnet_of
 from tests.laws.ipam_cluster import Cluster, Host
-
-
-def request_removal(host: Host, *names: str, force: bool = False) -> int:
-    request = host.cluster.new_request()
-    host.do(lambda: host.allocator.remove_peers(request, RemovePeers(names, force)))
-    return request
-
-
-def remove(host: Host, *names: str, force: bool = False, span_ms: int = 60_000) -> str | None:
-    request = request_removal(host, *names, force=force)
-    host.cluster.settle(span_ms)
-    return host.reply(request)
+from tests.unit.core.ipam.removal.rmpeer import remove, request_removal
 
 
 def shares(host: Host) -> list[tuple[str, int]]:

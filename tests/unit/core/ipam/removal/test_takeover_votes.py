@@ -7,7 +7,7 @@ from dataclasses import replace
 from core.facts.removed_peers import removed_peers
 from core.facts.types import FenceRecord, TakeoverRecord, put
 from tests.laws.ipam_cluster import Cluster
-from tests.unit.core.ipam.removal.test_takeover import remove, request_removal
+from tests.unit.core.ipam.removal.rmpeer import remove, request_removal
 
 
 def waiting_cluster() -> Cluster:

@@ -13,8 +13,8 @@ from core.kernel.reconciler import RUN_TIMER
 from core.mesh.forwarding.ipsec_rekey import RENEW_MIN_MS, RETIRE_MS, TIMER
 from core.protocol.messages import EspOffer, EspTaken, Hello
 from sim.world.kernel import FakeKernel
-from tests.unit.core.mesh.transports.test_transport_selection import NEXT_SESSION, SESSION, DatapathHost, config
-from tests.unit.core.playbook import HIGH, of, sent
+from tests.unit.core.frames import NEXT_SESSION, SESSION, DatapathHost
+from tests.unit.core.playbook import HIGH, config, of, sent
 
 SPI = 0xABCDEF01
 

@@ -1,0 +1,18 @@
+"""Sends `weave rmpeer` requests to a host of a model cluster."""
+
+from __future__ import annotations
+
+from core.events import RemovePeers
+from tests.laws.ipam_cluster import Host
+
+
+def request_removal(host: Host, *names: str, force: bool = False) -> int:
+    request = host.cluster.new_request()
+    host.do(lambda: host.allocator.remove_peers(request, RemovePeers(names, force)))
+    return request
+
+
+def remove(host: Host, *names: str, force: bool = False, span_ms: int = 60_000) -> str | None:
+    request = request_removal(host, *names, force=force)
+    host.cluster.settle(span_ms)
+    return host.reply(request)
