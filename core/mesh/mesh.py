@@ -19,7 +19,7 @@ from collections.abc import Mapping
 
 from core.component import Component
 from core.context import Context
-from core.events import KernelDumped, Started
+from core.events import DialFailed, KernelDumped, Started
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import Body, LinkRecord, PeerRecord, parse, put
 from core.kernel.objects import Identity, Tunnel
@@ -94,6 +94,10 @@ class Mesh(Component):
             self.sparse_graph.graph_changed()
         self.dialler.started()
         self.facts_changed()
+
+    def dial_failed(self, event: DialFailed) -> None:
+        """Pass the result of a dial on."""
+        self.dialler.dial_failed(event)
 
     def session_up(self, _link: LinkId, peer: PeerName) -> None:
         """Use the transport to a neighbour that a previous incarnation used."""
