@@ -89,7 +89,7 @@ def _connection(context: Context, key: str, link: LinkRecord) -> ConnectionStatu
 def _connections(
     context: Context, sessions: Sessions, transports: TransportSelection, dialler: Dialler
 ) -> tuple[ConnectionStatus, ...]:
-    lines = [_session(context, transports, session) for session in sessions.all()]
+    lines = [_session(context, transports, session) for session in sessions.all() if not session.expected]
     open_targets = {session.target: None for session in sessions.all()}
     idle_targets = [entry for entry in dialler.dial_targets() if entry.target not in open_targets]
     # If an address was both named and discovered, the operator's own entry is shown.

@@ -28,7 +28,7 @@ class SessionState(Enum):
     """The state of a connection. `core.mesh.connections.sessions.Sessions` describes the transitions."""
 
     GREETING = "greeting"
-    """This host has sent its Hello, and is waiting for the peer's."""
+    """This host is waiting for the peer's Hello."""
     WAITING = "waiting"
     """The peer's Hello has the name of an existing neighbour, whose liveness is being checked."""
     UP = "up"
@@ -61,6 +61,10 @@ class Session:
     """It was authenticated with the older of this host's two passwords."""
     addresses: str = ""
     """The value that this host has sent in `Hello.addresses`."""
+    expected: tuple[PeerName, ...] = ()
+    """While this host withholds its Hello: the peers of which one must have answered the dial (`subnet_dialler`)."""
+    by_shared_subnet: bool = False
+    """As in `LinkRecord`."""
     state: SessionState = SessionState.GREETING
     hello: Hello | None = None
     """The neighbour's Hello; None until the session is up."""
@@ -107,6 +111,8 @@ class Closed:
     """When it ended, on the monotonic clock."""
     is_refused: bool = False
     """The neighbour refuses this host, because it knows another one of that name."""
+    expected: tuple[PeerName, ...] = ()
+    """The peers that should have responded, if none of them did."""
 
     @property
     def is_final(self) -> bool:

@@ -32,7 +32,13 @@ from core.mesh.connections.session import (
     limit_of,
 )
 from core.mesh.status import OURSELF
-from core.mesh.transports.allowed_transports import addresses_of, is_trusted_host, link_policy_of, transports_of
+from core.mesh.transports.allowed_transports import (
+    SHARED_SUBNET,
+    addresses_of,
+    is_trusted_host,
+    link_policy_of,
+    transports_of,
+)
 from core.mesh.transports.transport_selection import PROBER_DOWN_NOTICE_MS, PROBER_DOWN_TIMER, TransportSelection
 from core.protocol.messages import NOTHING, PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
 from core.types import LinkId, PeerName
@@ -73,7 +79,8 @@ class Sessions(Component):
     these states (`SessionState`):
 
     - `GREETING`: the peer's Hello is awaited. A valid Hello leads to `UP` or `WAITING`. The connection is closed if the
-      Hello is rejected, if another message comes first, or after `HANDSHAKE_MS`.
+      Hello is rejected, if another message comes first, or after `HANDSHAKE_MS`. This host sends its own Hello at once,
+      or, if it expects a particular peer, after that peer's.
     - `WAITING`: the Hello has the peer name of a current neighbour, but comes from another agent process, which may be
       a restart or a clone (see `duplicate_peers`). Messages are queued while the current neighbour is checked. If that
       neighbour responds, the new connection is closed. If that neighbour is gone, the new connection returns to
@@ -94,6 +101,8 @@ class Sessions(Component):
         self.own_links = transports.own_links
         self.listeners: tuple[SessionListener, ...] = ()
         """Notified of each session, in this order."""
+        self.take_expected_peers: Callable[[str], tuple[PeerName, ...]] = lambda _: ()
+        """Returns the peers of which one must be at a target that has been dialled; empty if any may be."""
         self._sessions: dict[LinkId, Session] = {}
         self._by_peer: dict[PeerName, LinkId] = {}
         self._uid = context.entropy.getrandbits(64)
@@ -167,6 +176,7 @@ class Sessions(Component):
         now, link = context.at.mono_ms, event.link
         if event.outbound:
             self._dials += 1
+        expected = () if event.target is None else self.take_expected_peers(event.target)
         session = Session(
             link=link,
             outbound=event.outbound,
@@ -179,6 +189,8 @@ class Sessions(Component):
             is_encrypted=event.is_sealed,
             by_old_password=event.by_old_password,
             addresses=addresses_of(event),
+            expected=expected,
+            by_shared_subnet=bool(expected),
         )
         self._sessions[link] = session
         limit = limit_of(context.config)
@@ -187,26 +199,26 @@ class Sessions(Component):
             self.close(session, f"Connection limit reached ({limit})", Problem.CONNECTION_LIMIT)
             return
         context.timer(f"{HANDSHAKE}{link}", HANDSHAKE_MS)
-        config = context.config
-        context.emit(
-            Send(
-                link,
-                Hello(
-                    PROTOCOL_MIN,
-                    PROTOCOL_MAX,
-                    config.peer,
-                    config.nickname,
-                    self._uid,
-                    context.facts.me.incarnation,
-                    config.port,
-                    session.dial,
-                    transports_of(config),
-                    is_trusted_host(config, event.remote.host),
-                    config.esp,
-                    session.addresses,
-                ),
-            )
+        if not expected:
+            self._send_hello(session)
+
+    def _send_hello(self, session: Session) -> None:
+        context, config = self._context, self._context.config
+        hello = Hello(
+            PROTOCOL_MIN,
+            PROTOCOL_MAX,
+            config.peer,
+            config.nickname,
+            self._uid,
+            context.facts.me.incarnation,
+            config.port,
+            session.dial,
+            transports_of(config, by_shared_subnet=session.by_shared_subnet),
+            is_trusted_host(config, session.remote.host),
+            config.esp,
+            session.addresses,
         )
+        context.emit(Send(session.link, hello))
 
     def link_down(self, event: LinkDown) -> None:
         """End the session of a closed connection."""
@@ -337,6 +349,13 @@ class Sessions(Component):
     def _hello_received(self, session: Session, hello: Hello) -> None:
         context = self._context
         context.timer(f"{HANDSHAKE}{session.link}", None)
+        if session.expected:
+            if hello.peer not in session.expected:
+                reason = f"expected {' or '.join(session.expected)} at {session.remote}, but found {hello.peer}"
+                self.close(session, reason, Problem.UNEXPECTED_PEER)
+                return
+            session.expected = ()
+            self._send_hello(session)
         if hello.protocol_min > PROTOCOL_MAX or hello.protocol_max < PROTOCOL_MIN:
             their_protocols = f"{hello.protocol_min}..{hello.protocol_max}"
             reason = (
@@ -359,7 +378,7 @@ class Sessions(Component):
     def _admit(self, session: Session, hello: Hello) -> None:
         """Bring a session up, unless another one with that peer is to be kept."""
         if not session.outbound:
-            session.dial = hello.dial
+            session.dial, session.by_shared_subnet = hello.dial, SHARED_SUBNET in hello.transports.split()
             self._forget_first_attempts(session)
         existing = self.session(hello.peer)
         if existing is None and self.duplicate_peers.is_reserved(hello, session.remote):
@@ -387,10 +406,12 @@ class Sessions(Component):
         policy = link_policy_of(self._context.config, hello, session)
         established, transport = self._transports.session_up(hello.peer, policy, before)
         silence = self._transports.silence(hello.peer, transport)
-        record = LinkRecord(str(session.remote), session.outbound, established, transport, silence)
+        record = LinkRecord(
+            str(session.remote), session.outbound, established, transport, silence, session.by_shared_subnet
+        )
         if before is not None and (is_renewal or (self.own_links.is_sparse and _is_same_host(before, record))):
             # A change of the dialling end or its port is not worth a new fact on every host.
-            record = replace(before, established=established, transport=transport, silence=silence)
+            record = replace(record, address=before.address, outbound=before.outbound)
         if before is not None and existing is None:
             self._context.mark("sessions.held-link-resumed")
         if before != record:
@@ -448,7 +469,7 @@ class Sessions(Component):
         self, session: Session, reason: str, code: Problem, *, is_redundant: bool = False, is_refused: bool = False
     ) -> None:
         del self._sessions[session.link]
-        self.terminations += 1
+        self.terminations += not session.expected
         self._context.timer(f"{HANDSHAKE}{session.link}", None)
         if session.state is SessionState.WAITING:
             self._context.timer(f"{ANSWER}{session.link}", None)
@@ -456,7 +477,18 @@ class Sessions(Component):
         was_up = peer is not None and self._by_peer.get(peer) == session.link
         now = self._context.at.mono_ms
         lasted_ms = now - session.since_ms if was_up or is_redundant else 0
-        closed = Closed(session.target, session.remote, peer, reason, code, is_redundant, lasted_ms, now, is_refused)
+        closed = Closed(
+            session.target,
+            session.remote,
+            peer,
+            reason,
+            code,
+            is_redundant,
+            lasted_ms,
+            now,
+            is_refused,
+            session.expected,
+        )
         if was_up:
             assert peer is not None, "its session was up"
             assert session.hello is not None, "its session was up"
@@ -464,7 +496,7 @@ class Sessions(Component):
             self._transports.session_down(peer)
             self.duplicate_peers.peer_left(session.hello, session.remote)
             self._hold_or_retract_link(peer, session)
-        elif peer is None and not session.outbound:
+        elif peer is None and not session.outbound and not _sought_other_peer(session, code):
             self._failed_inbound.append(closed)
         for listener in self.listeners:
             listener.session_down(session.link, closed)
@@ -491,6 +523,11 @@ class Sessions(Component):
     def _retract_link(self, peer: PeerName) -> None:
         self._transports.forget(peer)
         self.own_links.remove(peer)
+
+
+def _sought_other_peer(session: Session, code: Problem) -> bool:
+    """Return whether a client that knows the password has read this host's Hello, and left without sending its own."""
+    return session.is_encrypted and session.state is SessionState.GREETING and code is Problem.CONNECTION_CLOSED
 
 
 def _is_same_host(one: LinkRecord, other: LinkRecord) -> bool:

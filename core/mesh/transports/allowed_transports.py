@@ -45,6 +45,8 @@ FASTDP_IPV6, ESP_IPV6 = "fastdp-ipv6", "esp-ipv6"
 SILENT_LINKS = "silent-links"
 """Another capability flag: the sender acknowledges reports of silence (`core.mesh.routing.stalled_neighbours`). 0.6.0
 does not."""
+SHARED_SUBNET = "shared-subnet"
+"""A further flag: the sender has dialled over a shared subnet (`core.mesh.connections.subnet_dialler`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +125,7 @@ def addresses_of(link: LinkUp) -> str:
     return " ".join(end.partition("%")[0] for end in ends) if link.is_sealed and link.local else ""
 
 
-def transports_of(config: Config) -> str:
+def transports_of(config: Config, *, by_shared_subnet: bool = False) -> str:
     """Return the transports by which this host receives frames, separated by spaces, for its Hello."""
     offers = (
         (FASTDP, config.fastdp),
@@ -132,6 +134,7 @@ def transports_of(config: Config) -> str:
         (FASTDP_IPV6, config.fastdp and config.fastdp_ipv6),
         (ESP_IPV6, config.fastdp and config.esp_ipv6),
         (SILENT_LINKS, config.fastdp),
+        (SHARED_SUBNET, by_shared_subnet),
     )
     return " ".join(name for name, is_on in offers if is_on)
 
