@@ -22,6 +22,7 @@ from typing import Any, Protocol
 
 from core.protocol.messages import Message
 from core.types import LinkId
+from sim.world.lans import Lans
 from sim.world.latency_and_loss import STALL_US, Link, Path, message_size, random_path
 
 TCP_TIMEOUT_US = 30_000_000
@@ -146,6 +147,7 @@ class Network:
         self._blocks: dict[tuple[int, int, str], None] = {}
         self._permanent_blocks: dict[tuple[int, int, str], None] = {}
         self._nats: dict[int, Nat] = {}
+        self.lans = Lans()
         self._connections: dict[tuple[int, LinkId], Connection] = {}
         self.draw_path: Callable[[random.Random], Path] = random_path
         """Draws the properties of a path when it is first used."""
@@ -188,9 +190,9 @@ class Network:
         """Return whether the topology has no path from one host to another."""
         return (source, target) in self._walls
 
-    def nat(self, host: int) -> Nat | None:
-        """Return the NAT in front of a host, or None if it accepts inbound connections."""
-        return self._nats.get(host)
+    def nat(self, host: int, towards: int | None = None) -> Nat | None:
+        """Return the NAT in front of a host, or None if it accepts inbound connections, from all or from `towards`."""
+        return None if towards is not None and self.lans.are_shared(host, towards) else self._nats.get(host)
 
     def delay_us(self, source: int, target: int) -> int:
         """Draw the delay of the next message on a connection."""
@@ -266,7 +268,7 @@ class Network:
         now_us = self._clock()
         target.is_open = False
         session = blake2b(f"{self._seed}/{source.host}/{source.link}".encode(), digest_size=8).hexdigest()
-        connection = Connection((source, target), self._nats.get(source.host), now_us, now_us, session)
+        connection = Connection((source, target), self.nat(source.host, target.host), now_us, now_us, session)
         self._connections[source.host, source.link] = connection
         self.send(connection, source, Mark.OPEN)
         return connection

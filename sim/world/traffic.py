@@ -89,7 +89,7 @@ class Traffic:
         target = self._by_address.get(address)
         if target is None or not self._tunnels.carries_vxlan(source, target):
             return None
-        return target, self._tunnels.seen(source)
+        return target, self._tunnels.seen(source, target)
 
 
 def answers_to(host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:

@@ -99,14 +99,14 @@ class Tunnels:
     def carries_vxlan(self, source: int, target: int) -> bool:
         """Return whether VXLAN packets from one host reach another, and are accepted there."""
         network = self._network
-        if network.nat(target) is not None or not network.carries(source, target, FASTDP):
+        if network.nat(target, source) is not None or not network.carries(source, target, FASTDP):
             return False
         form = self._hosts[source].kernel.locks().out(address_of(target))
-        return form is not None and self._hosts[target].kernel.locks().lets_in(self.seen(source), form)
+        return form is not None and self._hosts[target].kernel.locks().lets_in(self.seen(source, target), form)
 
-    def seen(self, host: int) -> str:
-        """Return a host's address as other hosts see it, after NAT."""
-        return address_of(host) if self._network.nat(host) is None else nat_address_of(host)
+    def seen(self, host: int, by: int | None = None) -> str:
+        """Return a host's address after NAT, as one host sees it, or as those outside its LAN do."""
+        return address_of(host) if self._network.nat(host, by) is None else nat_address_of(host)
 
     def sleeve(self, source: int, number: int) -> tuple[int, int] | None:
         """Return the host that receives sleeve frames for a short ID, and the sender's short ID there."""
@@ -262,7 +262,7 @@ class Tunnels:
 
     def _carries_sleeve(self, source: int, target: int, far: Tunnel) -> bool:
         """Return whether sleeve packets reach another host. They traverse a NAT only if the host behind it dialled."""
-        is_let_in = self._network.nat(target) is None or far.outbound
+        is_let_in = self._network.nat(target, source) is None or far.outbound
         return is_let_in and self._network.carries(source, target, SLEEVE)
 
     def _carries_stream(self, source: int, target: int, far: Tunnel) -> bool:
@@ -278,6 +278,6 @@ class Tunnels:
     def _source_address(self, near: Tunnel, transport: str) -> str:
         """Return the source address of a neighbour's frames, after NAT."""
         target, _ = self._far_end(near)
-        if self._network.nat(target) is None:
+        if near.address == address_of(target):
             return f"{address_of(target)}:{near.port + (transport == FASTDP)}"
         return f"{nat_address_of(target)}:{FIRST_PORT + self._moves.get(target, 0)}"
