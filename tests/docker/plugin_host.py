@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -52,6 +53,10 @@ class PluginHost(Docker):
 
     def pings(self, container: str, address: str) -> bool:
         return self.try_to("exec", container, "ping", "-c1", "-W2", address).returncode == 0
+
+    def plugin_retries(self) -> list[str]:
+        """Return the daemon's log lines about plugins that did not respond. Each such call delays Docker by 15 s."""
+        return re.findall(r"Unable to (?:connect to|locate) plugin.*", (self.work_dir / "log").read_text())
 
     def end(self) -> None:
         super().end()

@@ -23,9 +23,6 @@ from tests.support.labs import quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-HANG_S = 25.0
-"""Docker retries an unresponsive plugin for 15 s per call and each test makes two or more, so a hang exceeds this."""
-
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[PluginHost, PluginHost]]:
@@ -128,7 +125,7 @@ def test_weave_network_is_recreated_after_docker_network_prune(pair: tuple[Plugi
     eventually(lambda: "10.32.9.9" in b.weave("dns-lookup", "api").stdout)
 
 
-def test_agent_outage_fails_docker_run_quickly_and_keeps_traffic_flowing(
+def test_agent_outage_fails_docker_run_without_retries_and_keeps_traffic_flowing(
     pair: tuple[PluginHost, PluginHost],
 ) -> None:
     a, b = pair
@@ -137,10 +134,10 @@ def test_agent_outage_fails_docker_run_quickly_and_keeps_traffic_flowing(
     run(b, "far", "--net=weave")
     pid = int((a.lab_directory / "run" / "weave.pid").read_text().split()[0])
     kill(pid)
-    start_s = time.monotonic()
+    retries = a.plugin_retries()
     refused = a.try_to("run", "--rm", "--net=weave", IMAGE, "true")
     a("rm", "-f", "goes")
-    assert time.monotonic() - start_s < HANG_S
+    assert a.plugin_retries() == retries
     assert "weave launch" in refused.stderr
     assert b.pings("far", a.address("stays"))
     a.lab.launch("A")
@@ -154,9 +151,9 @@ def test_docker_restart_reconnects_containers_with_their_network_options(pair: t
     a, b = pair
     run(a, "always", "--net=weave", "--restart=always")
     run(b, "far", "--net=weave")
-    start_s = time.monotonic()
+    retries = a.plugin_retries()
     a.restart()
-    assert time.monotonic() - start_s < HANG_S
+    assert a.plugin_retries() == retries
     eventually(lambda: a("inspect", "-f", "{{.State.Running}}", "always") == "true")
     assert b.pings("far", a.address("always"))
     assert "224.0.0.0/4 dev ethwe0" in a("exec", "always", "ip", "route"), "the network's options are restored"

@@ -8,6 +8,8 @@ UNIT_TIMEOUT_S = 20.0
 """For threads, child processes and loopback sockets in unit tests."""
 TIMEOUT_S = 60.0
 """For real agents, kernels and daemons."""
+REPAIR_TIMEOUT_S = 20.0
+"""For repairs that a netlink event must trigger. A longer wait would let the 60 s sweep hide a missed event."""
 SLOW_TIMEOUT_S = 120.0
 """For hosts that run several daemons, such as Kubernetes nodes."""
 BOOT_TIMEOUT_S = 300.0

@@ -9,7 +9,6 @@ import contextlib
 import socket
 import socketserver
 import threading
-import time
 from collections import Counter
 
 from datapath.netns import run_in
@@ -74,11 +73,9 @@ class World(EdgeWorld):
             responders[responder] = True
         return len(responders) == len(servers)
 
-    def seconds_until(self, servers: tuple[str, ...], location: str, address: str, port: int) -> float:
-        """Wait until `is_served_by` holds, and return how many seconds that took."""
-        start = time.monotonic()
+    def wait_until_served_by(self, servers: tuple[str, ...], location: str, address: str, port: int) -> None:
+        """Wait until `is_served_by` holds."""
         eventually_equal(lambda: self.is_served_by(servers, location, address, port), True)
-        return time.monotonic() - start
 
 
 class Poller:

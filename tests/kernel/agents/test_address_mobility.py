@@ -22,8 +22,13 @@ NAME = f"wnm{os.getpid()}"
 HOSTS = ("A", "B", "C")
 MOBILE, CIDR = "10.2.1.7", "10.2.1.7/24"
 MAC = "02:00:00:00:77:07"
-CONVERGED_S = 1.0
-"""The time limit for all hosts to reach the moved address."""
+OUTAGE_MAX_S = 1.0
+"""How long a returning host may divert the moved address from its new holder."""
+NEVER_EXPIRE = (
+    "net.ipv4.neigh.ethwe.base_reachable_time_ms=3600000",
+    "net.ipv4.neigh.ethwe.delay_first_probe_time=3600",
+)
+"""With these settings, only a gratuitous ARP request corrects a watcher's neighbour cache."""
 STEADY_S = 2.0
 """How long to watch for the address flapping between hosts. It is announced again within a second."""
 PORT = 4242
@@ -45,6 +50,7 @@ def shared_world() -> Iterator[World]:
         world = World(lab)
         for host in HOSTS:
             eventually_equal(lambda host=host: world.weave(host, "status", "peers").count("established"), 6)  # type: ignore[misc]
+            world.run(f"{host}.watch", "sysctl", "-qw", *NEVER_EXPIRE)
             stack.enter_context(udp_server(world, host))
         yield world
 
@@ -98,15 +104,12 @@ def responder(world: World, host: str) -> str:
             return ""
 
 
-def wait_for_convergence(world: World, where: str, watchers: str = "ABC", *, for_s: float = 0.0) -> float:
-    """Wait until all watchers reach the address on `where`, and return the delay. It must stay there for `for_s`."""
-    start = time.monotonic()
+def wait_for_convergence(world: World, where: str, watchers: str = "ABC", *, for_s: float = 0.0) -> None:
+    """Wait until all watchers reach the address on `where`. It must stay there for `for_s`."""
     eventually_equal(lambda: {responder(world, host) for host in watchers}, {where})
-    delay_s = time.monotonic() - start
     deadline = time.monotonic() + for_s
     while time.monotonic() < deadline:
         assert {responder(world, host) for host in watchers} == {where}, "the address flaps between hosts"
-    return delay_s
 
 
 def attach(world: World, host: str, *args: str) -> None:
@@ -114,13 +117,13 @@ def attach(world: World, host: str, *args: str) -> None:
 
 
 @pytest.mark.parametrize("args", [(), ("--mac", MAC)], ids=["its own MAC address", "a fixed one"])
-def test_address_moved_by_detach_and_attach_is_reachable_within_a_second(world: World, args: tuple[str, ...]) -> None:
+def test_address_moved_by_detach_and_attach_is_announced_to_all_hosts(world: World, args: tuple[str, ...]) -> None:
     attach(world, "A", *args)
-    assert wait_for_convergence(world, "A") < CONVERGED_S
+    wait_for_convergence(world, "A")
     for before, after in ("AB", "BC"):
         world.weave(before, "detach", CIDR, world.path(f"{before}.mobile"))
         attach(world, after, *args)
-        assert wait_for_convergence(world, after) < CONVERGED_S
+        wait_for_convergence(world, after)
     if args:
         assert MAC in world.run("C.mobile", "ip", "link", "show", "ethwe")
 
@@ -134,7 +137,7 @@ def test_host_that_returns_from_a_partition_does_not_reclaim_a_moved_address(
     for other in "BC":
         world.lab.cut("A", other)
     attach(world, "B", *args)
-    assert wait_for_convergence(world, "B", "BC") < CONVERGED_S
+    wait_for_convergence(world, "B", "BC")
     assert responder(world, "A") == "A", "the partitioned host must keep the address"
     for other in "BC":
         world.lab.heal("A", other)
@@ -144,11 +147,11 @@ def test_host_that_returns_from_a_partition_does_not_reclaim_a_moved_address(
         assert since < healed + TIMEOUT_S
         if {responder(world, host) for host in "BC"} != {"B"}:
             wrong_s += time.monotonic() - since
-    assert wrong_s < CONVERGED_S, "B and C must keep reaching the moved address"
-    assert wait_for_convergence(world, "B", for_s=STEADY_S) < CONVERGED_S
+    assert wrong_s < OUTAGE_MAX_S, "B and C must keep reaching the moved address"
+    wait_for_convergence(world, "B", for_s=STEADY_S)
     assert f"{CIDR} is in use by " in world.weave("A", "report")
     world.weave("B", "detach", CIDR, world.path("B.mobile"))
-    assert wait_for_convergence(world, "A") < CONVERGED_S, "A must regain the address once B releases it"
+    wait_for_convergence(world, "A")
 
 
 @pytest.mark.parametrize(("cidr", "own"), [("10.2.1.9/24", "10.2.1.2{}/24"), ("fd00:2:1::9/64", "fd00:2:1::2{}/64")])

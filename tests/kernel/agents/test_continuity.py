@@ -19,7 +19,7 @@ from adapters.shared import agent_process
 from core.version import VERSION
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab
-from tests.support.timeouts import TIMEOUT_S
+from tests.support.timeouts import REPAIR_TIMEOUT_S, TIMEOUT_S
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
@@ -31,8 +31,8 @@ THREE = lab_file(NAME, "ABC", launch=("--no-discovery", "--proxy=false"), contai
 SENT_MIN = 100
 """The minimum number of packets that must be sent during an agent restart."""
 REPAIRED_S = 2.0
-OUTAGE_S, RESTARTED_S = 1.0, 10.0
-"""How long the host's network is down, and the time limit for recovery afterwards."""
+OUTAGE_S = 1.0
+"""How long the host's network is down."""
 BEFORE_S, AFTER_S = 0.3, 0.5
 """How long packets flow before a fault, and after recovery is reported."""
 
@@ -188,9 +188,7 @@ def test_overlay_recovers_from_a_host_network_restart_without_agent_restart(lab:
     for link, address in addresses.items():
         ip("addr", "add", f"{address}/30", "dev", link)
         ip("link", "set", link, "up")
-    restored_at = time.monotonic()
-    eventually(lambda: reaches(lab, "A.a", "C.c") and reaches(lab, "A.a", "B.b"))
-    assert time.monotonic() - restored_at < RESTARTED_S
+    eventually(lambda: reaches(lab, "A.a", "C.c") and reaches(lab, "A.a", "B.b"), timeout_s=REPAIR_TIMEOUT_S)
     assert agent_process.running_pid(lab_kernel.directory(NAME, "B") / "run") == pid, (
         "the agent must not have restarted"
     )

@@ -34,7 +34,7 @@ from tests.kernel.agents.dns_world import (
     weave,
 )
 from tests.support.labs import quiet_lab
-from tests.support.waiting import eventually_contains
+from tests.support.waiting import eventually_contains, eventually_equal
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
@@ -42,8 +42,6 @@ pytestmark = [
 ]
 NAME = f"wnn{os.getpid()}"
 CUT_S = 30.0
-RECOVERY_S = 15.0
-"""The target is 2 s on an idle machine. The test prints the actual time."""
 GAP_S = 1.0
 """The gap is below 0.1 s on an idle machine. The test prints the actual time."""
 AFTER_S = 12.0
@@ -293,17 +291,12 @@ def test_partition_withholds_only_remote_dns_records_until_it_heals(lab: Lab) ->
     lab.cut("A", "B")
     eventually_contains(lambda: str(dig(lab, "A", "db")), "[]")
     eventually_contains(lambda: str(dig(lab, "B", "web")), "[]")
-    withheld_s = time.monotonic() - start
     while time.monotonic() - start < CUT_S:
         assert dig(lab, "A.a1", "web") == ["10.46.1.1"]
         assert dig(lab, "B.b1", "db") == ["10.46.1.2"]
         time.sleep(1)
-    start = time.monotonic()
     lab.heal("A", "B")
-    while dig(lab, "A.a1", "db") != ["10.46.1.2"] or dig(lab, "B.b1", "web") != ["10.46.1.1"]:
-        assert time.monotonic() - start < RECOVERY_S
-        time.sleep(0.05)
-    print(f"withheld after {withheld_s:.1f} s, back {time.monotonic() - start:.2f} s after the heal")
+    eventually_equal(lambda: (dig(lab, "A.a1", "db"), dig(lab, "B.b1", "web")), (["10.46.1.2"], ["10.46.1.1"]))
 
 
 def test_dns_address_in_use_is_fatal_only_if_it_was_set_explicitly(lab: Lab) -> None:

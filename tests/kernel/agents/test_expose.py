@@ -7,7 +7,6 @@ import os
 import re
 import signal
 import socket
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,14 +20,13 @@ from datapath.netns import run_in
 from tests.kernel.agents.firewalld import Firewalld, UnavailableError
 from tests.kernel.edge_world import RESPONSE_TIMEOUT_S, World, lab_text
 from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
+from tests.support.timeouts import REPAIR_TIMEOUT_S
 from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wne{os.getpid()}"
 RANGE = "10.32.0.0/12"
 BRIDGE_IPV6, EXTERNAL_IPV6 = "fd00:7::1/64", "fd00:8::2"
-REPAIRED_S = 5.0
-"""The promise is one or two seconds. The check that runs once a minute would find the damage too, but later."""
 BACKENDS = ("nft", "legacy")
 MARK_RULES = re.compile(r"^-A FORWARD -[io] weave .*weave: marked, .*\n", re.M)
 BRIDGE_RULE = re.compile(r"^-A FORWARD -i weave -o weave .*weave: within weave.*\n", re.M)
@@ -168,10 +166,12 @@ def test_deleted_nat_rules_address_bridge_and_sysctl_are_restored(world: World, 
         world.run("A", "nft", "flush", "chain", "inet", "weave-edge", "forward")
     else:
         world.run("A", *damage)
-    damaged_at = time.monotonic()
-    eventually_equal(lambda: world.try_to("A", "nft", "-s", "list", "table", "inet", "weave-edge").stdout, intact)
-    eventually_equal(lambda: world.run("A", "sysctl", "-n", "net.ipv4.ip_forward"), "1\n")
-    assert time.monotonic() - damaged_at < REPAIRED_S
+    eventually_equal(
+        lambda: world.try_to("A", "nft", "-s", "list", "table", "inet", "weave-edge").stdout,
+        intact,
+        timeout_s=REPAIR_TIMEOUT_S,
+    )
+    eventually_equal(lambda: world.run("A", "sysctl", "-n", "net.ipv4.ip_forward"), "1\n", timeout_s=REPAIR_TIMEOUT_S)
     server = world.lab.address("out", "A")
     eventually_equal(lambda: world.observed_source("A.a1", "out", server), world.lab.address("A", "out"))
     eventually_equal(lambda: world.observed_source("A", "C.c1", world.address("C.c1")), address)

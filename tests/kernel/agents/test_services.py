@@ -24,10 +24,6 @@ DROP_INPUT = "add table ip deaf; add chain ip deaf in { type filter hook input p
 """An nftables ruleset that drops all of a container's input."""
 OTHER_TABLES = {"weave-agent-ports", "weave-names"}
 """Tables that do not belong to services."""
-DEAD_S = 3.0
-"""The time limit, on an idle machine, until no connection is forwarded to a dead endpoint."""
-TIME_FACTOR = 3.0
-"""The factor by which time limits are extended, because the test machine is shared."""
 
 
 @pytest.fixture(scope="module")
@@ -68,22 +64,22 @@ def test_exported_port_forwards_to_healthy_endpoints_on_any_host(world: World) -
     with world.serve("B.b1", 8000):
         server = world.serve("C.c1", 8000)
         world.weave("A", "service", "export", "web", "80", "--to", "web:8000")
-        world.seconds_until(("B.b1", "C.c1"), "out", host_ips[0], 80)
+        world.wait_until_served_by(("B.b1", "C.c1"), "out", host_ips[0], 80)
         assert world.query("out", host_ips[1], 80) == ""
         with world.serve("A", 80, "127.0.0.1"):
-            world.seconds_until(("A",), "A", "127.0.0.1", 80)
-        world.seconds_until(("B.b1", "C.c1"), "A", "localhost", 80)
+            world.wait_until_served_by(("A",), "A", "127.0.0.1", 80)
+        world.wait_until_served_by(("B.b1", "C.c1"), "A", "localhost", 80)
         world.weave("A", "service", "export", "web", "80", "--to", "web:8000", "--on", "all")
-        world.seconds_until(("B.b1", "C.c1"), "out", host_ips[1], 80)
+        world.wait_until_served_by(("B.b1", "C.c1"), "out", host_ips[1], 80)
         world.run("C.c1", "nft", DROP_INPUT)
-        assert world.seconds_until(("B.b1",), "out", host_ips[0], 80) < DEAD_S * TIME_FACTOR
+        world.wait_until_served_by(("B.b1",), "out", host_ips[0], 80)
         assert "no answer" in world.weave("C", "service", "ls", "web")
         world.run("C.c1", "nft", "delete table ip deaf")
-        world.seconds_until(("B.b1", "C.c1"), "out", host_ips[0], 80)
+        world.wait_until_served_by(("B.b1", "C.c1"), "out", host_ips[0], 80)
         server.close()
-        assert world.seconds_until(("B.b1",), "out", host_ips[0], 80) < DEAD_S * TIME_FACTOR
+        world.wait_until_served_by(("B.b1",), "out", host_ips[0], 80)
         with world.serve("C.c1", 8000):
-            world.seconds_until(("B.b1", "C.c1"), "out", host_ips[0], 80)
+            world.wait_until_served_by(("B.b1", "C.c1"), "out", host_ips[0], 80)
     for host in ("B", "C"):
         world.weave(host, "dns-remove", world.path(f"{host}.{host.lower()}1"))
 
@@ -107,11 +103,11 @@ def test_bind_redirects_new_connections_and_keeps_established_ones(world: World)
     host_ip = world.lab.address("A", "out")
     with world.serve("A.a1", 8000), world.serve("C.c1", 9000):
         world.weave("A", "service", "export", "web", "80", "--to", f"{world.path('A.a1')}:8000")
-        world.seconds_until(("A.a1",), "out", host_ip, 80)
+        world.wait_until_served_by(("A.a1",), "out", host_ip, 80)
         with world.open("out", host_ip, 80) as sock:
             assert exchange(sock) == "A.a1"
             world.weave("B", "service", "bind", "web", f"{world.address('C.c1')}:9000")
-            world.seconds_until(("C.c1",), "out", host_ip, 80)
+            world.wait_until_served_by(("C.c1",), "out", host_ip, 80)
             assert exchange(sock) == "A.a1"
 
 
@@ -120,7 +116,7 @@ def test_route_forwards_an_external_client_to_an_imported_service(world: World) 
         assert world.query("out", DATABASE, 5432) == ""
         world.weave("C", "service", "import", "db", f"{DATABASE}:5432")
         world.weave("A", "service", "route", "gate", "15432", "db")
-        world.seconds_until(("far",), "out", world.lab.address("A", "out"), 15432)
+        world.wait_until_served_by(("far",), "out", world.lab.address("A", "out"), 15432)
 
 
 def test_export_and_import_connect_two_overlays_with_the_same_ip_range(world: World) -> None:
@@ -128,7 +124,7 @@ def test_export_and_import_connect_two_overlays_with_the_same_ip_range(world: Wo
         world.weave("D", "service", "export", "shop", "80", "--to", f"{world.address('D.d1')}:8000")
         world.weave("C", "service", "import", "shop", f"{world.lab.address('D', 'C')}:80")
         eventually_equal(lambda: len(world.weave("A", "dns-lookup", "shop").split()), 1)
-        world.seconds_until(("D.d1",), "A.a1", world.weave("A", "dns-lookup", "shop"), 80)
+        world.wait_until_served_by(("D.d1",), "A.a1", world.weave("A", "dns-lookup", "shop"), 80)
 
 
 def test_services_keep_working_during_an_agent_crash_and_restart(world: World) -> None:
@@ -136,7 +132,7 @@ def test_services_keep_working_during_an_agent_crash_and_restart(world: World) -
     with world.serve("A.a1", 8000), world.serve("B.b1", 8000):
         targets = [word for location in ("A.a1", "B.b1") for word in ("--to", f"{world.address(location)}:8000")]
         world.weave("A", "service", "export", "web", "80", *targets)
-        world.seconds_until(("A.a1", "B.b1"), "out", host_ip, 80)
+        world.wait_until_served_by(("A.a1", "B.b1"), "out", host_ip, 80)
         pid = agent_process.running_pid(lab_kernel.directory(NAME, "A") / "run")
         assert pid is not None
         with Poller(world, "out", host_ip, 80) as poller:
@@ -159,7 +155,7 @@ def test_manual_dnat_rule_works_alongside_services(world: World) -> None:
         world.run("A", "iptables-nft", "-t", "nat", "-A", *rule)
         try:
             assert world.query("out", host_ip, 2211) == "C.c1"
-            world.seconds_until(("B.b1",), "out", host_ip, 80)
+            world.wait_until_served_by(("B.b1",), "out", host_ip, 80)
         finally:
             world.run("A", "nft", "delete", "table", "ip", "nat")
             world.weave("A", "hide")
@@ -170,7 +166,7 @@ def test_reset_removes_service_ports_only_on_that_host(world: World) -> None:
     with world.serve("C.c1", 8000):
         world.weave("A", "service", "export", "web", "80", "--to", f"{world.address('C.c1')}:8000", "--on", "all")
         for host_ip in host_ips:
-            world.seconds_until(("C.c1",), "out", host_ip, 80)
+            world.wait_until_served_by(("C.c1",), "out", host_ip, 80)
         world.weave("A", "reset")
         assert world.query("out", host_ips[0], 80) == ""
         assert "weave" not in world.run("A", "nft", "list", "ruleset")

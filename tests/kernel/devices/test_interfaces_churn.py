@@ -13,7 +13,7 @@ import pytest
 
 from adapters.agent import main as agent
 from adapters.shared.options.settings import parse
-from core.health.diagnostic import ERROR
+from core.health.diagnostic import ERROR, Finding
 from core.kernel.objects import ContainerVeth
 from core.kernel.scope import EVERYTHING, Part
 from datapath import netns
@@ -25,7 +25,7 @@ from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 CONTAINERS = 4
 DOCTOR_S = 5.0
-"""The time limit that is promised for a host with 500 interfaces."""
+"""The limit on CPU time for a host with 500 interfaces."""
 
 
 @pytest.fixture(scope="module")
@@ -136,10 +136,14 @@ def test_underlay_mtu_ignores_weavenets_own_devices(host: Host) -> None:
 
 def test_doctor_finishes_in_time_on_a_host_with_500_interfaces_and_churn(host: Host) -> None:
     settings = parse((), {"WEAVE_RUNTIME_DIR": "/run/no-agent-here"})
+
+    def diagnose() -> tuple[tuple[Finding, ...], float]:
+        begin_s = time.thread_time()
+        return tuple(agent.diagnose_host(settings)), time.thread_time() - begin_s
+
     with interface_churn(host, others=500):
-        begin = time.thread_time()
-        findings, seconds = host.run(lambda: (tuple(agent.diagnose_host(settings)), time.thread_time()))
+        findings, cpu_s = host.run(diagnose)
     wrong = [item for item in findings if item.verdict == ERROR and item.what in ("devices", "MTU", "kernel features")]
     assert wrong == []
     assert any(item.what == "devices" for item in findings)
-    assert seconds - begin < DOCTOR_S
+    assert cpu_s < DOCTOR_S
