@@ -18,6 +18,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from core.defaults import SLEEVE_DEVICE
 from datapath.bpf import syscall
 from datapath.firewall import overlay_firewall
 from tests.support.labs import HostTable, consensus, lab_file
@@ -169,6 +170,12 @@ class World:
                 for reason, count in counters[component].items()
             }
         )
+
+    def tap_overruns(self) -> int:
+        """Return how many frames A's kernel has dropped because the sleeve process did not read them in time."""
+        result = self.lab.run("A", "ip", "-json", "-stats", "link", "show", SLEEVE_DEVICE)
+        assert result.returncode == 0, result.stderr
+        return int(json.loads(result.stdout)[0]["stats64"]["tx"]["dropped"])
 
     def agent(self, host: str = "A") -> int:
         """Return the PID of a host's agent."""

@@ -184,6 +184,7 @@ def count_frames(frames: Iterator[bytes]) -> Counter[bytes]:
 @pytest.mark.parametrize("kind", KINDS)
 def test_flood_is_dropped_and_counted_without_disrupting_traffic_or_leaking(flood_test: FloodTest, kind: str) -> None:
     world, before, memory = flood_test.world, flood_test.world.dropped(), flood_test.memory()
+    overruns_before = world.tap_overruns()
     sniffer = world.container_a.sniff("ethwe")
     pings = world.lab.start("A.a", "ping", "-i0.02", "-q", world.addresses["b"])
     sent = {port: flood_test.send(kind, port, COUNT) for port in PACES}
@@ -221,6 +222,9 @@ def test_flood_is_dropped_and_counted_without_disrupting_traffic_or_leaking(floo
         # The firewall counts each GRO batch once, before it is segmented.
         assert counted("Guard input") >= COUNTED_MIN * sent[VXLAN_PORT] / SEGMENTS
     elif kind in ("replayed", "reordered", "forged"):
-        assert counted("Programs", "Sleeve false probes") >= COUNTED_MIN * sent[VXLAN_PORT]
+        # The capture includes path probes, which the eBPF programs pass to the sleeve process. It reports its counters
+        # only every two seconds, and never sees the probes that overflow the TAP device's queue.
+        expected = COUNTED_MIN * sent[VXLAN_PORT] - (world.tap_overruns() - overruns_before)
+        eventually(lambda: counted("Programs", "Sleeve false probes") >= expected, "the VXLAN drop counters")
     else:
         assert counted("Programs") >= REASON_SHARE_MIN * sent[VXLAN_PORT], "the rest is not valid VXLAN"
