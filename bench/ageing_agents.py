@@ -27,7 +27,7 @@ from bench.start_up import memory_mb
 
 CYCLES, FIRST_CYCLES = 20_000, 1_000
 TIMED_CYCLES = 250
-"""The attach time is the median of this many cycles before each measurement."""
+"""Each time is the median of this many cycles before each measurement."""
 REST_S = 35
 """Longer than addresses are reserved for exited containers, and than their announcements are repeated."""
 GROWTH_MAX = 1.2
@@ -54,11 +54,13 @@ name = "c"
 
 def age(lab: Lab, cycles: range) -> dict[str, float]:
     """Run some cycles, and return the figures of both hosts together."""
-    attach_ms = []
+    attach_ms, detach_ms = [], []
     for number in cycles:
         host, container = HOSTS[number % len(HOSTS)], f"{number:064x}"
         attach_ms.append(_cni_ms(lab, host, "ADD", container))
-        _cni_ms(lab, host, "DEL", container)
+        detach_ms.append(_cni_ms(lab, host, "DEL", container))
+        if (number + 1) % FIRST_CYCLES == 0:
+            print(f"{number + 1} cycles", file=sys.stderr)
     time.sleep(REST_S)
     pids = list(lab_kernel.processes([lab.namespace(host) for host in HOSTS]))
     directories = [Path(lab.environment(host)["WEAVE_DATA_DIR"]) for host in HOSTS]
@@ -72,6 +74,7 @@ def age(lab: Lab, cycles: range) -> dict[str, float]:
         "journal, kB": size_kb(JOURNAL_FILE),
         HISTORY: size_kb(HISTORY_FILE),
         "attach time, ms": statistics.median(attach_ms[-TIMED_CYCLES:]),
+        "detach time, ms": statistics.median(detach_ms[-TIMED_CYCLES:]),
     }
 
 

@@ -334,10 +334,11 @@ class Programs:
         """Remove an interface's subnets, policies and learned MAC addresses. Call this before deleting the interface,
         or frames would be redirected to it and lost."""
         self.set_membership(ifindex, FREE)
-        for key, value in tuple(self._items("macs", 8, 8)):
-            peer, index = struct.unpack("<II", value)
-            if not peer and index == ifindex:
-                syscall.map_delete(self._maps["macs"], key)
+        # The map also holds the containers that have left other hosts, so it is large in an old network.
+        for keys, places in tuple(syscall.map_batches(self._maps["macs"], 8, 8)):
+            for (key,), place in zip(struct.iter_unpack("8s", keys), struct.iter_unpack("<II", places), strict=True):
+                if place == (0, ifindex):
+                    syscall.map_delete(self._maps["macs"], key)
         self.policy.remove_port(ifindex)
 
     def macs(self) -> dict[str, tuple[ShortId | None, int]]:

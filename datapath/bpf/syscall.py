@@ -120,8 +120,8 @@ def map_next_key(map_fd: int, key: bytes | None, key_size: int) -> bytes | None:
     return following.raw
 
 
-def map_values(map_fd: int, key_size: int, value_size: int) -> Iterator[bytes]:
-    """Yield all values of a hash map in concatenated batches; 100,000 take a few milliseconds. Raises: OSError."""
+def map_batches(map_fd: int, key_size: int, value_size: int) -> Iterator[tuple[bytes, bytes]]:
+    """Yield a hash map in batches of concatenated keys and values; 100,000 take a few milliseconds. Raises: OSError."""
     keys, values = (ctypes.create_string_buffer(BATCH_SIZE * size) for size in (key_size, value_size))
     position, is_last = ctypes.create_string_buffer(4), False
     pointers = (ctypes.addressof(position), ctypes.addressof(keys), ctypes.addressof(values))
@@ -135,7 +135,7 @@ def map_values(map_fd: int, key_size: int, value_size: int) -> Iterator[bytes]:
         except FileNotFoundError:
             is_last = True
         count: int = struct.unpack_from("<I", request, 32)[0]
-        yield values.raw[: count * value_size]
+        yield keys.raw[: count * key_size], values.raw[: count * value_size]
         in_batch = pointers[0]
 
 

@@ -42,7 +42,7 @@ def usage(map_fd: int) -> Usage:
     """
     since = (time.clock_gettime_ns(time.CLOCK_MONOTONIC) >> SECONDS_SHIFT) - RECENT_SECONDS
     by_time: Counter[int] = Counter()
-    for values in syscall.map_values(map_fd, KEY_SIZE, FLOW_SIZE):
+    for _, values in syscall.map_batches(map_fd, KEY_SIZE, FLOW_SIZE):
         words = memoryview(values).cast("I")
         by_time.update(itertools.compress(words[SEEN_AT::FLOW_WORDS], words[CALLER_AT::FLOW_WORDS]))
     return Usage(sum(count for seen, count in by_time.items() if seen >= since), syscall.map_shape(map_fd)[3])
