@@ -315,7 +315,7 @@ class Replica:
                 self.reconciler.started,
             ),
             LinkUp: (mesh.dialler.link_up, mesh.sessions.link_up),
-            DialFailed: (mesh.dialler.dial_failed,),
+            DialFailed: (mesh.dial_failed,),
             LinkDown: (mesh.sessions.link_down,),
             Received: (self._received,),
             ProtocolViolated: (mesh.sessions.protocol_violated,),

@@ -147,7 +147,7 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
     if count > 2 and not is_line and entropy.random() < MISSING_PATHS_PROBABILITY:
         walls = _graph(entropy, count)
     if entropy.random() < NAT_PROBABILITY and profile != "cluster":
-        hosts = _add_nats(entropy, hosts, walls)
+        hosts = add_lans(random.Random(f"{seed}/lans"), _add_nats(entropy, hosts, walls))
     if entropy.random() < MIXED:
         hosts = tuple(replace(host, release=entropy.choice((TODAY, NEXT))) for host in hosts)
     hosts = tuple(replace(host, starts=not shape.late or entropy.random() >= shape.late) for host in hosts)
@@ -231,6 +231,19 @@ def start_span(number: int, count: int) -> tuple[int, int]:
         return 0, PROFILE_SHAPES["autoscaling"].faults_ms[0]
     begin_ms = number // WAVE_SIZE * WAVE_EVERY_MS
     return begin_ms, begin_ms + WAVE_MS
+
+
+def add_lans(entropy: random.Random, hosts: tuple[HostSpec, ...]) -> tuple[HostSpec, ...]:
+    """Distribute the hosts behind NATs over two LANs, if there are several. They must discover each other there."""
+    natted = [index for index, spec in enumerate(hosts) if spec.behind_nat]
+    if len(natted) < 2:
+        return hosts
+    return tuple(
+        replace(spec, lan=entropy.choice("aab"), targets=tuple(other for other in spec.targets if other not in natted))
+        if spec.behind_nat
+        else spec
+        for spec in hosts
+    )
 
 
 def _families(entropy: random.Random, universe: str, *, kernels: bool) -> str:

@@ -105,6 +105,10 @@ class HostSpec:
     """
     ephemeral_ms: int = 0
     """For an ephemeral host, how long it may be unreachable before it is removed; otherwise 0."""
+    lan: str = ""
+    """The name of its LAN, whose hosts reach each other without NAT; empty for none."""
+    also_at: tuple[HostIndex, ...] = ()
+    """Hosts at other sites whose private addresses this host has on its own LAN."""
 
 
 @dataclass(frozen=True, slots=True)

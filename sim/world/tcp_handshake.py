@@ -68,6 +68,7 @@ class TcpHandshakes:
             before.is_finished = True
         name, _, port = target.partition(":")
         other = self._by_address.get(name)
+        other = other and self._hosts[self._network.lans.reached(host.index, other.index)]
         if other is None or other.config.port != (int(port) if port else host.config.port):
             attempt = self._in_progress[host.index, target] = Call(host, host.life, host, target)
             self._schedule(NO_ROUTE_US, lambda: self._fail(attempt, "no route to host", Problem.HOST_UNREACHABLE))
@@ -83,7 +84,7 @@ class TcpHandshakes:
             return False
         near = connection.ends[0]
         host.links[end.link] = (connection, end)
-        self._apply(host, _link_up(host, end, connection, self._source_address(near), None))
+        self._apply(host, _link_up(host, end, connection, self._source_address(near, end), None))
         return True
 
     def _send_syn(self, attempt: Call) -> None:
@@ -103,7 +104,7 @@ class TcpHandshakes:
             attempt.is_finished
             or other.is_powered_off
             or other.clock.is_stopped
-            or self._network.nat(other.index) is not None
+            or self._network.nat(other.index, attempt.host.index) is not None
         ):
             return
         life = other.life
@@ -126,7 +127,7 @@ class TcpHandshakes:
         near, far = _new_end(host, host.life), _new_end(other, other_life)
         connection = self._network.connect(near, far)
         host.links[near.link] = (connection, near)
-        remote = HostPort(address_of(other.index), other.config.port)
+        remote = HostPort(attempt.target.partition(":")[0], other.config.port)
         connection.key = common[0]
         self._apply(host, _link_up(host, near, connection, remote, attempt.target))
 
@@ -141,9 +142,9 @@ class TcpHandshakes:
         if self._in_progress.get(key) is attempt:
             del self._in_progress[key]
 
-    def _source_address(self, near: End) -> HostPort:
+    def _source_address(self, near: End, far: End) -> HostPort:
         """Return the source address of a connection, as the acceptor sees it."""
-        is_behind_nat = self._network.nat(near.host) is not None
+        is_behind_nat = self._network.nat(near.host, far.host) is not None
         address = nat_address_of(near.host) if is_behind_nat else address_of(near.host)
         return HostPort(address, FIRST_EPHEMERAL_PORT + near.link % FIRST_EPHEMERAL_PORT)
 

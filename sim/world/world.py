@@ -51,6 +51,7 @@ from core.events import (
 )
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
+from core.health.problems import Problem
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
     ContainerAddress,
@@ -175,6 +176,8 @@ class World:
         host.replica = (host.make or self._make_replica)(host.config, recovered, entropy)
         self.apply(host, Started())
         self.later(host, SERVER_US, DnsServerStarted())
+        if underlay := self.network.lans.underlay(host.index):
+            self.later(host, NOTIFY_US, underlay)
         self._poll_containers(host, host.life)
         if host.config.datapath and len(self.hosts) > host.config.full_mesh_max:
             self._report_traffic(host, host.life)
@@ -311,7 +314,8 @@ class World:
         if host.is_paused:
             host.backlog.append(lambda: self.went_down(end, reason))
         elif host.links.pop(end.link, None) is not None:
-            self.apply(host, LinkDown(end.link, reason))
+            code = Problem.CONNECTION_CLOSED if reason == "EOF" else Problem.UNKNOWN
+            self.apply(host, LinkDown(end.link, reason, code))
 
     def is_powered_off(self, host: int) -> bool:
         """Return whether a machine is powered off."""
