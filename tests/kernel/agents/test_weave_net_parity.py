@@ -104,18 +104,16 @@ def test_attach_and_ps_print_weave_nets_output_and_warn_on_stderr(lab: Lab) -> N
 
 
 def test_http_port_serves_reads_and_refers_writes_to_the_unix_socket(lab: Lab) -> None:
-    requests, compatibilities = [], []
+    requests, root_only = [], []
     for line in PARITY.read_text().partition("\n## HTTP\n")[2].splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]
         for method, path in re.findall(r"`(GET|POST|PUT|DELETE) (/\S*)`", cells[0]):
             filled = path.replace("{plen}", "24").replace("{ip}", "10.34.9.0").replace("{id}", "x")
             requests.append((HTTP, method, filled.replace("{container}", "x"), ""))
-            compatibilities.append(cells[1])
+            root_only.append(cells[2].startswith("Root only"))
     assert len(requests) > 25, "the table was not found"
-    for request, compatibility, (status, text) in zip(
-        requests, compatibilities, send_requests(lab, *requests), strict=True
-    ):
-        if compatibility == "same":
+    for request, is_root_only, (status, text) in zip(requests, root_only, send_requests(lab, *requests), strict=True):
+        if not is_root_only:
             assert status == 200 or request[2] in ("/proxyaddrs", "/dns-address", "/dns-address-port"), (request, text)
         else:
             assert (status, "curl --unix-socket" in text) == (403, True), (request, text)

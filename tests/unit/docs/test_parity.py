@@ -27,6 +27,11 @@ def rows(title: str) -> Iterator[tuple[tuple[str, ...], str]]:
             yield tuple(re.findall("`([^`]+)`", cells[0])), cells[1]
 
 
+def test_rows_marked_same_have_no_note() -> None:
+    """A note describes a difference, so its row needs another status."""
+    assert re.findall(r"^.*\| same \| [^|]+\|$", PARITY.read_text().partition("\n## Commands\n")[2], re.M) == []
+
+
 def test_command_table_matches_the_implemented_and_removed_commands() -> None:
     listed = {name: status for names, status in rows("Commands") for name in names}
     assert set(cli.REMOVED) <= set(listed)
