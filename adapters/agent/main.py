@@ -46,9 +46,6 @@ from adapters.agent.kernel.address_prober import AddressProber
 from adapters.agent.kernel.device_readiness import DeviceReadiness
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.kubernetes.cluster_change import prepare_node
-from adapters.agent.kubernetes.migration.kernel import Kernel
-from adapters.agent.kubernetes.migration.parts import migration_parts
-from adapters.agent.kubernetes.migration.switch import Switch, await_switch
 from adapters.agent.kubernetes.node_agent import node_agent
 from adapters.agent.kubernetes.parts import node_parts
 from adapters.agent.lifecycle.configuration import Configuration
@@ -59,7 +56,11 @@ from adapters.agent.lifecycle.startup import Start
 from adapters.agent.loop import Loop, StateMachine
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.transport import Transport
-from adapters.agent.migration import MigrationPart
+from adapters.agent.migration.gateway import MigrationPart
+from adapters.agent.migration.kubernetes.kernel import Kernel
+from adapters.agent.migration.kubernetes.parts import migration_parts
+from adapters.agent.migration.kubernetes.switch import Switch, await_switch
+from adapters.agent.migration.stale_flows import StaleFlows
 from adapters.agent.part import AgentPart, Alarm, StartError
 from adapters.agent.requests import Requests
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
@@ -70,7 +71,6 @@ from adapters.agent.runtimes.connector import Connector
 from adapters.agent.runtimes.docker.parts import container_parts
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
-from adapters.agent.stale_flows import StaleFlows
 from adapters.agent.status_reader import StatusReader
 from adapters.agent.storage.journal import HISTORY_FILE, Journal
 from adapters.agent.storage.recorder import RecordedReplica, Recorder, Recording

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.stale_flows import ROUNDS
+from adapters.agent.migration.stale_flows import ROUNDS
 from tests.docker.systemd_host import NEEDS
 from tests.migration.hosts import namespace_hosts
 from tests.migration.network import IMAGE, PASSWORD, SCRIPT, Host, Network, add_unit, drop_input, on_all

@@ -2,7 +2,7 @@
 
 The gateway is an extra Weave Net router, in a container on the first migrated host. It has its own network namespace,
 so it conflicts with nothing on the host. It owns no addresses and makes only outbound connections, so no firewall has
-to change. The agent connects it to the bridge (`adapters/agent/migration.py`).
+to change. The agent connects it to the bridge (`adapters/agent/migration/gateway.py`).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Connects to a Weave Net router as a new peer, completes the handshake, and disconnects.
 
 During a migration, the agent uses this to cause a topology change, which makes Weave Net's routers flush their stale
-forwarding flows (`adapters/agent/stale_flows.py`). No gossip or frames are exchanged.
+forwarding flows (`adapters/agent/migration/stale_flows.py`). No gossip or frames are exchanged.
 
 Source: version 2 of the protocol in Weave Net's `mesh/protocol.go` and `mesh/protocol_crypto.go`.
 """

@@ -19,7 +19,7 @@ import socket
 from collections.abc import Callable, Sized
 from pathlib import Path
 
-from adapters.agent.migration import gateway_process
+from adapters.agent.migration.gateway import gateway_process
 from adapters.agent.part import AgentPart
 from adapters.shared.password import VARIABLE
 from adapters.shared.weave_net.api import TIMEOUT_S, RouterApi

@@ -15,12 +15,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from adapters.agent.kubernetes.api_client import ApiError, pause
-from adapters.agent.kubernetes.migration import old_add_on
-from adapters.agent.kubernetes.migration.cluster import DONE
-from adapters.agent.kubernetes.migration.state import NodeState
-from adapters.agent.kubernetes.migration.switch import Switch
 from adapters.agent.kubernetes.node_agent import SubmitCommand
 from adapters.agent.loop import Loop
+from adapters.agent.migration.kubernetes import old_add_on
+from adapters.agent.migration.kubernetes.cluster import DONE
+from adapters.agent.migration.kubernetes.state import NodeState
+from adapters.agent.migration.kubernetes.switch import Switch
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni.install import InstallError, plugin_directory
 from adapters.shared.command_line import Failure

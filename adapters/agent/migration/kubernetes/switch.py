@@ -28,14 +28,14 @@ from typing import TypeVar
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, pause
 from adapters.agent.kubernetes.api_credentials import load_api_access
 from adapters.agent.kubernetes.api_objects import PENDING, REQUESTED
-from adapters.agent.kubernetes.migration import old_add_on, sandboxes, state
-from adapters.agent.kubernetes.migration.cluster import SWITCHING, Cluster, Role
-from adapters.agent.kubernetes.migration.kernel import Kernel
-from adapters.agent.kubernetes.migration.old_add_on import Router
-from adapters.agent.kubernetes.migration.state import NodeState, OldPod
-from adapters.agent.kubernetes.migration.weave_net_check import refuse_weave_net
 from adapters.agent.kubernetes.node_agent import PODS
-from adapters.agent.migration import gateway_netns
+from adapters.agent.migration.gateway import gateway_netns
+from adapters.agent.migration.kubernetes import old_add_on, sandboxes, state
+from adapters.agent.migration.kubernetes.cluster import SWITCHING, Cluster, Role
+from adapters.agent.migration.kubernetes.kernel import Kernel
+from adapters.agent.migration.kubernetes.old_add_on import Router
+from adapters.agent.migration.kubernetes.state import NodeState, OldPod
+from adapters.agent.migration.kubernetes.weave_net_check import refuse_weave_net
 from adapters.agent.part import StartError
 from adapters.agent.runtimes.cni.install import InstallError, plugin_directory
 from adapters.shared.command_line import Failure

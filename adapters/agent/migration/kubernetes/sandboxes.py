@@ -16,7 +16,7 @@ from dataclasses import replace
 from adapters.agent.kubernetes.api_client import Json
 from adapters.agent.kubernetes.api_objects import without_uid_conflicts
 from adapters.agent.kubernetes.container_runtime import node_path
-from adapters.agent.kubernetes.migration.state import OldPod
+from adapters.agent.migration.kubernetes.state import OldPod
 from adapters.shared.command_line import Failure
 from adapters.shared.weave_net.api import Leases
 from core.events import SetWorkload

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from adapters.agent.kubernetes.migration import old_add_on
-from adapters.agent.kubernetes.migration.switch import await_switch
+from adapters.agent.migration.kubernetes import old_add_on
+from adapters.agent.migration.kubernetes.switch import await_switch
 from adapters.agent.part import StartError
 from adapters.agent.runtimes.cni.install import READY
 from adapters.shared.options.settings import parse

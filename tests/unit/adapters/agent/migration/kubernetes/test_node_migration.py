@@ -12,9 +12,9 @@ import pytest
 
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.api_objects import MIGRATION_LABEL, node_of
-from adapters.agent.kubernetes.migration import old_add_on, sandboxes, state
-from adapters.agent.kubernetes.migration.remote_pods import RemotePods
-from adapters.agent.kubernetes.migration.state import NodeState, OldPod
+from adapters.agent.migration.kubernetes import old_add_on, sandboxes, state
+from adapters.agent.migration.kubernetes.remote_pods import RemotePods
+from adapters.agent.migration.kubernetes.state import NodeState, OldPod
 from adapters.agent.part import StartError
 from adapters.shared.command_line import Failure
 from adapters.shared.weave_net import firewall

@@ -13,9 +13,9 @@ import os
 from adapters.agent.kubernetes import uninstall
 from adapters.agent.kubernetes.api_client import MISSING, ApiClient, ApiError, Json, metadata_of
 from adapters.agent.kubernetes.api_credentials import load_api_access
-from adapters.agent.kubernetes.migration.cluster import PEER_LIST
 from adapters.agent.kubernetes.node_agent import NAMESPACES
 from adapters.agent.kubernetes.range_division import CONFIG_MAPS_PATH, NAME, NAMESPACE
+from adapters.agent.migration.kubernetes.cluster import PEER_LIST
 from adapters.agent.part import StartError
 from adapters.agent.runtimes.cni.install import READY
 from adapters.shared.options.kubernetes import FLAG, KubernetesOptions

@@ -12,13 +12,13 @@ import asyncio
 import contextlib
 
 from adapters.agent.kubernetes.api_client import ApiClient
-from adapters.agent.kubernetes.migration.adoption import Adoption
-from adapters.agent.kubernetes.migration.kernel import Uplink
-from adapters.agent.kubernetes.migration.remote_pods import RemotePods
-from adapters.agent.kubernetes.migration.switch import Switch
 from adapters.agent.kubernetes.node_agent import NodeAgent, SubmitCommand
 from adapters.agent.loop import Loop
-from adapters.agent.migration import POLL_S, gateway_netns
+from adapters.agent.migration.gateway import POLL_S, gateway_netns
+from adapters.agent.migration.kubernetes.adoption import Adoption
+from adapters.agent.migration.kubernetes.kernel import Uplink
+from adapters.agent.migration.kubernetes.remote_pods import RemotePods
+from adapters.agent.migration.kubernetes.switch import Switch
 from adapters.agent.part import AgentPart
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net.api import RouterApi
