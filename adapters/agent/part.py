@@ -1,8 +1,8 @@
 """Defines `AgentPart`, the base class of the agent's I/O components, such as its HTTP server and its watchers.
 
-`main` lists the components, starts them in order (all or none), and closes them in reverse order. A component overrides
-only the methods that it needs, and receives its dependencies through its constructor. Adding a container runtime, a web
-page or a watcher therefore takes one directory and one line in `main`.
+`wiring/` lists the components. `main` starts them in order (all or none), and closes them in reverse order. A component
+overrides only the methods that it needs, and receives its dependencies through its constructor. Adding a container
+runtime, a web page or a watcher therefore takes one directory and one line in `wiring/`.
 
 Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`). `core/component.py` is the equivalent
 for the agent's state machine.

@@ -30,8 +30,8 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
 """What each package may import besides the standard library."""
 CLUSTER_ENGINE = "sim/explore/dask_cluster.py"
 """Campaigns may run on a Dask cluster. Dask is an optional extra, so it is imported only on demand."""
-COMPOSITION_ROOT = "adapters/agent/main.py"
-"""The only adapter that may import the datapath."""
+COMPOSITION_ROOT = "adapters/agent/wiring/"
+"""The only directory of adapters that may import the datapath."""
 COMMAND = "adapters/command/cli.py"
 """May import the simulator, but only lazily, to run the simulator's command."""
 SHARED = "shared"
@@ -139,7 +139,7 @@ def _other_program(path: str, item: Import) -> str:
 
 
 def _is_exception(path: str, top: str, item: Import) -> bool:
-    if path == COMPOSITION_ROOT:
+    if path.startswith(COMPOSITION_ROOT):
         return top == "datapath"
     if path == CLUSTER_ENGINE:
         return top == "distributed" and item.is_lazy

@@ -42,7 +42,8 @@ def test_source_tree_follows_the_import_and_determinism_rules() -> None:
         ("adapters/agent/mesh/agent.py", "import datapath.devices.bridge_and_vxlan"),
         ("adapters/command/x.py", "from adapters.agent.loop import Loop"),
         ("adapters/command/x.py", "def f():\n    from adapters import agent"),
-        ("adapters/agent/main.py", "from adapters.docker_proxy.rewrite_create import rewrite"),
+        ("adapters/agent/main.py", "from datapath.driver import Driver"),
+        ("adapters/agent/wiring/host.py", "from adapters.docker_proxy.rewrite_create import rewrite"),
         ("adapters/shared/x.py", "import adapters.command.common"),
         ("adapters/command/common.py", "def f():\n    import sim.cli"),
         ("adapters/x.py", "import pyroute2"),
@@ -67,7 +68,7 @@ def test_import_that_violates_the_layering_is_reported(path: str, source: str) -
         ("crdt/x.py", "import heapq\nfrom sortedcontainers import SortedDict\nfrom crdt.fact import Fact"),
         ("core/x.py", "import msgpack\nfrom crdt.fact import Fact\nfrom core.types import Cidr"),
         ("datapath/x.py", "import os\nimport msgpack\nfrom core.types import Cidr"),
-        ("adapters/agent/main.py", "import asyncio\nfrom datapath.driver import Driver"),
+        ("adapters/agent/wiring/host.py", "import asyncio\nfrom datapath.driver import Driver"),
         ("adapters/agent/x.py", "from adapters.agent import main\nfrom adapters.shared.log import Log"),
         (
             "adapters/command/cli.py",

@@ -6,15 +6,15 @@ import os
 import sys
 from pathlib import Path
 
-from adapters.agent import main
 from adapters.agent.runtimes.cni import install as cni
 from adapters.agent.runtimes.netavark import install as netavark
+from adapters.agent.wiring import host
 from adapters.shared.command_line import Failure, show
 
 
 def setup(_args: list[str]) -> int:
     """Check the prerequisites of `weave launch`; there are no images to pull. Raises: Failure."""
-    missing = main.lacking()
+    missing = host.lacking()
     if missing:
         raise Failure("\n".join(missing))
     print("This host meets all requirements; there is nothing to download. Next: weave launch", file=sys.stderr)

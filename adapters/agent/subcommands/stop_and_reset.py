@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 
-from adapters.agent import main
 from adapters.agent.children.handover import stop_processes
 from adapters.agent.storage.journal_file import JournalError
 from adapters.agent.subcommands import docker_containers
+from adapters.agent.wiring import cleanup
 from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.docker.proxy import STATIC_ADDRESSES_FILE
 from adapters.shared.last_launch import last_settings, record_data_directory
@@ -18,7 +18,7 @@ def stop(_args: list[str]) -> int:
     """Stop the helper processes, which would otherwise wait for the next agent."""
     runtime = runtime_directory(os.environ)
     # A previous agent's sleeve runs until its successor is ready, and the agent may have exited before that.
-    main.stop_leftovers(runtime)
+    cleanup.stop_leftovers(runtime)
     stop_processes(runtime)
     try:
         docker_containers.restore_dns_servers(last_settings())
@@ -41,7 +41,7 @@ def reset(_args: list[str]) -> int:
 def uninstall(_args: list[str]) -> int:
     """Make containers independent of weavenet, because its package is being removed. Raises: Failure."""
     settings = last_settings()
-    main.stop_leftovers(settings.runtime)
+    cleanup.stop_leftovers(settings.runtime)
     stop_processes(settings.runtime)
     docker_containers.release(settings)
     return 0
@@ -50,9 +50,9 @@ def uninstall(_args: list[str]) -> int:
 def remove_all(settings: Settings) -> None:
     """Remove all processes, kernel objects and state that agents with these settings have left. Raises: Failure."""
     stop_processes(settings.runtime)
-    main.stop_leftovers(settings.runtime)
+    cleanup.stop_leftovers(settings.runtime)
     try:
-        main.reset(settings)
+        cleanup.reset(settings)
     except JournalError as error:
         raise Failure(str(error)) from error
     except OSError as error:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent import main as agent
+from adapters.agent.wiring.host import diagnose_host
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared.options.settings import parse as parse_options
@@ -38,7 +38,7 @@ def lab() -> Iterator[Lab]:
 def diagnose(lab: Lab, *options: str) -> tuple[Finding, ...]:
     """Return the findings on A, as if it had last been launched with `options`."""
     env = {"WEAVE_RUNTIME_DIR": str(lab_kernel.directory(NAME, "A") / "run")}
-    return run_in(str(lab.namespace("A").path), lambda: tuple(agent.diagnose_host(parse_options(options, env))))
+    return run_in(str(lab.namespace("A").path), lambda: tuple(diagnose_host(parse_options(options, env))))
 
 
 def finding_text(lab: Lab, what: str, verdict: str, *options: str) -> str:

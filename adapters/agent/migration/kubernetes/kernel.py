@@ -1,6 +1,6 @@
 """Declares the interfaces through which a node's migration from Weave Net reads and changes network devices.
 
-`adapters.agent.main` supplies the implementations from `datapath`.
+`adapters.agent.wiring.migration` supplies the implementations from `datapath`.
 """
 
 from __future__ import annotations

@@ -40,6 +40,6 @@ def test_agent_validates_options_before_checking_for_root(
 def test_setup_fails_and_lists_missing_host_requirements(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("adapters.agent.main.lacking", lambda: ("no vxlan", "no nftables"))
+    monkeypatch.setattr("adapters.agent.wiring.host.lacking", lambda: ("no vxlan", "no nftables"))
     assert main(["setup"]) == 1
     assert capsys.readouterr() == ("", "no vxlan\nno nftables\n")

@@ -12,9 +12,11 @@ import aiohttp
 
 from adapters.agent.http.server import HttpServer
 from adapters.agent.http.status_routes import StatusRoutes
-from adapters.agent.main import user_facing_parts
+from adapters.agent.migration.startup import Migration
 from adapters.agent.part import AgentPart
 from adapters.agent.requests import Requests
+from adapters.agent.wiring.migration import MIGRATION_KERNEL
+from adapters.agent.wiring.user_facing import user_facing_parts
 from adapters.shared.log import Log
 from adapters.shared.options.settings import parse
 from core.effects import Answer, Ok
@@ -82,7 +84,10 @@ def with_server(
 
     async def run() -> None:
         log = Log(None, io.StringIO())
-        backend.parts = user_facing_parts(parse((*off, *args), env), playbook.replica, backend, backend, backend, log)  # type: ignore[arg-type]  # a fake
+        settings, migration = parse((*off, *args), env), Migration(MIGRATION_KERNEL)
+        backend.parts = user_facing_parts(
+            settings, playbook.replica, backend, backend, backend, log, migration=migration
+        )  # type: ignore[arg-type]  # a fake
         server = backend.part(HttpServer)
         await server.start()
         try:

@@ -1,0 +1,74 @@
+"""Removes what agents have left on this host, for `weave stop`, `weave reset` and a node that has changed clusters."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from adapters.agent.children.handover import SLEEVE, stop_processes
+from adapters.agent.runtimes.cni.install import READY
+from adapters.agent.storage.journal import HISTORY_FILE, Journal
+from adapters.shared import saved_config
+from adapters.shared.options.settings import FEATURES, Settings
+from adapters.shared.peer_name import JOURNAL_FILE, delete_peer_name
+from datapath.devices import container_interfaces, interfaces, tap
+from datapath.driver import KernelDriver
+from datapath.firewall import dns_redirect, published_ports
+
+
+def reset(settings: Settings) -> None:
+    """Remove all kernel objects, the journal, the history, the peer name and the saved configuration.
+
+    No agent may run. Raises: JournalError.
+    """
+    # Holding the journal's lock proves that no agent is running.
+    with _journal(settings, post=lambda *_: None):
+        _remove_network(settings)
+        for file_name in (name for feature in FEATURES for name in feature.state_files):
+            (settings.data / file_name).unlink(missing_ok=True)
+        delete_peer_name(settings.data)
+        saved_config.delete(settings.data)
+
+
+def stop_leftovers(runtime: Path) -> None:
+    """Stop the sleeve and remove the DNS redirect, because no other agent will start."""
+    stop_processes(runtime, (SLEEVE,))
+    tap.set_down()
+    dns_redirect.remove()
+
+
+def discard_cluster(settings: Settings) -> None:
+    """Discard the state of a node's previous cluster, but keep its name and options. Raises: JournalError, OSError."""
+    with _journal(settings, post=lambda *_: None):
+        stop_leftovers(settings.runtime)
+        _remove_network(settings)
+
+
+def has_containers() -> bool:
+    """Return whether a container is attached. Raises: OSError."""
+    return any(link.kind == "veth" and container_interfaces.parse_alias(link.alias) for link in interfaces.interfaces())
+
+
+def _remove_network(settings: Settings) -> None:
+    """Remove all kernel objects, the journal and the history. The caller holds the journal's lock."""
+    config = settings.config
+    driver = KernelDriver(config.bridge, config.vxlan_port, docker_bridge=settings.dns_server.docker_bridge)
+    driver.remove_all()
+    published_ports.remove()
+    driver.close()
+    for name in (JOURNAL_FILE, HISTORY_FILE):
+        # Damaged files that were moved aside are next to the database files.
+        for pattern in (name, f"{name}-*", f"{name}.corrupt-*"):
+            for file in settings.data.glob(pattern):
+                file.unlink(missing_ok=True)
+    (settings.runtime / READY).unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def _journal(settings: Settings, post: Callable[..., object]) -> Iterator[Journal]:
+    journal, _ = Journal.open(settings.data / JOURNAL_FILE, settings.config.peer, post=post)
+    try:
+        yield journal
+    finally:
+        journal.close()

@@ -1,0 +1,112 @@
+"""Checks whether an agent can run on this host, and adapts its settings to what the kernel supports."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from adapters.agent.dns.process import check_address
+from adapters.agent.part import StartError
+from adapters.shared.options.settings import Settings
+from adapters.shared.options.values import mtu_min
+from adapters.shared.peer_name import JOURNAL_FILE
+from core.config import Config
+from core.defaults import MTU_OVERHEAD
+from core.health.diagnostic import Finding
+from core.kernel.desired_interfaces import dns_server_addresses
+from core.types import IPV6
+from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
+from datapath.devices import host_addresses
+from datapath.devices.routes import overlapping_route, underlay_mtu
+from datapath.firewall import agent_ports
+from datapath.firewall.overlay_firewall import unsupported_reason as why_no_guard
+
+
+def check_host(settings: Settings) -> str:
+    """Check that an agent can work on this host; return a warning, or an empty text.
+
+    Raises: StartError.
+    """
+    missing = missing_features()
+    if missing:
+        raise StartError("; ".join(missing))
+    config = settings.config
+    if config.has_password and (why := why_no_guard()):
+        raise StartError(why)
+    if config.universe is None:
+        return ""
+    if any(part.family == IPV6 for part in config.universe.parts) and not has_ipv6():
+        raise StartError(
+            f"--ipalloc-range {config.universe} includes IPv6, but IPv6 is disabled in this kernel: boot without "
+            "'ipv6.disable=1', or load the ipv6 module (CONFIG_IPV6)"
+        )
+    overlaps = [overlapping_route(str(part), ignore_device=config.bridge) for part in config.universe.parts]
+    conflicts = ", ".join(filter(None, overlaps))
+    if not conflicts:
+        return ""
+    # A host that has run before may have containers, which need their agent.
+    if settings.range_is_default and not (settings.data / JOURNAL_FILE).exists():
+        raise StartError(
+            f"Default --ipalloc-range {config.universe} overlaps with existing route on host ({conflicts}). "
+            "You must pick another range and set it on all hosts."
+        )
+    return f"--ipalloc-range {config.universe} overlaps with existing route on host: {conflicts}"
+
+
+def adapted_to_host(settings: Settings) -> Settings:
+    """Return the settings with the values that depend on the host: whether it has ESP, and the MTU."""
+    has_esp = settings.config.has_password and not why_no_esp()
+    config = replace(
+        settings.config, fastdp_ipv6=has_ipv6(), esp=has_esp, esp_ipv6=has_esp and has_ipv6() and has_esp_ipv6()
+    )
+    if settings.mtu_is_default:
+        config = replace(
+            config,
+            learns_mtu=True,
+            mtu=max(mtu_min(config.universe), underlay_mtu(config.targets, ignore_device=config.bridge) - MTU_OVERHEAD),
+        )
+    # Without a password only these rules keep containers out of the mesh, so failing to write them raises an alarm.
+    config = replace(config, guards_macs=True, guards_ports=not config.has_password or agent_ports.is_supported())
+    if config.dns:
+        addresses = dns_server_addresses(has_ipv6=has_ipv6())
+        config = replace(config, dns_server_addresses=addresses)
+    return replace(settings, config=config)
+
+
+def check_dns_address(settings: Settings) -> None:
+    """Check that the DNS server, if there is one, can listen on its address. Raises: StartError."""
+    if settings.config.dns:
+        check_address(settings.dns_server, settings.runtime, host_addresses)
+
+
+def describe_encryption(config: Config) -> Iterator[str]:
+    """Yield the log messages that tell whether and how traffic between hosts is encrypted."""
+    if config.has_password and not config.esp:
+        yield f"IPsec is unavailable, falling back to userspace encryption (sleeve): {why_no_esp()}"
+    how = "via untrusted networks is encrypted" if config.has_password else "is unencrypted"
+    yield f"Communication between peers {how}."
+
+
+def lacking() -> tuple[str, ...]:
+    """Return one line for each feature that this host lacks, with what to do; empty when an agent can run."""
+    return missing_features()
+
+
+def diagnose_host(settings: Settings) -> Iterator[Finding]:
+    """Run the checks of `weave doctor`. Any change made for a check is undone."""
+    from adapters.agent.doctor.host_checks import host_findings
+    from datapath.checks.diagnostics import LaunchSettings, kernel_findings
+
+    config = settings.config
+    case = LaunchSettings(
+        bridge=config.bridge,
+        port=config.vxlan_port,
+        mtu=0 if settings.mtu_is_default else config.mtu,
+        overhead=MTU_OVERHEAD,
+        ranges=() if config.universe is None else tuple(map(str, config.universe.parts)),
+        peers=config.targets,
+        has_password=config.has_password,
+        is_node=config.is_node,
+    )
+    yield from kernel_findings(case)
+    yield from host_findings(settings)

@@ -1,0 +1,17 @@
+"""Supplies the migration from Weave Net with its kernel operations."""
+
+from __future__ import annotations
+
+from adapters.agent.migration.kubernetes.kernel import Kernel
+from adapters.agent.migration.startup import MigrationKernel
+from datapath.devices import gateway_link
+from datapath.firewall import docker_bridge_dns
+from datapath.migration import adopted_connections, gateway_uplink, pod_adoption
+from datapath.netns import run_in
+
+MIGRATION_KERNEL = MigrationKernel(
+    node=Kernel(pod_adoption, gateway_uplink, adopted_connections.adopt),
+    link_gateway=gateway_link.ensure,
+    keep_dns_rules=docker_bridge_dns.check,
+    run_in=run_in,
+)

@@ -1,0 +1,120 @@
+"""Creates the components that serve local users and programs: the HTTP API, DNS, Docker, CNI and Kubernetes."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from adapters.agent.children.docker_plugin import docker_plugin
+from adapters.agent.children.docker_process import DisabledProcess
+from adapters.agent.children.docker_proxy import docker_proxy
+from adapters.agent.children.handover import NAMES
+from adapters.agent.dns.listeners import Listeners
+from adapters.agent.dns.process import DnsServerProcess
+from adapters.agent.dns.relays import Relays
+from adapters.agent.http.address_routes import AddressRoutes
+from adapters.agent.http.attach_routes import AttachRoutes
+from adapters.agent.http.commands import Commands
+from adapters.agent.http.dns_routes import NameRoutes
+from adapters.agent.http.history_routes import HistoryRoutes
+from adapters.agent.http.ip_routes import IpRoutes
+from adapters.agent.http.peer_routes import PeerRoutes
+from adapters.agent.http.policy_routes import PolicyRoutes
+from adapters.agent.http.server import HttpServer
+from adapters.agent.http.service_routes import ServiceRoutes
+from adapters.agent.http.status_routes import StatusRoutes
+from adapters.agent.kernel.kernel_access import KernelAccess
+from adapters.agent.kubernetes.node_agent import node_agent
+from adapters.agent.kubernetes.parts import node_parts
+from adapters.agent.lifecycle.hand_back import hand_back_at_shutdown
+from adapters.agent.loop import Loop
+from adapters.agent.migration.startup import Migration
+from adapters.agent.part import AgentPart, Alarm
+from adapters.agent.requests import Requests
+from adapters.agent.runtimes.attachment_reader import AttachmentReader
+from adapters.agent.runtimes.cni.plugin import CniPlugin
+from adapters.agent.runtimes.connector import Connector
+from adapters.agent.runtimes.docker.parts import container_parts
+from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
+from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
+from adapters.agent.status_reader import StatusReader
+from adapters.agent.storage.journal import Journal
+from adapters.agent.web_ui.event_stream import EventStream
+from adapters.agent.web_ui.live_source import LiveSource
+from adapters.agent.web_ui.past_snapshots import TopologyHistory
+from adapters.agent.web_ui.routes import WebUiRoutes
+from adapters.shared.log import Log
+from adapters.shared.options.kubernetes import KubernetesOptions
+from adapters.shared.options.settings import Settings
+from core.replica import Replica
+from datapath.devices import host_addresses
+from datapath.driver import KernelDriver
+from datapath.firewall import dns_relay
+from datapath.firewall.dns_redirect import RedirectTable
+from datapath.firewall.published_ports import PortsTable
+
+
+def user_facing_parts(
+    settings: Settings,
+    replica: Replica,
+    journal: Journal,
+    loop: Loop,
+    driver: KernelDriver,
+    log: Log,
+    *more: AgentPart,
+    migration: Migration,
+) -> list[AgentPart]:
+    """Return the components that serve local users and programs. They stop responding before the others are closed.
+
+    `more` are further components whose alarms appear in the status.
+    """
+    config, report, write_log = settings.config, loop.report, log.write
+    requests, kernel = Requests(report), KernelAccess(loop, driver)
+    if config.ephemeral_ms:
+        loop.before_stop = partial(hand_back_at_shutdown, requests.command, write_log)
+    commands, containers = Commands(requests), AttachmentReader(replica, settings, kernel)
+    connector = Connector(containers, requests.submit, report)
+    dns_server, redirect, ports = None, RedirectTable(), PortsTable(config.bridge)
+    if config.dns:
+        options, namespace = settings.dns_server, driver.dns_server_namespace
+        listeners = Listeners(options, config.dns_server_addresses, namespace, redirect, host_addresses)
+        relays = Relays(settings, dns_relay, write_log)
+        dns_server = DnsServerProcess(options, settings.runtime, listeners, report=report, log=write_log, relays=relays)
+        more = (*more, relays)
+    others = [
+        docker_proxy(settings, write_log),
+        docker_plugin(settings, write_log),
+        Alarm(redirect.alarm),
+        Alarm(ports.alarm),
+    ]
+    others += [*more, *container_parts(settings, replica, report, write_log)]
+    node = None
+    cluster = settings.of(KubernetesOptions)
+    if cluster is not None:
+        node = node_agent(cluster, replica, requests.command, report, write_log)
+        others += node_parts(node, settings, requests.command, connector, write_log)
+    others += migration.parts(
+        settings, replica, requests=requests, loop=loop, node=node, program_fds=driver.program_fds, log=write_log
+    )
+    status = StatusReader(replica, journal, dns_server, others)
+    history = HistoryRoutes(settings, replica)
+    served = [
+        StatusRoutes(status, kernel),
+        history,
+        PeerRoutes(requests),
+        AttachRoutes(settings, requests, kernel, report, replica.attachments.namespaces),
+        IpRoutes(settings, status, commands),
+        AddressRoutes(replica),
+        NameRoutes(settings, status, commands),
+        ServiceRoutes(status, commands),
+        PolicyRoutes(status, commands, containers, kernel),
+        CniPlugin(containers, requests.submit, connector, node),
+        NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), dns_server),
+        WebUiRoutes(EventStream(LiveSource(replica, status, kernel)), TopologyHistory.of(settings), history.answer),
+        *others,
+    ]
+    return [
+        requests,
+        HttpServer(settings, served, loop),
+        dns_server or DisabledProcess(NAMES, settings.runtime),
+        *served,
+    ]
