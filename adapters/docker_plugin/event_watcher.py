@@ -26,10 +26,9 @@ from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.dns_names import dns_names
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.http_client import RequestError
+from core.containers.docker_leftovers import YOUNG_S, DockerResources, find_leftovers
 from core.log_level import LogLevel, WriteLog
 
-YOUNG_S = 45.0
-"""The grace period for addresses and interfaces that Docker does not list yet, because it creates them in steps."""
 START_S = 1.0
 """How long DNS registration may delay a container's start."""
 RESTART_PAUSES_S = (0.0, 2.0, 10.0, YOUNG_S, YOUNG_S)
@@ -58,7 +57,7 @@ class Watch(EventWatcher):
         self._networks = networks
         self._default = default
         self._domain = domain
-        self._unknown_since_s: dict[str, float] = {}
+        self._missing_since_s: Mapping[str, float] = {}
         self._now_s = time.time
         self.is_set_up = asyncio.Event()
         """Set when the default network was created, or the first attempt has failed."""
@@ -182,36 +181,18 @@ class Watch(EventWatcher):
         endpoints = [name.removeprefix(ENDPOINT) for name in interfaces]
         # All networks are read, because a driver does not know its own name in Docker.
         addresses, known = in_use_on(await self._docker.networks())
-        now_s = self._now_s()
-        is_complete = True
-        for endpoint in endpoints:
-            # The agent does not report an endpoint's age, so it is counted from the first sweep that missed it.
-            if endpoint in known:
-                self._unknown_since_s.pop(endpoint, None)
-            elif endpoint in failed or self._is_old(self._unknown_since_s.setdefault(endpoint, now_s)):
-                await self._agent.gone(ENDPOINT + endpoint)
-                self._log(
-                    LogLevel.INFO, f"removed the interface of endpoint {endpoint[:12]}, which Docker no longer has"
-                )
-            else:
-                is_complete = False
-        for item in leases:
-            if item.address in addresses:
-                continue
-            # If the address was assigned after the failed release, it belongs to another container now.
-            if failed.get(item.address, 0.0) > item.since_s or self._is_old(item.since_s):
-                await self._agent.free(item.holder, item.address)
-                self._log(LogLevel.INFO, f"released {item.address}, which Docker no longer uses")
-            else:
-                is_complete = False
-        self._unknown_since_s = {item: at_s for item, at_s in self._unknown_since_s.items() if item in endpoints}
+        docker = DockerResources(known, addresses, failed)
+        leftovers = find_leftovers(endpoints, leases, docker, self._missing_since_s, self._now_s())
+        self._missing_since_s = leftovers.missing_since_s
+        for endpoint in leftovers.endpoints:
+            await self._agent.gone(ENDPOINT + endpoint)
+            self._log(LogLevel.INFO, f"removed the interface of endpoint {endpoint[:12]}, which Docker no longer has")
+        for lease in leftovers.leases:
+            await self._agent.free(lease.holder, lease.address)
+            self._log(LogLevel.INFO, f"released {lease.address}, which Docker no longer uses")
         self._networks.clear_pending_releases(failed)
-        if not is_complete:
+        if not leftovers.is_complete:
             asyncio.get_running_loop().call_later(YOUNG_S, self.free_later)
-
-    def _is_old(self, since_s: float) -> bool:
-        """Return whether the grace period has passed, after which Docker lists everything that it uses."""
-        return self._now_s() - since_s >= YOUNG_S
 
 
 def in_use_on(networks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, None], dict[str, None]]:

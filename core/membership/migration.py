@@ -70,6 +70,19 @@ class OldInterface:
     """Its host end has tc filters, beside which our programs cannot be attached."""
 
 
+@dataclass(frozen=True, slots=True)
+class DnsEntry:
+    """One address of one name in Weave Net's DNS."""
+
+    name: str
+    address: str
+    holder: str
+    """A container id, `weave:expose` or `weave:extern`."""
+    origin: str
+    """The peer that has registered it."""
+    is_deleted: bool
+
+
 class Migration:
     """Carries out the commands of a migration."""
 

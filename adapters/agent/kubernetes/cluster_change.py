@@ -21,7 +21,7 @@ import os
 import sqlite3
 from collections.abc import Awaitable, Callable
 from contextlib import closing
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -37,6 +37,7 @@ from adapters.shared.peer_name import JOURNAL_FILE
 from core.facts.keys import node_key
 from core.facts.types import NodeRecord, parse
 from core.log_level import LogLevel, WriteLog
+from core.membership.kubernetes_cluster import ClusterMembership
 from crdt.fact import Origin
 
 SAME_SERVER_S = 2.0
@@ -44,18 +45,6 @@ SAME_SERVER_S = 2.0
 OTHER_SERVER_S = 90.0
 """The same if they have changed. On a node that has just joined, kube-proxy has to start first."""
 RETRY_S = 1.0
-
-
-@dataclass(frozen=True, slots=True)
-class Membership:
-    """The contents of `CLUSTER_FILE`."""
-
-    cluster: str
-    """The identity of the cluster to which the journal belongs."""
-    server: str = ""
-    """`ApiAccess.fingerprint` of its API server; empty if unknown."""
-    former_peers: tuple[Origin, ...] = ()
-    """The agents of the cluster before that."""
 
 
 def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Callable[[], None]) -> tuple[Settings, str]:
@@ -73,15 +62,14 @@ def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Call
     except OSError as error:
         is_in_use, warning = True, f"cannot list interfaces, so the cluster's identity is not checked: {error}"
     cluster = known.cluster if is_in_use else asyncio.run(_current_cluster(access, known))
-    if cluster != known.cluster:
+    if known.has_moved_to(cluster):
         warning = f"this node has moved from cluster {known.cluster} to {cluster}; its previous state was discarded"
-        peers = tuple(origin for origin in _origins_in_journal(data) if origin.peer != settings.config.peer)
-        known = replace(known, former_peers=peers or known.former_peers)
+        known = known.leaving(_origins_in_journal(data), settings.config.peer)
         try:
             # The new identity is saved last, so that a start that is interrupted here is repeated.
             _save(data, known)
             discard()
-            _save(data, Membership(cluster, access.fingerprint(), known.former_peers))
+            _save(data, known.joined(cluster, access.fingerprint()))
         except OSError as error:
             raise StartError(f"cannot discard the state of this node's previous cluster: {error}") from error
     elif saved is None:
@@ -107,7 +95,7 @@ class ClusterChange(AgentPart):
     async def run(self) -> None:
         """Compare the identities once."""
         cluster, saved = await self._identity(), _load(self._data)
-        if saved is not None and saved.cluster != cluster:
+        if saved is not None and saved.has_moved_to(cluster):
             self._alarm = (
                 f"this node has joined another Kubernetes cluster ({cluster}), but still allocates from the IPAM ring "
                 f"of its previous cluster ({saved.cluster}), so pod addresses may be duplicated. Remove all pods from "
@@ -116,14 +104,14 @@ class ClusterChange(AgentPart):
             )
             self._log(LogLevel.WARNING, self._alarm)
             return
-        current = Membership(cluster, self._access.fingerprint(), saved.former_peers if saved else ())
+        current = ClusterMembership(cluster, self._access.fingerprint(), saved.former_peers if saved else ())
         if current != saved and (warning := await asyncio.to_thread(_try_to_save, self._data, current)):
             self._log(LogLevel.WARNING, warning)
 
 
-async def _current_cluster(access: ApiAccess, known: Membership) -> str:
+async def _current_cluster(access: ApiAccess, known: ClusterMembership) -> str:
     """Return the identity of the cluster; the known one if its API server does not respond. Raises: StartError."""
-    is_same_server = known.server in ("", access.fingerprint())
+    is_same_server = known.is_same_server(access.fingerprint())
     client, why = ApiClient(access), "no response"
     try:
         async with asyncio.timeout(SAME_SERVER_S if is_same_server else OTHER_SERVER_S):
@@ -144,22 +132,22 @@ async def _current_cluster(access: ApiAccess, known: Membership) -> str:
         await client.close()
 
 
-def _load(data: Path) -> Membership | None:
+def _load(data: Path) -> ClusterMembership | None:
     """Read the file; None if it is missing or damaged."""
     try:
         fields = json.loads((data / CLUSTER_FILE).read_bytes())
         peers = tuple(Origin(str(peer), int(incarnation)) for peer, incarnation in fields["former_peers"])
-        return Membership(str(fields["cluster"]), str(fields["server"]), peers)
+        return ClusterMembership(str(fields["cluster"]), str(fields["server"]), peers)
     except (OSError, ValueError, LookupError, TypeError):
         return None
 
 
-def _save(data: Path, membership: Membership) -> None:
+def _save(data: Path, membership: ClusterMembership) -> None:
     """Replace the file atomically. Raises: OSError."""
     atomic_write(data / CLUSTER_FILE, json.dumps(asdict(membership)).encode())
 
 
-def _try_to_save(data: Path, membership: Membership) -> str:
+def _try_to_save(data: Path, membership: ClusterMembership) -> str:
     """Save the file; return a warning if that fails."""
     try:
         _save(data, membership)
@@ -168,14 +156,14 @@ def _try_to_save(data: Path, membership: Membership) -> str:
     return ""
 
 
-def _membership_in_journal(data: Path) -> Membership | None:
+def _membership_in_journal(data: Path) -> ClusterMembership | None:
     """Return the cluster that this node has last published. Agents before 0.7.0 saved it nowhere else."""
     query = (
         "SELECT kind, body FROM facts JOIN streams ON stream = id JOIN self USING (peer) "
         "WHERE key = ? AND body IS NOT NULL ORDER BY streams.incarnation DESC"
     )
     records = (parse(kind, body) for kind, body in _query(data, query, node_key()) if isinstance(body, bytes))
-    return next((Membership(record.cluster) for record in records if isinstance(record, NodeRecord)), None)
+    return next((ClusterMembership(record.cluster) for record in records if isinstance(record, NodeRecord)), None)
 
 
 def _origins_in_journal(data: Path) -> list[Origin]:

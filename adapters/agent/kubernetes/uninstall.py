@@ -1,10 +1,6 @@
 """Cleans up a node when weavenet is removed from the cluster.
 
-The cleanup disconnects running pods, so an exiting agent performs it only if it has seen all of these happen:
-- Its DaemonSet was deleted.
-- Its RBAC permissions were revoked. Some tools briefly delete a DaemonSet to replace it.
-- The ConfigMap `weavenet-installed` was deleted at about the same time. All other objects have Weave Net's names,
-  so deleting or pruning Weave Net's manifest deletes them too.
+`core.membership.kubernetes_removal` decides whether an exiting agent does so, from the evidence that is gathered here.
 
 `kubectl replace --force` deletes and recreates all of them, which invalidates the agent's token and so looks like a
 removal. The agent therefore keeps watching until it exits. An established watch keeps working without permissions, so
@@ -28,19 +24,11 @@ from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni.install import NETWORKS, InstallError, remove_network, remove_plugin
 from adapters.shared.options.settings import runtime_directory
 from core.log_level import LogLevel, WriteLog
+from core.membership.kubernetes_removal import INSTALLED, deletes_pods, why_kept
 
 VARIABLE = "WEAVE_DAEMONSET"
 """Names the agent's DaemonSet, as `kube-system/weave-net`. Without it no node is cleaned."""
-INSTALLED = "weavenet-installed"
-"""The ConfigMap that only weavenet's manifest has."""
-TOGETHER_S = 120.0
-"""If that ConfigMap was deleted longer ago, it was not deleted with the DaemonSet."""
 MARK = "weave.removed"
-ORPHAN = "orphan"
-"""The finalizer of an object that is deleted without its pods.
-
-Source: kubernetes.io/docs/concepts/architecture/garbage-collection.
-"""
 ASK_S = 20.0
 """How long an exiting agent checks its permissions. Kubelet kills it after 30 s, and the cleanup needs time, too."""
 REFUSED_S = 10.0
@@ -97,11 +85,8 @@ class Removal(AgentPart):
 
     async def _why_kept(self) -> str:
         """Return why the deletion of the DaemonSet does not count as a removal; empty if it does."""
-        if not await self._has_lost_permissions():
-            return "it was recreated or its RBAC objects may remain"
-        if self._uninstalled_s is None or time.monotonic() > self._uninstalled_s + TOGETHER_S:
-            return f"not together with the ConfigMap {INSTALLED}"
-        return ""
+        has_lost = await self._has_lost_permissions()
+        return why_kept(has_lost_permissions=has_lost, config_map_deleted_s=self._uninstalled_s, now_s=time.monotonic())
 
     async def _has_lost_permissions(self) -> bool:
         """Return whether the agent's permissions stay revoked and no new DaemonSet appears."""
@@ -141,7 +126,8 @@ class Removal(AgentPart):
 def is_final_deletion(kind: str, daemon_set: Json) -> bool:
     """Return whether an event deletes a DaemonSet together with its pods."""
     about = metadata_of(daemon_set)
-    return (kind == "DELETED" or bool(about.get("deletionTimestamp"))) and ORPHAN not in (about.get("finalizers") or ())
+    is_terminating, finalizers = bool(about.get("deletionTimestamp")), about.get("finalizers") or ()
+    return deletes_pods(kind, is_terminating=is_terminating, finalizers=finalizers)
 
 
 def is_removed(env: Mapping[str, str]) -> bool:

@@ -31,9 +31,10 @@ from core.events import Command, FinishMigration, NameAdd, NameRemove, Prime, Se
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
 from core.log_level import LogLevel, WriteLog
-from core.membership.migration import DnsRecord, RetainedRecords, conflicting_routers, remaining, unclaimed
+from core.membership.migration import conflicting_routers, remaining, unclaimed
+from core.membership.record_copies import RecordCopies
 from core.replica import Replica
-from core.types import IPV4, PeerName, address_text, family_of
+from core.types import PeerName
 
 POLL_S = 0.5
 RETRY_S = 0.05
@@ -60,7 +61,7 @@ class MigrationPart(AgentPart):
         self._requests = requests
         self._link = link
         self._log = log
-        self._retained: RetainedRecords | None = None
+        self._copies = RecordCopies()
         self._report: OldReport | None = None
         self._report_due_s = 0.0
         self._worked_s = time.monotonic()
@@ -147,35 +148,13 @@ class MigrationPart(AgentPart):
             await self._command(SetRemainingHosts(tuple(sorted(hosts))))
 
     async def _copy_records(self, gateway: str) -> None:
-        """Copy DNS records from each network to the other.
-
-        The copies are registered under a separate owner, so no copy is copied back as if it were an original.
-
-        Weave Net's own records are registered at the gateway, too. Weave Net drops the records of a router that stops,
-        but the unmigrated hosts must keep resolving the containers of a host that is being migrated.
-        """
+        """Copy DNS records from each network to the other."""
         entries = await asyncio.to_thread(self._api.entries)
-        old = {(entry.name, entry.address) for entry in entries if entry.origin != gateway and not entry.is_deleted}
-        deleted = {(entry.name, entry.address) for entry in entries if entry.origin != gateway and entry.is_deleted}
-        at_gateway = {
-            (entry.name, entry.address) for entry in entries if entry.origin == gateway and not entry.is_deleted
-        }
-        ours, copies = set[DnsRecord](), set[DnsRecord]()
-        for record in self._replica.zone.describe():
-            if record.is_present and family_of(record.address) == IPV4:
-                (copies if record.container == COPIED_RECORDS else ours).add(
-                    (record.name, address_text(record.address))
-                )
-        now_ms = int(time.monotonic() * 1000)
-        if self._retained is None:
-            # They may be records of a host that is being migrated, such as this one.
-            self._retained = RetainedRecords()
-            self._retained.update(sorted(copies | (at_gateway - ours)), (), (), now_ms)
-        theirs = set(self._retained.update(sorted(old), deleted, ours, now_ms))
-        added = (NameAdd(COPIED_RECORDS, name, (address,)) for name, address in sorted(theirs - copies))
-        removed = (NameRemove(COPIED_RECORDS, name, (address,)) for name, address in sorted(copies - theirs))
+        plan = self._copies.plan(entries, gateway, self._replica.zone.describe(), int(time.monotonic() * 1000))
+        added = (NameAdd(COPIED_RECORDS, name, (address,)) for name, address in plan.add_here)
+        removed = (NameRemove(COPIED_RECORDS, name, (address,)) for name, address in plan.remove_here)
         await asyncio.gather(*map(self._command, added), *map(self._command, removed))
-        await asyncio.to_thread(self._api.copy_records, ours | theirs, at_gateway)
+        await asyncio.to_thread(self._api.copy_records, plan.add_at_gateway, plan.remove_at_gateway)
 
     async def _command(self, command: Command) -> None:
         """A refusal, as of a name that Weave Net accepts and DNS does not, concerns only that command."""

@@ -8,9 +8,9 @@ from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from adapters.shared.http_client import BAD, exchange
-from adapters.shared.weave_net.report import MALFORMED, DnsEntry, OldReport, parse_entries, parse_report
+from adapters.shared.weave_net.report import MALFORMED, OldReport, parse_entries, parse_report
 from core.defaults import COPIED_RECORDS
-from core.membership.migration import DnsRecord
+from core.membership.migration import DnsEntry, DnsRecord
 
 TIMEOUT_S = 30.0
 """A claim of an address waits for its owner."""

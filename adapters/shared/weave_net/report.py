@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from core.membership.migration import OldPeer, Range
+from core.membership.migration import DnsEntry, OldPeer, Range
 from core.types import address_of
 
 GATEWAY_NICKNAME = "weavenet-gateway"
@@ -16,19 +16,6 @@ TRANSIENT_NICKNAME = "weavenet-transient"
 """Identifies the peer of `handshake.py`, which is not a host."""
 MALFORMED = (ValueError, KeyError, TypeError, AttributeError)
 """What the parsers raise for anything but a report."""
-
-
-@dataclass(frozen=True, slots=True)
-class DnsEntry:
-    """One address of one name."""
-
-    name: str
-    address: str
-    holder: str
-    """A container id, `weave:expose` or `weave:extern`."""
-    origin: str
-    """The peer that has registered it."""
-    is_deleted: bool
 
 
 @dataclass(frozen=True, slots=True)

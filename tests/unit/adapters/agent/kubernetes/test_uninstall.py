@@ -11,6 +11,7 @@ import pytest
 from adapters.agent.kubernetes import uninstall
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.uninstall import MARK, VARIABLE, Removal, empty, is_final_deletion, is_removed
+from core.membership import kubernetes_removal
 from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer, fixed_response
 
 DAEMON_SET = {"name": "weave-net", "uid": "1"}
@@ -106,5 +107,5 @@ def test_node_is_kept_if_only_the_objects_of_weave_nets_manifest_are_deleted(tmp
 def test_node_is_kept_if_the_config_map_was_deleted_long_before(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(uninstall, "TOGETHER_S", 0.0)
+    monkeypatch.setattr(kubernetes_removal, "TOGETHER_S", 0.0)
     assert not is_cleaned_after(tmp_path, 401, ["DELETED"])
