@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from adapters.shared.options import newer_options
+from adapters.shared.proc_stat import read_stat
 
 STOP_TIMEOUT_S = 20.0
 """The journal may have to finish a commit on a slow disk."""
@@ -110,19 +111,14 @@ def _read_options(file: Path) -> list[str]:
 
 def _start_time(pid: int) -> str:
     """Return a process's start time in clock ticks; empty if it does not exist."""
-    fields = _stat(pid)
-    return fields[19] if len(fields) > 19 else ""
+    try:
+        return str(read_stat(pid).start_ticks)
+    except OSError:
+        return ""
 
 
 def _state(pid: int) -> str:
-    fields = _stat(pid)
-    return fields[0] if fields else ""
-
-
-def _stat(pid: int) -> list[str]:
     try:
-        text = Path(f"/proc/{pid}/stat").read_text()
+        return read_stat(pid).state
     except OSError:
-        return []
-    # The command name, in parentheses, may itself contain spaces and parentheses.
-    return text.rpartition(")")[2].split()
+        return ""

@@ -38,6 +38,7 @@ from adapters.shared.children.control_socket import END, LEAVE, LEAVING, SERVE, 
 from adapters.shared.children.environment import helper_environment
 from adapters.shared.peer_credentials import peer_pid
 from adapters.shared.pidfd import pidfd_open
+from adapters.shared.proc_stat import read_stat
 from core.version import VERSION
 
 ROOT = Path(__file__).parents[3]
@@ -354,13 +355,13 @@ def _read_greeting(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
 
 
 def _wait_while_blocked(connection: socket.socket, pid: int) -> None:
-    """Wait until a process has sent data or is in neither state R nor state D. Source: proc_pid_stat(5)."""
+    """Wait until a process has sent data or is in neither state R nor state D."""
     readable = select.poll()
     readable.register(connection, select.POLLIN)
     # The process may have exited, or be in a PID namespace that is not visible here.
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         for _ in range(BLOCKED_MAX_S):
-            if readable.poll(1000) or Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2][0] not in b"DR":
+            if readable.poll(1000) or read_stat(pid).state not in ("D", "R"):
                 return
 
 

@@ -9,8 +9,6 @@ publishes which hosts still run Weave Net, and every agent shows that list in it
 from __future__ import annotations
 
 import asyncio
-import socket
-import struct
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -22,6 +20,7 @@ from adapters.agent.part import AgentPart, Audience, Entry, Route, routes_for
 from adapters.agent.requests import Requests
 from adapters.shared.http_client import connected
 from adapters.shared.options.settings import Settings
+from adapters.shared.peer_credentials import peer_pid
 from adapters.shared.weave_net.api import TIMEOUT_S, RouterApi, RouterError
 from adapters.shared.weave_net.paths import gateway_socket
 from adapters.shared.weave_net.report import OldReport
@@ -42,7 +41,6 @@ RETRY_S = 0.05
 REPORT_EVERY_S = 2.0
 QUIET_S = 5.0
 """A gateway that fails for less than this is just starting."""
-PEER_CREDENTIALS = struct.Struct("3i")
 
 EnsureLink = Callable[[str, str], bool]
 """See `datapath.devices.gateway_link.ensure`."""
@@ -191,5 +189,4 @@ def gateway_netns(api: RouterApi) -> str:
 def gateway_process(api: RouterApi) -> Path:
     """Return the directory in `/proc` of the process that serves the gateway's API. Raises: OSError."""
     with connected(api.address, TIMEOUT_S) as connection:
-        credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, PEER_CREDENTIALS.size)
-    return Path(f"/proc/{PEER_CREDENTIALS.unpack(credentials)[0]}")
+        return Path(f"/proc/{peer_pid(connection)}")

@@ -15,6 +15,8 @@ import os
 import sqlite3
 from pathlib import Path
 
+from adapters.shared.proc_stat import read_stat
+
 DATABASE = "db.sql"
 ANCESTORS_MAX = 4
 """Podman runs netavark, which runs the plugin; either may be behind a wrapper script."""
@@ -38,7 +40,7 @@ def user_dns_servers(plugin_pid: int, container: str) -> list[str]:
 def _database_of_ancestor(pid: int) -> Path | None:
     """Return the database that an ancestor of a process has open. Raises: OSError."""
     for _ in range(ANCESTORS_MAX):
-        pid = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
+        pid = read_stat(pid).parent
         for descriptor in Path(f"/proc/{pid}/fd").iterdir():
             # Descriptors are closed while they are listed.
             with contextlib.suppress(FileNotFoundError):
