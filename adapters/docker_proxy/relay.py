@@ -276,7 +276,7 @@ class Relay:
             await sink.send(data)
 
     async def _read_body(self, source: Stream, length: int) -> bytes:
-        """Read a complete body. Raises: Rejected if it is too long, Gone."""
+        """Read a complete body. Raises: Rejected if it is too long, Disconnected."""
         body, buffer = Body(length), bytearray()
         while not body.is_complete:
             data = await source.receive()

@@ -74,7 +74,7 @@ class _Section:
 
 
 def read(path: Path = OBJECT) -> Object:
-    """Read and parse the object file. Raises: BrokenObject, OSError."""
+    """Read and parse the object file. Raises: InvalidObjectFile, OSError."""
     data = path.read_bytes()
     try:
         return _parse(data)

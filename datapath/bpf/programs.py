@@ -99,7 +99,7 @@ class Programs:
     def __init__(self, vxlan_ifindex: int | None) -> None:
         """Load all programs, reusing any maps that a previous agent left on the VXLAN device.
 
-        Raises: OSError, BrokenObject.
+        Raises: OSError, InvalidObjectFile.
         """
         self._maps: dict[str, int] = {}
         self.fds: dict[str, int] = {}

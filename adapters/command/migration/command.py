@@ -24,7 +24,7 @@ STEPS = ("--first", "--finish", "--clean", "--revert", "--names", "--connect")
 
 
 def run(args: list[str]) -> int:
-    """Run the command; return the exit status. Raises: Failure, Misuse."""
+    """Run the command; return the exit status. Raises: Failure, UsageError."""
     is_dry, is_forced = "--dry-run" in args, FORCE in args
     args = [arg for arg in args if arg not in ("--dry-run", FORCE)]
     step, operands = (args[0], args[1:]) if args and args[0] in STEPS else ("", args)
