@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from adapters.agent import main as agent
+from adapters.agent.wiring.host import diagnose_host
 from adapters.shared.options.settings import parse
 from core.health.diagnostic import ERROR, Finding
 from core.kernel.objects import ContainerVeth
@@ -139,7 +139,7 @@ def test_doctor_finishes_in_time_on_a_host_with_500_interfaces_and_churn(host: H
 
     def diagnose() -> tuple[tuple[Finding, ...], float]:
         begin_s = time.thread_time()
-        return tuple(agent.diagnose_host(settings)), time.thread_time() - begin_s
+        return tuple(diagnose_host(settings)), time.thread_time() - begin_s
 
     with interface_churn(host, others=500):
         findings, cpu_s = host.run(diagnose)
