@@ -7,6 +7,7 @@ invariant. Ctrl-C keeps the results so far.
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -15,6 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from core.coverage_marks import MARKS
+from core.formats.numbers import whole_number
 from core.formats.recording import PREFIX as RECORDING
 from core.formats.text_encoding import text_of
 from sim.expected.state import Violation
@@ -248,7 +250,7 @@ def _engine(args: argparse.Namespace) -> Engine | None:
 def _seed_or_file(argument: str) -> int | Scenario:
     """Interpret an argument as a scenario file if that exists, and otherwise as a seed if it is a number."""
     path = Path(argument)
-    if argument.isdigit() and not path.exists():
+    if argument.isdigit() and not os.path.exists(path):
         try:
             return _seed(argument)
         except argparse.ArgumentTypeError as error:
@@ -367,13 +369,13 @@ def _seeds(text: str) -> range:
 
 
 def _seed(text: str) -> int:
-    if not (text.isascii() and text.isdigit()) or int(text) >= SEED_MAX:
+    if whole_number(text, 0, SEED_MAX - 1) is None:
         raise argparse.ArgumentTypeError(f"invalid seed {text!r}: expected a non-negative integer")
     return int(text)
 
 
 def _count(text: str) -> int:
-    if not (text.isascii() and text.isdigit()) or not int(text):
+    if whole_number(text, 1, sys.maxsize) is None:
         raise argparse.ArgumentTypeError(f"expected a positive integer, found {text!r}")
     return int(text)
 

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, replace
 from typing import Any, TypeVar, cast, get_args
 
+from core.formats.parse_errors import parse_error_text
 from core.formats.serialization import PlainError, codec_of, shown
 from core.ipam.address_range import universe_of
 from sim.action import HostIndex, action_name, field_types
@@ -47,7 +48,7 @@ def load(text: str) -> Scenario:
     try:
         record = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise ScenarioError(f"not JSON: {error}") from error
+        raise ScenarioError(f"not JSON: {parse_error_text(error)}") from error
     if not isinstance(record, dict):
         raise ScenarioError("not a scenario: expected an object with 'format', 'hosts' and 'steps'")
     number = record.pop("format", None)

@@ -21,6 +21,7 @@ from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.docker.unattached_containers import UNCHANGED, UnattachedContainer, off_network
 from adapters.shared.http_client import exchange
 from core.defaults import DOCKER_ADDRESS
+from core.formats.numbers import whole_number
 
 if TYPE_CHECKING:
     import ssl
@@ -242,7 +243,7 @@ def _checked(daemon: str) -> str:
     host, colon, port = daemon.removeprefix("tcp://").rstrip("/").rpartition(":")
     if not colon:
         host, port = port, str(PORT_DEFAULT)
-    if not daemon.startswith("tcp://") or not port.isdigit() or int(port) > PORT_MAX:
+    if not daemon.startswith("tcp://") or whole_number(port, 0, PORT_MAX) is None:
         raise DockerError(0, f"invalid Docker address {daemon}: expected unix:///PATH or tcp://HOST:PORT")
     if not _is_local(host.strip("[]")):
         hint = f"set DOCKER_HOST={DOCKER_ADDRESS} on the host of the container"

@@ -10,6 +10,7 @@ import math
 from pathlib import Path
 from typing import Any
 
+from core.formats.parse_errors import parse_error_text
 from core.formats.text_encoding import text_of
 
 
@@ -37,7 +38,7 @@ def read_json(text: str) -> Any:
     try:
         return json.loads(text, parse_float=_number, parse_constant=_number)
     except (ValueError, RecursionError) as error:
-        raise FileError(f"not JSON: {error}") from error
+        raise FileError(f"not JSON: {parse_error_text(error)}") from error
 
 
 def _number(text: str) -> float:

@@ -20,6 +20,7 @@ from typing import Any
 import yaml
 
 from adapters.shared.command_line import Failure
+from core.formats.parse_errors import parse_error_text
 from core.policy.strict_reader import invalid_port_name_reason
 
 SIZE_MAX = 1024 * 1024
@@ -51,7 +52,7 @@ def documents(path: str) -> Iterator[Any]:
     except _LineError as error:
         raise Failure(f"{path}, {error}") from error
     except (yaml.YAMLError, ValueError, RecursionError) as error:
-        why = " ".join(str(error).replace('"<unicode string>", ', "").split())
+        why = " ".join(parse_error_text(error).replace('"<unicode string>", ', "").split())
         raise Failure(f"{path} is not a valid YAML policy file: {why}") from error
     for document in parsed:
         if not isinstance(document, dict) or document.get("kind") != "List":

@@ -27,6 +27,7 @@ from core.events import NameAdd, NameLookup, NameRemove, RequestCancelled, Resto
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import name_key, port_key, text_key
 from core.facts.types import NameRecord, PortRecord, TextRecord, gone, put
+from core.formats.numbers import whole_number
 from core.kernel.plan import EXPOSED
 from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered
@@ -346,10 +347,10 @@ def port_of(text: str) -> ServicePort:
     """Read `_service._protocol=PORT[,PRIORITY[,WEIGHT]]`. Raises: ValueError."""
     service, _, numbers = text.partition("=")
     labels = service.split(".")
-    values = [int(part) if part.isascii() and part.isdigit() else -1 for part in numbers.split(",")]
+    parts = numbers.split(",")
+    values = [value for part in parts if (value := whole_number(part, 0, NUMBER_MAX)) is not None]
     is_service = len(labels) == 2 and all(label.startswith("_") and len(label) > 1 for label in labels)
-    is_good = is_service and 1 <= len(values) <= 3 and all(0 <= value <= NUMBER_MAX for value in values)
-    if not is_good or values[0] == 0:
+    if not is_service or not len(values) == len(parts) <= 3 or values[0] == 0:
         raise ValueError(
             f"{text[:64]!r} is not a valid SRV port: use _http._tcp=80 or, with priority and weight, _http._tcp=80,10,5"
         )

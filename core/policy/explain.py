@@ -10,6 +10,7 @@ from core.context import Context
 from core.events import PolicyExplain
 from core.facts.keys import workload_key
 from core.facts.types import NameRecord, WorkloadRecord
+from core.formats.numbers import whole_number
 from core.policy.bypass import REMEDY, network_text, network_towards, networks_text
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload, WorkloadId
@@ -40,7 +41,7 @@ class End:
 
 
 def explain(context: Context, registry: PolicyRegistry, tables: Tables, command: PolicyExplain) -> str:
-    """Return the answer, several lines. Raises: Unclear."""
+    """Return the answer, several lines. Raises: AmbiguousTarget."""
     protocol, port = _port(command.port)
     sources, targets = _ends(context, tables, command.source), _ends(context, tables, command.target)
     pairs = [(src, dst) for src in sources for dst in targets if is_v4(src.address) == is_v4(dst.address)]
@@ -168,8 +169,9 @@ def _title(context: Context, key: WorkloadId) -> str:
 def _port(text: str) -> tuple[int, int]:
     number, _, protocol = text.partition("/")
     kind = PROTOCOLS.get((protocol or "tcp").upper())
-    if kind is None or not (number.isascii() and number.isdigit()) or not 0 < int(number[:6]) <= PORT_MAX:
+    port = whole_number(number, 1, PORT_MAX)
+    if kind is None or port is None:
         raise AmbiguousTarget(
             f"{text[:64]!r} is not a valid port: use 1 to {PORT_MAX}, followed by /udp or /sctp unless it is TCP"
         )
-    return kind, int(number)
+    return kind, port

@@ -15,6 +15,7 @@ from core.dns.fqdn import problem_of
 from core.events import ServiceBind, ServiceRemove, ServiceSet
 from core.facts.keys import peer_key, read_link_key, service_key
 from core.facts.types import LinkRecord, PeerRecord, ServiceRecord, gone, put
+from core.formats.numbers import whole_number
 from core.services.health_checks import NONE, TCP
 from core.services.name_conflicts import conflicting_names
 from core.services.registry import EXPORT, IMPORT, PROTOCOLS, REMOVED, TARGETS_MAX, ServiceRegistry
@@ -242,4 +243,4 @@ def _targets(texts: tuple[str, ...], port: int) -> tuple[Target, ...]:
 
 
 def _is_port(text: str) -> bool:
-    return text.isascii() and text.isdigit() and 0 < int(text) <= PORT_MAX
+    return whole_number(text, 1, PORT_MAX) is not None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Iterable
 
 from aiohttp import web
@@ -15,6 +16,7 @@ from adapters.agent.status_reader import StatusReader
 from adapters.shared.options.settings import Settings
 from core.dns.fqdn import InvalidDnsName, absolute
 from core.events import NameAdd, NameLookup, NameRemove, SetNames
+from core.formats.numbers import whole_number
 from core.kernel.desired_interfaces import dns_server_for
 from core.views.status import Status
 
@@ -99,7 +101,7 @@ class NameRoutes(AgentPart):
             tuple(str(value) for value in form.getall(field, [])) for field in ("address", "port", "txt")
         )
         ttl = str(form.get("ttl", "-1"))
-        if not ttl.removeprefix("-").isdigit():
+        if whole_number(ttl.removeprefix("-"), 0, sys.maxsize) is None:
             return web.Response(status=400, text=f"invalid TTL {ttl[:64]!r}: expected a number of seconds\n")
         container, name = request.match_info["container"], str(form.get("fqdn", ""))
         # A successful reply has a body only if there is a warning.

@@ -358,7 +358,7 @@ def _constant(token: str) -> Any:
         return token == "true"
     if token == "nil":
         return None
-    if token.lstrip("-").replace(".", "", 1).isdigit():
+    if token.isascii() and token.removeprefix("-").replace(".", "", 1).isdigit():
         if len(token) > DIGITS_MAX:
             raise TemplateError(f"bad number syntax: {token[:DIGITS_MAX]}...")
         return float(token) if "." in token else int(token)

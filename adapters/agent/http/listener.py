@@ -60,6 +60,15 @@ class ControlError(StartError):
     """A listener cannot be opened; the message gives the reason and the remedy."""
 
 
+class _TooLarge(web.HTTPClientError):
+    """Replaces aiohttp's response to a body that exceeds the limit."""
+
+    status_code = 413
+
+    def __init__(self, size_max: int) -> None:
+        super().__init__(text=f"the request is too large (limit {size_max} bytes); shorten it, or send it in parts\n")
+
+
 class _IdleTimer(NamedTuple):
     """The timer of an idle connection."""
 
@@ -177,6 +186,8 @@ class HttpListener:
             if isinstance(body, bytes) and len(body) > LARGE_SIZE:
                 return await self._send_large(request, response, body)
             return response
+        except web.HTTPRequestEntityTooLarge as error:
+            raise _TooLarge(BODY_SIZE_MAX) from error
         finally:
             del self._busy[protocol]
             self._mark_idle(protocol, IDLE_S)
@@ -264,7 +275,10 @@ async def parameters(request: web.Request, *, size_max: int = BODY_SIZE_MAX) -> 
     body: Iterable[tuple[str, object]] = ()
     if request.method in BODY_METHODS and request.content_type == URL_ENCODED:
         # aiohttp's own parser stops at 1,000 fields, and that is not configurable in all supported versions.
-        text = (await request.clone(client_max_size=size_max).read()).decode(errors="replace").rstrip()
+        try:
+            text = (await request.clone(client_max_size=size_max).read()).decode(errors="replace").rstrip()
+        except web.HTTPRequestEntityTooLarge as error:
+            raise _TooLarge(size_max) from error
         if text.count("&") >= FIELDS_MAX:
             why = f"the request has more than {FIELDS_MAX} parameters; send them in several requests\n"
             raise web.HTTPBadRequest(text=why)

@@ -33,6 +33,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from adapters.command.input_files import FileError, read_text
+from core.formats.parse_errors import parse_error_text
 
 # An interface name has 15 bytes, and a link's end is called `to-<host>`.
 HOST_PATTERN = re.compile(r"[A-Za-z0-9]{1,12}")
@@ -152,7 +153,7 @@ def parse(text: str) -> LabFile:
     try:
         document = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
-        raise LabError(f"not valid TOML: {error}") from error
+        raise LabError(f"not valid TOML: {parse_error_text(error)}") from error
     _check_keys(document, "the file", ("lab", "host", "link", "container"))
     head = document.get("lab", {})
     if not isinstance(head, dict):

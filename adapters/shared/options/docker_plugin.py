@@ -103,8 +103,9 @@ class DockerPlugin(Feature):
             choices=("true", "false"),
             help="resolve the names on other hosts in containers on the Docker network `weave` (true)",
         )
-        add("--plugin-socket", metavar="PATH", default=f"{SOCKETS}/{DRIVER}.sock", help=argparse.SUPPRESS)
-        add("--plugin-mesh-socket", metavar="PATH", default=f"{SOCKETS}/{MESH_DRIVER}.sock", help=argparse.SUPPRESS)
+        for option, driver in (("--plugin-socket", DRIVER), ("--plugin-mesh-socket", MESH_DRIVER)):
+            path = f"{SOCKETS}/{driver}.sock"
+            add(option, metavar="PATH", default=path, help=f"socket of the network driver `{driver}` ({path})")
 
     def read_options(
         self, parsed: argparse.Namespace, env: Mapping[str, str], context: FeatureContext

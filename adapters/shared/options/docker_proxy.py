@@ -15,6 +15,8 @@ from adapters.shared import saved_config
 from adapters.shared.docker.tls import Tls, of_client, running_daemon
 from adapters.shared.options.values import docker_bridge
 from core.defaults import CONTROL_SOCKET, DOCKER_ADDRESS, DOCKER_BRIDGE, PROXY_PORT, PROXY_SOCKET
+from core.formats.numbers import whole_number
+from core.formats.parse_errors import parse_error_text
 
 TCP_DEFAULT = f"tcp://127.0.0.1:{PROXY_PORT}"
 """Where the proxy listens if the daemon is on TCP."""
@@ -118,10 +120,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add(
         "--hostname-replacement", metavar="TEXT", default="$1", help="template for the host name, using that match ($1)"
     )
-    for flag in ("tls", "tlsverify", "no-detect-tls"):
-        add(f"--{flag}", action="store_true", help=argparse.SUPPRESS)
-    for name in TLS_FILES:
-        add(f"--{name}", metavar="FILE", default="", help=argparse.SUPPRESS)
+    add("--tls", action="store_true", help="serve the proxy's TCP addresses with TLS (as the Docker daemon does)")
+    add("--tlsverify", action="store_true", help="like --tls, and require client certificates")
+    for name, about in zip(TLS_FILES, ("CA that signs client certificates", "certificate", "private key"), strict=True):
+        add(f"--{name}", metavar="FILE", default="", help=f"the proxy's {about}")
+    add("--no-detect-tls", action="store_true", help="do not copy the Docker daemon's TLS settings")
 
 
 def normalised(argv: list[str]) -> list[str]:
@@ -149,8 +152,8 @@ def read_options(
         _check(address)
     try:
         re.compile(parsed.hostname_match)
-    except re.error as error:
-        raise OptionsError(f"Incorrect hostname match '{parsed.hostname_match}': {error}") from error
+    except (re.error, ValueError, OverflowError, RecursionError) as error:
+        raise OptionsError(f"Incorrect hostname match '{parsed.hostname_match}': {parse_error_text(error)}") from error
     listen_addresses = tuple(dict.fromkeys(parsed.proxy_listen or ())) if has_proxy else ()
     uses_tcp = any(address.startswith("tcp://") for address in (docker, *listen_addresses))
     detects_tls = uses_tcp and not (parsed.tls or parsed.tlsverify or parsed.no_detect_tls)
@@ -221,7 +224,7 @@ def _check(address: str) -> None:
         if not rest.startswith("/"):
             raise OptionsError("When launching the proxy, unix sockets must be specified as an absolute path.")
         return
-    if kind != "tcp" or not rest.rpartition(":")[2].isdigit() or int(rest.rpartition(":")[2]) > 65_535:
+    if kind != "tcp" or whole_number(rest.rpartition(":")[2], 0, 65_535) is None:
         raise OptionsError(f"{address} is neither unix:///PATH nor tcp://HOST:PORT")
 
 

@@ -14,6 +14,7 @@ from adapters.shared.peer_address import parse_target
 from core.config import TARGETS_MAX, WEAVE_NET, SeedMode
 from core.defaults import DNS_PORT, DOCKER_BRIDGE, MTU_MIN, MTU_MIN_IPV6
 from core.dns.fqdn import problem_of
+from core.formats.numbers import whole_number
 from core.ipam.address_range import Universe, subnets_of
 from core.types import IPV4, IPV6, PORT_MAX, PeerName, Subnet, address_of
 
@@ -48,10 +49,10 @@ def port_number(value: object) -> int:
 
 def number(option: str, value: object, low: int, high: int) -> int:
     """Parse an integer from `low` to `high`, inclusive. Raises: SettingsError."""
-    text = str(value)
-    if not text.isascii() or not text.isdigit() or not low <= int(text) <= high:
-        raise SettingsError(f"{option}: {text} is not a number from {low} to {high}")
-    return int(text)
+    parsed = whole_number(str(value), low, high)
+    if parsed is None:
+        raise SettingsError(f"{option}: {value} is not a number from {low} to {high}")
+    return parsed
 
 
 def span_ms(option: str, text: str) -> int:
@@ -68,7 +69,7 @@ def http_listener(option: str, text: str) -> str:
     host, _, port = text.rpartition(":")
     if not text or (text.startswith("/") and option == "--http-addr"):
         return text
-    if not host or not port.isascii() or not port.isdigit() or len(port) > 5 or not 0 < int(port) <= PORT_MAX:
+    if not host or whole_number(port, 1, PORT_MAX) is None:
         what = "neither HOST:PORT nor a path" if option == "--http-addr" else "not HOST:PORT"
         raise SettingsError(f"{option} {text}: it is {what}")
     return text
@@ -139,8 +140,8 @@ def seed_mode(text: str) -> SeedMode:
     elif mode == "consensus":
         if not equals:
             return SeedMode("consensus")
-        if value.isascii() and value.isdigit() and 0 < int(value) <= 4095:
-            return SeedMode("consensus", (), int(value))
+        if count := whole_number(value, 1, 4095):
+            return SeedMode("consensus", (), count)
         problem = f"bad consensus parameter: {value}"
     elif mode == "observer":
         if not equals:

@@ -1,0 +1,11 @@
+"""Words the errors of the JSON, YAML, TOML and regular expression parsers for users."""
+
+from __future__ import annotations
+
+
+def parse_error_text(error: Exception) -> str:
+    """Return the parser's message, unless the input has only hit one of the interpreter's limits."""
+    if isinstance(error, RecursionError):
+        return "it is nested too deeply"
+    # Python has no type of exception for its limit on digits.
+    return "a number in it has too many digits" if "int_max_str_digits" in str(error) else str(error)
