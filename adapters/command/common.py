@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from adapters.shared.agent_client import AgentError, send_request
+from adapters.shared.agent_client import AgentError, query, send_request
 from adapters.shared.command_line import Failure
 from core.defaults import CONTROL_SOCKET, RUNTIME_DIRECTORY
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 ADDRESS = r"(ip:|net:)?(\d{1,3}(\.\d{1,3}){3}/\d{1,2}|[0-9a-fA-F:]*:[0-9a-fA-F:.]*/\d{1,3})"
 """Matches an address or a subnet in CIDR notation."""
+TEXT_OPTIONS = ("password", "old-password", "data-dir", "txt", "f")
+"""Options whose value may contain any character. A host may depend on a password or directory with a stray one."""
 PID_MAX = 1 << 22
 """The kernel's limit. Larger numbers are container IDs that happen to contain only digits."""
 
@@ -54,7 +56,9 @@ def request_or_fail(method: str, path: str, form: list[tuple[str, str]] | None =
 
 
 def send_request_raw(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
-    """Return the agent's response. Raises: AgentError."""
+    """Return the agent's response. Most GET requests work without root. Raises: AgentError."""
+    if method == "GET":
+        return query(_control_socket(), path)
     return send_request(_control_socket(), method, path, form or ())
 
 
@@ -114,7 +118,7 @@ def container_of(arg: str, *, must_exist: bool = True) -> Container:
         name, path = (f"pid-{pid}" if is_process else arg.rstrip("/").rpartition("/")[2]), os.path.abspath(arg)
     elif os.path.exists(f"/run/netns/{arg}"):
         name, path = arg, f"/run/netns/{arg}"
-    elif arg.isascii() and arg.isdigit() and int(arg) <= PID_MAX:
+    elif re.fullmatch("[0-9]{1,64}", arg) and int(arg) <= PID_MAX:
         name, path = f"pid-{arg}", f"/proc/{arg}/ns/net"
     else:
         return _docker_container(arg, must_exist=must_exist)
@@ -196,6 +200,22 @@ def docker_state(container: str) -> tuple[str, str]:
 def bare(cidrs: str) -> str:
     """Return addresses without their prefix lengths."""
     return " ".join(cidr.partition("/")[0] for cidr in cidrs.split())
+
+
+def without_file_marks(args: list[str]) -> list[str]:
+    """Remove what `$(cat FILE)` keeps of a Windows file: a byte order mark, carriage returns and empty lines.
+
+    Passwords and other free text stay as they are.
+    """
+    kept, is_text = [], False
+    for arg in args:
+        option, equals, _ = arg.partition("=")
+        has_text = not is_text and option.startswith("-") and option.lstrip("-") in TEXT_OPTIONS
+        plain = arg if is_text or has_text else arg.removeprefix("\ufeff").removesuffix("\r")
+        if plain or not arg:
+            kept.append(plain)
+        is_text = has_text and not equals
+    return kept
 
 
 def check_utf8(args: list[str]) -> None:

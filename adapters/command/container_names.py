@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 
 from adapters.command.common import control_socket
-from adapters.shared.agent_client import AgentError, send_request
+from adapters.shared.agent_client import AgentError, query
 
 LONG_ID = r"(?:endpoint-)?([0-9a-f]{64})"
 """Matches the ID of a Docker container, or of its endpoint on a Docker network."""
@@ -42,7 +42,7 @@ def workload_names() -> dict[str, str]:
     import json
 
     try:
-        workloads = json.loads(send_request(control_socket(), "GET", "/workloads", timeout_s=TIMEOUT_S))
+        workloads = json.loads(query(control_socket(), "/workloads", timeout_s=TIMEOUT_S))
     except (AgentError, ValueError):
         return {}
     return {str(container): str(name) for container, name in workloads.items()} if isinstance(workloads, dict) else {}
@@ -62,7 +62,7 @@ def _names_in_dns() -> dict[str, str]:
     import json
 
     try:
-        entries = json.loads(send_request(control_socket(), "GET", "/name", timeout_s=TIMEOUT_S))
+        entries = json.loads(query(control_socket(), "/name", timeout_s=TIMEOUT_S))
         return {str(entry["ContainerID"]): str(entry["Hostname"]).partition(".")[0] for entry in reversed(entries)}
     except (AgentError, ValueError, KeyError, TypeError):
         return {}

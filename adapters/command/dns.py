@@ -19,9 +19,8 @@ from adapters.command.common import (
     container_of,
     control_socket,
     request_or_fail,
-    send_request_raw,
 )
-from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, send_request
+from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, query, send_request
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 from core.defaults import DNS_DOMAIN, EXTERN
@@ -103,8 +102,8 @@ def args(_args: list[str]) -> str:
     """
     domain = ""
     try:
-        domain = send_request_raw("GET", "/domain")
-        return f"--dns={send_request_raw('GET', '/dns-address')} --dns-search={domain}"
+        domain = send_request(control_socket(), "GET", "/domain")
+        return f"--dns={send_request(control_socket(), 'GET', '/dns-address')} --dns-search={domain}"
     except AgentError as error:
         if isinstance(error, RouteNotFound) and not domain:
             return ""
@@ -140,9 +139,9 @@ def _wait_for(name: str, timeout_s: float) -> str:
     route, until_s = f"/lookup/{quoted(name)}", time.monotonic() + timeout_s
     while True:
         try:
-            if addresses := send_request(control_socket(), "GET", f"{route}?ready=true", timeout_s=ANSWER_S):
+            if addresses := query(control_socket(), f"{route}?ready=true", timeout_s=ANSWER_S):
                 return addresses
-            exists = send_request(control_socket(), "GET", route, timeout_s=ANSWER_S)
+            exists = query(control_socket(), route, timeout_s=ANSWER_S)
             why = f"none of its containers is ready; see 'weave why {name}'" if exists else "it has no address"
         except (PermissionDenied, Refused) as error:
             raise Failure(str(error)) from error

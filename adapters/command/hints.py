@@ -13,7 +13,7 @@ from typing import Any
 
 from adapters.command.common import control_socket, send_request_raw
 from adapters.command.container_names import with_names
-from adapters.shared.agent_client import AgentError, send_request
+from adapters.shared.agent_client import AgentError, query
 from adapters.shared.agent_queries import Router, fetch_peers
 from adapters.shared.command_line import is_terminal
 from adapters.shared.container_ids import SHORT_ID_SIZE
@@ -56,7 +56,7 @@ def _on_status(args: list[str]) -> Hint:
     """Add advice about problems, which does not fit into the output that scripts parse."""
 
     def hint(_printed: str) -> str:
-        if args not in ([], ["connections"]) or _fetch("/troubles") in (None, "[]"):
+        if args != ["connections"] or _fetch("/troubles") in (None, "[]"):
             return ""
         from adapters.shared.problems import fetch_problems, finding_text
 
@@ -134,7 +134,7 @@ def _is_served(service: dict[str, Any], me: str) -> bool:
 
 def _fetch(path: str) -> str | None:
     try:
-        return send_request(control_socket(), "GET", path, timeout_s=TIMEOUT_S)
+        return query(control_socket(), path, timeout_s=TIMEOUT_S)
     except AgentError:
         return None
 

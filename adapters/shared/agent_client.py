@@ -28,6 +28,8 @@ UNAVAILABLE = 503
 RETRY_INTERVAL_S = 0.1
 RESTART_WAIT_S = 15.0
 """How long a command waits for an agent that is just starting."""
+ROUTE_SIZE_MAX = 8_000
+"""The maximum size of an encoded path with its query. The agent closes the connection after 8,190 bytes of a line."""
 FORM = "application/x-www-form-urlencoded"
 
 
@@ -94,6 +96,8 @@ def send_request(
     This waits for an agent that is starting, unless the timeout is shorter than that wait, or the request is `/stop`.
     Raises: NotRunning, PermissionDenied, Refused, RouteNotFound.
     """
+    if len(route) > ROUTE_SIZE_MAX:
+        raise Refused(BAD, f"the arguments are too long: {len(route)} bytes when encoded (limit {ROUTE_SIZE_MAX})")
     try:
         return _request_once(path, method, route, form, timeout_s)
     except NotRunning as error:
@@ -109,6 +113,19 @@ def send_request(
         if not wait_for_start(Path(path), RESTART_WAIT_S):
             raise
     return _request_once(path, method, route, form, timeout_s)
+
+
+def query(path: Path | str, route: str, *, timeout_s: float | None = None) -> str:
+    """Send a GET request, to the read-only port if this user may not use the control socket. Raises: AgentError."""
+    try:
+        return send_request(path, "GET", route, timeout_s=timeout_s)
+    except PermissionDenied as denied:
+        from adapters.shared import read_only_port
+
+        try:
+            return _text_of(read_only_port.get(os.path.dirname(path), route, timeout_s))
+        except read_only_port.Unavailable as error:
+            raise PermissionDenied(f"{denied}, and {error}" if str(error) else str(denied)) from error
 
 
 def fetch_version(path: Path | str, *, timeout_s: float | None = None) -> str:

@@ -39,6 +39,7 @@ def exchange(
     *,
     timeout_s: float | None = None,
     context: ssl.SSLContext | None = None,
+    host: str = "weave",
 ) -> Answer:
     """Send a request and return the response; `content_type` is the media type of the body, which may be a file.
 
@@ -46,7 +47,7 @@ def exchange(
     """
     size = len(body) if isinstance(body, bytes) else os.fstat(body.fileno()).st_size
     with connected(address, timeout_s, context) as connection:
-        head = head_of(method, path, size, content_type)
+        head = head_of(method, path, size, content_type, host)
         if isinstance(body, bytes):
             connection.sendall(head + body)
         else:

@@ -146,11 +146,11 @@ def quoted(text: str, safe: frozenset[int] = UNRESERVED) -> str:
     return "".join(chr(byte) if byte in safe else f"%{byte:02X}" for byte in text.encode())
 
 
-def head_of(method: str, path: str, size: int, kind: str) -> bytes:
+def head_of(method: str, path: str, size: int, kind: str, host: str = "weave") -> bytes:
     """Return the head of a request whose body has `size` bytes of the media type `kind`."""
     if not path.isascii() or not path.isprintable() or " " in path:
         path = quoted(path, IN_PATHS)
-    fields = [f"{method} {path} HTTP/1.0", "Host: weave"]
+    fields = [f"{method} {path} HTTP/1.0", f"Host: {host}"]
     if kind:
         fields.append(f"Content-Type: {kind}")
     if size or method in WITH_BODY:

@@ -52,6 +52,14 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
     return sorted(items, key=lambda host: (host["Name"] != status.config.peer, host["NickName"]))
 
 
+def public_part(items: list[Item]) -> list[Item]:
+    """Return a result of `hosts` without what the web UI does not show to local users: the state of containers."""
+    return [
+        host | {"Containers": [{key: item[key] for key in item if key != "State"} for item in host["Containers"]]}
+        for host in items
+    ]
+
+
 def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
     container_names = ContainerNames(status, facts)
     in_dns: dict[tuple[PeerName, str], dict[str, None]] = {}

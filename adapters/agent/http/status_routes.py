@@ -19,6 +19,7 @@ from adapters.agent.http.service_text import services_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Handler, Route, routes_for
 from adapters.agent.status_reader import StatusReader
+from core.views.hosts import public_part
 from core.views.problem_list import list_problems
 from core.views.status import Status
 
@@ -36,6 +37,7 @@ class StatusRoutes(AgentPart):
         self._status = status
         self._kernel = kernel
         self._reports = Shared(self._make_report)
+        self._public_hosts = Shared(self._list_public_hosts)
         self._writing = BackgroundWork("report", 1)
         self._rendering = BackgroundWork("templates", TEMPLATES_MAX)
 
@@ -69,6 +71,7 @@ class StatusRoutes(AgentPart):
                 ("GET", "/alarms", self._json_handler(report_excerpts.alarms_json)),
             ],
         )
+        yield Route("GET", "/hosts/public", self._show_public_hosts, Audience.READERS)
         yield Route("GET", "/hosts", self._show_hosts, Audience.ROOT)
         yield Route("GET", "/shared-names", self._show_shared_names, Audience.ROOT)
         yield Route("GET", "/holders", self._show_holders, Audience.ROOT)
@@ -164,6 +167,12 @@ class StatusRoutes(AgentPart):
 
     async def _show_hosts(self, _request: web.Request) -> web.Response:
         return web.json_response(self._status.hosts())
+
+    async def _show_public_hosts(self, _request: web.Request) -> web.Response:
+        return web.json_response(text=await self._public_hosts.get())
+
+    async def _list_public_hosts(self) -> str:
+        return json.dumps(public_part(self._status.hosts()))
 
     async def _show_shared_names(self, _request: web.Request) -> web.Response:
         return web.json_response(self._status.shared_names())

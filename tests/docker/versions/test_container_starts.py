@@ -67,3 +67,11 @@ def test_members_of_the_docker_group_can_use_env_and_config_but_not_the_control_
     assert "is for root only" in as_user(member, "weave connect 198.18.9.2")[1]
     status, text = as_user("--clear-groups", "weave config")
     assert (status, "join the group that owns Docker's socket" in text) == (1, True)
+
+
+def test_any_user_can_read_the_status_and_the_lists(newest: DockerHost) -> None:
+    user = ("setpriv", "--reuid=1000", "--regid=1000", "--clear-groups", "env", "HOME=/tmp")
+    assert "Service: router" in newest(*user, "weave", "status")
+    assert "(this host, " in newest(*user, "weave", "ls")
+    assert newest(*user, "weave", "ps").startswith("weave:expose ")
+    assert "is for root only" in newest.try_run(*user, "weave", "why", "10.32.0.1").stderr

@@ -13,13 +13,13 @@ from adapters.shared.command_line import Failure
 def respond(monkeypatch: pytest.MonkeyPatch, *responses: str | Exception) -> None:
     remaining = list(responses)
 
-    def send_request(*_args: object, **_options: object) -> str:
+    def query(*_args: object, **_options: object) -> str:
         response = remaining.pop(0)
         if isinstance(response, Exception):
             raise response
         return response
 
-    monkeypatch.setattr(dns, "send_request", send_request)
+    monkeypatch.setattr(dns, "query", query)
     monkeypatch.setattr(dns, "POLL_S", 0)
 
 

@@ -36,7 +36,7 @@ def get_hint(monkeypatch: pytest.MonkeyPatch) -> GetHint:
             response = responses[route]
             return response if isinstance(response, str) else json.dumps(response)
 
-        monkeypatch.setattr(hints, "send_request", send_request)
+        monkeypatch.setattr(hints, "query", lambda path, route, **_: send_request(path, "GET", route))
         monkeypatch.setattr(agent_queries, "send_request", send_request)
         return hints.hint_for(verb, args.split())("")
 
