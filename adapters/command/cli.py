@@ -9,7 +9,15 @@ import os
 import sys
 from collections.abc import Callable
 
-from adapters.command.common import UsageError, check_utf8, control_socket, expect_no_args, printable, runtime_directory
+from adapters.command.common import (
+    UsageError,
+    check_utf8,
+    control_socket,
+    expect_no_args,
+    printable,
+    runtime_directory,
+    without_file_marks,
+)
 from adapters.command.container_names import with_names
 from adapters.shared.command_line import (
     AGENT,
@@ -45,6 +53,8 @@ WITH_PASSWORD = ("launch", "agent", "upgrade", "set", "set-password")
 """Commands whose arguments may contain a password, which need not be UTF-8."""
 WITH_TOKEN = (*WITH_PASSWORD, "lab")
 """Commands whose arguments may contain a join token. Others would pass it to the log, the status or a recording."""
+VERBATIM = ("lab", "sim", "completion")
+"""Commands whose arguments are file names and other programs' arguments, which are never changed."""
 OWN_HELP = ("launch", "agent", "lab", "sim")
 """Commands that print their own help, with all options."""
 WITH_HINTS = ("dns-lookup", "forget", "hide", "ps")
@@ -63,7 +73,7 @@ def _run(args: list[str]) -> int:
         # Accepted for compatibility with Weave Net; every command runs locally.
         del args[0]
     if not args:
-        return _usage("", 1)
+        return _usage("")
     verb, rest = ("version" if args[0] == "--version" else args[0]), args[1:]
     if verb in ("help", "--help", "-h"):
         return _help(rest)
@@ -77,6 +87,8 @@ def _run(args: list[str]) -> int:
     if verb not in OWN_HELP and ("--help" in rest[: 2 if verb in WITH_SUBCOMMANDS else 1] or rest == ["-h"]):
         return _help([verb])
     try:
+        if verb not in VERBATIM:
+            rest = without_file_marks(rest)
         if verb in ROOT_COMMANDS:
             ensure_root()
         if verb not in WITH_PASSWORD:
@@ -85,7 +97,7 @@ def _run(args: list[str]) -> int:
             _refuse_tokens(rest)
         return int(action(rest) or 0)
     except UsageError as error:
-        return _usage(str(error), 1, verb)
+        return _usage(str(error), verb)
     except Failure as error:
         print_stderr(with_names(str(error)))
         if verb == "status":
@@ -212,7 +224,7 @@ def _hint_for(verb: str, args: list[str]) -> Callable[[str], str]:
 
 
 def _help(args: list[str]) -> int:
-    """Print a command's summary, usage and example, or the usage of all commands."""
+    """Print a command's summary, usage and example, or the list of all commands."""
     from adapters.command import help
 
     verb = args[0] if args else ""
@@ -220,7 +232,7 @@ def _help(args: list[str]) -> int:
         return int(_VERBS[verb](["--help"]) or 0)
     if verb and verb not in _VERBS:
         return _unknown(verb)
-    print(help.help_of(verb) if verb else help.HELP, end="")
+    print(help.help_of(verb) if verb else help.overview(), end="")
     return 0
 
 
@@ -233,13 +245,13 @@ def _unknown(verb: str) -> int:
     return 1
 
 
-def _usage(text: str, status: int, verb: str = "") -> int:
-    """Print an error and the usage to standard error."""
-    from adapters.command.help import USAGE, usage_of
+def _usage(text: str, verb: str = "") -> int:
+    """Print an error and a command's usage, or the list of all commands, to standard error."""
+    from adapters.command.help import overview, usage_of
 
-    usage = usage_of(verb) if verb else USAGE
+    usage = usage_of(verb) if verb else overview()
     print_stderr((f"{text}\n{usage}" if text else usage).removesuffix("\n"))
-    return status
+    return 1
 
 
 _VERBS = {

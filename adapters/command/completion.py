@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from adapters.command.common import UsageError, control_socket
-from adapters.command.help import VERBS, usage_of
-from adapters.shared.agent_client import AgentError, send_request
+from adapters.command.help import synopsis_of
+from adapters.command.help_texts import COMMANDS
+from adapters.shared.agent_client import AgentError, query
 
 NAMES_TIMEOUT_S = 1.0
 """The timeout for requests to the agent."""
@@ -90,8 +91,8 @@ def candidates(args: list[str]) -> list[Word]:
 
 
 def _verbs() -> Iterator[Word]:
-    yield "help", "Show what a command does."
-    yield from ((verb, description) for verb, (description, example) in VERBS.items() if example)
+    yield "help", "Show what a command does"
+    yield from ((verb, command.summary) for verb, command in COMMANDS.items())
 
 
 def _following(verb: str, before: list[str], *, is_option: bool) -> Iterator[Word]:
@@ -100,18 +101,16 @@ def _following(verb: str, before: list[str], *, is_option: bool) -> Iterator[Wor
     elif verb == "at" and len(before) > 1:
         # A whole command follows the time.
         yield from _following(before[1], before[2:], is_option=is_option)
-    elif verb in VERBS:
+    elif verb in COMMANDS:
         yield from _for_command(verb, before, is_option=is_option)
 
 
 def _for_command(verb: str, before: list[str], *, is_option: bool) -> Iterator[Word]:
     """Yield a command's options, or its subcommands and the names that it accepts."""
-    text = usage_of(verb).partition("\nwhere ")[0].removeprefix("Usage:\n\n")
+    text = synopsis_of(verb).replace(f"weave {verb}", " ")
     if verb == "at":
         # What follows the time may be a whole command, whose own words come later.
         text = re.sub(r"\[.*?\]", "", text)
-    # Text in parentheses is only a comment.
-    text = re.sub(r"\(.*?\)", "", text.replace(f"weave {verb}", " "))
     if is_option:
         options = _settings_options() if verb in WITH_SETTINGS else re.findall(r"(?<![\w<-])--?[a-z][a-z-]*", text)
         yield from ((option, "") for option in dict.fromkeys((*options, "--help")) if option not in before)
@@ -170,6 +169,6 @@ _NAMES: dict[str, Callable[[], Iterator[str]]] = {
 
 def _fetch_json(path: str, default: object) -> Any:  # arbitrary JSON
     try:
-        return json.loads(send_request(control_socket(), "GET", path, timeout_s=NAMES_TIMEOUT_S))
+        return json.loads(query(control_socket(), path, timeout_s=NAMES_TIMEOUT_S))
     except (AgentError, ValueError):
         return default

@@ -5,7 +5,10 @@ from __future__ import annotations
 import argparse
 import ast
 import os
+import re
 import sys
+import textwrap
+from collections.abc import Callable, Mapping
 from dataclasses import fields
 from pathlib import Path
 from unittest import mock
@@ -19,11 +22,16 @@ SIM = (
     "`actions` and `outcomes` (counts by name)."
 )
 EXIT_STATUS = "0 on success, 1 on failure (with the reason on standard error), or 3 if launch finds a running agent."
-RUNTIME_DIR = "selects the agent if several run on one machine."
+ENVIRONMENT = {
+    "WEAVE_RUNTIME_DIR": "selects the agent if several run on one machine (/var/run/weave).",
+    "WEAVE_HTTP_ADDR": "the default of --http-addr. Commands without root query the agent at this address.",
+    "WEAVE_PORT, WEAVE_MTU, WEAVE_STATUS_ADDR, WEAVE_NO_FASTDP": "the defaults of the options with the same names.",
+}
+WITHOUT_ROOT = (
+    "Without root, `status`, `ls`, `ps`, `report`, `dns-lookup`, `service ls`, `policy ls`, `policy drops` and `why`\n"
+    "with two containers use the agent's read-only HTTP port. For scripts, see [Stable interfaces](stability.md)."
+)
 SHELLS = """\
-`weave status --json` prints the full report, and `weave status PART --json` prints one section of it.
-`weave ps --json` prints a list of objects with the fields `Container`, `MAC` and `Addresses`.
-
 | To install | Run |
 |---|---|
 | Bash completion (requires `bash-completion`) | `weave completion bash >/etc/bash_completion.d/weave` |
@@ -31,7 +39,7 @@ SHELLS = """\
 | Fish completion | `weave completion fish >/etc/fish/completions/weave.fish` |
 | The man page | `install -Dm644 docs/reference/weave.1 /usr/local/share/man/man1/weave.1` |
 
-Completion takes effect in new shells. It also completes container names and, for root, peer and service names."""
+Completion takes effect in new shells. It also completes container and service names and, for root, peer names."""
 sys.path.insert(0, str(ROOT))
 
 
@@ -55,51 +63,92 @@ def facts() -> str:
 
 def cli() -> str:
     """Return `cli.md`."""
-    from adapters.command.help import USAGE
-    from adapters.shared.options.settings import help_text
+    from adapters.command.help_texts import GROUPS, PLACEHOLDERS
+
+    lines = ["# Command line", "", "| Group | Commands |", "|---|---|"]
+    for title, group in GROUPS.items():
+        lines.append(f"| {title} | {', '.join(f'[`{verb}`](#weave-{verb})' for verb in group)} |")
+    lines += ["", f"Exit status: {EXIT_STATUS}", "", WITHOUT_ROOT, "", "| Variable | Meaning |", "|---|---|"]
+    lines += [f"| `{name}` | {text[0].upper()}{text[1:-1]} |" for name, text in ENVIRONMENT.items()]
+    lines += ["", "Defaults are in parentheses. The usage lines contain these placeholders:", "", "```"]
+    lines += [*(f"{name:<11} = {meaning}" for name, meaning in PLACEHOLDERS.items()), "```"]
+    for title, group in GROUPS.items():
+        lines += ["", f"## {title}", *(f"\n{_section(verb)}" for verb in group)]
+    lines += ["", "## Options of `launch` and `agent`", "", f"```\n{_launch_options(100)}```"]
+    return "\n".join(lines) + "\n"
+
+
+def _section(verb: str) -> str:
+    """Return a command's section of `cli.md`."""
+    from adapters.command.help import description_of, options_of, synopsis_of
+    from adapters.command.help_texts import COMMANDS
+    from adapters.command.lab.command import help_text as lab_help_text
     from sim.cli import help_text as sim_help_text
 
-    # Else the width of whose terminal this is would show.
-    os.environ["COLUMNS"] = "100"
-    with mock.patch.object(argparse.HelpFormatter, "_format_action_invocation", _option):
-        launch, sim = help_text(), sim_help_text()
-    return (
-        f"# Command line\n\nExit status: {EXIT_STATUS}\n"
-        f"`WEAVE_RUNTIME_DIR` (`/var/run/weave`): {RUNTIME_DIR}\n\n{SHELLS}\n\n"
-        f"```\n{USAGE}```\n\n## Options of `launch` and `agent`\n\n```\n{launch}```\n"
-        f"\n## `weave sim`\n\n{SIM}\n\n```\n{sim}```\n"
+    description = re.sub(r"(?<!\w)'([^']+)'|(<\w+>)", lambda match: f"`{match[1] or match[2]}`", description_of(verb))
+    parsers = {"lab": lab_help_text, "sim": sim_help_text}
+    usage = _from_argparse(parsers[verb], 100) if verb in parsers else f"{synopsis_of(verb)}\n{options_of(verb)}"
+    see_options = "See [the options](#options-of-launch-and-agent)."
+    more = {"launch": see_options, "agent": see_options, "completion": SHELLS, "sim": SIM}
+    parts = (
+        f"### `weave {verb}`",
+        textwrap.fill(description, 120),
+        f"```\n{usage.rstrip()}\n```",
+        f"Example: `{COMMANDS[verb].example}`",
+        more.get(verb),
     )
+    return "\n\n".join(filter(None, parts))
 
 
 def man() -> str:
     """Return `weave.1`, the manual page, in the language of man(7)."""
-    from adapters.command.help import USAGE, VERBS
-    from adapters.shared.options.settings import help_text
+    from adapters.command.help import description_of, synopsis_of
+    from adapters.command.help_texts import GROUPS, PLACEHOLDERS
     from core.version import VERSION
 
-    os.environ["COLUMNS"] = "80"
-    with mock.patch.object(argparse.HelpFormatter, "_format_action_invocation", _option):
-        launch = help_text().partition("options:\n")[2]
-    verbs = "".join(
-        f".TP\n.B {_roff(verb)}\n{_roff(about)}\n" + (f".br\nExample: {_roff(example)}\n" if example else "")
-        for verb, (about, example) in VERBS.items()
-    )
+    commands = ""
+    for title, group in GROUPS.items():
+        commands += f".SH {title.upper()}\n"
+        for verb, command in group.items():
+            commands += (
+                f".SS weave {_roff(verb)}\n{_roff(description_of(verb))}\n.PP\n{_roff(synopsis_of(verb), '.br')}\n"
+            )
+            commands += f"{_tagged(command.options)}.PP\nExample: {_roff(command.example)}\n"
     return (
         f'.TH WEAVE 1 "" "weavenet {VERSION}" "User Commands"\n'
         ".SH NAME\nweave \\- connect containers on multiple hosts into one network\n"
-        f".SH SYNOPSIS\n.nf\n{_roff(USAGE.removeprefix('Usage:').strip())}\n.fi\n"
-        f".SH COMMANDS\n{verbs}"
-        f".SH OPTIONS OF LAUNCH AND AGENT\n.nf\n{_roff(launch.rstrip())}\n.fi\n"
+        f".SH SYNOPSIS\nweave <command> [<argument> ...]\n{commands}.SH PLACEHOLDERS\n{_tagged(PLACEHOLDERS)}"
+        f".SH OPTIONS OF LAUNCH AND AGENT\n.nf\n{_roff(_launch_options(80))}\n.fi\n"
         f".SH EXIT STATUS\n{_roff(EXIT_STATUS)}\n"
-        f".SH ENVIRONMENT\n.TP\n.B WEAVE_RUNTIME_DIR\n{_roff(RUNTIME_DIR)}\n"
+        f".SH ENVIRONMENT\n{_tagged(ENVIRONMENT)}"
     )
 
 
-def _roff(text: str) -> str:
-    """Return a text in which nothing is a request or an escape."""
+def _launch_options(columns: int) -> str:
+    from adapters.shared.options.settings import help_text
+
+    return _from_argparse(help_text, columns).partition("options:\n")[2]
+
+
+def _from_argparse(help_text: Callable[[], str], columns: int) -> str:
+    """Return a help text that depends on neither the terminal's width nor Python's version."""
+    with (
+        mock.patch.dict(os.environ, COLUMNS=str(columns)),
+        mock.patch.object(argparse.HelpFormatter, "_format_action_invocation", _option),
+    ):
+        return help_text()
+
+
+def _tagged(meanings: Mapping[str, str]) -> str:
+    return "".join(f".TP\n.B {_roff(name)}\n{_roff(meaning)}\n" for name, meaning in meanings.items())
+
+
+def _roff(text: str, between_lines: str = "") -> str:
+    """Return a text in which nothing is a request or an escape, optionally with a request between its lines."""
     escaped = text.replace("\\", "\\e").replace("-", "\\-")
     escaped = "".join(sign if sign.isascii() else f"\\[u{ord(sign):04X}]" for sign in escaped)
-    return "\n".join(f"\\&{line}" if line.startswith((".", "'")) else line for line in escaped.splitlines())
+    separator = f"\n{between_lines}\n" if between_lines else "\n"
+    return separator.join(f"\\&{line}" if line.startswith((".", "'")) else line for line in escaped.splitlines())
 
 
 def _option(self: argparse.HelpFormatter, action: argparse.Action) -> str:

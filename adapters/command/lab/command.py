@@ -48,6 +48,13 @@ def main(argv: Sequence[str]) -> int:
         return EXIT_ERROR
 
 
+def help_text() -> str:
+    """Return the text of `weave lab --help`, for the reference."""
+    parser = _parser()
+    parser.description = parser.epilog = None
+    return parser.format_help()
+
+
 def _up(parsed: argparse.Namespace) -> int:
     file, text = load(Path(parsed.file))
     Lab(renamed(file, parsed.name) if parsed.name else file, text=text).up()
@@ -140,18 +147,18 @@ def _parser() -> argparse.ArgumentParser:
         "--lab", dest="name", metavar="NAME", help="which lab, if several run; for up, its name instead of the file's"
     )
     verbs = parser.add_subparsers(dest="verb", required=True, metavar="VERB")
-    up = verbs.add_parser("up", help="start the hosts, links and containers that FILE describes")
+    up = verbs.add_parser("up", help="up FILE: start the hosts, links and containers that FILE describes")
     up.add_argument("file", metavar="FILE")
-    down = verbs.add_parser("down", help="remove a lab")
+    down = verbs.add_parser("down", help="down [NAME|FILE]: remove a lab")
     down.add_argument("which", metavar="NAME|FILE", nargs="?")
     run = verbs.add_parser(
-        "exec", help="run a command on a host or in a container: exec HOST[.CONTAINER] -- CMD; without CMD, a shell"
+        "exec", help="exec HOST[.CONTAINER] -- CMD: run a command, or without CMD a shell, on a host or in a container"
     )
     run.add_argument("host", metavar="HOST[.CONTAINER]")
     run.add_argument("command", metavar="-- CMD …", nargs=argparse.REMAINDER)
-    launch = verbs.add_parser("launch", help="restart a host's agent")
+    launch = verbs.add_parser("launch", help="launch HOST: restart a host's agent")
     launch.add_argument("host", metavar="HOST")
-    for verb, text in (("cut", "disconnect two hosts"), ("heal", "reconnect two hosts")):
+    for verb, text in (("cut", "cut A B: disconnect two hosts"), ("heal", "heal A B: reconnect two hosts")):
         link_parser = verbs.add_parser(verb, help=text)
         link_parser.add_argument("a", metavar="A")
         link_parser.add_argument("b", metavar="B")

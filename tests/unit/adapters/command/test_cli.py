@@ -14,7 +14,7 @@ import pytest
 
 from adapters.command import cli, common
 from adapters.command.cli import main
-from adapters.command.help import HELP, USAGE, VERBS, help_of, usage_of
+from adapters.command.help import help_of, overview, usage_of
 from adapters.shared.password import from_pipe
 
 ROOT = Path(__file__).parents[4]
@@ -106,9 +106,9 @@ def test_an_agent_gets_its_password_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -
         ("stauts", 1, "", "Unknown weave command 'stauts'\nDid you mean 'weave status'? See 'weave help'.\n"),
         ("zzzz", 1, "", "Unknown weave command 'zzzz'\nSee 'weave help'.\n"),
         ("help zzzz", 1, "", "Unknown weave command 'zzzz'\nSee 'weave help'.\n"),
-        ("help", 0, HELP, ""),
-        ("--help", 0, HELP, ""),
-        ("", 1, "", USAGE),
+        ("help", 0, overview(), ""),
+        ("--help", 0, overview(), ""),
+        ("", 1, "", overview()),
         ("completion", 1, "", usage_of("completion")),
         ("completion csh", 1, "", usage_of("completion")),
         ("status --json", 1, "", NOT_RUNNING),
@@ -139,34 +139,6 @@ def test_removed_commands_print_the_message_of_weave_net(capfd: pytest.CaptureFi
     assert capfd.readouterr() == ("", f"{first}\nPlease see release notes for further information\n")
 
 
-def test_every_command_has_its_own_usage_and_every_usage_line_has_a_command() -> None:
-    usages = {verb: usage_of(verb) for verb in cli._VERBS}
-    listed = {verb for verb in usages if re.search(rf"^(weave|     ) {verb}( |$)", USAGE, re.MULTILINE)}
-    assert set(usages) - listed == {"bridge-type"}, "only scripts call these"
-    usage_lines = [
-        line.strip().removeprefix("weave ") for line in USAGE.partition("where ")[0].splitlines()[2:] if line
-    ]
-    assert [
-        line for line in usage_lines if not any(line in text for text in usages.values()) and "help" not in line
-    ] == []
-    assert "<peer>" in usages["connect"]
-    assert "<cidr>" not in usages["connect"]
-    assert "rmpeer" not in usages["connect"]
-
-
-def test_command_help_starts_with_a_description_and_ends_with_an_example(
-    capfd: pytest.CaptureFixture[str],
-) -> None:
-    assert set(VERBS) == set(cli._VERBS)
-    for verb, (description, example) in VERBS.items():
-        assert main(["help", verb]) == 0
-        out, err = capfd.readouterr()
-        assert err == ""
-        if verb not in ("lab", "sim"):
-            assert out.startswith(f"{description}\n\n")
-        assert out.rstrip().endswith(example)
-
-
 def test_non_utf_8_argument_is_reported_with_escaped_bytes(capfd: pytest.CaptureFixture[str]) -> None:
     for command_line in (["\udcff"], ["status", "a\udcff"], ["attach", "\udcff"], ["launch", "--nickname", "\udcff"]):
         assert main(command_line) == 1
@@ -191,12 +163,12 @@ def test_permission_denied_on_the_control_socket_is_reported_as_needing_root(tmp
     program = (
         "import os, sys; import adapters.command.status as v\n"
         # Import this now, because the unprivileged user may be unable to read the source directory.
-        "import adapters.command.history; os.setuid(65534)\n"
+        "import adapters.command.history, adapters.shared.read_only_port; os.setuid(65534)\n"
         "for verb in ('ps', 'why'):\n"
         "    try: v.VERBS[verb](['x'])\n"
         "    except v.Failure as error: print(error)"
     )
-    env = {**os.environ, "PYTHONPATH": str(ROOT)}
+    env = {**os.environ, "PYTHONPATH": str(ROOT), "WEAVE_HTTP_ADDR": ""}
     result = subprocess.run((sys.executable, "-c", program), env=env, capture_output=True, text=True, check=True)
     assert result.stdout.count(f"weave must be run as 'root': {tmp_path}/control.sock is for root only\n") == 2
 

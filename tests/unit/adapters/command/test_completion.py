@@ -13,6 +13,7 @@ import pytest
 from adapters.command import cli, completion
 from adapters.command.common import UsageError
 from adapters.command.completion import candidates, run
+from adapters.command.help_texts import COMMANDS
 
 ROOT = Path(__file__).parents[4]
 
@@ -29,7 +30,7 @@ def offered(*args: str) -> list[str]:
 
 def test_every_subcommand_is_offered_with_its_description() -> None:
     assert set(offered("")) == {*cli._VERBS, "help"}
-    assert candidates(["stat"]) == [("status", "Show the state of this host: connections, addresses, names, alarms.")]
+    assert candidates(["stat"]) == [("status", COMMANDS["status"].summary)]
 
 
 @pytest.mark.parametrize(

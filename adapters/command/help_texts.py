@@ -1,0 +1,356 @@
+"""The help text of every command. `weave help`, shell completion, `cli.md` and the man page are generated from it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+
+class Command(NamedTuple):
+    """The help text of one command."""
+
+    summary: str
+    """Its line in `weave help`, without a full stop."""
+    usage: tuple[str, ...]
+    """Each form of its arguments. A form that starts with a space continues the previous one."""
+    example: str
+    options: Mapping[str, str] = MappingProxyType({})
+    """The meaning of each option and subcommand. Commands that are parsed by argparse describe theirs there."""
+    details: str = ""
+
+
+_SECTIONS = "[targets | connections | peers | dns | ipam | services]"
+_JSON = {"--json": "print JSON"}
+
+_COMMON = {
+    "launch": Command(
+        "Start the agent on this host, and connect it to other hosts",
+        ("[options] [<peer> ...]",),
+        "weave launch --secure",
+    ),
+    "status": Command(
+        "Show whether this host is healthy, and its connections and addresses",
+        (f"{_SECTIONS} [--json]",),
+        "weave status connections",
+        {
+            "targets": "the peers that this host was told to connect to",
+            "connections": "this host's connections, with their transport or error",
+            "peers": "all hosts, and the connections between them",
+            "dns": "all DNS records",
+            "ipam": "each host's share of the address range, and waiting requests",
+            "services": "all services, with their endpoints",
+            "--json": "print the full report, or one section of it, as JSON",
+        },
+    ),
+    "ls": Command(
+        "List all hosts and their containers",
+        ("[<nickname> | <name> | <ip> ...] [--json]",),
+        "weave ls web",
+        _JSON,
+        "Arguments select the hosts and containers whose names or addresses match.",
+    ),
+    "doctor": Command(
+        "Diagnose problems on this host, and suggest fixes",
+        ("[--json]",),
+        "weave doctor",
+        {"--json": "print all checks as JSON, including those that passed"},
+        "The exit status is 1 if there is an error, and 0 if there are only warnings.",
+    ),
+    "why": Command(
+        "Explain an address, name, host, container, service or policy verdict",
+        ("[-v] [--json] <address> | <name> | <peer> | <container> | <service>", "<container> <target>:<port>[/udp]"),
+        "weave why 10.32.0.7",
+        {"-v, --verbose": "show the whole history, with the facts behind each step (the default in a pipe)", **_JSON},
+        "With two arguments, show whether network policies allow that connection.",
+    ),
+    "stop": Command(
+        "Stop the agent; containers stay connected",
+        ("",),
+        "weave stop",
+        details="The kernel keeps forwarding packets. 'weave launch --resume' starts the agent with its saved options.",
+    ),
+}
+_HOSTS = {
+    "token": Command(
+        "Print the command that joins another host to this one",
+        ("[<peer>]",),
+        "weave token 203.0.113.7",
+        details="Pass an address if other hosts reach this one at another address than its own, as behind NAT.",
+    ),
+    "connect": Command(
+        "Add peers to connect to",
+        ("[--replace] [<peer> ...]",),
+        "weave connect host3",
+        {"--replace": "forget all other peers"},
+    ),
+    "forget": Command(
+        "Stop reconnecting to a peer", ("<peer> ...",), "weave forget host3", details="Existing connections stay open."
+    ),
+    "rmpeer": Command(
+        "Remove failed hosts, and reclaim their address ranges",
+        ("[--force] <nickname> ...",),
+        "weave rmpeer host3",
+        {"--force": "complete after ten minutes even if some hosts have not responded; can cause duplicate addresses"},
+    ),
+    "reset": Command(
+        "Remove this host from the network, and delete its state",
+        ("[--force]",),
+        "weave reset",
+        {"--force": "do not hand this host's addresses over to another host; works without a running agent"},
+        "This deletes the host's interfaces, journal and saved configuration.",
+    ),
+}
+_CONTAINERS = {
+    "ps": Command(
+        "List the attached containers of this host",
+        ("[<container> ...] [--json]",),
+        "weave ps web",
+        {"--json": "print a list of objects with the fields Container, MAC and Addresses"},
+    ),
+    "attach": Command(
+        "Connect a running container to the network, and print its addresses",
+        (
+            "[<addr> ...] [--no-multicast-route] [--without-dns] [--mac <address>]",
+            " [--rewrite-hosts] [--add-host <name>:<ip>] <container>",
+        ),
+        "weave attach web",
+        {
+            "--no-multicast-route": "do not route the container's multicast traffic to the network",
+            "--without-dns": "do not register the container's host name in DNS",
+            "--mac <address>": "MAC address of the container's interface (generated)",
+            "--rewrite-hosts": "write the container's addresses to its /etc/hosts; Docker only",
+            "--add-host <name>:<ip>": "with --rewrite-hosts, add this entry too; may be repeated",
+        },
+    ),
+    "detach": Command(
+        "Disconnect a container, or remove some of its addresses", ("[<addr> ...] <container>",), "weave detach web"
+    ),
+    "env": Command(
+        "Print shell commands that point the Docker client at weave's proxy",
+        ("[--restore]",),
+        "eval $(weave env)",
+        {"--restore": "print the commands that undo this"},
+    ),
+    "config": Command(
+        "Print the option that points one Docker command at weave's proxy", ("",), "docker $(weave config) run nginx"
+    ),
+}
+_NETWORKING = {
+    "expose": Command(
+        "Assign this host an address, so that it can reach containers",
+        ("[<addr> ...] [-h <name>] [--without-masquerade]",),
+        "weave expose",
+        {
+            "-h <name>": "register this DNS name for the address",
+            "--without-masquerade": "do not masquerade traffic that this host routes to and from containers",
+        },
+    ),
+    "hide": Command("Remove the address that 'weave expose' assigned", ("[<addr> ...]",), "weave hide"),
+    "service": Command(
+        "Forward a port to containers, or from containers to an external server",
+        (
+            "export <service> <port>[/udp] [--on <host>|all ...] [--to <target> ...] [--check <how>]",
+            "import <service> <host>:<port> ... [--port <port>[/udp]] [--on <host>|all ...] [--check <how>]",
+            "bind <service> <target> ...",
+            "route <service> <port>[/udp] <import> [--on <host>|all ...]",
+            "ls [<service>] [--json]",
+            "rm <service> ...",
+        ),
+        "weave service export web 8080 --to web:80",
+        {
+            "export": "forward a port of hosts to containers",
+            "import": "let containers reach servers outside the network under the service's name",
+            "bind": "replace the targets of a service",
+            "route": "forward a port of hosts to an imported service",
+            "ls": "list services with the health of their endpoints",
+            "rm": "remove services",
+            "--on <host>|all": "a host that serves the port; may be repeated (this host)",
+            "--to <target>": "a destination of the connections; may be repeated (containers with the service's name)",
+            "--port <port>[/udp]": "the port that containers connect to (that of the first server)",
+            "--check <how>": "the health check (tcp, or none for UDP)",
+            **_JSON,
+        },
+    ),
+    "policy": Command(
+        "Restrict traffic between containers with Kubernetes network policies",
+        ("apply <file> ...", "ls [--json]", "rm <policy> ...", "drops [--all] [<name>]"),
+        "weave policy apply shop.yaml",
+        {
+            "apply": "add or replace the policies in YAML or JSON files; - is standard input",
+            "ls": "list policies, and how many hosts enforce them",
+            "rm": "remove policies",
+            "drops": "list denied connections, optionally of one container, namespace or policy",
+            "--all": "list all denied connections, not only the newest 50",
+            **_JSON,
+        },
+    ),
+    "attach-bridge": Command(
+        "Attach another bridge, by default Docker's, to the network", ("[<bridge>]",), "weave attach-bridge docker0"
+    ),
+}
+_DNS = {
+    "dns-lookup": Command(
+        "Resolve a DNS name, and print its addresses",
+        ("[--wait [--timeout <seconds>]] <name>",),
+        "weave dns-lookup --wait db",
+        {
+            "--wait": "wait until a container with that name is ready",
+            "--timeout <seconds>": "fail after this time (60)",
+        },
+    ),
+    "dns-add": Command(
+        "Add a DNS record for a container or for addresses",
+        (
+            "[<ip> ...] <container> [-h <name>] | <ip> ... -h <name>",
+            " [--ttl <seconds>] [--port _<service>._<protocol>=<port>] [--txt <text>]",
+        ),
+        "weave dns-add web -h shop.weave.local",
+        {
+            "-h <name>": "the name to register (the container's host name)",
+            "--ttl <seconds>": "TTL of the records (--dns-ttl of 'weave launch')",
+            "--port _<service>._<protocol>=<port>": "add an SRV record; may be repeated",
+            "--txt <text>": "add a TXT record; may be repeated",
+        },
+    ),
+    "dns-remove": Command(
+        "Remove DNS records",
+        ("[<ip> ...] <container> [-h <name>] | <ip> ... [-h <name>]",),
+        "weave dns-remove web -h shop.weave.local",
+        {"-h <name>": "remove only the records with this name"},
+    ),
+    "dns-args": Command(
+        "Print the options that make a Docker container use weave's DNS server",
+        ("",),
+        "docker run $(weave dns-args) nginx",
+    ),
+}
+_MAINTENANCE = {
+    "set": Command(
+        "Change some options of 'weave launch', and keep the others",
+        ("[options] [--unset <option>] ...",),
+        "weave set --log-level debug --unset mtu",
+        {"--unset <option>": "reset an option to its default; may be repeated"},
+        "The peers and the password are kept too. 'weave help launch' lists the options.",
+    ),
+    "set-password": Command(
+        "Set or rotate the password without interrupting containers",
+        ("[--password <text> | --join <token>] [--old-password <text>]",),
+        "weave set-password --password NEW --old-password none",
+        {
+            "--password <text>": "the new password, or the word 'none' (WEAVE_PASSWORD)",
+            "--join <token>": "take the new password from a join token, and save the token (WEAVE_JOIN)",
+            "--old-password <text>": "also accept this password or token, or the word 'none' (WEAVE_OLD_PASSWORD)",
+        },
+    ),
+    "upgrade": Command(
+        "Replace the running agent with the installed version",
+        ("[--force] [--password <text>] [--old-password <text>]",),
+        "weave upgrade",
+        {
+            "--force": "replace the agent even if it already runs that version",
+            "--password <text>": "the current password, if this host has not saved its key (WEAVE_PASSWORD)",
+            "--old-password <text>": "the other password, during a rotation (WEAVE_OLD_PASSWORD)",
+        },
+        "Containers are not interrupted.",
+    ),
+    "at": Command(
+        "Show this host's view of the network at an earlier time",
+        (f"<time> status {_SECTIONS}", "<time> report [-f <format>] | ps [<container> ...] | why [-v] <...>"),
+        "weave at -5m status connections",
+        {"-f <format>": "as for 'weave report'", "-v, --verbose": "as for 'weave why'"},
+    ),
+    "report": Command(
+        "Print the agent's full state as JSON",
+        ("[-f <format>]",),
+        "weave report -f '{{.Router.Name}}'",
+        {"-f <format>": "format the report with a Go template"},
+    ),
+    "ipam": Command(
+        "Release addresses whose containers or processes no longer exist",
+        ("gc [--dry-run] [<ident> ...]",),
+        "weave ipam gc --dry-run",
+        {"--dry-run": "only print what would be released"},
+        "The addresses of a holder that cannot be identified are released only if you name it.",
+    ),
+    "version": Command("Show the version of the command and of the running agent", ("",), "weave version"),
+}
+_SETUP = {
+    "setup": Command("Check whether this host has everything that 'weave launch' needs", ("",), "weave setup"),
+    "setup-cni": Command(
+        "Install the CNI plugin for containerd, CRI-O and Podman 4",
+        ("[--remove]",),
+        "weave setup-cni",
+        {"--remove": "uninstall the plugin and its configuration"},
+    ),
+    "setup-podman": Command(
+        "Install the plugin and the network 'weave' for Podman 5",
+        ("[--remove]",),
+        "weave setup-podman",
+        {"--remove": "uninstall the plugin and the network"},
+    ),
+    "import": Command(
+        "Migrate this host from Weave Net while its containers keep running",
+        (
+            "[--dry-run] [--first] [--force]",
+            "--connect [<peer> ...]",
+            "[--dry-run] --finish | --revert [--dead <host> ...]",
+            "[--dry-run] --clean",
+            "[--dry-run] <report> <ps> | --names <report>",
+        ),
+        "weave import --first --dry-run",
+        {
+            "--dry-run": "only print what would change",
+            "--first": "migrate the first host, which connects both networks until --finish",
+            "--force": "migrate even if an item of the checklist fails",
+            "--connect": "on the first host, connect to hosts that still run Weave Net",
+            "--finish": "complete the migration after the last host",
+            "--revert": "return to Weave Net; possible until --clean",
+            "--dead <host> ...": "hosts that are gone for good",
+            "--clean": "remove what is left of Weave Net on this host",
+            "--names <report>": "add the DNS records in a saved report",
+        },
+        "<report> and <ps> are files with the output of Weave Net's 'weave report' and 'weave ps'.",
+    ),
+    "completion": Command("Print a shell completion script", ("bash | zsh | fish",), "source <(weave completion bash)"),
+}
+_SCRIPTS = {
+    "agent": Command(
+        "Run the agent in the foreground, for systemd or another supervisor",
+        ("[options] [<peer> ...]",),
+        "weave agent host1",
+    ),
+    "prime": Command("Wait until this host can allocate IP addresses", ("",), "weave prime"),
+    "docker-bridge-ip": Command("Print the address of Docker's bridge", ("",), "weave docker-bridge-ip"),
+    "bridge-type": Command("Print the bridge type, for scripts written for Weave Net", ("",), "weave bridge-type"),
+    "lab": Command(
+        "Run a network of several hosts on this machine",
+        ("up <file> | down | exec <host> -- <command> | launch <host> | cut <a> <b> | heal <a> <b> | status",),
+        "weave lab up docs/tutorial/first-network.toml",
+    ),
+    "sim": Command(
+        "Run whole networks in the simulator",
+        ("explore --seeds <a>:<b> | shrink <file> | replay <file> | timeline <file> | record <file> <seed>",),
+        "weave sim explore --seeds 0:100",
+    ),
+}
+GROUPS = {
+    "Common commands": _COMMON,
+    "Hosts": _HOSTS,
+    "Containers": _CONTAINERS,
+    "Routing and policy": _NETWORKING,
+    "DNS": _DNS,
+    "Maintenance": _MAINTENANCE,
+    "Setup": _SETUP,
+    "Scripting and testing": _SCRIPTS,
+}
+COMMANDS = {verb: command for group in GROUPS.values() for verb, command in group.items()}
+PLACEHOLDERS = {
+    "<peer>": "<ip address or host name>[:<port>]",
+    "<addr>": "[ip:]<cidr> | net:<cidr> | net:default",
+    "<time>": "2026-11-25T10:15:00Z | 10:15[:30] (today, UTC) | -5m | 5m ago | <seconds since 1970>",
+    "<target>": "<container>[:<port>] | <name>[:<port>] | <address>[:<port>]",
+    "<how>": "tcp | none | <program in /etc/weave/checks.d>",
+    "<container>": "a Docker container, a process id, or the name or path of a network namespace",
+}
+"""The placeholders that need an explanation."""
