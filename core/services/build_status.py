@@ -7,6 +7,7 @@ from types import MappingProxyType
 
 from core.containers.description import READY
 from core.facts.types import ServiceRecord
+from core.services.attached_targets import AttachedTargets
 from core.services.registry import IMPORT, ServiceRegistry
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, PeerName
@@ -26,12 +27,12 @@ def describe(
 
     `problems` explains why this host does not serve a service. `conflicts` gives what its name resolves to instead.
     """
-    statuses = []
+    statuses, attached = [], AttachedTargets(registry.context)
     for record in registry.all():
         reasons = {**silent.get(record.name, {})}
         healthy = {(Address(item.address), item.port): peer for peer, item in registry.endpoints(record.name)}
         with_peers = sorted({**dict.fromkeys(reasons, me), **healthy}.items())
-        problem = problems.get(record.name, "" if healthy else _no_endpoint_message(record))
+        problem = problems.get(record.name, "" if healthy else _no_endpoint_message(record, attached))
         if record.name in conflicts:
             what = f"{record.name} resolves to {conflicts[record.name]}, not to this service"
             problem = f"{problem}; {what}" if problem else what
@@ -64,11 +65,16 @@ def _unready(registry: ServiceRegistry, name: str) -> dict[tuple[Address, int], 
     return {endpoint: f"its container is {state}" for endpoint, state in states.items() if state != READY}
 
 
-def _no_endpoint_message(record: ServiceRecord) -> str:
+def _no_endpoint_message(record: ServiceRecord, attached: AttachedTargets) -> str:
     """Return the message for a service without healthy endpoints."""
     targets = ", ".join(record.targets)
     if record.kind == IMPORT:
         return f"no healthy endpoint for {targets}; run 'weave service ls' on a host that serves it to see why"
+    if hosts := attached.hosts_of(record):
+        return (
+            f"no healthy endpoint for {targets}: it is attached on {hosts}, but has not passed its health check; "
+            "check that its server listens on that port, and not only on localhost"
+        )
     return (
         f"no healthy endpoint for {targets}: attach a container with that name or address on any host, and start its "
         "server"

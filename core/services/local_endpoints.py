@@ -189,12 +189,12 @@ class _LocalAddresses:
             return (self._cidrs[address],) if address in self._cidrs else ()
         if target.host in self._containers:
             return tuple(self._containers[target.host])
-        addresses = self._names.get(_key(target.host, self._domain), {})
+        addresses = self._names.get(name_key_of(target.host, self._domain), {})
         return tuple(self._cidrs[address] for address in addresses if address in self._cidrs)
 
 
 @lru_cache(TARGETS_READ_MAX)
-def _key(host: str, domain: str) -> str:
+def name_key_of(host: str, domain: str) -> str:
     """Return the form in which a name is compared; empty if it cannot be in the weave domain."""
     try:
         return key_of(absolute(host, domain))

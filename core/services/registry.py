@@ -47,6 +47,11 @@ class ServiceRegistry:
         self.revision = 0
         """Incremented with every change."""
 
+    @property
+    def context(self) -> Context:
+        """The facts that the services come from."""
+        return self._context
+
     def refresh(self) -> None:
         """Process changed facts. Cheap if there are none."""
         facts = self._context.facts
