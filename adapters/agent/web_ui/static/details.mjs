@@ -123,7 +123,7 @@ export class Details {
         ["Short ID", item.short_id],
         ["Since", since(item.born_ms, model.atMs)],
         ["Route", way && way.length > 2 ? way.slice(1).flatMap((peer, index) => [index ? " → " : "", this.toPeer(peer)]) : null],
-        ["Owns", `${Number(item.addresses).toLocaleString("en")} addresses${this.shareOf(key)}`],
+        ["Owns", Number(item.addresses) ? `${Number(item.addresses).toLocaleString("en")} addresses${this.sharesOf(key)}` : this.noRange(item)],
         ["In use", count(item.active, "address", "addresses")],
         ["Exposed address", (model.exposedOf.get(key) || []).flatMap((id) => model.section("exposed").get(id).addresses).join(", ")],
         ["Facts", item.facts],
@@ -137,14 +137,17 @@ export class Details {
     ];
   }
 
-  shareOf(peer) {
-    let share = 0;
-    const parts = new Set();
+  sharesOf(peer) {
+    const shares = new Map();
     for (const range of this.model.section("ranges").values()) {
-      parts.add(range.part);
-      if (range.peer === peer) share += range.end - range.start;
+      if (range.peer === peer) shares.set(range.part, (shares.get(range.part) ?? 0) + range.end - range.start);
     }
-    return parts.size ? `, ${percent(share / parts.size)} of the range` : "";
+    return [...shares].map(([part, share]) => `, ${percent(share)} of ${part}`).join("");
+  }
+
+  noRange(item) {
+    if (!this.model.host.universe) return null;
+    return item.is_reachable || item.is_me ? "no addresses yet; it gets some when a container needs one" : "no addresses";
   }
 
   linkLine(id, link, from) {

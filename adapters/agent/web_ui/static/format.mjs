@@ -51,8 +51,10 @@ export function count(number, one, many) {
   return `${number} ${number === 1 ? one : many}`;
 }
 
+// A share that is not empty. That of a small IPv6 range is 0 as a floating-point number.
 export function percent(fraction) {
   const value = fraction * 100;
+  if (value < 0.1) return "<0.1%";
   return `${value < 10 ? value.toFixed(1) : Math.round(value)}%`;
 }
 
