@@ -19,13 +19,14 @@ from urllib.parse import urlencode
 from adapters.command import docker_queries
 from adapters.command.ps_lines import ps_lines
 from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused
-from adapters.shared.command_line import AGENT
+from adapters.shared.command_line import AGENT, is_terminal
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.docker.unattached_containers import explain_unattached
 from adapters.shared.http_message import RequestError
 
 Fetch = Callable[[str, str], str]
 ID_PREFIX_MIN = 6
+VERBOSE = ("-v", "--verbose")
 
 
 class BadArguments(Exception):
@@ -43,6 +44,7 @@ def at(args: list[str], fetch: Fetch) -> str:
     if len(args) < 2:
         raise BadArguments
     when, what, *rest = args
+    form, rest = _why_format(rest) if what == "why" else ("", rest)
     if what == "ps":
         argument, containers = "", rest
     elif what == "report" and len(rest) == 2 and rest[0] == "-f":
@@ -51,26 +53,28 @@ def at(args: list[str], fetch: Fetch) -> str:
         argument, containers = "".join(rest), []
     else:
         raise BadArguments
-    query = {"time": when, "what": what, "argument": argument}
-    answer = _query(fetch, f"/at?{urlencode(query)}", ("at", when, what, argument))
+    query = {"time": when, "what": what, "argument": argument, **({"format": form} if form else {})}
+    answer = _query(fetch, f"/at?{urlencode(query)}", ("at", when, what, argument, *filter(None, [form])))
     return "".join(f"{line}\n" for line in ps_lines(answer, containers)) if what == "ps" else answer
 
 
 def why(args: list[str], fetch: Fetch) -> str:
-    """Return the output of `why [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: BadArguments, QueryFailed."""
+    """Return the output of `why [-v] [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: BadArguments, QueryFailed."""
     is_json = "--json" in args
-    rest = [arg for arg in args if arg != "--json"]
+    form, rest = _why_format([arg for arg in args if arg != "--json"])
     if len(rest) != 1 or rest[0].startswith("-"):
         raise BadArguments
     what = rest[0]
     line = _why_in_docker(what, fetch)
     if not line:
-        return _why(what, fetch, is_json=is_json)
+        return _why(what, fetch, "json" if is_json else form)
     # The argument may also name a host, or a container on another host.
-    explanation = json.loads(_why(what, fetch, is_json=True))
+    explanation = json.loads(_why(what, fetch, "json"))
     is_known = explanation["kind"] != "unknown"
     if not is_json:
-        return f"{_why(what, fetch, is_json=False) if is_known else ''}{line}\n"
+        known = _why(what, fetch, form) if is_known else ""
+        # The short form ends with a hint, and leads with the problem.
+        return f"{line}\n{known}" if form else f"{known}{line}\n"
     if is_known:
         explanation["steps"].append({"text": line, "at_ms": None, "depth": 0, "fact": None})
     else:
@@ -121,9 +125,14 @@ def _docker_container(arg: str, fetch: Fetch) -> tuple[Mapping[str, Any], dict[s
 VERBS: dict[str, Callable[[list[str], Fetch], str]] = {"at": at, "why": why}
 
 
-def _why(what: str, fetch: Fetch, *, is_json: bool) -> str:
-    query = {"what": what, "format": "json" if is_json else ""}
-    return _query(fetch, f"/why?{urlencode(query)}", ("why", what, *(["json"] if is_json else [])))
+def _why_format(args: list[str]) -> tuple[str, list[str]]:
+    """Return the text format of `why`, which is short only at a terminal, and the other arguments."""
+    rest = [arg for arg in args if arg not in VERBOSE]
+    return "brief" if rest == args and is_terminal() else "", rest
+
+
+def _why(what: str, fetch: Fetch, form: str) -> str:
+    return _query(fetch, f"/why?{urlencode({'what': what, 'format': form})}", ("why", what, *filter(None, [form])))
 
 
 def _query(fetch: Fetch, path: str, args: Sequence[str]) -> str:

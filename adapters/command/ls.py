@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from typing import Any
 
-from adapters.command.common import UsageError, control_socket, send_request_raw
+from adapters.command.common import UsageError, control_socket
 from adapters.command.container_names import with_names
 from adapters.command.docker_queries import unattached_containers
+from adapters.command.host_list import NOT_CONNECTED, Item, fetch_hosts
+from adapters.command.ls_tables import host_table, tables
 from adapters.command.status_summaries import LINES_MAX, counted, first_of
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, is_terminal, sanitize_for_terminal
 from adapters.shared.docker.client import DockerError
 from adapters.shared.problems import fetch_problems
 
-Item = dict[str, Any]  # arbitrary JSON; see `core/views/hosts.py`
 HOSTS_MAX = 40
 """A summary lists each host only if there are at most this many."""
-NOT_CONNECTED = {
+NOT_RESPONDING = {
     "Text": "its agent is not responding; this is its last known state",
     "Advice": "run 'weave doctor' there",
 }
@@ -40,9 +40,7 @@ def ls(args: list[str]) -> str:
         return json.dumps(hosts, indent=4) + "\n"
     if not hosts:
         raise Failure(f"no host, container, name or address matches {' or '.join(terms)}")
-    rows = [_row(container) for host in hosts for container in host["Containers"]]
-    widths = [max((len(row[column]) for row in rows), default=0) for column in (0, 1)]
-    lines = [line for host in hosts for line in ("", *_lines(host, widths))][1:]
+    lines = tables(hosts) if is_terminal() else _plain_lines(hosts)
     if len(lines) > LINES_MAX and len(hosts) > 1 and is_terminal():
         lines = list(_summary(hosts))
     # The names come from other hosts and are untrusted.
@@ -54,13 +52,13 @@ VERBS = {"ls": ls}
 
 def _hosts() -> list[Item]:
     """Return the agent's host list, merged with its problems and Docker's container list. Raises: AgentError."""
-    hosts: list[Item] = json.loads(send_request_raw("GET", "/hosts"))
+    hosts = fetch_hosts()
     by_name, local = {host["Name"]: host for host in hosts}, hosts[0]
     for host in hosts:
-        host |= {"Troubles": [NOT_CONNECTED] if host["State"] == "not connected" else [], "NotAttached": []}
+        host |= {"Troubles": [NOT_RESPONDING] if host["State"] == NOT_CONNECTED else [], "NotAttached": []}
     for problem in fetch_problems(control_socket()):
         host = by_name.get(problem.peer, local)
-        others = (other for other in host["Troubles"] if other is not NOT_CONNECTED)
+        others = (other for other in host["Troubles"] if other is not NOT_RESPONDING)
         host["Troubles"] = [*others, {"Text": problem.result, "Advice": problem.advice}]
     nameless = [container for host in hosts for container in host["Containers"] if not container["Name"]]
     names = with_names("\n".join(container["ID"].replace("\n", "?") for container in nameless)).split("\n")
@@ -111,7 +109,7 @@ def _summary(hosts: list[Item]) -> Iterator[str]:
     versions = counted(f"of version {host['Version']}" for host in hosts)
     yield f"{len(hosts)} hosts with {sum(len(host['Containers']) for host in hosts)} containers: {states}; {versions}"
     if len(hosts) <= HOSTS_MAX:
-        yield from (f"  {_heading(host)}: {len(host['Containers'])} containers" for host in hosts)
+        yield from host_table(hosts)
     disconnected_first = sorted(hosts, key=lambda host: host["State"] == "connected")
     yield from first_of(
         [f"! {host['NickName']}: {host['Troubles'][0]['Text']}" for host in disconnected_first if host["Troubles"]]
@@ -119,6 +117,13 @@ def _summary(hosts: list[Item]) -> Iterator[str]:
     if hosts[0]["NotAttached"]:
         yield f"- {hosts[0]['NickName']}: {len(hosts[0]['NotAttached'])} containers are not on the network"
     yield "Full list: 'weave ls | less'. Search for a host, container, name or address: 'weave ls WORD'."
+
+
+def _plain_lines(hosts: list[Item]) -> list[str]:
+    """Return the lines that scripts read: a paragraph for each host."""
+    rows = [_row(container) for host in hosts for container in host["Containers"]]
+    widths = [max((len(row[column]) for row in rows), default=0) for column in (0, 1)]
+    return [line for host in hosts for line in ("", *_lines(host, widths))][1:]
 
 
 def _heading(host: Item) -> str:

@@ -44,7 +44,12 @@ def status(args: list[str]) -> str:
     if is_json:
         return _status_json("".join(args))
     if not args:
-        return with_names(f"\n{request_or_fail('GET', '/status')}\n")
+        blocks = request_or_fail("GET", "/status")
+        if not is_terminal():
+            return with_names(f"\n{blocks}\n")
+        from adapters.command.status_verdict import with_verdict
+
+        return with_names(with_verdict(blocks))
     try:
         text = with_names(send_request_raw("GET", f"/status/{quoted(args[0])}"))
     except RouteNotFound as error:
@@ -117,10 +122,11 @@ def at(args: list[str]) -> str:
 
 def why(args: list[str]) -> str:
     """Explain an object's history, or the policy verdict between two containers. Raises: UsageError, Failure."""
-    if len(args) == 2 and not any(arg.startswith("-") for arg in args):
+    plain = [arg for arg in args if arg not in ("-v", "--verbose")]
+    if len(plain) == 2 and not any(arg.startswith("-") for arg in plain):
         from adapters.command.policy import may_reach
 
-        return may_reach(*args)
+        return may_reach(*plain)
     return _query_history("why", args)
 
 

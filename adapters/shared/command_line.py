@@ -70,7 +70,7 @@ def sanitize_for_terminal(text: str) -> str:
 
 def is_terminal() -> bool:
     """Return whether the output goes to a terminal. Scripts must not get messages that they do not expect."""
-    return all(stream is not None and stream.isatty() for stream in (sys.stdout, sys.stderr))
+    return sys.stdout is not None and sys.stdout.isatty()
 
 
 def sudo() -> str:
@@ -80,7 +80,7 @@ def sudo() -> str:
 
 def show(text: str) -> None:
     """Print a result: unchanged to scripts, without control characters to a terminal."""
-    print(sanitize_for_terminal(text) if sys.stdout is not None and sys.stdout.isatty() else text, end="")
+    print(sanitize_for_terminal(text) if is_terminal() else text, end="")
 
 
 def print_stderr(text: str) -> None:

@@ -41,21 +41,19 @@ class HistoryRoutes(AgentPart):
         self._worker.close()
 
     async def _at(self, request: web.Request) -> web.Response:
-        when, what, argument = (request.query.get(name, "") for name in ("time", "what", "argument"))
-        settings, now_ms = self._settings, now().wall_ms
-        return await self.answer(
-            lambda: history_text.at(settings.config, settings.data / HISTORY_FILE, now_ms, when, what, argument)
-        )
+        when, what, argument, form = (request.query.get(name, "") for name in ("time", "what", "argument", "format"))
+        config, history, now_ms = self._settings.config, self._settings.data / HISTORY_FILE, now().wall_ms
+        return await self.answer(lambda: history_text.at(config, history, now_ms, when, what, argument, form=form))
 
     async def _why(self, request: web.Request) -> web.Response:
-        what, is_json = request.query.get("what", ""), request.query.get("format") == "json"
+        what, form = request.query.get("what", ""), request.query.get("format", "")
         # Fact streams are immutable, so the copy is a consistent snapshot for the worker thread.
         store, settings, now_ms = self._replica.store.copy(), self._settings, now().wall_ms
         history = settings.data / HISTORY_FILE if settings.history_size_max else None
 
         def query() -> str:
             explanation = history_text.why(settings.config, history, now_ms, _streams(store), what)
-            return history_text.why_json(explanation) if is_json else history_text.why_text(explanation)
+            return history_text.formatted(explanation, form)
 
         return await self.answer(query)
 

@@ -47,6 +47,8 @@ PARTS: dict[str, Callable[[Status], str]] = {
     "ipam": status_text.ipam_text,
     "services": services_text,
 }
+BRIEF_STEPS_MAX = 6
+"""The most steps in the short form of `weave why`."""
 
 
 class QueryError(Exception):
@@ -70,14 +72,14 @@ def ps_text(status: Status, names: Mapping[str, str] = MappingProxyType({})) -> 
     return "".join(lines)
 
 
-def at(config: Config, history: Path, now_ms: int, when: str, what: str, argument: str) -> str:
+def at(config: Config, history: Path, now_ms: int, when: str, what: str, argument: str, *, form: str = "") -> str:
     """Answer `weave at WHEN WHAT [ARGUMENT]`. Raises: QueryError."""
     try:
         state = past(history, moment(when, now_ms))
         past_view = Past(config, state.streams, state.requested_ms, random.Random(0))
         if what == "why":
             facts = learnt(history, history_search_terms(argument, past_view), until=state.number)
-            return _headline(state, "") + why_text(explain(argument, past_view, facts))
+            return _headline(state, "") + formatted(explain(argument, past_view, facts), form)
         status = past_view.describe()
         if what == "status" and argument in PARTS:
             return _headline(state, UNKNOWN.get(argument, "")) + PARTS[argument](status)
@@ -122,6 +124,21 @@ def why_text(explanation: Explanation) -> str:
     return lines_of(line.rstrip() for line in lines)
 
 
+def why_brief(explanation: Explanation) -> str:
+    """Format only the main steps of an explanation, for a terminal."""
+    main = [step for step in explanation.steps if step.is_main]
+    lines, depths = [explanation.headline], list[int]()
+    for step in main[:BRIEF_STEPS_MAX]:
+        # A step whose parent is left out moves up.
+        depths = [*(depth for depth in depths if depth < step.depth), step.depth]
+        lines.append(f"{'  ' * len(depths)}{step.text}" + (f" at {utc_text(step.at_ms)} UTC" if step.at_ms else ""))
+    if len(main) > BRIEF_STEPS_MAX:
+        lines.append(f"  … and {len(main) - BRIEF_STEPS_MAX} more lines")
+    if explanation.kind != "unknown":
+        lines.append("Add -v for the whole history.")
+    return lines_of(lines)
+
+
 def why_json(explanation: Explanation) -> str:
     """Format an explanation as JSON."""
     steps = [
@@ -135,6 +152,11 @@ def why_json(explanation: Explanation) -> str:
         "steps": steps,
     }
     return json.dumps(document, indent=4) + "\n"
+
+
+def formatted(explanation: Explanation, form: str) -> str:
+    """Format an explanation as `json`, `brief`, or else in full."""
+    return {"json": why_json, "brief": why_brief}.get(form, why_text)(explanation)
 
 
 def _headline(state: StoredPast, unknown: str) -> str:

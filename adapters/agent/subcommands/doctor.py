@@ -10,7 +10,7 @@ from adapters.agent import main
 from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.last_launch import last_settings
 from adapters.shared.problems import finding_text
-from core.health.diagnostic import ERROR, OK, WARNING, Finding
+from core.health.diagnostic import ERROR, INFO, OK, WARNING, Finding
 
 SAME_CHECK_MAX = 10
 """The maximum number of findings printed per check: one firewall may block two hundred peers."""
@@ -30,9 +30,9 @@ def doctor(args: list[str]) -> int:
 
 
 def summary(findings: Sequence[Finding]) -> str:
-    """Return the failures, then the warnings, then the number of checks that passed."""
+    """Return the failures, then the warnings and suggestions, then the number of checks that passed."""
     text = ""
-    for verdict in (ERROR, WARNING):
+    for verdict in (ERROR, WARNING, INFO):
         for check in dict.fromkeys(finding.what for finding in findings):
             same = [finding for finding in findings if (finding.verdict, finding.what) == (verdict, check)]
             text += "".join(map(finding_text, same[:SAME_CHECK_MAX]))

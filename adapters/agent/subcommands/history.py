@@ -10,11 +10,12 @@ from adapters.shared.last_launch import last_settings
 
 
 def at(args: list[str]) -> int:
-    """Run `at TIME WHAT ARGUMENT`. Raises: Failure."""
-    when, what, argument = args
+    """Run `at TIME WHAT ARGUMENT [FORMAT]`. Raises: Failure."""
+    when, what, argument, *form = args
     settings = last_settings()
+    history = settings.data / HISTORY_FILE
     try:
-        result = history_text.at(settings.config, settings.data / HISTORY_FILE, now().wall_ms, when, what, argument)
+        result = history_text.at(settings.config, history, now().wall_ms, when, what, argument, form="".join(form))
     except history_text.QueryError as error:
         raise Failure(str(error)) from None
     print(result, end="")
@@ -22,12 +23,12 @@ def at(args: list[str]) -> int:
 
 
 def why(args: list[str]) -> int:
-    """Run `why WHAT [json]`. Raises: Failure."""
+    """Run `why WHAT [FORMAT]`. Raises: Failure."""
     what, *form = args
     settings = last_settings()
     try:
         result = history_text.why(settings.config, settings.data / HISTORY_FILE, now().wall_ms, None, what)
     except history_text.QueryError as error:
         raise Failure(str(error)) from None
-    print(history_text.why_json(result) if form else history_text.why_text(result), end="")
+    print(history_text.formatted(result, "".join(form)), end="")
     return 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator
+from dataclasses import replace
 
 from core.defaults import DOCKER_IDENT_PREFIX
 from core.facts.causes import SEED, removed_owner
@@ -25,16 +26,7 @@ EARLIER_MAX = 20
 
 def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step, ...]]:
     """Return a headline and the steps that explain an address."""
-    text = address_text(address)
-    holders = [fact for fact in evidence.live(AddressRecord) if fact.body.address == address]
-    users = [fact for fact in evidence.live(AttachmentRecord) if _carries(fact.body, address)]
-    # Docker allocates an address and creates its interface under different identities.
-    using = {fact.peer: None for fact in users if not fact.body.netns}
-    leases = (
-        item for item in map(_holder, holders) if not (item[1].startswith(DOCKER_IDENT_PREFIX) and item[0] in using)
-    )
-    holder_names = dict.fromkeys([*leases, *map(_user, users)])
-    names = [f"{ident} on {evidence.of(peer)}" for peer, ident in holder_names]
+    text, names = address_text(address), holder_names(evidence, address)
     if not names:
         headline = f"{text} is not in use"
     elif len(names) == 1:
@@ -42,13 +34,31 @@ def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step
     else:
         headline = f"{text} is in CONFLICT: it is used by {' and '.join(names)}"
     steps = (
-        *(step for fact in holders for step in _allocated(evidence, fact)),
-        *(step for fact in users for step in _attached(evidence, fact)),
+        *(step for fact in _leases(evidence, address) for step in _allocated(evidence, fact)),
+        *(step for fact in _attachments(evidence, address) for step in _attached(evidence, fact)),
         *_conflicts(evidence, address),
-        *_earlier(evidence, address),
+        *_earlier(evidence, address, is_free=not names),
         *_range(evidence, address),
     )
     return headline, steps
+
+
+def holder_names(evidence: Evidence, address: Address) -> list[str]:
+    """Return each container that holds or uses an address, with its host."""
+    users = _attachments(evidence, address)
+    # Docker allocates an address and creates its interface under different identities.
+    using = {fact.peer: None for fact in users if not fact.body.netns}
+    holders = map(_holder, _leases(evidence, address))
+    leases = (item for item in holders if not (item[1].startswith(DOCKER_IDENT_PREFIX) and item[0] in using))
+    return [f"{ident} on {evidence.of(peer)}" for peer, ident in dict.fromkeys([*leases, *map(_user, users)])]
+
+
+def _leases(evidence: Evidence, address: Address) -> list[ParsedFact[AddressRecord]]:
+    return [fact for fact in evidence.live(AddressRecord) if fact.body.address == address]
+
+
+def _attachments(evidence: Evidence, address: Address) -> list[ParsedFact[AttachmentRecord]]:
+    return [fact for fact in evidence.live(AttachmentRecord) if _carries(fact.body, address)]
 
 
 def _holder(fact: ParsedFact[AddressRecord]) -> tuple[str, str]:
@@ -77,9 +87,10 @@ def _allocated(evidence: Evidence, fact: ParsedFact[AddressRecord]) -> Iterator[
         f"{host} allocated it to {ident} ({evidence.plain(str(record.why))}{evidence.heard(fact, record.at_ms)})",
         record.at_ms,
         fact.cited,
+        is_main=True,
     )
     if fact.peer in evidence.dead:
-        yield Step(f"{host} was removed and has published nothing since: its addresses are free", depth=1)
+        yield Step(f"{host} was removed and has published nothing since: its addresses are free", depth=1, is_main=True)
 
 
 def _attached(evidence: Evidence, fact: ParsedFact[AttachmentRecord]) -> Iterator[Step]:
@@ -96,10 +107,10 @@ def _conflicts(evidence: Evidence, address: Address) -> Iterator[Step]:
     ipam = evidence.past.describe().ipam
     for (lo, hi), line in () if ipam is None else zip(ipam.disputed, ipam.conflicts, strict=True):
         if lo <= address < hi:
-            yield Step(line)
+            yield Step(line, is_main=True)
 
 
-def _earlier(evidence: Evidence, address: Address) -> Iterator[Step]:
+def _earlier(evidence: Evidence, address: Address, *, is_free: bool) -> Iterator[Step]:
     """Yield the previous holders of the address, newest first."""
     steps = []
     for fact in evidence.replaced(AddressRecord):
@@ -110,7 +121,8 @@ def _earlier(evidence: Evidence, address: Address) -> Iterator[Step]:
     for deletion in evidence.deletions(lambda key: read_address_key(key)[1] == address):
         text = f"{evidence.of(deletion.origin.peer)} released it from {read_address_key(deletion.fact.key)[0]}"
         steps.append(Step(text, deletion.at_ms, cited(deletion.origin, deletion.fact.seq), 1))
-    yield from sorted(steps, key=lambda step: -step.at_ms)[:EARLIER_MAX]
+    for index, step in enumerate(sorted(steps, key=lambda step: -step.at_ms)[:EARLIER_MAX]):
+        yield replace(step, is_main=is_free and not index)
     if evidence.history_error:
         yield Step(f"previous holders are unknown: {evidence.history_error}", depth=1)
 
@@ -120,19 +132,19 @@ def _range(evidence: Evidence, address: Address) -> Iterator[Step]:
     seed = evidence.past.seed
     universe = evidence.past.context.config.universe
     if seed is None or universe is None:
-        yield Step("IP allocation is disabled: this host was launched with an empty --ipalloc-range")
+        yield Step("IP allocation is disabled: this host was launched with an empty --ipalloc-range", is_main=True)
         return
     if address not in universe:
-        yield Step(f"it is outside the allocation range {universe}")
+        yield Step(f"it is outside the allocation range {universe}", is_main=True)
         return
     if seed.ring is None:
-        yield Step(f"{universe} has not been divided among the hosts yet")
+        yield Step(f"{universe} has not been divided among the hosts yet", is_main=True)
         return
     ring = seed.ring
     for run in ring.view().between(address, Address(address + 1)):
         whole = next(other for other in ring.view().runs if other.lo <= run.lo < other.hi)
         owner = "nobody" if run.owner == NOBODY else evidence.of(run.owner)
-        yield Step(f"its range {span_text(whole.lo, whole.hi)} belongs to {owner}")
+        yield Step(f"its range {span_text(whole.lo, whole.hi)} belongs to {owner}", is_main=True)
     yield from _claims(evidence, ring, address)
     yield from _initial_division(evidence, ring, universe, address)
 

@@ -53,20 +53,20 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
         target = address_text(Address(fact.body.address))
         why = str(fact.body.why) + evidence.heard(fact, fact.body.at_ms)
         text = f"{evidence.of(fact.peer)} registered {target} for {fact.body.container} ({why})"
-        steps += [Step(text, fact.body.at_ms, fact.cited), *_why_withheld(evidence, fact.peer)]
+        steps += [Step(text, fact.body.at_ms, fact.cited, is_main=True), *_why_withheld(evidence, fact.peer)]
         if states[fact] != READY and not _withheld(evidence, fact.peer):
             verdict = "withheld" if is_any_ready else "served, because no container with this name is ready"
-            steps.append(Step(f"{verdict}: its container is {states[fact]}", depth=1))
+            steps.append(Step(f"{verdict}: its container is {states[fact]}", depth=1, is_main=True))
     for port in ports:
         record = port.body
         text = (
             f"{evidence.of(port.peer)} registered the SRV record {_service(record)} for port {record.port} of "
             f"{record.name}"
         )
-        steps += [Step(text, record.at_ms, port.cited), *_why_withheld(evidence, port.peer)]
+        steps += [Step(text, record.at_ms, port.cited, is_main=True), *_why_withheld(evidence, port.peer)]
     for txt in texts:
         text = f"{evidence.of(txt.peer)} registered the TXT record {', '.join(txt.body.texts)!r}"
-        steps += [Step(text, txt.body.at_ms, txt.cited), *_why_withheld(evidence, txt.peer)]
+        steps += [Step(text, txt.body.at_ms, txt.cited, is_main=True), *_why_withheld(evidence, txt.peer)]
     return headline, (*steps, *_earlier(evidence, name))
 
 
@@ -86,7 +86,7 @@ def _withheld(evidence: Evidence, peer: PeerName) -> str:
 def _why_withheld(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     why = _withheld(evidence, peer)
     if why:
-        yield Step(f"withheld: {why}", depth=1)
+        yield Step(f"withheld: {why}", depth=1, is_main=True)
 
 
 def _earlier(evidence: Evidence, name: str) -> Iterator[Step]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from core.containers.description import READY
 from core.containers.index import all_containers, state_of
-from core.containers.shared_labels import SHARED, WHY_NOT_SHARED
+from core.containers.shared_labels import DISABLED, SHARED, WHY_NOT_SHARED
 from core.facts.types import ContainerRecord
 from core.types import PeerName
 from core.views.why.evidence import Evidence, Step
@@ -19,8 +19,8 @@ def docker_steps(evidence: Evidence, holder: str) -> Iterator[Step]:
             continue
         state = state_of(record)
         effect = "" if state == READY else ", so shared DNS names and services omit it while another container is ready"
-        yield Step(f"Docker's container {record.name} is {state}{effect}", record.at_ms)
-        yield Step(_listing(evidence, peer, record), depth=1)
+        yield Step(f"Docker's container {record.name} is {state}{effect}", record.at_ms, is_main=True)
+        yield Step(_listing(evidence, peer, record), depth=1, is_main=record.sharing != DISABLED)
 
 
 def _listing(evidence: Evidence, peer: PeerName, record: ContainerRecord) -> str:

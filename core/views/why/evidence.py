@@ -39,6 +39,8 @@ class Step:
     """The citation of the supporting fact; empty if there is none."""
     depth: int = 0
     """The indentation level."""
+    is_main: bool = False
+    """Whether the short explanation has it: it shows the present state, or its direct cause."""
 
     def one_level_deeper(self) -> Step:
         """Return the step for use in a longer explanation."""

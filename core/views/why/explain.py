@@ -8,7 +8,7 @@ container and a DNS name; all of them are then explained.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from difflib import get_close_matches
 
 from core.containers.index import all_containers
@@ -30,7 +30,7 @@ from core.facts.types import AddressRecord, AttachmentRecord, PeerRecord, Worklo
 from core.policy.workloads import title_of
 from core.types import Address, PeerName, address_of, address_text, cidr_of
 from core.views.past_status import Past
-from core.views.why.address import address_steps
+from core.views.why.address import address_steps, holder_names
 from core.views.why.dns_records import absolute, name_steps, names
 from core.views.why.docker_containers import docker_steps
 from core.views.why.evidence import Evidence, Step
@@ -121,7 +121,7 @@ def explain(what: str, past: Past, history: tuple[HistoryFact, ...], history_err
     kind = "+".join(dict.fromkeys(kind for kind, _, _ in parts))
     steps = list(parts[0][2])
     for _, headline, more in parts[1:]:
-        steps += [Step(headline), *(step.one_level_deeper() for step in more)]
+        steps += [Step(headline, is_main=True), *(step.one_level_deeper() for step in more)]
     return Explanation(what, kind, parts[0][1], tuple(steps))
 
 
@@ -189,7 +189,7 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
             hosts[evidence.of(fact.peer)] = None
             shown = " ".join(fact.body.addresses)
             text = f"{evidence.of(fact.peer)} attached it with {ifname} {shown} ({fact.body.why})"
-            steps.append(Step(text, fact.body.at_ms, fact.cited))
+            steps.append(Step(text, fact.body.at_ms, fact.cited, is_main=True))
             addresses.update(dict.fromkeys(filter(None, map(_address, fact.body.addresses))))
     for pod in evidence.live(WorkloadRecord):
         if read_workload_key(pod.key) == ident:
@@ -201,11 +201,14 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
             hosts[evidence.of(lease.peer)] = None
             addresses[Address(lease.body.address)] = None
     is_here = bool(hosts)
-    for deletion in () if is_here else evidence.deletions(lambda key: _ident_in(key) == ident):
-        steps.append(Step(f"{evidence.of(deletion.origin.peer)} removed {_shown(deletion.fact.key)}", deletion.at_ms))
+    deletions = [] if is_here else list(evidence.deletions(lambda key: _ident_in(key) == ident))
+    for deletion in deletions:
+        text = f"{evidence.of(deletion.origin.peer)} removed {_shown(deletion.fact.key)}"
+        steps.append(Step(text, deletion.at_ms, is_main=deletion.at_ms == deletions[-1].at_ms))
     for address in tuple(addresses)[:ADDRESSES_MAX]:
         headline, chain = address_steps(evidence, address)
-        steps += [Step(headline), *(step.one_level_deeper() for step in chain)]
+        steps.append(Step(headline, is_main=len(holder_names(evidence, address)) > 1))
+        steps += (replace(step.one_level_deeper(), is_main=False) for step in chain)
     location = f"is on {', '.join(hosts)}" if is_here else "is no longer on the network"
     return f"container {ident} {location}", tuple(steps)
 
@@ -242,7 +245,7 @@ def _unknown(what: str, evidence: Evidence) -> Explanation:
             or [candidate for candidate in candidates if candidate.startswith(shown)][:GUESSES_MAX]
         )
         guess = f"; similar: {', '.join(near)}" if near else ""
-        steps.append(Step(f"no {kind} has that name ({len(candidates)} searched){guess}"))
+        steps.append(Step(f"no {kind} has that name ({len(candidates)} searched){guess}", is_main=bool(near)))
     return Explanation(
         what, "unknown", f"{shown} is not a known address, peer, container, DNS name or service", tuple(steps)
     )

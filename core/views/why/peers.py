@@ -40,11 +40,11 @@ def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...
 def _route(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     hop = evidence.past.topology.next_hops.get(peer)
     if hop == peer:
-        yield Step("traffic is sent to it directly")
+        yield Step("traffic is sent to it directly", is_main=True)
     elif hop is not None:
-        yield Step(f"traffic to it is relayed through {evidence.of(hop)}")
+        yield Step(f"traffic to it is relayed through {evidence.of(hop)}", is_main=True)
     elif peer != evidence.me:
-        yield Step("no route: there is no path of established links to it")
+        yield Step("no route: there is no path of established links to it", is_main=True)
 
 
 def _removed(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
@@ -52,17 +52,17 @@ def _removed(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         if fact.key == retired_key(peer):
             missing = ", ".join(map(evidence.of, fact.body.missing))
             how = f" with --force, without a response from {missing}" if missing else ""
-            yield Step(f"{evidence.of(fact.peer)} removed it (rmpeer){how}", fact.body.at_ms, fact.cited)
+            yield Step(f"{evidence.of(fact.peer)} removed it (rmpeer){how}", fact.body.at_ms, fact.cited, is_main=True)
             if peer in evidence.dead:
                 yield Step("it has published nothing since, so it is considered dead", depth=1)
             else:
-                yield Step("it has published facts since its removal, so it is considered alive", depth=1)
+                yield Step("it has published facts since its removal, so it is considered alive", depth=1, is_main=True)
 
 
 def _fenced(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     for fact in evidence.live(TakeoverRecord):
         if peer in fact.body.targets:
-            yield Step(f"{evidence.of(fact.peer)} is removing it", fact.body.since_ms, fact.cited)
+            yield Step(f"{evidence.of(fact.peer)} is removing it", fact.body.since_ms, fact.cited, is_main=True)
     for fence in evidence.live(FenceRecord):
         if fence.key == fence_key(peer):
             taker = evidence.of(fence.body.taker)
@@ -103,9 +103,11 @@ def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         text = f"{evidence.of(fact.peer)} has a connection to {evidence.of(other)} at {where}, which {state}"
         steps.append(Step(text, fact.heard_ms, fact.cited))
     yield from steps[:LINKS_MAX]
-    for deletion in evidence.deletions(lambda key: key == link_key(peer)):
+    losses = list(evidence.deletions(lambda key: key == link_key(peer)))
+    for deletion in losses:
         text = f"{evidence.of(deletion.origin.peer)} lost its connection to it"
-        yield Step(text, deletion.at_ms, cited(deletion.origin, deletion.fact.seq), 1)
+        is_main = deletion is losses[-1] and peer != evidence.me and not evidence.past.reachable(peer)
+        yield Step(text, deletion.at_ms, cited(deletion.origin, deletion.fact.seq), 1, is_main)
     if evidence.history_error:
         yield Step(f"earlier events are unknown: {evidence.history_error}", depth=1)
 
@@ -113,4 +115,5 @@ def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
 def _owned(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     seed = evidence.past.seed
     if seed is not None and seed.ring is not None:
-        yield Step(f"it owns {seed.ring.view().shares().get(peer, 0)} addresses of {seed.ring.universe}")
+        count = seed.ring.view().shares().get(peer, 0)
+        yield Step(f"it owns {count} addresses of {seed.ring.universe}", is_main=count > 0)

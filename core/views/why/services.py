@@ -27,7 +27,7 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
     record = newest.body
     received = evidence.heard(newest, record.at_ms)
     if record.kind == REMOVED:
-        last_change = Step(f"{evidence.of(newest.peer)} removed it{received}", record.at_ms, newest.cited)
+        last_change = Step(f"{evidence.of(newest.peer)} removed it{received}", record.at_ms, newest.cited, is_main=True)
         return f"service {name} was removed", (last_change, *_earlier(evidence, newest, revisions))
     endpoints = tuple(_endpoints(evidence, record))
     hosts = evidence.listed(record.hosts) or "all hosts"
@@ -35,9 +35,8 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
     headline = (
         f"service {name}: port {record.port}/{record.protocol} on {hosts} {_forwarding_text(record)}; {answering}"
     )
-    last_change = Step(
-        f"{evidence.of(newest.peer)} defined it (service {record.kind}){received}", record.at_ms, newest.cited
-    )
+    text = f"{evidence.of(newest.peer)} defined it (service {record.kind}){received}"
+    last_change = Step(text, record.at_ms, newest.cited, is_main=True)
     return headline, (last_change, *endpoints, *_earlier(evidence, newest, revisions))
 
 
@@ -56,7 +55,7 @@ def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
         if body.service == record.name and body.target in (*record.targets, *record.former):
             endpoint = f"{address_text(Address(body.address))} port {body.port}"
             text = f"{evidence.of(fact.peer)} reports {endpoint} as a healthy endpoint for {body.target}"
-            yield Step(text, body.at_ms, fact.cited, 1)
+            yield Step(text, body.at_ms, fact.cited, 1, is_main=True)
 
 
 def _earlier(

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from adapters.agent.http import status_text
-from adapters.command import ls
+from adapters.command import host_list, ls
 from adapters.command import status as status_command
 from core.mesh.status import ConnectionStatus
 from core.types import Instant
@@ -41,8 +41,8 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> None:
         "/status/peers": status_text.peers_text(replace(status, mesh=mesh)),
         "/status/connections": status_text.connections_text(replace(status, mesh=mesh)),
     }
-    for module in (ls, status_command):
-        monkeypatch.setattr(module, "ask_raw", lambda _method, path: responses[path])
+    for module in (host_list, status_command):
+        monkeypatch.setattr(module, "send_request_raw", lambda _method, path: responses[path])
     for name in ("fetch_problems", "unattached_containers"):
         monkeypatch.setattr(ls, name, lambda _: [])
 

@@ -1,0 +1,59 @@
+"""Formats `weave ls` for a terminal: a table of hosts, a table of containers, and the problems."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from adapters.command.host_list import Item
+
+_HOST_COLUMNS: Mapping[str, Callable[[Item], str]] = {
+    "HOST": lambda host: host["NickName"],
+    "STATE": lambda host: f"via {host['Via']}" if host["Via"] else host["State"],
+    "ADDRESS": lambda host: host["Address"],
+    "TRANSPORT": lambda host: host["Transport"],
+    "ENCRYPTED": lambda host: {True: "yes", False: "no", None: ""}[host["Encrypted"]],
+    "CONTAINERS": lambda host: str(len(host["Containers"])),
+    "VERSION": lambda host: host["Version"],
+    "KIND": lambda host: "ephemeral" if host.get("Ephemeral") else "",
+}
+"""An agent of an earlier version lacks the fields that are read with `get`."""
+_CONTAINER_COLUMNS: Mapping[str, Callable[[Item], str]] = {
+    "CONTAINER": lambda container: container["Name"],
+    "HOST": lambda container: container["Host"],
+    "ADDRESSES": lambda container: " ".join(container["Addresses"]),
+    "DNS NAMES": lambda container: " ".join(container["DNSNames"]),
+    "STATE": lambda container: container.get("State", ""),
+}
+
+
+def host_table(hosts: Sequence[Item]) -> list[str]:
+    """Return the lines of the table of hosts."""
+    return _table(_HOST_COLUMNS, hosts)
+
+
+def tables(hosts: Sequence[Item]) -> list[str]:
+    """Return all lines."""
+    containers = [container | {"Host": host["NickName"]} for host in hosts for container in host["Containers"]]
+    listed = _table(_CONTAINER_COLUMNS, containers) if containers else ["No containers are attached."]
+    notes = [line for host in hosts for line in _notes(host)]
+    return [*host_table(hosts), "", *listed, *([""] if notes else []), *notes]
+
+
+def _table(columns: Mapping[str, Callable[[Item], str]], items: Sequence[Item]) -> list[str]:
+    """Return a heading and a line for each item. Columns that are empty in all lines are left out."""
+    cells = {title: [cell(item) for item in items] for title, cell in columns.items()}
+    shown = [[title, *(text or "-" for text in texts)] for title, texts in cells.items() if any(texts)]
+    widths = [max(map(len, column)) for column in shown]
+    return ["  ".join(map(str.ljust, row, widths)) for row in zip(*shown, strict=True)]
+
+
+def _notes(host: Item) -> Iterator[str]:
+    name = host["NickName"]
+    unattached = (
+        (f"- {item['Name']} on {name} is not on the network: {item['Why']}", item["Advice"])
+        for item in host["NotAttached"]
+    )
+    for text, advice in (*unattached, *((f"! {name}: {item['Text']}", item["Advice"]) for item in host["Troubles"])):
+        yield text
+        if advice:
+            yield f"  → {advice}"
