@@ -16,11 +16,16 @@ from adapters.shared.saved_config import Launch, SavedConfig
 from tests.support.releases import VERSION_0_6_0, released_weave
 
 ARGS = ["--ephemeral", "--mtu", "1300", "host1"]
+UNLISTED = (
+    "--tls --tlsverify --tlscacert --tlscert --tlskey --no-detect-tls "
+    "--without-dns --plugin-socket --plugin-mesh-socket"
+)
+"""Options that version 0.6.0 accepts, although its help omits them."""
 
 
 def test_every_option_that_version_0_6_0_lacks_is_listed(tmp_path: Path) -> None:
     old = subprocess.check_output((released_weave(VERSION_0_6_0, tmp_path), "launch", "--help"), text=True)
-    current, released = (set(re.findall(r"--([a-z][a-z-]*)", text)) for text in (help_text(), old))
+    current, released = (set(re.findall(r"--([a-z][a-z-]*)", text)) for text in (help_text(), old + UNLISTED))
     assert {
         name: f"--{name}" in value_options() for name in current - released
     }.items() <= newer_options.TAKES_VALUE.items()
