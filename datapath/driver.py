@@ -67,14 +67,12 @@ from datapath.devices import (
     container_interfaces,
     dns_port,
     exposed_addresses,
-    interfaces,
     libnetwork_veth,
     tap,
 )
 from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.devices.bridge_loops import LoopDetector
 from datapath.devices.gratuitous_arp import announce
-from datapath.devices.interfaces import Interface
 from datapath.firewall import (
     agent_ports,
     bridge_accept,
@@ -90,6 +88,8 @@ from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.stale_udp_flows import StaleUdpFlows
 from datapath.ipsec.esp import Esp, SecretLookup
 from datapath.kernel_errors import HINTS, OPERATING_ERRORS, is_transient, number_of, result_of
+from datapath.netlink import interfaces
+from datapath.netlink.interfaces import Interface
 from datapath.netns import has_ended
 from datapath.sleeve.process import Sleeve
 

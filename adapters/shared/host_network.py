@@ -2,7 +2,7 @@
 
 The functions for addresses and routes (`ipv4_of` and `overlap`) exist only for the CLI. The CLI has to start in
 milliseconds and works without an agent, so it cannot use pyroute2 or `datapath`. The agent reads addresses and routes
-over netlink instead (`datapath.devices.interfaces`).
+over netlink instead (`datapath.netlink.interfaces`).
 """
 
 from __future__ import annotations

@@ -21,9 +21,9 @@ from core.kernel.policy_objects import (
 )
 from datapath.bpf.policy_maps import PolicyMaps, PortPolicy
 from datapath.devices.bridge_and_vxlan import ObjectConflict, find_created
-from datapath.devices.interfaces import find
 from datapath.firewall import egress_policy
 from datapath.kernel_errors import OPERATING_ERRORS
+from datapath.netlink.interfaces import find
 
 PolicyObject = PolicyPort | EgressFirewall | PolicyTables | PolicyChange
 

@@ -24,8 +24,8 @@ from datapath.bpf.policy_maps import HOME_SIZE, PolicyMaps
 from datapath.bpf.translated_connections import Usage
 from datapath.bpf.underlay_addresses import ENDS_SIZE, UnderlayAddresses
 from datapath.bpf.vxlan_bypass import DirectNeighbours
-from datapath.devices import interfaces
 from datapath.firewall.nftables_cache import NftablesCache
+from datapath.netlink import interfaces
 
 OUR_ALIASES = ("weave:", "weave-handed:")
 """The prefixes of the aliases of container interfaces."""

@@ -20,12 +20,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from datapath.bpf import syscall, tc_filters
-from datapath.devices import interfaces
 from datapath.firewall import conntrack, overlay_firewall
 from datapath.firewall.nftables_cache import NftablesCache
-from datapath.ipsec.overlay_firewall_by_ipsec import MARK
+from datapath.firewall.overlay_firewall_by_ipsec import MARK
 from datapath.kernel_errors import OPERATING_ERRORS
-from datapath.netlink import client
+from datapath.netlink import client, interfaces
 
 DIRECT = struct.Struct("=I4s2s2x")
 """`struct direct`: index of the device, this host's address and the UDP port, both in network byte order."""

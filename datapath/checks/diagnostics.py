@@ -22,10 +22,10 @@ from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_feat
 from datapath.checks.kube_proxy import kube_proxy_findings
 from datapath.checks.policy_routing import routing_findings
 from datapath.devices import bridge_and_vxlan
-from datapath.devices.interfaces import find, interfaces
 from datapath.devices.routes import overlapping_route, underlay_mtu
 from datapath.firewall import conntrack, nat, nftables, overlay_firewall, services
 from datapath.kernel_errors import HINT, HINTS, OPERATING_ERRORS, is_transient, number_of
+from datapath.netlink.interfaces import find, interfaces
 
 KERNEL_MIN = (5, 10)
 VXLAN_OVERHEAD, VXLAN_OVERHEAD_IPV6 = 50, 70

@@ -10,11 +10,10 @@ import os
 from collections.abc import Callable
 
 from datapath.bpf import syscall
-from datapath.devices import bridge_and_vxlan, interfaces, tap
+from datapath.devices import bridge_and_vxlan, tap
 from datapath.firewall import overlay_firewall
-from datapath.ipsec import xfrm
-from datapath.ipsec.xfrm import KEY_SIZE, SALT_SIZE, SecurityAssociation, Selector
-from datapath.netlink import changes
+from datapath.netlink import changes, interfaces, xfrm
+from datapath.netlink.xfrm import KEY_SIZE, SALT_SIZE, SecurityAssociation, Selector
 
 TRIAL_PREFIX = "weave-p"
 """Prefix for the names of trial devices. The process id follows, so that several processes can probe concurrently."""

@@ -11,8 +11,9 @@ import socket
 from collections.abc import Iterator
 
 from core.health.diagnostic import ERROR, Finding
-from datapath.devices import exposed_addresses, interfaces
-from datapath.devices.interfaces import TABLE_LOCAL, Interface
+from datapath.devices import exposed_addresses
+from datapath.netlink import interfaces
+from datapath.netlink.interfaces import TABLE_LOCAL, Interface
 
 PRIORITY_MAX = 2_500
 """Priority of the suggested rule: before those that VPNs may add later (Tailscale's start at 5210)."""

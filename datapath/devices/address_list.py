@@ -17,8 +17,8 @@ from base64 import b64encode
 from collections.abc import Iterable
 from hashlib import blake2b
 
-from datapath.devices.interfaces import SCOPE_UNIVERSE, Interface, addresses
 from datapath.netlink import changes
+from datapath.netlink.interfaces import SCOPE_UNIVERSE, Interface, addresses
 
 PREFIX = "by weave:"
 """Differs from our other aliases, because an agent may run inside a container and use this interface as its uplink."""

@@ -19,8 +19,8 @@ from pyroute2.protocols import ETH_P_ALL
 
 from datapath.bpf import tc_filters
 from datapath.devices.bridge_and_vxlan import find_created
-from datapath.devices.interfaces import Interface, find
 from datapath.netlink import changes, iproute
+from datapath.netlink.interfaces import Interface, find
 
 ALIAS_PREFIX = "weave-limits:"
 DEVICE_PREFIX = "in-"

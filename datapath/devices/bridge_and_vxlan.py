@@ -13,8 +13,8 @@ from core.kernel.objects import Bridge, VxlanPort
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices import ipv6
-from datapath.devices.interfaces import Interface, find, find_by_index
 from datapath.netlink import changes
+from datapath.netlink.interfaces import Interface, find, find_by_index
 
 IFLA_VXLAN_PORT, IFLA_VXLAN_COLLECT_METADATA, IFLA_BR_MCAST_SNOOPING = 15, 25, 23
 """Keys of `Interface.settings`. Source: linux/if_link.h."""

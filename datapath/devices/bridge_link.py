@@ -10,9 +10,9 @@ import os
 
 from datapath.devices.bridge_and_vxlan import delete, find_created
 from datapath.devices.container_interfaces import wait_for_forwarding
-from datapath.devices.interfaces import find, interfaces
 from datapath.kernel_errors import OPERATING_ERRORS, number_of
 from datapath.netlink import changes
+from datapath.netlink.interfaces import find, interfaces
 
 OURS, THEIRS = "vethwebl", "vethwebg"
 """Prefixes for the names of the two ends; the other bridge's name follows. Source: Weave Net."""

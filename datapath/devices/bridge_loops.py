@@ -26,8 +26,8 @@ from pyroute2.netlink.rtnl import RTMGRP_LINK
 from datapath.devices import bridge_link
 from datapath.devices.bridge_and_vxlan import is_overlay
 from datapath.devices.container_interfaces import FORWARDING
-from datapath.devices.interfaces import Interface, find, find_by_index, interfaces
 from datapath.netlink import changes, client
+from datapath.netlink.interfaces import Interface, find, find_by_index, interfaces
 
 BLOCKED = 1
 """`BR_STATE_LISTENING`. Without STP, the kernel immediately reverts `BR_STATE_BLOCKING`, and never sets this state

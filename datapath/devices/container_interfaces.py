@@ -24,9 +24,9 @@ from datapath.devices import address_list, ipv6
 from datapath.devices.bandwidth_limits import limits_of, set_limits
 from datapath.devices.bridge_and_vxlan import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.gratuitous_arp import announce
-from datapath.devices.interfaces import Interface, addresses, find, find_by_index, index_of, routes
 from datapath.netlink import changes
 from datapath.netlink.changes import RTPROT_STATIC, RTPROT_WEAVE
+from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, index_of, routes
 from datapath.netns import is_own, opened, run_in
 
 ALIAS_PREFIX = "weave:"

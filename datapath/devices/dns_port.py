@@ -24,8 +24,8 @@ from datapath.bpf import syscall, tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices import ipv6
 from datapath.devices.bridge_and_vxlan import ObjectConflict, delete, find_bridge, find_created
-from datapath.devices.interfaces import Interface, addresses, find, find_by_index, index_of
 from datapath.netlink import changes
+from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, index_of
 from datapath.netns import CLONE_NEWNET, run_in
 
 T = TypeVar("T")

@@ -17,8 +17,8 @@ from datapath.devices import ipv6
 from datapath.devices.bridge_and_vxlan import find_bridge
 from datapath.devices.container_interfaces import set_ipv4_sysctl
 from datapath.devices.gratuitous_arp import announce
-from datapath.devices.interfaces import SCOPE_UNIVERSE, Interface, IpAddress, addresses, find
 from datapath.netlink import changes
+from datapath.netlink.interfaces import SCOPE_UNIVERSE, Interface, IpAddress, addresses, find
 
 LABEL_SIZE_MAX = 15
 """Limit of Linux, in bytes."""

@@ -13,8 +13,8 @@ from collections.abc import Callable, Mapping
 from datapath.bpf import tc_filters
 from datapath.devices import bridge_link, checksum_offload
 from datapath.devices.bridge_and_vxlan import delete, find_bridge, find_created
-from datapath.devices.interfaces import find
 from datapath.netlink import changes
+from datapath.netlink.interfaces import find
 from datapath.netns import opened, run_in
 
 OUTER, INNER = "vethwe-gateway", "weavenet"

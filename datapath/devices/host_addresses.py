@@ -7,8 +7,7 @@ import socket
 
 from pyroute2.netlink.rtnl import RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
 
-from datapath.devices import interfaces
-from datapath.netlink import client
+from datapath.netlink import client, interfaces
 
 IFNAME_SIZE_MAX = 15
 

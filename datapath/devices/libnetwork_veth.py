@@ -16,8 +16,8 @@ from datapath.devices import ipv6
 from datapath.devices.bridge_and_vxlan import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.container_interfaces import GSO_SIZE_MAX, wait_for_forwarding
 from datapath.devices.gratuitous_arp import announce
-from datapath.devices.interfaces import Interface, find
 from datapath.netlink import changes
+from datapath.netlink.interfaces import Interface, find
 
 ALIAS = re.compile(r"weave-handed:([^/]+)/([^/@]+)>([^/@]+)@([0-9a-f:]{17})=(\S*)")
 

@@ -16,7 +16,8 @@ from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_TEMPORARY
 from core.defaults import BRIDGE, ETHERNET_MTU
 from core.types import host_port_of
 from datapath.devices.bridge_and_vxlan import is_overlay
-from datapath.devices.interfaces import (
+from datapath.netlink import client
+from datapath.netlink.interfaces import (
     TABLE_MAIN,
     Interface,
     addresses,
@@ -26,7 +27,6 @@ from datapath.devices.interfaces import (
     route_to,
     routes_overlapping,
 )
-from datapath.netlink import client
 
 ANYWHERE = "198.51.100.1"
 """A documentation address (RFC 5737), which matches only the default route."""

@@ -18,8 +18,8 @@ from core.kernel.objects import Tap
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices.bridge_and_vxlan import ObjectConflict, find_created
-from datapath.devices.interfaces import Interface, find
 from datapath.netlink import changes
+from datapath.netlink.interfaces import Interface, find
 from datapath.sleeve.tap import restrict_to_root
 
 NAME = SLEEVE_DEVICE

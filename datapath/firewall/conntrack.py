@@ -16,8 +16,7 @@ from pathlib import Path
 
 from pyroute2.netlink import NETLINK_NETFILTER
 
-from datapath.devices import interfaces
-from datapath.netlink import client
+from datapath.netlink import client, interfaces
 from datapath.netlink.client import attribute, attributes, nested
 
 AddressPort = tuple[str, int]

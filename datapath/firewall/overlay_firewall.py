@@ -7,7 +7,7 @@ drops all packets to that port, inbound and outbound, unless the remote address 
     trusted   Peers whose VXLAN packets are accepted in plaintext.
 
 The table stays in effect while no agent is running, and after IPsec policies or iptables rules are flushed. If the
-kernel does not support the table, XFRM policies are used instead (`datapath.ipsec.overlay_firewall_by_ipsec`).
+kernel does not support the table, XFRM policies are used instead (`datapath.firewall.overlay_firewall_by_ipsec`).
 """
 
 from __future__ import annotations
@@ -18,11 +18,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from datapath.firewall import nftables
+from datapath.firewall import nftables, overlay_firewall_by_ipsec
 from datapath.firewall.nftables import Command, match
 from datapath.firewall.nftables_cache import NftablesCache
-from datapath.ipsec import overlay_firewall_by_ipsec
-from datapath.ipsec.overlay_firewall_by_ipsec import MARK
+from datapath.firewall.overlay_firewall_by_ipsec import MARK
 
 FAMILY = "inet"
 """The table covers IPv4 and IPv6."""

@@ -18,11 +18,10 @@ from typing import TypeVar
 
 from core.kernel.objects import EspAssociation, EspPolicy
 from core.protocol import key_derivation
-from datapath.devices import interfaces
 from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.firewall import overlay_firewall
-from datapath.ipsec import xfrm
-from datapath.ipsec.xfrm import IN, OUT, SALT_SIZE, Policy, SecurityAssociation, Selector
+from datapath.netlink import interfaces, xfrm
+from datapath.netlink.xfrm import IN, OUT, SALT_SIZE, Policy, SecurityAssociation, Selector
 
 SALT = b"weave esp salt"
 """The key derivation label for the 4-byte salt, which forms the nonce together with the kernel's counter."""

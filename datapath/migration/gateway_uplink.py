@@ -9,10 +9,10 @@ connections through the veth pair, but the host forwards no new connections to t
 from __future__ import annotations
 
 from datapath.devices.bridge_and_vxlan import delete, find_created
-from datapath.devices.interfaces import find
 from datapath.devices.routes import underlay_mtu
 from datapath.firewall import iptables_accept, nftables
 from datapath.netlink import changes
+from datapath.netlink.interfaces import find
 from datapath.netns import opened, run_in
 
 OUTER, INNER = "vethwe-uplink", "uplink"

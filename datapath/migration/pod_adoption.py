@@ -29,7 +29,9 @@ from datapath.devices import ipv6
 from datapath.devices.bridge_and_vxlan import delete, find_bridge
 from datapath.devices.container_interfaces import GSO_SIZE_MAX, alias_of, set_ipv4_sysctl
 from datapath.devices.exposed_addresses import label_of
-from datapath.devices.interfaces import (
+from datapath.firewall.nftables_cache import NFT_HEADER_SIZE
+from datapath.netlink import changes, client, iproute
+from datapath.netlink.interfaces import (
     SCOPE_UNIVERSE,
     TABLE_MAIN,
     Interface,
@@ -38,8 +40,6 @@ from datapath.devices.interfaces import (
     find,
     interfaces,
 )
-from datapath.firewall.nftables_cache import NFT_HEADER_SIZE
-from datapath.netlink import changes, client, iproute
 from datapath.netns import run_in
 
 ROUTER_PORT = "vethwe-bridge"

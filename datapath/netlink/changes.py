@@ -1,7 +1,7 @@
 """Creates and changes links, addresses, routes, routing rules, FDB entries and tc filters with pyroute2.
 
 Every function works in the calling thread's network namespace, and raises OSError with the kernel's error code.
-`datapath.devices.interfaces` reads the same objects.
+`datapath.netlink.interfaces` reads the same objects.
 """
 
 from __future__ import annotations

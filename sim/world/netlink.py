@@ -1,7 +1,7 @@
 """A model of netlink: requests that may fail, partially succeed or be slow, and notifications that may be lost.
 
 As with the real driver (`datapath/`), a request that returns an error may or may not have been executed. The kernel
-sends notifications for links, and for the addresses and rules of `weave expose`, which `datapath/netlink/events.py`
+sends notifications for links, and for the addresses and rules of `weave expose`, which `datapath/monitor.py`
 subscribes to. It sends none for changes inside a namespace or an eBPF map.
 """
 

@@ -14,8 +14,8 @@ from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.scope import HOST_SCOPE, NOTHING
 from datapath.devices import bridge_loops, routes
 from datapath.firewall import agent_ports
+from datapath.monitor import Monitor
 from datapath.netlink import client
-from datapath.netlink.events import Monitor
 from tests.kernel.datapath_world import PORT, Host, devices
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")

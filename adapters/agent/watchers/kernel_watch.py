@@ -23,7 +23,7 @@ host's rules are repaired within a second.
 
 
 class Monitor(Protocol):
-    """Receives the kernel's change notifications: `datapath/netlink/events.py`."""
+    """Receives the kernel's change notifications: `datapath/monitor.py`."""
 
     def fileno(self) -> int:
         """Return the descriptor that is readable after a change."""

@@ -12,9 +12,10 @@ from adapters.agent.storage.journal import HISTORY_FILE, Journal
 from adapters.shared import saved_config
 from adapters.shared.options.settings import FEATURES, Settings
 from adapters.shared.peer_name import JOURNAL_FILE, delete_peer_name
-from datapath.devices import container_interfaces, interfaces, tap
+from datapath.devices import container_interfaces, tap
 from datapath.driver import KernelDriver
 from datapath.firewall import dns_redirect, published_ports
+from datapath.netlink import interfaces
 
 
 def reset(settings: Settings) -> None:

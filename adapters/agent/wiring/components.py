@@ -41,7 +41,7 @@ from datapath.devices.routes import UnderlayCache
 from datapath.driver import KernelDriver
 from datapath.firewall import dns_redirect, retired_tables
 from datapath.firewall.iptables_accept import legacy_fingerprint
-from datapath.netlink.events import Monitor
+from datapath.monitor import Monitor
 from datapath.sleeve.process import Sleeve
 
 

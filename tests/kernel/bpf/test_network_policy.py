@@ -28,7 +28,7 @@ from core.kernel.policy_objects import (
 from core.kernel.scope import HOST_SCOPE, POLICY_SCOPE
 from datapath.bpf import elf
 from datapath.firewall import egress_policy
-from datapath.netlink.events import Monitor
+from datapath.monitor import Monitor
 from datapath.netns import run_in
 from tests.kernel.datapath_world import PORT, Namespace, endpoint, sh
 from tests.kernel.packets_each_ms import Pings

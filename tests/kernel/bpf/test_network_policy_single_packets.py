@@ -14,7 +14,7 @@ from core.kernel.policy_objects import NO_SET, SetId
 from datapath.bpf import syscall
 from datapath.bpf.policy_maps import PortPolicy
 from datapath.bpf.programs import Programs
-from datapath.devices import interfaces
+from datapath.netlink import interfaces
 
 PROG_TEST_RUN = 10
 RUN = struct.Struct("<IIIIQQ")

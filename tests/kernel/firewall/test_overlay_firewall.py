@@ -27,7 +27,7 @@ from core.kernel.objects import (
 from core.kernel.plan import plan
 from datapath.checks import kernel_features
 from datapath.firewall import overlay_firewall
-from datapath.netlink.events import Monitor
+from datapath.monitor import Monitor
 from tests.kernel.datapath_world import PORT, Host, Namespace, ipv6_underlay, pair, sh
 from tests.kernel.firewall.vxlan_injection import (
     NOBODY,

@@ -22,9 +22,9 @@ from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupt
 
 from datapath import kernel_errors
 from datapath.bpf import syscall, tc_filters
-from datapath.devices import bandwidth_limits, host_addresses, interfaces, ipv6
+from datapath.devices import bandwidth_limits, host_addresses, ipv6
 from datapath.firewall import egress_policy
-from datapath.netlink import changes, client, iproute
+from datapath.netlink import changes, client, interfaces, iproute
 from datapath.netns import CLONE_NEWNET
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")

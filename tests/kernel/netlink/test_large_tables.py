@@ -22,11 +22,10 @@ from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.nat_objects import BridgeAddress, Listener, Services
 from core.kernel.objects import Done, Verb
 from datapath.checks.policy_routing import routing_findings
-from datapath.devices import interfaces, routes
+from datapath.devices import routes
 from datapath.firewall import conntrack
 from datapath.firewall.published_ports import PortsTable
-from datapath.ipsec import xfrm
-from datapath.netlink import client
+from datapath.netlink import client, interfaces, xfrm
 from tests.kernel.datapath_world import PORT, Host, Namespace, devices, endpoint
 from tests.kernel.services_world import DELETION_S, wait_for_stale_flows
 from tests.support.waiting import eventually

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from datapath.bpf import elf, policy_maps, programs, syscall, tc_filters
-from datapath.devices import interfaces
+from datapath.netlink import interfaces
 
 
 def open_fd() -> int:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from core.kernel.objects import EspAssociation
-from datapath.devices import interfaces
-from datapath.ipsec import xfrm
 from datapath.ipsec.esp import Esp
-from datapath.ipsec.xfrm import SecurityAssociation
+from datapath.netlink import interfaces, xfrm
+from datapath.netlink.xfrm import SecurityAssociation
 
 SESSION, PORT = "0123456789abcdef", 6784
 INBOUND = EspAssociation("2001:db8::9", True, 0x1234, PORT, SESSION, 0, from_dialler=True)

@@ -11,8 +11,7 @@ from collections.abc import Iterator
 import pytest
 from pyroute2.netlink.rtnl import RTM_GETLINK, RTM_NEWLINK
 
-from datapath.devices import interfaces
-from datapath.netlink import client
+from datapath.netlink import client, interfaces
 from datapath.netlink.client import DONE, DUMPS_MAX, ERROR, INTERRUPTED
 
 

@@ -11,8 +11,7 @@ import pytest
 
 from core.kernel.objects import Done, OverlayFirewall, PlaintextPeer, Unchanged, Verb
 from core.kernel.plan import plan
-from datapath.firewall import nftables, overlay_firewall
-from datapath.ipsec import overlay_firewall_by_ipsec
+from datapath.firewall import nftables, overlay_firewall, overlay_firewall_by_ipsec
 from tests.kernel.datapath_world import PORT, Host, ipv6_underlay, pair
 from tests.kernel.firewall.vxlan_injection import (
     NOBODY,

@@ -10,9 +10,8 @@ import sys
 import pytest
 
 from core.protocol import key_derivation
-from datapath.ipsec import xfrm
-from datapath.ipsec.xfrm import IN, OUT, FilterPolicy, Policy, SecurityAssociation, Selector
-from datapath.netlink import client
+from datapath.netlink import client, xfrm
+from datapath.netlink.xfrm import IN, OUT, FilterPolicy, Policy, SecurityAssociation, Selector
 
 pytestmark = pytest.mark.skipif(sys.byteorder != "little", reason="the expected bytes are little-endian")
 NEIGHBOUR = bytes([10, 1, 2, 3]) + bytes(12)

@@ -22,8 +22,7 @@ from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_UP
 from core.defaults import BRIDGE, DNS_SERVER_DEVICE, VXLAN_PORT
 from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
 from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
-from datapath.devices import interfaces, tap
-from datapath.devices.interfaces import IFINFOMSG, IFLA_IFNAME, Interface
+from datapath.devices import tap
 from datapath.firewall import agent_ports, egress_policy
 from datapath.firewall.iptables_accept import CHAIN
 from datapath.firewall.nat import TABLE as NAT_TABLE
@@ -37,7 +36,9 @@ from datapath.firewall.nftables_cache import (
 from datapath.firewall.nftables_netlink import NFT_TABLE
 from datapath.firewall.overlay_firewall import TABLE as OVERLAY_FIREWALL_TABLE
 from datapath.firewall.services import TABLE as SERVICES_TABLE
+from datapath.netlink import interfaces
 from datapath.netlink.client import READS_MAX, RECEIVE_SIZE, messages, subscribe, text_of, value_of
+from datapath.netlink.interfaces import IFINFOMSG, IFLA_IFNAME, Interface
 
 GROUPS = sum(
     1 << group - 1

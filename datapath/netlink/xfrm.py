@@ -1,8 +1,8 @@
 """An XFRM netlink client: adds, removes and lists the kernel's IPsec security associations (SAs) and policies.
 
 It supports only transport-mode ESP for one UDP port, and plain allow and block policies. `datapath.ipsec.esp` and
-`datapath.ipsec.overlay_firewall_by_ipsec` decide which objects are ours; this module knows nothing about neighbours or
-sessions.
+`datapath.firewall.overlay_firewall_by_ipsec` decide which objects are ours; this module knows nothing about neighbours
+or sessions.
 
 The functions operate in the network namespace of the calling thread. Messages are packed by hand in host byte order,
 because pyroute2 does not support XFRM.

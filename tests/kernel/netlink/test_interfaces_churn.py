@@ -19,7 +19,7 @@ from core.kernel.scope import EVERYTHING, Part
 from datapath import netns
 from datapath.devices import container_interfaces
 from datapath.devices.routes import underlay_mtu
-from datapath.netlink.events import Monitor
+from datapath.monitor import Monitor
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")

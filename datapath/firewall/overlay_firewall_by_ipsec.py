@@ -19,8 +19,8 @@ import socket
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from datapath.ipsec import xfrm
-from datapath.ipsec.xfrm import IN, OUT, FilterPolicy, Selector, family_of
+from datapath.netlink import xfrm
+from datapath.netlink.xfrm import IN, OUT, FilterPolicy, Selector, family_of
 
 ALLOW_PRIORITY, BLOCK_PRIORITY = 0x7765_0001, 0x7765_0002
 """The policy priorities: the ASCII letters `we` and a number. The lowest value wins, so an exception overrides the
