@@ -39,8 +39,8 @@ from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.parse_network_policy import policy_of
 from core.types import ShortId, address_of
-from datapath.bpf import syscall
 from datapath.driver import KernelDriver
+from datapath.netns import setns
 
 PORT = 6784
 ROUNDS = 11
@@ -62,7 +62,7 @@ class _Host:
 
     def _enter(self) -> None:
         fd = os.open(f"/run/netns/{self.name}", os.O_RDONLY)
-        syscall.setns(fd)
+        setns(fd)
         os.close(fd)
 
     def do(self, verb: Verb, *items: KernelObject) -> None:

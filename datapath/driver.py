@@ -70,7 +70,6 @@ from datapath.devices import (
     libnetwork_veth,
     tap,
 )
-from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.devices.bridge_loops import LoopDetector
 from datapath.devices.gratuitous_arp import announce
 from datapath.firewall import (
@@ -87,7 +86,7 @@ from datapath.firewall import (
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.stale_udp_flows import StaleUdpFlows
 from datapath.ipsec.esp import Esp, SecretLookup
-from datapath.kernel_errors import HINTS, OPERATING_ERRORS, is_transient, number_of, result_of
+from datapath.kernel_errors import HINTS, OPERATING_ERRORS, ObjectConflict, is_transient, number_of, result_of
 from datapath.netlink import interfaces
 from datapath.netlink.interfaces import Interface
 from datapath.netns import has_ended

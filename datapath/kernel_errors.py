@@ -13,7 +13,6 @@ import struct
 import subprocess
 
 from core.kernel.objects import OpResult, Refused, RetryLater
-from datapath.firewall.nftables import ToolError
 
 OPERATING_ERRORS = (
     OSError,
@@ -48,6 +47,14 @@ HINTS = {
     errno.EPROTO: "this kernel or tool version may be unsupported; report a bug with the output of 'weave doctor'",
 }
 HINT = "check the kernel log with 'dmesg'"
+
+
+class ToolError(OSError):
+    """An external command failed. Its message is more informative than the errno."""
+
+
+class ObjectConflict(Exception):
+    """A foreign object prevents creating or removing one of ours. The message names it."""
 
 
 def number_of(error: Exception) -> int:

@@ -7,6 +7,7 @@ milliseconds on a busy machine. A socket stays in the namespace in which it was 
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
 import fcntl
 import os
@@ -15,12 +16,12 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from datapath.bpf import syscall
-
 NS_GET_NSTYPE, CLONE_NEWNET = 0xB703, 0x40000000
 """Source: linux/nsfs.h, linux/sched.h."""
 
 T = TypeVar("T")
+
+_libc = ctypes.CDLL(None, use_errno=True)
 
 
 @contextlib.contextmanager
@@ -67,7 +68,7 @@ def run_in(path: str, action: Callable[[], T]) -> T:
     own = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
         with opened(path) as fd:
-            syscall.setns(fd)
+            setns(fd)
         try:
             return action()
         finally:
@@ -76,9 +77,23 @@ def run_in(path: str, action: Callable[[], T]) -> T:
         os.close(own)
 
 
+def setns(fd: int) -> None:
+    """Move the calling thread into a network namespace. Raises: OSError."""
+    if _libc.setns(fd, CLONE_NEWNET) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+
+
+def unshare(flags: int) -> None:
+    """Move the calling thread into new namespaces. Raises: OSError."""
+    if _libc.unshare(flags) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+
+
 def _return_to(own: int) -> None:
     try:
-        syscall.setns(own)
+        setns(own)
     except OSError as error:
         # Any later change meant for the host would be applied to the container.
         raise AssertionError("this thread cannot leave a container's network namespace") from error

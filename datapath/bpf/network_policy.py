@@ -20,10 +20,9 @@ from core.kernel.policy_objects import (
     PolicyTables,
 )
 from datapath.bpf.policy_maps import PolicyMaps, PortPolicy
-from datapath.devices.bridge_and_vxlan import ObjectConflict, find_created
 from datapath.firewall import egress_policy
-from datapath.kernel_errors import OPERATING_ERRORS
-from datapath.netlink.interfaces import find
+from datapath.kernel_errors import OPERATING_ERRORS, ObjectConflict
+from datapath.netlink.interfaces import find, find_created
 
 PolicyObject = PolicyPort | EgressFirewall | PolicyTables | PolicyChange
 

@@ -194,21 +194,6 @@ def map_shape(map_fd: int) -> tuple[int, int, int, int]:
     return kind, key_size, value_size, max_entries
 
 
-def setns(fd: int) -> None:
-    """Move the calling thread into a network namespace. Raises: OSError."""
-    clone_newnet = 0x40000000
-    if _libc.setns(fd, clone_newnet) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
-def unshare(flags: int) -> None:
-    """Move the calling thread into new namespaces. Raises: OSError."""
-    if _libc.unshare(flags) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
 def _load(instructions: bytes, name: str, log: ctypes.Array[ctypes.c_char] | None) -> int:
     code = ctypes.create_string_buffer(instructions, len(instructions))
     licence = ctypes.create_string_buffer(b"GPL")

@@ -1,6 +1,6 @@
 """Finds out which of our eBPF programs are attached to an interface's tc (clsact) hooks.
 
-`datapath.driver` checks this whenever it observes a device; `datapath.netlink.changes` attaches the programs. The
+`datapath.driver` checks this whenever it observes a device; `datapath.bpf.attach` attaches the programs. The
 filter dump is parsed without pyroute2, which does not know TCA_BPF_ID and must not be imported by the process of the
 sleeve (the userspace transport). That process uses this module to find the maps with the traffic counters.
 """

@@ -18,9 +18,8 @@ from pyroute2.netlink.rtnl.tcmsg.common import LINKLAYER_ETHERNET
 from pyroute2.protocols import ETH_P_ALL
 
 from datapath.bpf import tc_filters
-from datapath.devices.bridge_and_vxlan import find_created
 from datapath.netlink import changes, iproute
-from datapath.netlink.interfaces import Interface, find
+from datapath.netlink.interfaces import Interface, find, find_created
 
 ALIAS_PREFIX = "weave-limits:"
 DEVICE_PREFIX = "in-"

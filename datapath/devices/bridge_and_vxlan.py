@@ -11,25 +11,15 @@ from collections.abc import Callable
 
 from core.kernel.objects import Bridge, VxlanPort
 from datapath.bpf import tc_filters
+from datapath.bpf.attach import attach_program
 from datapath.bpf.programs import Programs
 from datapath.devices import ipv6
+from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes
-from datapath.netlink.interfaces import Interface, find, find_by_index
+from datapath.netlink.interfaces import Interface, find, find_by_index, find_created
 
 IFLA_VXLAN_PORT, IFLA_VXLAN_COLLECT_METADATA, IFLA_BR_MCAST_SNOOPING = 15, 25, 23
 """Keys of `Interface.settings`. Source: linux/if_link.h."""
-
-
-class ObjectConflict(Exception):
-    """A foreign object prevents creating or removing one of ours. The message names it."""
-
-
-def find_created(name: str) -> Interface:
-    """Return an interface that was just created. Raises: OSError; ENODEV if it was already deleted."""
-    link = find(name)
-    if link is None:
-        raise OSError(errno.ENODEV, f"{name} was deleted by another program right after it was created")
-    return link
 
 
 def find_bridge(name: str) -> Interface:
@@ -101,8 +91,8 @@ def ensure_port(wanted: VxlanPort, programs: Programs) -> None:
         changes.set_link(index, mtu=wanted.mtu)
     programs.set_port(index)
     programs.set_bridge(bridge.index, bridge.mac)
-    changes.attach_program(index, tc_filters.EGRESS, "vxlan_out", programs.fds["vxlan_out"])
-    changes.attach_program(index, tc_filters.INGRESS, "vxlan_in", programs.fds["vxlan_in"])
+    attach_program(index, tc_filters.EGRESS, "vxlan_out", programs.fds["vxlan_out"])
+    attach_program(index, tc_filters.INGRESS, "vxlan_in", programs.fds["vxlan_in"])
     if link.master != bridge.index:
         changes.set_link(index, master=bridge.index)
     if not link.is_up:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import os
 
-from datapath.devices.bridge_and_vxlan import delete, find_created
+from datapath.devices.bridge_and_vxlan import delete
 from datapath.devices.container_interfaces import wait_for_forwarding
 from datapath.kernel_errors import OPERATING_ERRORS, number_of
 from datapath.netlink import changes
-from datapath.netlink.interfaces import find, interfaces
+from datapath.netlink.interfaces import find, find_created, interfaces
 
 OURS, THEIRS = "vethwebl", "vethwebg"
 """Prefixes for the names of the two ends; the other bridge's name follows. Source: Weave Net."""

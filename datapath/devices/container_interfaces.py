@@ -19,14 +19,16 @@ from dataclasses import dataclass
 
 from core.kernel.objects import ContainerAddress, ContainerLinkUp, ContainerRoute, ContainerVeth, KernelObject
 from datapath.bpf import tc_filters
+from datapath.bpf.attach import attach_container_programs
 from datapath.bpf.programs import Programs
 from datapath.devices import address_list, ipv6
 from datapath.devices.bandwidth_limits import limits_of, set_limits
-from datapath.devices.bridge_and_vxlan import ObjectConflict, delete, find_bridge, find_created
+from datapath.devices.bridge_and_vxlan import delete, find_bridge
 from datapath.devices.gratuitous_arp import announce
+from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes
 from datapath.netlink.changes import RTPROT_STATIC, RTPROT_WEAVE
-from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, index_of, routes
+from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, find_created, index_of, routes
 from datapath.netns import is_own, opened, run_in
 
 ALIAS_PREFIX = "weave:"
@@ -136,7 +138,7 @@ def ensure(wanted: ContainerVeth, bridge: str, programs: Programs) -> None:
         run_in(wanted.netns, lambda: set_limits(wanted.ifname, wanted.limits))
     programs.set_membership(index, wanted.membership)
     programs.mac_owners.set_own(index, wanted.mac)
-    changes.attach_container_programs(index, programs.fds)
+    attach_container_programs(index, programs.fds)
     if link.master != master.index:
         changes.set_link(index, master=master.index)
     # Our programs redirect unicast past the bridge, so a learned FDB entry would expire.

@@ -20,13 +20,15 @@ from pathlib import Path
 from typing import TypeVar
 
 from core.kernel.objects import DnsPort
-from datapath.bpf import syscall, tc_filters
+from datapath.bpf import tc_filters
+from datapath.bpf.attach import attach_program
 from datapath.bpf.programs import Programs
 from datapath.devices import ipv6
-from datapath.devices.bridge_and_vxlan import ObjectConflict, delete, find_bridge, find_created
+from datapath.devices.bridge_and_vxlan import delete, find_bridge
+from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes
-from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, index_of
-from datapath.netns import CLONE_NEWNET, run_in
+from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, find_created, index_of
+from datapath.netns import CLONE_NEWNET, run_in, unshare
 
 T = TypeVar("T")
 INNER, MAC = "eth0", "02:77:a9:fe:35:35"
@@ -100,7 +102,7 @@ def ensure(wanted: DnsPort, namespace: Namespace, programs: Programs) -> None:
         ipv6.disable(wanted.name)
         namespace.run(lambda: _set_up(wanted.addresses))
     namespace.run(_answer_all_arp)
-    changes.attach_program(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM])
+    attach_program(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM])
     changes.set_link(link.index, master=bridge.index)
     changes.set_link(link.index, state="up")
     programs.set_dns_port(link.index)
@@ -112,7 +114,7 @@ def is_port(link: Interface) -> bool:
 
 
 def _enter_new_namespace() -> int:
-    syscall.unshare(CLONE_NEWNET)
+    unshare(CLONE_NEWNET)
     # Without a local route, the kernel treats a socket's address as a broadcast address and does not send from it.
     changes.set_link(index_of("lo"), state="up")
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)

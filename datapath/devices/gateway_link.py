@@ -11,10 +11,11 @@ import errno
 from collections.abc import Callable, Mapping
 
 from datapath.bpf import tc_filters
+from datapath.bpf.attach import attach_program
 from datapath.devices import bridge_link, checksum_offload
-from datapath.devices.bridge_and_vxlan import delete, find_bridge, find_created
+from datapath.devices.bridge_and_vxlan import delete, find_bridge
 from datapath.netlink import changes
-from datapath.netlink.interfaces import find
+from datapath.netlink.interfaces import find, find_created
 from datapath.netns import opened, run_in
 
 OUTER, INNER = "vethwe-gateway", "weavenet"
@@ -52,7 +53,7 @@ def ensure(programs: Callable[[], Mapping[str, int]], bridge: str, netns: str) -
 
 def _attach(index: int, fds: Mapping[str, int]) -> None:
     for hook, name in PROGRAMS:
-        changes.attach_program(index, hook, name, fds[name])
+        attach_program(index, hook, name, fds[name])
 
 
 def _plug(ifname: str, bridge: str) -> None:

@@ -11,13 +11,15 @@ import re
 
 from core.kernel.objects import LibnetworkVeth
 from datapath.bpf import tc_filters
+from datapath.bpf.attach import attach_container_programs
 from datapath.bpf.programs import Programs
 from datapath.devices import ipv6
-from datapath.devices.bridge_and_vxlan import ObjectConflict, delete, find_bridge, find_created
+from datapath.devices.bridge_and_vxlan import delete, find_bridge
 from datapath.devices.container_interfaces import GSO_SIZE_MAX, wait_for_forwarding
 from datapath.devices.gratuitous_arp import announce
+from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes
-from datapath.netlink.interfaces import Interface, find
+from datapath.netlink.interfaces import Interface, find, find_created
 
 ALIAS = re.compile(r"weave-handed:([^/]+)/([^/@]+)>([^/@]+)@([0-9a-f:]{17})=(\S*)")
 
@@ -63,7 +65,7 @@ def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
     changes.set_link(index, ifalias=alias)
     programs.set_membership(index, wanted.membership)
     programs.mac_owners.set_own(index, wanted.mac)
-    changes.attach_container_programs(index, programs.fds)
+    attach_container_programs(index, programs.fds)
     if link.master != master.index:
         changes.set_link(index, master=master.index)
     # Our programs redirect unicast past the bridge, so a learned FDB entry would expire.

@@ -21,10 +21,10 @@ from datapath.netlink.interfaces import (
     TABLE_MAIN,
     Interface,
     addresses,
+    egress_ifindex,
     find_by_index,
     global_addresses,
     interfaces,
-    route_to,
     routes_overlapping,
 )
 
@@ -139,14 +139,6 @@ def _host_of(peer: str) -> str:
     except ValueError:
         return ANYWHERE
     return host.partition("%")[0]
-
-
-def egress_ifindex(host: str) -> int:
-    """Return the index of the egress interface for an address; 0 without a route."""
-    try:
-        return route_to(host)[0]
-    except OSError:
-        return 0
 
 
 def _may_be_uplink(link: Interface, bridge: str) -> bool:

@@ -16,10 +16,11 @@ import struct
 from core.defaults import SLEEVE_DEVICE
 from core.kernel.objects import Tap
 from datapath.bpf import tc_filters
+from datapath.bpf.attach import attach_program
 from datapath.bpf.programs import Programs
-from datapath.devices.bridge_and_vxlan import ObjectConflict, find_created
+from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes
-from datapath.netlink.interfaces import Interface, find
+from datapath.netlink.interfaces import Interface, find, find_created
 from datapath.sleeve.tap import restrict_to_root
 
 NAME = SLEEVE_DEVICE
@@ -86,7 +87,7 @@ def ensure(wanted: Tap, programs: Programs) -> None:
         changes.set_link(index, txqlen=QUEUE_MAX)
     if link.master:
         changes.set_link(index, master=0)
-    changes.attach_program(index, tc_filters.INGRESS, "tap_in", programs.fds["tap_in"])
+    attach_program(index, tc_filters.INGRESS, "tap_in", programs.fds["tap_in"])
     programs.set_tap(index)
     if not link.is_up:
         changes.set_link(index, state="up")

@@ -19,11 +19,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from core.kernel.anti_spoofing import AgentPortFirewall
-from datapath.devices.routes import egress_ifindex
 from datapath.firewall import nftables
 from datapath.firewall.nftables import Command, match
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.netlink import interfaces
+from datapath.netlink.interfaces import egress_ifindex
 
 FAMILY, TABLE = "inet", "weave-agent-ports"
 RUNTIME_BRIDGE = re.compile(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+")

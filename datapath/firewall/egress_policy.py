@@ -21,11 +21,11 @@ from typing import Any
 from pyroute2.netlink.rtnl.fibmsg import FR_ACT_BLACKHOLE
 
 from core.kernel.policy_objects import ANY_PROTOCOL, EgressFirewall, EgressRule, EgressRules, PolicyDrop, SetId
-from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.firewall import nftables
 from datapath.firewall.nat import VOUCHED
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.services import PLAIN_NAME
+from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes, interfaces
 
 FAMILY, TABLE = "inet", "weave-policy"

@@ -25,6 +25,7 @@ import threading
 from typing import Any
 
 from datapath.firewall import nftables_netlink
+from datapath.kernel_errors import ToolError
 
 TIMEOUT_S = 10
 """The timeout of one call. It normally takes milliseconds, but may have to wait for another program's lock."""
@@ -53,10 +54,6 @@ Script = list[Command] | str
 
 _has_crashed = threading.Event()
 """Set after nft has crashed once, to avoid another crash and core dump for every later script."""
-
-
-class ToolError(OSError):
-    """An external command failed. Its message is more informative than the errno."""
 
 
 class ToolCrashError(ToolError):

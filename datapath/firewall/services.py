@@ -18,13 +18,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from core.kernel.nat_objects import Listener, Services
-from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.firewall import dnat_load_balancing, iptables_accept, loopback, nftables, published_ports
 from datapath.firewall.dnat_load_balancing import FAMILY, PORT, VERSIONS, Elements
 from datapath.firewall.iptables_accept import MARK, TRANSLATED
 from datapath.firewall.nat import FORWARD_PRIORITY, UNMARK, UNMARK_PRIORITY, needs_marks
 from datapath.firewall.nftables_cache import NftablesCache, forward_chains
 from datapath.firewall.stale_udp_flows import StaleUdpFlows
+from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import interfaces
 
 TABLE = "weave-services"

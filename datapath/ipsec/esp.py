@@ -18,8 +18,8 @@ from typing import TypeVar
 
 from core.kernel.objects import EspAssociation, EspPolicy
 from core.protocol import key_derivation
-from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.firewall import overlay_firewall
+from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import interfaces, xfrm
 from datapath.netlink.xfrm import IN, OUT, SALT_SIZE, Policy, SecurityAssociation, Selector
 

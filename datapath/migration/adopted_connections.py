@@ -20,10 +20,10 @@ from pyroute2.netlink.nfnetlink.nfctsocket import IPS_SEEN_REPLY
 from datapath.bpf import syscall, tc_filters
 from datapath.bpf.policy_maps import HOME_SIZE
 from datapath.bpf.translated_connections import NAME, SECONDS_SHIFT
-from datapath.devices.bridge_and_vxlan import find_created
 from datapath.firewall import conntrack
 from datapath.firewall.conntrack import CTA_STATUS, CTA_TUPLE_ORIG, CTA_TUPLE_REPLY, End
 from datapath.netlink.client import attributes
+from datapath.netlink.interfaces import find_created
 
 END_A, END_B = 1, 2
 HAS_FLOWS_AT = 4

@@ -8,11 +8,11 @@ connections through the veth pair, but the host forwards no new connections to t
 
 from __future__ import annotations
 
-from datapath.devices.bridge_and_vxlan import delete, find_created
+from datapath.devices.bridge_and_vxlan import delete
 from datapath.devices.routes import underlay_mtu
 from datapath.firewall import iptables_accept, nftables
 from datapath.netlink import changes
-from datapath.netlink.interfaces import find
+from datapath.netlink.interfaces import find, find_created
 from datapath.netns import opened, run_in
 
 OUTER, INNER = "vethwe-uplink", "uplink"

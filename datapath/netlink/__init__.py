@@ -1,1 +1,1 @@
-"""Netlink: requests to the kernel's network stack, dumps, and change notifications."""
+"""Netlink: requests to the kernel's network stack, and dumps. It imports no other part of `datapath`."""

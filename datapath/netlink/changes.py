@@ -9,13 +9,11 @@ from __future__ import annotations
 import contextlib
 import errno
 import ipaddress
-from collections.abc import Mapping
 
 from pyroute2.netlink import NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST
 from pyroute2.netlink.rtnl import RTM_NEWRULE, rt_proto
 from pyroute2.netlink.rtnl.ndmsg import NTF_MASTER, NTF_STICKY, NUD_NOARP
 
-from datapath.bpf import tc_filters
 from datapath.netlink import iproute
 
 RTPROT_STATIC: int = rt_proto["static"]
@@ -144,17 +142,3 @@ def remove_bpf_filter(index: int, parent: int, handle: int, priority: int) -> No
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.EINVAL):
             raise
-
-
-def attach_program(index: int, parent: int, name: str, prog_fd: int) -> None:
-    """Attach one of our programs, unless it is already there. No packet passes unfiltered while one is replaced."""
-    if not tc_filters.runs(index, parent, name, prog_fd):
-        replace_bpf_filter(
-            index, parent, tc_filters.HANDLE, tc_filters.PRIORITY, tc_filters.NAME_PREFIX + name, prog_fd
-        )
-
-
-def attach_container_programs(index: int, programs: Mapping[str, int]) -> None:
-    """Attach our programs to the host side of a container's veth pair. `programs` are descriptors by name."""
-    for parent, name in tc_filters.CONTAINER_PROGRAMS:
-        attach_program(index, parent, name, programs[name])

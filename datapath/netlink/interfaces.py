@@ -139,6 +139,14 @@ def find(name: str) -> Interface | None:
     return _get(IFINFOMSG.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + name_attribute + WITHOUT_STATISTICS)
 
 
+def find_created(name: str) -> Interface:
+    """Return an interface that was just created. Raises: OSError; ENODEV if it was already deleted."""
+    link = find(name)
+    if link is None:
+        raise OSError(errno.ENODEV, f"{name} was deleted by another program right after it was created")
+    return link
+
+
 def find_by_index(index: int) -> Interface | None:
     """Return an interface by index; None when there is none. Raises: OSError."""
     return _get(IFINFOMSG.pack(socket.AF_UNSPEC, 0, index, 0, 0) + WITHOUT_STATISTICS)
@@ -228,6 +236,14 @@ def route_to(address: str, mark: int = 0) -> tuple[int, str]:
     body = _look_up(address, mark)
     values = attributes(body[RTMSG.size :])
     return _number(values.get(RTA_OIF)), _ip(body[0], values.get(RTA_PREFSRC))
+
+
+def egress_ifindex(host: str) -> int:
+    """Return the index of the egress interface for an address; 0 without a route."""
+    try:
+        return route_to(host)[0]
+    except OSError:
+        return 0
 
 
 def is_local(address: str) -> bool:

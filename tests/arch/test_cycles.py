@@ -1,4 +1,4 @@
-"""Checks that there are no import cycles between modules, or between the subpackages of `core` and `sim`.
+"""Checks that there are no import cycles between modules, or between the subpackages of `core`, `datapath` and `sim`.
 
 Imports inside functions count too.
 """
@@ -27,6 +27,18 @@ def test_there_are_no_import_cycles_between_core_subpackages() -> None:
 
 def test_there_are_no_import_cycles_between_simulator_subpackages() -> None:
     assert cycle_of(files_below("sim"), subpackage_of) == []
+
+
+def test_there_are_no_import_cycles_between_datapath_subpackages() -> None:
+    """The probes run in the sleeve's process, and count as a part of it."""
+    assert cycle_of(files_below("datapath"), lambda module: subpackage_of(module).replace("probes", "sleeve")) == []
+
+
+def test_netlink_is_the_bottom_layer_of_the_datapath() -> None:
+    modules = {item.module for text in files_below("datapath/netlink").values() for item in imports_of(ast.parse(text))}
+    assert {".".join(module.split(".")[:2]) for module in modules if module.startswith("datapath")} == {
+        "datapath.netlink"
+    }
 
 
 def test_cycle_detector_reports_a_cycle_between_subpackages() -> None:

@@ -31,9 +31,9 @@ from core.kernel.objects import (
 )
 from core.kernel.subnets import Membership
 from core.types import ShortId
-from datapath.bpf import syscall
 from datapath.devices import ipv6
 from datapath.driver import KernelDriver
+from datapath.netns import setns
 
 T = TypeVar("T")
 MTU = 1376
@@ -63,7 +63,7 @@ class Namespace:
 
     def _enter(self) -> None:
         fd = os.open(self.path, os.O_RDONLY)
-        syscall.setns(fd)
+        setns(fd)
         os.close(fd)
 
     def run(self, action: Callable[[], T]) -> T:

@@ -19,8 +19,8 @@ from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from core.defaults import SLEEVE_DEVICE
-from datapath.bpf import syscall
 from datapath.firewall import overlay_firewall
+from datapath.netns import setns
 from tests.support.labs import HostTable, consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
@@ -50,7 +50,7 @@ class NamespaceThread:
 
     def _enter(self) -> None:
         fd = os.open(self.path, os.O_RDONLY)
-        syscall.setns(fd)
+        setns(fd)
         os.close(fd)
 
     def run(self, action: Callable[[], T]) -> T:

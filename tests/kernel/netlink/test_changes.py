@@ -25,7 +25,7 @@ from datapath.bpf import syscall, tc_filters
 from datapath.devices import bandwidth_limits, host_addresses, ipv6
 from datapath.firewall import egress_policy
 from datapath.netlink import changes, client, interfaces, iproute
-from datapath.netns import CLONE_NEWNET
+from datapath.netns import CLONE_NEWNET, unshare
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 ETH0 = 7
@@ -36,7 +36,7 @@ def in_new_namespace(test: Callable[..., None]) -> Callable[..., None]:
     """Run a test on a thread in a new network namespace."""
 
     def enter_and_run(**arguments: object) -> None:
-        syscall.unshare(CLONE_NEWNET)
+        unshare(CLONE_NEWNET)
         run(f"ip link add eth0 index {ETH0} up type veth peer name peer0")
         run("ip link set peer0 up")
         test(**arguments)
