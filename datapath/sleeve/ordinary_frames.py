@@ -25,6 +25,7 @@ from datapath.sleeve.frame_receiver import EMPTY, NOT_TAKEN, RECEIVE_MAX, REFUSE
 from datapath.sleeve.neighbour import Neighbour
 from datapath.sleeve.tunnels import Tunnels
 
+NATIVE_DIRECTORY = Path(__file__).with_name("native")
 LANES_MAX = 64
 """The maximum number of tunnels per direction that C can use at a time."""
 JOINTS_MAX = 8
@@ -175,7 +176,7 @@ class NativeForwarder:
 def load() -> ctypes.CDLL | None:
     """Load the C library; return None if there is none for this architecture."""
     try:
-        return ctypes.CDLL(str(Path(__file__).with_name(f"ordinary_frames-{platform.machine()}")))
+        return ctypes.CDLL(str(NATIVE_DIRECTORY / f"ordinary_frames-{platform.machine()}"))
     except OSError:
         return None
 

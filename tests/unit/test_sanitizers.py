@@ -31,7 +31,9 @@ pytestmark = pytest.mark.skipif(shutil.which("gcc") is None, reason="THE C CODE 
 
 def test_sleeve_library_passes_its_tests_under_asan_and_ubsan(tmp_path: Path) -> None:
     library = tmp_path / "library"
-    subprocess.run((*GCC, "-shared", "-fPIC", "-o", library, ROOT / "datapath/sleeve/ordinary_frames.c"), check=True)
+    subprocess.run(
+        (*GCC, "-shared", "-fPIC", "-o", library, ROOT / "datapath/sleeve/native/ordinary_frames.c"), check=True
+    )
     runtime = subprocess.check_output(("gcc", "-print-file-name=libasan.so"), text=True).strip()
     env = {"LD_PRELOAD": runtime, "ASAN_OPTIONS": "detect_leaks=0"}
     run_again("datapath/sleeve/test_ordinary_frames.py", "aegis or plain", library, env)
@@ -39,7 +41,7 @@ def test_sleeve_library_passes_its_tests_under_asan_and_ubsan(tmp_path: Path) ->
 
 @pytest.mark.parametrize("machine", ["x86_64", "aarch64"])
 def test_the_shipped_library_has_a_stack_protector(machine: str) -> None:
-    assert b"__stack_chk_fail" in (ROOT / f"datapath/sleeve/ordinary_frames-{machine}").read_bytes()
+    assert b"__stack_chk_fail" in (ROOT / f"datapath/sleeve/native/ordinary_frames-{machine}").read_bytes()
 
 
 def test_cni_binary_handles_truncated_and_oversized_input_under_asan_and_ubsan(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from tests.unit.datapath.sleeve.loopback_end import NUMBER, End, connected_ends
 from tests.unit.datapath.sleeve.sleeve_pair import as_received, small_frame, super_frame
 from tests.unit.datapath.sleeve.tcp_packets import ACK, CWR, ECE, FIN, PSH, Packet, packets
 
-SOURCE_DIR = Path(ordinary_frames.__file__).parent
+SOURCE_DIR = ordinary_frames.NATIVE_DIRECTORY
 UDP_GRO = 104
 CIPHERS = (aead.AEGIS, aead.CHACHA, aead.PLAIN)
 
@@ -283,6 +283,6 @@ def test_committed_library_is_reproducible_from_its_source(machine: str, tmp_pat
     version = subprocess.run((f"{machine}-linux-gnu-gcc", "-dumpversion"), capture_output=True, text=True, check=True)
     if version.stdout.strip() != "12":
         pytest.skip("only the compiler of Debian 12 reproduces the library")
-    subprocess.run((str(SOURCE_DIR / "build_ordinary_frames.sh"), str(tmp_path)), check=True, capture_output=True)
+    subprocess.run((str(SOURCE_DIR / "build.sh"), str(tmp_path)), check=True, capture_output=True)
     name = f"ordinary_frames-{machine}"
     assert (tmp_path / name).read_bytes() == (SOURCE_DIR / name).read_bytes()
