@@ -133,7 +133,7 @@ def container_of(arg: str, *, must_exist: bool = True) -> Container:
 
 
 def _docker_container(arg: str, *, must_exist: bool) -> Container:
-    from adapters.command.docker_queries import inspect, network_owner, shares_network
+    from adapters.command.docker_queries import inspect, network_owner
     from adapters.shared.docker.client import DockerError, Missing
     from adapters.shared.docker.sandbox import namespace_of
     from adapters.shared.docker.workload import workload_form
@@ -146,16 +146,16 @@ def _docker_container(arg: str, *, must_exist: bool) -> Container:
         why = "Docker has no such container" if isinstance(error, Missing) else str(error)
         text = f"Error: No such container: {arg}: it is not a namespace in /run/netns or a process ID, and {why}"
         raise Failure(text) from error
-    pid = inspected["State"]["Pid"]
+    pid = inspected.state.pid
     if not pid and must_exist:
         raise Failure(f"Container {arg} is not running; start it first")
     if pid and os.path.samefile(f"/proc/{pid}/ns/net", "/proc/self/ns/net"):
         return container_of(f"/proc/{pid}/ns/net")
-    host, domain = (str(inspected["Config"].get(name) or "") for name in ("Hostname", "Domainname"))
+    host, domain = inspected.hostname, inspected.domainname
     fqdn = f"{host}.{domain}" if domain else host
-    hosts_path, netns = str(inspected.get("HostsPath") or ""), namespace_of(inspected) if pid else ""
-    identity = network_owner(arg) if shares_network(inspected) else ""
-    container = Container(identity or str(inspected["Id"]), netns)
+    hosts_path, netns = inspected.hosts_path, namespace_of(inspected) if pid else ""
+    identity = network_owner(arg) if inspected.shares_network else ""
+    container = Container(identity or inspected.id, netns)
     container.fqdn, container.hosts_path, container.hostname = fqdn if "." in fqdn else "", hosts_path, fqdn
     # A container that shares another's network namespace does not contribute its labels.
     container.workload = () if identity else tuple(workload_form(inspected))
@@ -168,7 +168,7 @@ def docker_id(arg: str) -> str:
     from adapters.shared.docker.client import DockerError
 
     try:
-        return str(inspect(arg)["Id"])
+        return inspect(arg).id
     except DockerError:
         return ""
 
@@ -190,11 +190,12 @@ def docker_state(container: str) -> tuple[str, str]:
     from adapters.shared.docker.client import DockerError, Missing
 
     try:
-        return str(inspect(container)["State"]["Status"]), ""
+        status = inspect(container).state.status
     except Missing:
         return "", ""
-    except (DockerError, KeyError, TypeError) as error:
+    except DockerError as error:
         return "", str(error)
+    return status, "" if status else "its response has no state"
 
 
 def bare(cidrs: str) -> str:

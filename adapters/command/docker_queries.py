@@ -17,6 +17,7 @@ from typing import IO, TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from adapters.shared.docker.client import JSON, DockerError, checked
+from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.docker.unattached_containers import UNCHANGED, UnattachedContainer, off_network
 from adapters.shared.http_client import exchange
@@ -65,13 +66,13 @@ def check_client(env: Mapping[str, str]) -> None:
     _request(daemon, "GET", "/_ping", limit_s=TIMEOUT_S)
 
 
-def inspect(name: str, limit_s: float = TIMEOUT_S) -> Mapping[str, Any]:
+def inspect(name: str, limit_s: float = TIMEOUT_S) -> DockerContainer:
     """Inspect a container, by name or ID. Raises: Missing, DockerError."""
     daemon = address(os.environ)
     inspected = _get(daemon, f"/containers/{quote(name, safe='')}/json?{UNCHANGED}", limit_s)
     if not isinstance(inspected, dict) or not isinstance(inspected.get("Id"), str):
         raise _not_docker(daemon)
-    return inspected
+    return parse_container(inspected)
 
 
 def network_owner(name: str) -> str:
@@ -86,19 +87,14 @@ def network_owner(name: str) -> str:
             inspected = inspect(name)
         except DockerError:
             return owner
-        pid = int((inspected.get("State") or {}).get("Pid") or 0)
+        pid = inspected.state.pid
         if owner and not (pid and _share_namespace(first, pid)):
             return owner
-        owner, first = str(inspected["Id"]), first or pid
-        if not shares_network(inspected) or not pid:
+        owner, first = inspected.id, first or pid
+        if not inspected.shares_network or not pid:
             return owner
-        name = _network_mode(inspected).partition(":")[2]
+        name = inspected.network_mode.partition(":")[2]
     return ""
-
-
-def shares_network(inspected: Mapping[str, Any]) -> bool:
-    """Return whether a container was started with `--net=container:X`. `inspected` is its inspect result."""
-    return _network_mode(inspected).startswith("container:")
 
 
 def is_stopped(daemon: str) -> bool:
@@ -195,10 +191,6 @@ def _share_namespace(one: int, other: int) -> bool:
         return os.path.samefile(f"/proc/{one}/ns/net", f"/proc/{other}/ns/net")
     except OSError:
         return True
-
-
-def _network_mode(inspected: Mapping[str, Any]) -> str:
-    return str((inspected.get("HostConfig") or {}).get("NetworkMode") or "")
 
 
 def _get(daemon: str, path: str, limit_s: float = TIMEOUT_S) -> Any:  # arbitrary JSON

@@ -12,14 +12,14 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Sequence
 from urllib.parse import urlencode
 
 from adapters.command import docker_queries
 from adapters.command.ps_lines import ps_lines
 from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused
 from adapters.shared.command_line import AGENT, is_terminal
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.docker.unattached_containers import explain_unattached
 from adapters.shared.http_message import RequestError
@@ -85,21 +85,21 @@ def why(args: list[str], fetch: Fetch) -> str:
 def why_unattached(arg: str, fetch: Fetch) -> str:
     """Explain why a Docker container is not attached, and how to attach it; empty if that does not apply."""
     container, attached = _docker_container(arg, fetch)
-    return _off_network_text(container, attached) if container else ""
+    return _off_network_text(container, attached) if container is not None else ""
 
 
 def _why_in_docker(arg: str, fetch: Fetch) -> str:
     """Return the problems of a Docker container that the agent cannot see; empty if there are none."""
     container, attached = _docker_container(arg, fetch)
-    if not container:
+    if container is None:
         return ""
-    ports = unreachable_ports(container, attached.get(container["Id"], ()))
+    ports = unreachable_ports(container, attached.get(container.id, ()))
     return _off_network_text(container, attached) or "\n".join(
         f"The {port}. To change that, {REMEDY}" for port in ports
     )
 
 
-def _off_network_text(container: Mapping[str, Any], attached: Collection[str]) -> str:
+def _off_network_text(container: DockerContainer, attached: Collection[str]) -> str:
     unattached = explain_unattached(container, attached)
     if unattached is None:
         return ""
@@ -107,19 +107,19 @@ def _off_network_text(container: Mapping[str, Any], attached: Collection[str]) -
     return f"{text}. To change that, {unattached.remedy}"
 
 
-def _docker_container(arg: str, fetch: Fetch) -> tuple[Mapping[str, Any], dict[str, list[str]]]:
-    """Return a container's inspect result and the addresses of all attached containers; both empty if it is unknown."""
+def _docker_container(arg: str, fetch: Fetch) -> tuple[DockerContainer | None, dict[str, list[str]]]:
+    """Return a container and the addresses of all attached containers; neither if it is unknown."""
     if docker_queries.is_stopped(docker_queries.address(os.environ)):
-        return {}, {}
+        return None, {}
     try:
         container = docker_queries.inspect(arg, docker_queries.NAMES_TIMEOUT_S)
         attached = {fields[0]: fields[2:] for fields in map(str.split, fetch("GET", "/ps").splitlines()) if fields}
     except RequestError:
         # Most arguments are not container names, and many hosts have no Docker.
-        return {}, {}
+        return None, {}
     # Docker would treat even `db` as an ID prefix.
-    is_match = f"/{arg}" == container.get("Name") or len(arg) >= ID_PREFIX_MIN
-    return (container, attached) if is_match else ({}, {})
+    is_match = arg == container.name or len(arg) >= ID_PREFIX_MIN
+    return (container, attached) if is_match else (None, {})
 
 
 VERBS: dict[str, Callable[[list[str], Fetch], str]] = {"at": at, "why": why}

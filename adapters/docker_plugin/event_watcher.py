@@ -23,6 +23,7 @@ from adapters.docker_plugin.networks import NAME, DefaultNetwork, Networks
 from adapters.shared.agent_client import Agent
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import Docker, DockerEvent
+from adapters.shared.docker.container import DockerContainer, NetworkSettings, parse_container
 from adapters.shared.docker.dns_names import dns_names
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.http_client import RequestError
@@ -130,19 +131,18 @@ class Watch(EventWatcher):
         if not self._domain or not self.is_connected:
             return
         async with self._before_start(endpoint):
-            stored, settings = await container_at_start(self._docker, network, endpoint)
-            if stored:
-                await self._register_stored(endpoint, stored, settings)
+            if starting := await container_at_start(self._docker, network, endpoint):
+                await self._register_stored(endpoint, *starting)
 
-    async def name_from_disk(self, endpoint: str, network: str, stored: Mapping[str, Any]) -> None:
-        """Register a container's names from its on-disk configuration, with `Id` added. `network` is an ID."""
-        networks = ((stored.get("NetworkSettings") or {}).get("Networks") or {}).items()
+    async def name_from_disk(self, endpoint: str, network: str, stored: DockerContainer) -> None:
+        """Register a container's names from its on-disk configuration. `network` is an ID."""
+        networks = stored.networks.items()
         # A container that has never run has only the name of its network.
-        matches = [item for name, item in networks if network in (name, item.get("NetworkID"))]
+        matches = [item for name, item in networks if network in (name, item.network_id)]
         matches += [item for name, item in networks if name == NAME]
         if self._domain:
             async with self._before_start(endpoint):
-                await self._register_stored(endpoint, stored, matches[0] if matches else {})
+                await self._register_stored(endpoint, stored, matches[0] if matches else None)
 
     @contextlib.asynccontextmanager
     async def _before_start(self, endpoint: str) -> AsyncIterator[None]:
@@ -153,21 +153,21 @@ class Watch(EventWatcher):
             # The names will be registered after the start event.
             self._log(LogLevel.DEBUG, f"cannot register DNS names for endpoint {endpoint[:12]} yet: {error}")
 
-    async def _register_stored(self, endpoint: str, stored: Mapping[str, Any], settings: Mapping[str, Any]) -> None:
+    async def _register_stored(self, endpoint: str, stored: DockerContainer, settings: NetworkSettings | None) -> None:
         # The state comes first, so that a shared name never resolves to a container that is starting.
-        if "Config" in stored:
-            await self._agent.starting(endpoint, stored)
+        if "Config" in stored.raw:
+            await self._agent.starting(endpoint, stored.raw)
         if names := names_of(stored, settings, self._domain):
             await self._agent.name(ENDPOINT + endpoint, names)
 
     async def _register(self, container: str) -> None:
         """Replace the DNS names of a container's endpoints with its current names."""
         inspected = await self._docker.container(container)
-        if not inspected["State"]["Running"]:
+        if not inspected.state.is_running:
             return
         attached = await self._agent.attached()
-        for settings in ((inspected.get("NetworkSettings") or {}).get("Networks") or {}).values():
-            holder = f"{ENDPOINT}{settings.get('EndpointID') or ''}"
+        for settings in inspected.networks.values():
+            holder = ENDPOINT + settings.endpoint_id
             if holder in attached:
                 await self._agent.name(holder, names_of(inspected, settings, self._domain))
 
@@ -210,15 +210,15 @@ def in_use_on(networks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, None], d
     return addresses, endpoints
 
 
-def names_of(container: Mapping[str, Any], settings: Mapping[str, Any], domain: str) -> tuple[str, ...]:
+def names_of(container: DockerContainer, settings: NetworkSettings | None, domain: str) -> tuple[str, ...]:
     """Return the absolute names of a container on the network with these settings."""
-    return dns_names(container, domain, aliases=map(str, settings.get("Aliases") or ()))
+    return dns_names(container, domain, aliases=() if settings is None else settings.aliases)
 
 
 async def container_at_start(
     docker: Docker, network: str, endpoint: str
-) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
-    """Return the container of a new endpoint, and its settings on the network; empty if Docker does not know it yet.
+) -> tuple[DockerContainer, NetworkSettings | None] | None:
+    """Return the container of a new endpoint, and its settings on the network; None if Docker does not know it yet.
 
     Docker holds a container's lock while it starts it, so `inspect` blocks, and driver requests contain no name.
     However, inspecting the network shows the endpoint with its container's name. The hostname and aliases are in the
@@ -232,11 +232,8 @@ async def container_at_start(
     endpoints = (details.get("Containers") or {}).values()
     name = next((str(item.get("Name") or "") for item in endpoints if item.get("EndpointID") == endpoint), "")
     if not name:
-        return {}, {}
+        return None
     identity = await docker.identity(name)
-    container: Mapping[str, Any] = {"Id": identity, "Name": name}
-    if identity:
-        container = {**container, **await stored_description(docker, identity)}
-    networks = (container.get("NetworkSettings") or {}).get("Networks") or {}
-    settings = networks.get(str(details.get("Name"))) or networks.get(str(details.get("Id"))) or {}
-    return container, settings
+    stored = await stored_description(docker, identity) if identity else {}
+    container = parse_container({"Id": identity, "Name": name, **stored})
+    return container, container.networks.get(str(details.get("Name"))) or container.networks.get(str(details.get("Id")))

@@ -14,6 +14,7 @@ from typing import Any
 
 from adapters.docker_plugin.networks import Networks
 from adapters.shared.docker.client import Docker, DockerError, Missing
+from adapters.shared.docker.container import DockerContainer
 from core.log_level import LogLevel, WriteLog
 
 POLICIES = ("always", "unless-stopped", "on-failure")
@@ -26,17 +27,12 @@ async def start_failed(docker: Docker, networks: Networks, log: WriteLog) -> boo
     failed = list(filter(None, await asyncio.gather(*(_if_failed(docker, ident) for ident in await docker.exited()))))
     ours = [inspected for inspected in failed if await _is_on_ours(docker, networks, inspected)]
     # A container that shares another one's network namespace has failed along with it.
-    modes = [
-        f"container:{name}" for inspected in ours for name in (inspected["Id"], inspected["Name"].removeprefix("/"))
-    ]
+    modes = [f"container:{name}" for inspected in ours for name in (inspected.id, inspected.name)]
     all_started = True
-    for inspected in (
-        *ours,
-        *(inspected for inspected in failed if inspected["HostConfig"].get("NetworkMode") in modes),
-    ):
-        name = inspected["Name"].removeprefix("/")
+    for inspected in (*ours, *(inspected for inspected in failed if inspected.network_mode in modes)):
+        name = inspected.name
         try:
-            await docker.start(inspected["Id"])
+            await docker.start(inspected.id)
             log(LogLevel.INFO, f"started container {name}, which Docker had failed to start")
         except DockerError as error:
             log(LogLevel.WARNING, f"cannot start container {name}: {error}")
@@ -54,22 +50,19 @@ async def stored_description(docker: Docker, container: str) -> Mapping[str, Any
     return config if isinstance(config, dict) else {}
 
 
-async def _if_failed(docker: Docker, container: str) -> Mapping[str, Any] | None:
+async def _if_failed(docker: Docker, container: str) -> DockerContainer | None:
     try:
         inspected = await docker.container(container)
     except Missing:
         return None
-    if (
-        not inspected["State"].get("Error")
-        or (inspected["HostConfig"].get("RestartPolicy") or {}).get("Name") not in POLICIES
-    ):
+    if not inspected.state.error or inspected.restart_policy not in POLICIES:
         return None
     # The API does not show this.
     return None if (await stored_description(docker, container)).get("HasBeenManuallyStopped") else inspected
 
 
-async def _is_on_ours(docker: Docker, networks: Networks, inspected: Mapping[str, Any]) -> bool:
-    for name in (inspected.get("NetworkSettings") or {}).get("Networks") or ():
+async def _is_on_ours(docker: Docker, networks: Networks, inspected: DockerContainer) -> bool:
+    for name in inspected.networks:
         network = await docker.network(name) or {}
         if network.get("Driver") == "weavemesh" or networks.multicast(str(network.get("Id"))) is not None:
             return True

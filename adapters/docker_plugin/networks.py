@@ -264,11 +264,11 @@ class DefaultNetwork:
         """Move stopped containers from the removed network to this one. Raises: DockerError."""
         for container in await self._docker.stopped_on(NAME):
             inspected = await self._docker.container(container)
-            settings = ((inspected.get("NetworkSettings") or {}).get("Networks") or {}).get(NAME)
-            if not settings or (inspected.get("State") or {}).get("Running"):
+            settings = inspected.networks.get(NAME)
+            if settings is None or inspected.state.is_running:
                 continue
             try:
-                await self._docker.reconnect(container, NAME, settings_to_keep(container, settings))
+                await self._docker.reconnect(container, NAME, settings_to_keep(container, settings.raw))
             except DockerError as error:
                 text = f"cannot move container {container[:12]} to the recreated network {NAME}"
                 self._log(LogLevel.WARNING, f"{text}: {error}; try 'docker network connect {NAME} {container[:12]}'")

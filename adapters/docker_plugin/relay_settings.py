@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any
 
 from adapters.shared.dns.relay import RelayClient
-from adapters.shared.docker.dns_names import SERVICE, name_of
+from adapters.shared.docker.container import DockerContainer
+from adapters.shared.docker.dns_names import SERVICE
 
 PROJECT = "com.docker.compose.project"
 WITHOUT_NAMES = ("bridge", "host", "none")
@@ -51,23 +51,20 @@ class Container:
         return replace(self, endpoints=endpoints)
 
 
-def container_of(description: Mapping[str, Any]) -> Container:
+def container_of(inspected: DockerContainer) -> Container:
     """Extract the relevant parts of a description."""
-    labels, name = (description.get("Config") or {}).get("Labels") or {}, name_of(description).lower()
-    is_running = bool((description.get("State") or {}).get("Running"))
-    endpoints = {}
-    for network, settings in ((description.get("NetworkSettings") or {}).get("Networks") or {}).items():
-        current = settings if is_running and settings else {}
-        address, links = current.get("IPAddress"), (settings or {}).get("Links") or ()
-        endpoints[str(network)] = Endpoint(
-            str(current.get("EndpointID") or ""),
-            f"{address}/{current.get('IPPrefixLen') or 32}" if address else "",
-            tuple(filter(None, (address, current.get("GlobalIPv6Address")))),
-            (name, *(str(alias).lower() for alias in (settings or {}).get("Aliases") or ())),
-            tuple(_link(str(link).lower()) for link in links),
-        )
-    servers = tuple(map(str, (description.get("HostConfig") or {}).get("Dns") or ()))
-    return Container(name, str(labels.get(PROJECT) or ""), str(labels.get(SERVICE) or "").lower(), servers, endpoints)
+    name, endpoints = inspected.name.lower(), {}
+    for network, settings in inspected.networks.items():
+        names = (name, *(alias.lower() for alias in settings.aliases))
+        links = tuple(_link(link.lower()) for link in settings.links)
+        if inspected.state.is_running:
+            cidr = f"{settings.address}/{settings.prefix_length or 32}" if settings.address else ""
+            addresses = tuple(filter(None, (settings.address, settings.ipv6_address)))
+            endpoints[network] = Endpoint(settings.endpoint_id, cidr, addresses, names, links)
+        else:
+            endpoints[network] = Endpoint("", "", (), names, links)
+    project, service = inspected.labels.get(PROJECT, ""), inspected.labels.get(SERVICE, "").lower()
+    return Container(name, project, service, inspected.dns_servers, endpoints)
 
 
 def by_network(containers: Iterable[Container]) -> dict[str, dict[str, Container]]:

@@ -14,11 +14,12 @@ from dataclasses import dataclass
 
 from adapters.docker_plugin.networks import Networks
 from adapters.docker_plugin.relay_settings import Container, by_network, client_for, container_of
-from adapters.docker_plugin.stored_containers import Description, container_in, stored_containers
+from adapters.docker_plugin.stored_containers import container_in, stored_containers
 from adapters.shared.agent_client import Agent, AgentError, Refused
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.dns.relay import Relay, RelayClient
 from adapters.shared.docker.client import Docker, DockerEvent, Missing
+from adapters.shared.docker.container import DockerContainer, State
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.sandbox import is_namespace, namespace_of, path_through
 from core.defaults import DOCKER_DNS_SERVER
@@ -29,7 +30,7 @@ IDENTIFY_S = 3.0
 """How long to look for the container once its namespace exists. Then it gets the responses of an unknown client."""
 SERVERS = (DOCKER_DNS_SERVER,)
 
-RegisterNames = Callable[[str, str, Description], Awaitable[None]]
+RegisterNames = Callable[[str, str, DockerContainer], Awaitable[None]]
 """Registers the names of an endpoint, given its ID, that of its network, and the stored container."""
 
 
@@ -139,7 +140,7 @@ class RelayWatch(EventWatcher):
         if not self._is_complete:
             for stored in await asyncio.to_thread(stored_containers, directory):
                 # After a power failure, the files still show the addresses of the last run.
-                self._containers.setdefault(stored["Id"], container_of({**stored, "State": {}}))
+                self._containers.setdefault(stored.id, container_of(stored._replace(state=State())))
 
     async def _read(self, identity: str) -> None:
         try:

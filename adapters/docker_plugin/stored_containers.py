@@ -8,15 +8,14 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+
+from adapters.shared.docker.container import DockerContainer, parse_container
 
 CONTAINER_ID = re.compile("[0-9a-f]{64}")
-Description = Mapping[str, Any]
 
 
-def container_in(netns: str, directory: str) -> Description | None:
+def container_in(netns: str, directory: str) -> DockerContainer | None:
     """Return the container that owns a network namespace; None while no process of it is inside. Blocks.
 
     The name of a process's cgroup contains the ID of its container. The newest processes are tried first.
@@ -34,23 +33,23 @@ def container_in(netns: str, directory: str) -> Description | None:
             # The process has exited.
             continue
         for identity in dict.fromkeys(CONTAINER_ID.findall(groups)):
-            description = stored_container(directory, identity)
-            if description and not str(description["HostConfig"].get("NetworkMode")).startswith("container:"):
-                return description
+            container = stored_container(directory, identity)
+            if container is not None and not container.shares_network:
+                return container
     return None
 
 
-def stored_containers(directory: str) -> list[Description]:
+def stored_containers(directory: str) -> list[DockerContainer]:
     """Return all containers whose files can be read. Blocks."""
     paths = Path(directory).glob("containers/*") if os.access(f"{directory}/containers", os.R_OK) else ()
     return list(filter(None, (stored_container(directory, path.name) for path in paths)))
 
 
-def stored_container(directory: str, identity: str) -> Description | None:
-    """Return a container in the form of `docker inspect`; None if its files cannot be read. Blocks."""
+def stored_container(directory: str, identity: str) -> DockerContainer | None:
+    """Return a container; None if its files cannot be read. Blocks."""
     files = Path(directory, "containers", identity)
     try:
         config, host = (json.loads((files / name).read_bytes()) for name in ("config.v2.json", "hostconfig.json"))
-        return {**config, "Id": identity, "HostConfig": {**host}}
+        return parse_container({**config, "Id": identity, "HostConfig": {**host}})
     except (OSError, ValueError, TypeError):
         return None

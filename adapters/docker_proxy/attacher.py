@@ -11,9 +11,8 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 from adapters.docker_proxy.container_output import write_line
 from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS, other_servers, relay_for, write_resolver
@@ -26,6 +25,7 @@ from adapters.shared.dns.container_resolv_conf import dns_servers
 from adapters.shared.dns.container_resolv_conf_file import uses_our_server
 from adapters.shared.dns.relay import RelayClient
 from adapters.shared.docker.client import Docker, Missing
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.dns_names import has_shared_hostname
 from adapters.shared.docker.etc_hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.proxy import MOUNT, WAIT_NO_MULTICAST
@@ -97,7 +97,7 @@ class Attacher:
         Raises: AttachError, leaving the container unchanged; RequestError if the daemon does not respond.
         """
         inspected = await self._docker.container(name)
-        container = str(inspected["Id"])
+        container = inspected.id
         try:
             return await self._ensure(container, inspected)
         except AttachError as error:
@@ -108,15 +108,15 @@ class Attacher:
                 del self._failures[next(iter(self._failures))]
             raise
 
-    async def prepare(self, inspected: Mapping[str, Any]) -> None:
+    async def prepare(self, inspected: DockerContainer) -> None:
         """Preallocate a container's addresses while it starts, because duplicate address detection takes a while.
 
-        `inspected` is its inspect result. Errors are ignored here, and reported when the container is attached.
+        Errors are ignored here, and reported when the container is attached.
         """
         addresses = self.wants(inspected)
-        if addresses is None or inspected["State"]["Pid"]:
+        if addresses is None or inspected.state.pid:
             return
-        container = str(inspected["Id"])
+        container = inspected.id
         with contextlib.suppress(RequestError):
             self._prepared[container] = await self._resolve_addresses(container, addresses)
 
@@ -147,19 +147,19 @@ class Attacher:
         if sequence > since:
             raise AttachError(message)
 
-    async def _ensure(self, container: str, inspected: Mapping[str, Any]) -> tuple[str, ...]:
-        if inspected["HostConfig"].get("NetworkMode") == HOST:
+    async def _ensure(self, container: str, inspected: DockerContainer) -> tuple[str, ...]:
+        if inspected.network_mode == HOST:
             return ()
         with self._entry(container) as entry:
             is_waiting = entry.lock.locked()
             async with entry.lock:
-                if is_waiting and entry.pid != inspected["State"]["Pid"]:
+                if is_waiting and entry.pid != inspected.state.pid:
                     # The container may have restarted while another caller held the lock.
                     inspected = await self._docker.container(container)
                 return await self._ensure_locked(entry, inspected)
 
-    async def _ensure_locked(self, entry: Entry, inspected: Mapping[str, Any]) -> tuple[str, ...]:
-        pid = int(inspected["State"]["Pid"])
+    async def _ensure_locked(self, entry: Entry, inspected: DockerContainer) -> tuple[str, ...]:
+        pid = inspected.state.pid
         if not pid:
             return ()
         if entry.pid == pid:
@@ -167,7 +167,7 @@ class Attacher:
         async with entry.ending:
             # Report the previous run's exit first, or the agent would attribute it to this run.
             if entry.pid:
-                await self._agent.gone(str(inspected["Id"]))
+                await self._agent.gone(inspected.id)
                 entry.pid = 0
         addresses = self.wants(inspected)
         entry.is_wanted = addresses is not None
@@ -177,14 +177,13 @@ class Attacher:
         entry.pid = pid
         return entry.addresses
 
-    async def _label_endpoints(self, inspected: Mapping[str, Any]) -> None:
+    async def _label_endpoints(self, inspected: DockerContainer) -> None:
         """Publish a container's labels for its endpoints on Docker networks that use our plugin.
 
         Docker does not tell a plugin which container an endpoint belongs to, so the labels follow a moment later.
         Raises: RequestError.
         """
-        networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
-        endpoints = [str(net.get("EndpointID") or "") for name, net in networks.items() if name not in BUILTIN_NETWORKS]
+        endpoints = [net.endpoint_id for name, net in inspected.networks.items() if name not in BUILTIN_NETWORKS]
         if any(endpoints):
             names = [f"{ENDPOINT}{endpoint}" for endpoint in endpoints if endpoint]
             await self._agent.label(names, workload_form(inspected))
@@ -218,7 +217,7 @@ class Attacher:
             async with entry.lock:
                 # Inspect under the lock, because an attach in progress would register the old names.
                 inspected = await self._docker.container(container)
-                pid = int(inspected["State"]["Pid"])
+                pid = inspected.state.pid
                 if not pid or self.wants(inspected) is None:
                     # The names of manually attached containers are managed manually.
                     return
@@ -233,7 +232,7 @@ class Attacher:
         Raises: RequestError.
         """
         inspected = await self._docker.container(container)
-        if inspected["State"]["Pid"] and self.wants(inspected) is not None:
+        if inspected.state.pid and self.wants(inspected) is not None:
             await self._write_resolver(inspected, (await self._agent.container_addresses()).get(container, ()))
 
     async def follow_addresses(self) -> None:
@@ -254,14 +253,13 @@ class Attacher:
             async with entry.lock:
                 inspected = await self._docker.container(container)
                 cidrs = (await self._agent.container_addresses()).get(container, ())
-                if not entry.pid or entry.pid != inspected["State"]["Pid"] or not entry.is_outdated(cidrs):
+                if not entry.pid or entry.pid != inspected.state.pid or not entry.is_outdated(cidrs):
                     return
                 entry.addresses = tuple(cidrs)
                 if cidrs:
                     await self._write_resolver(inspected, cidrs)
                 if has_shim(inspected) and self._options.rewrite_hosts:
-                    bridge = (inspected["NetworkSettings"].get("Networks") or {}).get("bridge") or {}
-                    self._write_hosts(inspected, _ips(cidrs) or [bridge.get("IPAddress") or OWN_LOOPBACK])
+                    self._write_hosts(inspected, _ips(cidrs) or [inspected.bridge_address or OWN_LOOPBACK])
 
     async def describe(self, name: str) -> tuple[str, str, int] | None:
         """Return a container's MAC, IP address and prefix length after any pending attach; None if it has none.
@@ -270,7 +268,7 @@ class Attacher:
         """
         if not await self.ensure(name):
             return None
-        container = str((await self._docker.container(name))["Id"])
+        container = (await self._docker.container(name)).id
         mac, *addresses = (await self._agent.attached()).get(container, ("",))
         if not addresses:
             return None
@@ -310,12 +308,9 @@ class Attacher:
             self._log(LogLevel.WARNING, f"cannot get the DNS server's address for new containers: {error}")
             return ""
 
-    def wants(self, inspected: Mapping[str, Any]) -> tuple[str, ...] | None:
+    def wants(self, inspected: DockerContainer) -> tuple[str, ...] | None:
         """Return the addresses that a container requests; None if it must not be attached."""
-        network, environment = (
-            str(inspected["HostConfig"].get("NetworkMode") or ""),
-            inspected["Config"].get("Env") or (),
-        )
+        network, environment = inspected.network_mode, inspected.env
         if has_shim(inspected):
             # The shim blocks until the container is attached, so the options in effect at its creation apply.
             return wanted_addresses(network, environment, by_default=True)
@@ -327,10 +322,10 @@ class Attacher:
         """Return whether a container, by ID, was attached and has not been seen to exit."""
         return container in self._entries and self._entries[container].pid != 0
 
-    def must_wait(self, inspected: Mapping[str, Any]) -> bool:
+    def must_wait(self, inspected: DockerContainer) -> bool:
         """Return whether an exec in a container must run through the shim, to wait for the network."""
-        entry = self._entries.get(str(inspected["Id"]))
-        is_attached = entry is not None and entry.pid != 0 and entry.pid == int(inspected["State"]["Pid"])
+        entry = self._entries.get(inspected.id)
+        is_attached = entry is not None and entry.pid != 0 and entry.pid == inspected.state.pid
         return bool(_shim_of(inspected)) and self.wants(inspected) is not None and not is_attached
 
     async def _pid(self, container: str) -> int:
@@ -340,12 +335,12 @@ class Attacher:
     async def _state(self, container: str) -> tuple[int, bool]:
         """Return a container's init PID, 0 if it is not running, and whether it exists. Raises: DockerError."""
         try:
-            return int((await self._docker.container(container))["State"]["Pid"]), True
+            return (await self._docker.container(container)).state.pid, True
         except Missing:
             return 0, False
 
-    async def _attach(self, inspected: Mapping[str, Any], pid: int, addresses: tuple[str, ...]) -> tuple[str, ...]:
-        container = str(inspected["Id"])
+    async def _attach(self, inspected: DockerContainer, pid: int, addresses: tuple[str, ...]) -> tuple[str, ...]:
+        container = inspected.id
         try:
             await self._release_predecessors(container, addresses)
             # Wait indefinitely for unreachable peers, because Docker may have started the container at boot.
@@ -371,11 +366,11 @@ class Attacher:
                         if not await self._pid(other):
                             await self._agent.gone(other)
 
-    async def _connect(self, inspected: Mapping[str, Any], addresses: tuple[str, ...]) -> str:
+    async def _connect(self, inspected: DockerContainer, addresses: tuple[str, ...]) -> str:
         if self._options.dns_domain:
             # The shim blocks the container's entrypoint until the interface is up.
             await self._agent.wait_for_dns()
-        container, options = str(inspected["Id"]), self._options
+        container, options = inspected.id, self._options
         writes_hosts = has_shim(inspected) and options.rewrite_hosts
         ips: list[str] = []
         if writes_hosts or (self._sets_dns and other_servers(inspected, options.dns_domain)):
@@ -389,7 +384,7 @@ class Attacher:
         if has_shim(inspected) and not _shim_of(inspected).endswith("/_data"):
             multicast = not _shim_of(inspected).endswith(f"/{WAIT_NO_MULTICAST}")
         return await self._agent.attach(
-            str(inspected["Id"]),
+            inspected.id,
             namespace_of(inspected),
             addresses,
             multicast=multicast,
@@ -401,10 +396,10 @@ class Attacher:
     def _sets_dns(self) -> bool:
         return not self._options.without_dns and bool(self._options.dns_domain)
 
-    async def _write_resolver(self, inspected: Mapping[str, Any], cidrs: Sequence[str]) -> None:
+    async def _write_resolver(self, inspected: DockerContainer, cidrs: Sequence[str]) -> None:
         if not self._sets_dns or not (server := await self.dns_server()):
             return
-        container, domain = str(inspected["Id"]), self._options.dns_domain
+        container, domain = inspected.id, self._options.dns_domain
         servers = dns_servers(other_servers(inspected, domain), server)
         if relay := relay_for(inspected, server, domain):
             try:
@@ -419,16 +414,16 @@ class Attacher:
         except HostsError as error:
             self._log(LogLevel.WARNING, f"cannot update resolv.conf of container {container[:12]}: {error}")
 
-    def _write_hosts(self, inspected: Mapping[str, Any], ips: Sequence[str]) -> None:
+    def _write_hosts(self, inspected: DockerContainer, ips: Sequence[str]) -> None:
         """Write `/etc/hosts`, first before the interface appears, because the application may read it at once."""
-        container, config = str(inspected["Id"]), inspected["Config"]
+        container = inspected.id
         is_shared = bool(names_of(inspected, self._options)) and has_shared_hostname(
             inspected, self._options.dns_domain
         )
-        hostname, domain = str(config["Hostname"]), str(config.get("Domainname") or "")
+        hostname, domain = inspected.hostname, inspected.domainname
         text = hosts_text(hostname, domain, ips, is_left_to_dns=is_shared and uses_our_server(inspected))
         try:
-            write_hosts(str(inspected["HostsPath"]), container, text)
+            write_hosts(inspected.hosts_path, container, text)
         except HostsError as error:
             self._log(LogLevel.WARNING, f"cannot update /etc/hosts of container {container[:12]}: {error}")
 
@@ -457,7 +452,6 @@ def _ips(cidrs: Sequence[str]) -> list[str]:
     return [cidr.partition("/")[0] for cidr in cidrs]
 
 
-def _shim_of(inspected: Mapping[str, Any]) -> str:
+def _shim_of(inspected: DockerContainer) -> str:
     """Return the host directory from which a container's shim is mounted; empty if it has none."""
-    mounts = inspected.get("Mounts") or ()
-    return next((str(item.get("Source") or "") for item in mounts if item.get("Destination") == MOUNT), "")
+    return next((mount.source for mount in inspected.mounts if mount.destination == MOUNT), "")

@@ -6,14 +6,14 @@ A container that also has other DNS servers, those of `--dns` or Docker's embedd
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 from adapters.docker_proxy.rewrite_create import searched
 from adapters.docker_proxy.user_settings import own_resolver
 from adapters.shared.dns.container_resolv_conf import EMPTY_BLOCK, pointed, restored, search_of, servers_of
 from adapters.shared.dns.container_resolv_conf_file import change_resolv_conf
 from adapters.shared.dns.relay import Relay, relay_to
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.sandbox import namespace_of
 from core.defaults import DNS_NO_RECURSION_ADDRESS, DOCKER_DNS_SERVER
 
@@ -21,7 +21,7 @@ BUILTIN_NETWORKS = ("bridge", "host", "none")
 """Docker's predefined networks, which never use a plugin."""
 
 
-def other_servers(inspected: Mapping[str, Any], domain: str) -> list[str]:
+def other_servers(inspected: DockerContainer, domain: str) -> list[str]:
     """Return the DNS servers that a container would use without weavenet; none for those of the host.
 
     On a user-defined network that is Docker's embedded server, which forwards to the user's servers itself.
@@ -29,16 +29,16 @@ def other_servers(inspected: Mapping[str, Any], domain: str) -> list[str]:
     return [DOCKER_DNS_SERVER] if _has_embedded(inspected) else own_resolver(inspected, domain)[0]
 
 
-def relay_for(inspected: Mapping[str, Any], dns_server: str, domain: str) -> Relay | None:
+def relay_for(inspected: DockerContainer, dns_server: str, domain: str) -> Relay | None:
     """Return the relay that a container needs; None if it has no other DNS servers."""
     servers = other_servers(inspected, domain)
     # Where the proxy cannot write the file, it has put this address into the container's settings.
-    is_in_settings = list(inspected["HostConfig"].get("Dns") or ())[:1] == [DNS_NO_RECURSION_ADDRESS]
+    is_in_settings = inspected.dns_servers[:1] == (DNS_NO_RECURSION_ADDRESS,)
     return relay_to(servers, namespace_of(inspected), DNS_NO_RECURSION_ADDRESS if is_in_settings else dns_server)
 
 
-def write_resolver(inspected: Mapping[str, Any], servers: Sequence[str], domain: str) -> None:
-    """Rewrite the `resolv.conf` of a container; `inspected` is its inspect result. Raises: HostsError."""
+def write_resolver(inspected: DockerContainer, servers: Sequence[str], domain: str) -> None:
+    """Rewrite the `resolv.conf` of a container. Raises: HostsError."""
     _, search = own_resolver(inspected, domain)
 
     def change(text: str, is_untouched: bool) -> str:
@@ -48,12 +48,11 @@ def write_resolver(inspected: Mapping[str, Any], servers: Sequence[str], domain:
             # The container has rewritten the file, as VPN clients do, and `weave stop` left no empty block in it.
             return text
         existing_search = search_of(restored(text))
-        return pointed(
-            text, servers, existing_search if search else searched(inspected["Config"], domain, existing_search)
-        )
+        ours = searched(inspected.hostname, inspected.domainname, domain, existing_search)
+        return pointed(text, servers, existing_search if search else ours)
 
     change_resolv_conf(inspected, change)
 
 
-def _has_embedded(inspected: Mapping[str, Any]) -> bool:
-    return any(name not in BUILTIN_NETWORKS for name in inspected["NetworkSettings"].get("Networks") or ())
+def _has_embedded(inspected: DockerContainer) -> bool:
+    return any(name not in BUILTIN_NETWORKS for name in inspected.networks)

@@ -88,7 +88,7 @@ async def read_image_settings(body: JsonEdit, platform: str, docker: Docker) -> 
     program = {key: body.get(key) for key in PROGRAM if body.get(key) is not None}
     temporary = await docker.create({"Image": name, **program, "HostConfig": {"NetworkMode": "none"}}, platform)
     try:
-        return _image((await docker.container(temporary))["Config"])
+        return _image((await docker.container(temporary)).raw["Config"])
     finally:
         await docker.remove(temporary)
 

@@ -129,7 +129,7 @@ class _Start:
             inspected = await self._docker.container(self._name)
         except RequestError:
             return body
-        self._name = str(inspected["Id"])
+        self._name = inspected.id
         if not has_shim(inspected) or self._attacher.wants(inspected) is None:
             return body
         if len(body) <= IGNORED_SIZE_MAX:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from collections.abc import Awaitable, Callable
 
 from adapters.shared.agent_client import Agent, NotRunning, SavedAttachment
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.sandbox import namespace_of
 from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
@@ -30,9 +30,9 @@ class Restorer:
         self._pid_of = pid_of
         self._log = log
 
-    async def restore(self, inspected: Mapping[str, Any]) -> None:
-        """Restore whatever a running container is missing; `inspected` is its inspect result. Raises: RequestError."""
-        container = str(inspected["Id"])
+    async def restore(self, inspected: DockerContainer) -> None:
+        """Restore whatever a running container is missing. Raises: RequestError."""
+        container = inspected.id
         saved = await self._agent.kept(container, namespace_of(inspected))
         if saved is None:
             return
@@ -41,24 +41,23 @@ class Restorer:
             problem = await self._try_attach(inspected, cidr, saved)
             subnet = f"net:{ipaddress.ip_interface(cidr).network}"
             has_other = bool(problem) and not await self._try_attach(inspected, subnet, saved)
-            if problem and await self._pid_of(container) != int(inspected["State"]["Pid"]):
+            if problem and await self._pid_of(container) != inspected.state.pid:
                 return
             if problem:
                 instead = ", so it has a new address" if has_other else ""
                 text = f"cannot restore {cidr} from 'weave attach' to container {container[:12]}{instead}"
                 self._log(LogLevel.WARNING, f"{text}: {problem}")
-        networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
         docker_addresses = [
-            network.get(name) for network in networks.values() for name in ("IPAddress", "GlobalIPv6Address")
+            ip for network in inspected.networks.values() for ip in (network.address, network.ipv6_address)
         ]
         await self._agent.names_back(container, [address for address in docker_addresses if address])
 
-    async def _try_attach(self, inspected: Mapping[str, Any], address: str, saved: SavedAttachment) -> str:
+    async def _try_attach(self, inspected: DockerContainer, address: str, saved: SavedAttachment) -> str:
         """Attach with an address; return the error, or an empty string on success. Raises: NotRunning."""
         try:
             async with asyncio.timeout(PREVIOUS_ADDRESS_WAIT_S):
                 await self._agent.attach(
-                    str(inspected["Id"]),
+                    inspected.id,
                     namespace_of(inspected),
                     [address],
                     multicast=saved.multicast,

@@ -15,7 +15,8 @@ from typing import Any
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.user_settings import mark, members_of
 from adapters.shared.dns.container_resolv_conf import dns_servers
-from adapters.shared.docker.dns_names import GENERATED, MARK, ONE_OFF, dns_names, name_of
+from adapters.shared.docker.container import DockerContainer
+from adapters.shared.docker.dns_names import GENERATED, MARK, ONE_OFF, dns_names
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM, WAIT, WAIT_NO_MULTICAST
 from adapters.shared.options.docker_proxy import ProxyOptions
 
@@ -106,7 +107,8 @@ def rewrite(
         if host_settings.dns_server:
             host.set("Dns", dns_servers(_string_list(host, "Dns"), host_settings.dns_server))
             if not _string_list(host, "DnsSearch"):
-                host.set("DnsSearch", searched(body, options.dns_domain, host_settings.search))
+                hostname, domainname = (str(body.get(key) or "") for key in ("Hostname", "Domainname"))
+                host.set("DnsSearch", searched(hostname, domainname, options.dns_domain, host_settings.search))
     mark(body, host, before)
     body.set("HostConfig", host)
     return addresses
@@ -213,14 +215,13 @@ def _host_names(body: JsonEdit, host: JsonEdit, name: str, domain: str, host_set
     return {"Hostname": name, "Domainname": domain}
 
 
-def searched(body: JsonEdit | Mapping[str, Any], domain: str, host_domains: Sequence[str]) -> list[str]:
+def searched(hostname: str, domainname: str, domain: str, host_domains: Sequence[str]) -> list[str]:
     """Return a container's search domains: its own, ours, and the host's.
 
     Docker before 18.09 put the domain into the hostname. glibc falls back to that if `resolv.conf` has no search
     domain, but musl and Go do not.
     """
-    hostname = str(body.get("Hostname") or "")
-    own = f"{hostname}.{body.get('Domainname') or ''}".strip(".").partition(".")[2]
+    own = f"{hostname}.{domainname}".strip(".").partition(".")[2]
     if own and f".{own}.".endswith(f".{domain}"):
         return list(dict.fromkeys((f"{own}.", domain, *host_domains)))
     return list(dict.fromkeys((domain, *(host_domains or filter(None, [hostname.partition(".")[2]])))))
@@ -248,14 +249,14 @@ def _strings(name: str, value: Any) -> tuple[str, ...]:  # arbitrary JSON
     return tuple(value)
 
 
-def names_of(inspected: Mapping[str, Any], options: ProxyOptions) -> tuple[str, ...]:
-    """Return the DNS names of a container under the proxy's options. `inspected` is its inspect result."""
+def names_of(inspected: DockerContainer, options: ProxyOptions) -> tuple[str, ...]:
+    """Return the DNS names of a container under the proxy's options."""
     if options.without_dns or not options.dns_domain:
         return ()
-    name = _labelled_name(inspected["Config"].get("Labels"), options) or name_of(inspected)
+    name = _labelled_name(inspected.labels, options) or inspected.name
     return dns_names(inspected, options.dns_domain, derived_name=hostname_of(name, options))
 
 
-def has_shim(inspected: Mapping[str, Any]) -> bool:
+def has_shim(inspected: DockerContainer) -> bool:
     """Return whether a container's entrypoint is the shim, which waits for the network."""
-    return bool((inspected["Config"].get("Entrypoint") or [""])[0] == SHIM)
+    return inspected.entrypoint[:1] == (SHIM,)

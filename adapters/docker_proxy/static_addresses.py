@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any
 
 from adapters.docker_proxy.rewrite_create import wanted_addresses
 from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.client import Docker, Missing
+from adapters.shared.docker.container import DockerContainer
 from core.log_level import LogLevel, WriteLog
 
 NAMED_MAX = 4_096
@@ -74,8 +74,6 @@ def bare(args: Iterable[str]) -> Iterator[str]:
             continue
 
 
-def _requested_by(inspected: Mapping[str, Any]) -> Iterator[str]:
-    mode = str(inspected["HostConfig"].get("NetworkMode") or "")
-    yield from wanted_addresses(mode, inspected["Config"].get("Env") or (), by_default=False) or ()
-    for network in ((inspected.get("NetworkSettings") or {}).get("Networks") or {}).values():
-        yield str((network.get("IPAMConfig") or {}).get("IPv4Address") or "")
+def _requested_by(inspected: DockerContainer) -> Iterator[str]:
+    yield from wanted_addresses(inspected.network_mode, inspected.env, by_default=False) or ()
+    yield from (network.static_address for network in inspected.networks.values())

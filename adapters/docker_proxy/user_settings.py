@@ -18,6 +18,7 @@ from typing import Any
 
 from adapters.docker_proxy.json_edit import JsonEdit
 from adapters.shared.container_ids import SHORT_ID_SIZE
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.dns_names import MARK
 from adapters.shared.docker.proxy import MOUNT, SHIM, SHIM_KINDS
 from adapters.shared.docker.workload import CHANGES
@@ -73,9 +74,9 @@ def hide(description: JsonEdit, domain: str) -> None:
         description.set(name, value)
 
 
-def own_resolver(inspected: Mapping[str, Any], domain: str) -> tuple[list[str], list[str]]:
+def own_resolver(inspected: DockerContainer, domain: str) -> tuple[list[str], list[str]]:
     """Return the DNS servers and search domains that the user set for a container."""
-    config, host = (JsonEdit(json.dumps(inspected[name])) for name in ("Config", "HostConfig"))
+    config, host = (JsonEdit(json.dumps(inspected.raw[name])) for name in ("Config", "HostConfig"))
     _undo(config, host, domain, RESOLVER)
     return _list(host, "Dns"), _list(host, "DnsSearch")
 

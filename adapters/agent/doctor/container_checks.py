@@ -9,6 +9,7 @@ from typing import Any
 
 from adapters.shared.agent_client import RouteNotFound, send_request
 from adapters.shared.docker.client import DockerError, Missing, checked
+from adapters.shared.docker.container import parse_container
 from adapters.shared.docker.findings import fetch_container_findings
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
@@ -69,8 +70,8 @@ def _docker(proxy: ProxyOptions, attached: Mapping[str, list[str]]) -> Iterator[
     ]
     for container in publishing[:INSPECTED_MAX]:
         try:
-            description = get(f"/containers/{container}/json?{UNCHANGED}")
+            inspected = parse_container(get(f"/containers/{container}/json?{UNCHANGED}"))
         except Missing:
             continue
-        for port in unreachable_ports(description, attached[container]):
+        for port in unreachable_ports(inspected, attached[container]):
             yield Finding(WARNING, "containers", str(port), REMEDY)

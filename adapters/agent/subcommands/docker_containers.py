@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Mapping
-from typing import Any
 
 from adapters.agent.children.docker_proxy import install_shims
 from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.dns.container_resolv_conf import restored, uses_weave_dns
 from adapters.shared.dns.container_resolv_conf_file import change_resolv_conf
 from adapters.shared.docker.client import Docker, DockerError, Missing
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.etc_hosts import BEGIN, HostsError, change_file, hosts_text, merged, without_dns
 from adapters.shared.docker.proxy import SHIM, ProxyError, tls_contexts
 from adapters.shared.options.settings import Settings
@@ -27,13 +26,11 @@ SHIM_KEPT = """\
 Containers that were created through the proxy now start without the network. They still need {0} to start.
 After removing the last of them, run: rm -r {0}"""
 
-Description = Mapping[str, Any]
-
 
 def restore_dns_servers(settings: Settings) -> None:
     """Restore Docker's DNS servers in running containers, and let each resolve its own hostname without weavenet."""
-    for description in asyncio.run(_containers(settings, only_running=True)):
-        _restore(description, is_for_good=False)
+    for container in asyncio.run(_containers(settings, only_running=True)):
+        _restore(container, is_for_good=False)
 
 
 def release(settings: Settings) -> None:
@@ -45,45 +42,41 @@ def release(settings: Settings) -> None:
         except ProxyError as error:
             raise Failure(f"containers would wait for the network forever: {error}; fix that and retry") from error
         print(SHIM_KEPT.format(shlex.quote(str(shim))))
-    for description in asyncio.run(_containers(settings, only_running=False)):
-        _restore(description, is_for_good=True)
-        if problem := _remaining_dependency(description, settings.config.domain):
-            print_stderr(f"WARNING: container {description['Name'][1:]} {problem}")
+    for container in asyncio.run(_containers(settings, only_running=False)):
+        _restore(container, is_for_good=True)
+        if problem := _remaining_dependency(container, settings.config.domain):
+            print_stderr(f"WARNING: container {container.name} {problem}")
 
 
-def _restore(description: Description, *, is_for_good: bool) -> None:
-    container, config = description["Id"], description["Config"]
-    if not description["State"]["Pid"]:
+def _restore(container: DockerContainer, *, is_for_good: bool) -> None:
+    if not container.state.pid:
         return
-    bridge = (description["NetworkSettings"].get("Networks") or {}).get("bridge") or {}
-    own_entries = hosts_text(
-        config["Hostname"], config.get("Domainname") or "", [bridge.get("IPAddress") or "127.0.1.1"]
-    )
+    own_entries = hosts_text(container.hostname, container.domainname, [container.bridge_address or "127.0.1.1"])
 
     def change_hosts(text: str) -> str:
         return merged(text, own_entries) if is_for_good and BEGIN in text else without_dns(text)
 
     try:
         # Either file may be the user's own, or that of another container.
-        if container in description["ResolvConfPath"]:
-            change_resolv_conf(description, lambda text, _: restored(text) if uses_weave_dns(text) else text)
-        if container in description["HostsPath"] and (config.get("Entrypoint") or [""])[0] == SHIM:
-            change_file(description["HostsPath"], container, "hosts", change_hosts)
+        if container.id in container.resolv_conf_path:
+            change_resolv_conf(container, lambda text, _: restored(text) if uses_weave_dns(text) else text)
+        if container.id in container.hosts_path and container.entrypoint[:1] == (SHIM,):
+            change_file(container.hosts_path, container.id, "hosts", change_hosts)
     except HostsError as error:
-        print_stderr(f"WARNING: DNS may not work in container {description['Name'][1:]} until it is restarted: {error}")
+        print_stderr(f"WARNING: DNS may not work in container {container.name} until it is restarted: {error}")
 
 
-def _remaining_dependency(description: Description, domain: str) -> str:
+def _remaining_dependency(container: DockerContainer, domain: str) -> str:
     """Return how a container's configuration still depends on weavenet and what to do; empty if it does not."""
-    if DOCKER_NETWORK in (description["NetworkSettings"].get("Networks") or ()):
+    if DOCKER_NETWORK in container.networks:
         return "is on the Docker network weave and cannot start without weavenet: recreate it on another network"
-    servers = description["HostConfig"].get("Dns") or []
-    if len(servers) == 1 and (servers == [DNS_SERVER] or domain in (description["HostConfig"].get("DnsSearch") or ())):
+    servers = container.dns_servers
+    if len(servers) == 1 and (servers[0] == DNS_SERVER or domain in container.dns_search):
         return f"is configured to use weavenet's DNS server {servers[0]} and cannot resolve names: recreate it"
     return ""
 
 
-async def _containers(settings: Settings, *, only_running: bool) -> list[Description]:
+async def _containers(settings: Settings, *, only_running: bool) -> list[DockerContainer]:
     """Return the containers of the Docker daemon that the agent watched; none if it does not respond."""
     if settings.proxy is None:
         return []
@@ -97,7 +90,7 @@ async def _containers(settings: Settings, *, only_running: bool) -> list[Descrip
     return list(filter(None, await asyncio.gather(*(_inspect(docker, container) for container in containers))))
 
 
-async def _inspect(docker: Docker, container: str) -> Description | None:
+async def _inspect(docker: Docker, container: str) -> DockerContainer | None:
     try:
         return await docker.container(container)
     except DockerError as error:

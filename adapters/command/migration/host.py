@@ -15,6 +15,7 @@ from adapters.command.common import runtime_directory
 from adapters.shared.agent_process import running_pid
 from adapters.shared.command_line import COMMAND, sanitize_for_terminal
 from adapters.shared.docker.client import Missing
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.weave_net.programs import run
 
 WEAVE = (sys.executable, "-P", "-m", COMMAND)
@@ -47,7 +48,7 @@ def docker(method: str, path: str, body: Description | None = None) -> Any:  # J
     return docker_queries.send_request(docker_queries.address(os.environ), method, path, body)
 
 
-def inspect(container: str) -> Description | None:
+def inspect(container: str) -> DockerContainer | None:
     """Return Docker's description of a container; None if there is none. Raises: DockerError."""
     try:
         return docker_queries.inspect(container)

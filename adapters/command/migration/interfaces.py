@@ -17,6 +17,7 @@ from adapters.command.common import container_of
 from adapters.command.migration.host import Description, cidrs_of, docker, ip, links
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import ENDPOINT
+from adapters.shared.docker.container import parse_container
 from adapters.shared.weave_net.programs import run
 from core.defaults import IFNAME
 from core.kernel.ifnames_and_macs import host_ifname, inner_ifname
@@ -72,8 +73,7 @@ def foreign_ports(bridge: str, candidates: Collection[str]) -> list[str]:
 
 def endpoints_of(container: Description) -> dict[str, str]:
     """Return the ids of a container's endpoints on Docker's networks, by MAC address."""
-    networks = (container["NetworkSettings"].get("Networks") or {}).values()
-    return {str(network.get("MacAddress")): str(network.get("EndpointID")) for network in networks}
+    return {network.mac: network.endpoint_id for network in parse_container(container).networks.values()}
 
 
 def of_container(
@@ -141,7 +141,7 @@ def remove_router_devices(port: int) -> None:
 
 
 def _shares_network(container: Description) -> bool:
-    return str((container.get("HostConfig") or {}).get("NetworkMode")).startswith("container:")
+    return parse_container(container).shares_network
 
 
 def _rename(old: str, new: str) -> None:

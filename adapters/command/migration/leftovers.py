@@ -89,9 +89,9 @@ def _shim_steps(settings: Settings) -> Iterator[Step]:
     """
     volumes, proxy = Path(docker("GET", "/info")["DockerRootDir"], "volumes"), settings.proxy
     descriptions = filter(None, (inspect(item["Id"]) for item in docker("GET", "/containers/json?all=1")))
-    waiting = (container for container in descriptions if container["Path"] == SHIM)
-    binds = (mount for container in waiting for mount in container["Mounts"] if mount["Type"] == "bind")
-    sources = {Path(mount["Source"]) for mount in binds if mount["Destination"] == MOUNT}
+    waiting = (container for container in descriptions if container.path == SHIM)
+    binds = (mount for container in waiting for mount in container.mounts if mount.kind == "bind")
+    sources = {Path(mount.source) for mount in binds if mount.destination == MOUNT}
     for source in sorted(sources):
         is_volume = source.name == "_data" and source.parents[1] == volumes and not source.parent.is_symlink()
         if is_volume and all(file.name == "w" for file in source.glob("*")):

@@ -133,7 +133,7 @@ def _claim_through_stand_in(router: Router, saved: State, others: dict[str, str]
     _remove_weavenet(router, saved)
     arguments = [arg for arg in router.options.arguments() if not arg.startswith(("--resume", "-H="))]
     peers = dict.fromkeys((*saved.old.targets, *gateway.addresses_of_others(saved.old)))
-    host_config = {**router.description["HostConfig"], "RestartPolicy": {"Name": "no"}}
+    host_config = {**router.description.raw["HostConfig"], "RestartPolicy": {"Name": "no"}}
     with _knowing_all_names(router, saved):
         router.sibling(STAND_IN, [*arguments, "--proxy=false", "--plugin=false", *peers], host_config)
         await_api(router.api, STAND_IN)
@@ -271,7 +271,8 @@ def _point_resolvers(api: RouterApi, saved: State) -> None:
         return pointed(text, [server], search) if BEGIN in text else text
 
     for interface in interfaces.find_all(settings_of(saved.launch).config.bridge)[0]:
-        path = (inspect(interface.container) or {}).get("ResolvConfPath", "")
+        inspected = inspect(interface.container)
+        path = "" if inspected is None else inspected.resolv_conf_path
         try:
             change_file(path, interface.container, "resolv.conf", change)
         except HostsError as error:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from adapters.command.migration.host import Description, docker, inspect, remove_container, wait_until_empty
 from adapters.shared.command_line import Failure
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.password import VARIABLE
 from adapters.shared.weave_net.api import RouterApi, RouterError
 from adapters.shared.weave_net.router_options import RouterOptions
@@ -20,25 +21,25 @@ PRIVILEGES = ("Privileged", "CapAdd", "SecurityOpt", "MaskedPaths", "ReadonlyPat
 class Router:
     """The container. Methods raise `DockerError` and `Failure`."""
 
-    def __init__(self, description: Description) -> None:
+    def __init__(self, description: DockerContainer) -> None:
         self.description = description
-        self.name = str(description["Name"]).removeprefix("/")
-        self.options = RouterOptions(description["Args"])
-        pairs = (item.partition("=") for item in description["Config"].get("Env") or ())
+        self.name = description.name
+        self.options = RouterOptions(description.args)
+        pairs = (item.partition("=") for item in description.env)
         self.environment = {name: value for name, _, value in pairs}
 
     @classmethod
     def find(cls) -> Router | None:
         """Return the router, running or not; None if this host has none."""
         description = inspect(os.environ.get("WEAVE_CONTAINER_NAME") or "weave")
-        is_router = description is not None and str(description.get("Path")).endswith("/weaver")
+        is_router = description is not None and description.path.endswith("/weaver")
         return cls(description) if description is not None and is_router else None
 
     @property
     def is_running(self) -> bool:
         """Whether it runs at this moment."""
         description = inspect(self.name)
-        return description is not None and bool(description["State"]["Running"])
+        return description is not None and description.state.is_running
 
     @property
     def password(self) -> str:
@@ -48,7 +49,7 @@ class Router:
     @property
     def restart_policy(self) -> str:
         """As it was when the container was found."""
-        return str(self.description["HostConfig"]["RestartPolicy"]["Name"] or "no")
+        return self.description.restart_policy or "no"
 
     @property
     def api(self) -> RouterApi:
@@ -63,10 +64,10 @@ class Router:
 
     def host_path(self, path: str) -> str:
         """Return where a path in the container is on the host."""
-        mounts = sorted(self.description["Mounts"], key=lambda mount: -len(mount["Destination"]))
+        mounts = sorted(self.description.mounts, key=lambda mount: -len(mount.destination))
         for mount in mounts:
-            if f"{path}/".startswith(f"{mount['Destination']}/"):
-                return str(mount["Source"]) + path.removeprefix(mount["Destination"])
+            if f"{path}/".startswith(f"{mount.destination}/"):
+                return mount.source + path.removeprefix(mount.destination)
         return path
 
     def set_restart_policy(self, name: str) -> None:
@@ -84,10 +85,10 @@ class Router:
 
     def sibling(self, name: str, arguments: Sequence[str], host_config: Description, **config: object) -> None:
         """Create and start another container with this one's image, privileges and environment."""
-        privileges = {key: self.description["HostConfig"].get(key) for key in PRIVILEGES}
+        privileges = {key: self.description.raw["HostConfig"].get(key) for key in PRIVILEGES}
         environment = {**self.environment, VARIABLE: self.password, "CHECKPOINT_DISABLE": "1"}
         body = {
-            "Image": self.description["Image"],
+            "Image": self.description.image,
             "Cmd": list(arguments),
             "Env": [f"{key}={value}" for key, value in environment.items() if value],
             "HostConfig": {**privileges, **host_config},
@@ -114,7 +115,7 @@ def await_api(api: RouterApi, container: str) -> None:
 
     def obstacle() -> str:
         description = inspect(container)
-        if description is None or not description["State"]["Pid"]:
+        if description is None or not description.state.pid:
             raise Failure(f"Weave Net's router has exited; see 'docker logs {container}'")
         try:
             api.report()

@@ -14,19 +14,19 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable
 
 from adapters.shared.dns.container_resolv_conf import original, uses_weave_dns
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.etc_hosts import SIZE_MAX, change_file
 
 
-def change_resolv_conf(container: Mapping[str, Any], change: Callable[[str, bool], str]) -> None:
+def change_resolv_conf(container: DockerContainer, change: Callable[[str, bool], str]) -> None:
     """Change a container's file. `change` gets its text, and whether the container has left it as it was.
 
     Raises: HostsError.
     """
-    path, identity = str(container["ResolvConfPath"]), str(container["Id"])
+    path, identity = container.resolv_conf_path, container.id
     new_hash = ""
 
     def change_text(text: str) -> str:
@@ -43,9 +43,9 @@ def change_resolv_conf(container: Mapping[str, Any], change: Callable[[str, bool
         change_file(f"{path}.hash", identity, "resolv.conf.hash", lambda _: new_hash)
 
 
-def uses_our_server(container: Mapping[str, Any]) -> bool:
+def uses_our_server(container: DockerContainer) -> bool:
     """Return whether a container queries our DNS server first. Its file may be one that the user has mounted."""
-    return uses_weave_dns(_read(str(container.get("ResolvConfPath") or "")))
+    return uses_weave_dns(_read(container.resolv_conf_path))
 
 
 def _hash(text: str) -> str:

@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote
 
+from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.http_client import BAD, NOT_FOUND, Answer, RequestError, exchange_async, lines
 
@@ -95,10 +96,10 @@ class Docker:
 
     # Containers and images.
 
-    async def container(self, name: str) -> Mapping[str, Any]:
+    async def container(self, name: str) -> DockerContainer:
         """Inspect a container, by name or ID."""
         async with self._inspect_slots:
-            return await self._object(f"/containers/{quote(name, safe='')}/json")
+            return parse_container(await self._object(f"/containers/{quote(name, safe='')}/json"))
 
     async def running(self) -> tuple[str, ...]:
         """Return the IDs of all running containers."""

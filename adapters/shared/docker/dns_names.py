@@ -3,7 +3,7 @@
 As on Docker's own networks, a container can be resolved by its container name, hostname, Compose service and aliases.
 The names are registered in weavenet's DNS domain, by default `weave.local`.
 
-In all functions, `container` is the inspect output, and `domain` is that DNS domain.
+In all functions, `domain` is that DNS domain.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from __future__ import annotations
 import json
 import re
 import socket
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable
 
 from adapters.shared.container_ids import SHORT_ID_SIZE
+from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.workload import CHANGES
 
 MARK = "works.weave.hostname"
@@ -27,11 +27,9 @@ GENERATED = re.compile("[0-9a-f]{12}")
 TEMPORARY = re.compile("[0-9a-f]{12}_.+")
 """The name that Compose gives a container while it recreates it. Proxies up to 0.7.0 made that its hostname."""
 
-Description = Mapping[str, Any]
-
 
 def dns_names(
-    container: Description, domain: str, *, aliases: Iterable[str] = (), derived_name: str | None = None
+    container: DockerContainer, domain: str, *, aliases: Iterable[str] = (), derived_name: str | None = None
 ) -> tuple[str, ...]:
     """Return the absolute DNS names of a container. Reverse lookups return the first.
 
@@ -43,12 +41,12 @@ def dns_names(
     `--hostname-match` or `--hostname-from-label`.
     """
     domain = domain.rstrip(".")
-    config, name = container.get("Config") or {}, name_of(container)
+    name = container.name
     short = name if derived_name is None else derived_name
     hostname, group = _user_hostname(container, domain), _group(container, domain)
-    fqdn = _fqdn(config)
+    fqdn = _fqdn(container)
     names = []
-    if _is_within(fqdn, domain) and not _is_set_by_proxy(config, domain):
+    if _is_within(fqdn, domain) and not _is_set_by_proxy(container, domain):
         names.append(fqdn)
     elif hostname and "." not in fqdn and hostname.lower() != socket.gethostname().partition(".")[0].lower():
         names.append(f"{hostname}.{domain}")
@@ -60,14 +58,14 @@ def dns_names(
     if service := service_of(container):
         names.append(f"{service}.{group}")
     # The runtimes add these to the aliases themselves.
-    implied = (name, config.get("Hostname"), str(container.get("Id"))[:SHORT_ID_SIZE])
+    implied = (name, container.hostname, container.id[:SHORT_ID_SIZE])
     names += [alias.rstrip(".") if "." in alias else f"{alias}.{group}" for alias in aliases if alias not in implied]
     if _has_generated_hostname(container, domain):
-        names.append(f"{config['Hostname']}.{domain}")
+        names.append(f"{container.hostname}.{domain}")
     return tuple(dict.fromkeys(f"{candidate}." for candidate in names if _is_within(candidate, domain)))
 
 
-def reserved_names(container: Description, domain: str, aliases: Iterable[str] = ()) -> tuple[str, ...]:
+def reserved_names(container: DockerContainer, domain: str, aliases: Iterable[str] = ()) -> tuple[str, ...]:
     """Return the names of a container's service and those in its group, absolute and in lower case.
 
     While the container is stopped, they must not resolve to the containers of another project or group.
@@ -78,53 +76,43 @@ def reserved_names(container: Description, domain: str, aliases: Iterable[str] =
     return tuple(dict.fromkeys(name for name in names if name == own or (group and _is_within(name, group))))
 
 
-def group_of(container: Description, domain: str) -> str:
+def group_of(container: DockerContainer, domain: str) -> str:
     """Return a container's DNS group, absolute and in lower case; empty if it is in none."""
     domain = domain.rstrip(".")
     group = _group(container, domain)
     return "" if group == domain else f"{group.lower()}."
 
 
-def service_of(container: Description) -> str:
+def service_of(container: DockerContainer) -> str:
     """Return the Compose service that a container serves; empty for none."""
-    labels = (container.get("Config") or {}).get("Labels") or {}
-    return "" if labels.get(ONE_OFF) == "True" else str(labels.get(SERVICE) or "")
+    return "" if container.labels.get(ONE_OFF) == "True" else container.labels.get(SERVICE, "")
 
 
-def has_shared_hostname(container: Description, domain: str) -> bool:
+def has_shared_hostname(container: DockerContainer, domain: str) -> bool:
     """Return whether the user has set a hostname in our domain, which several containers may have on purpose."""
     domain = domain.rstrip(".")
-    return bool(_user_hostname(container, domain)) and _is_within(_fqdn(container["Config"]), domain)
+    return bool(_user_hostname(container, domain)) and _is_within(_fqdn(container), domain)
 
 
-def name_of(container: Description) -> str:
-    """Return the name of a container."""
-    return str(container.get("Name") or "").removeprefix("/")
-
-
-def _user_hostname(container: Description, domain: str) -> str:
+def _user_hostname(container: DockerContainer, domain: str) -> str:
     """Return the hostname that the user has set; empty if it comes from Docker, the proxy or the host."""
-    config = container.get("Config") or {}
-    hostname = str(config.get("Hostname") or "")
-    uses_host_uts = (container.get("HostConfig") or {}).get("UTSMode") == "host"
-    return (
-        ""
-        if uses_host_uts or GENERATED.fullmatch(hostname) or _is_set_by_proxy(config, domain)
-        else hostname.strip(".")
+    if container.uts_mode == "host" or GENERATED.fullmatch(container.hostname) or _is_set_by_proxy(container, domain):
+        return ""
+    return container.hostname.strip(".")
+
+
+def _has_generated_hostname(container: DockerContainer, domain: str) -> bool:
+    """Return whether the hostname was derived from an ID, and `hostname -f` does not put it into another domain."""
+    hostname, own = container.hostname, container.domainname.strip(".")
+    if container.uts_mode == "host" or not _is_within(f"x.{own or domain}", domain):
+        return False
+    return bool(
+        GENERATED.fullmatch(hostname) or (TEMPORARY.fullmatch(hostname) and _is_set_by_proxy(container, domain))
     )
 
 
-def _has_generated_hostname(container: Description, domain: str) -> bool:
-    """Return whether the hostname was derived from an ID, and `hostname -f` does not put it into another domain."""
-    config = container.get("Config") or {}
-    hostname, own = str(config.get("Hostname") or ""), str(config.get("Domainname") or "").strip(".")
-    if (container.get("HostConfig") or {}).get("UTSMode") == "host" or not _is_within(f"x.{own or domain}", domain):
-        return False
-    return bool(GENERATED.fullmatch(hostname) or (TEMPORARY.fullmatch(hostname) and _is_set_by_proxy(config, domain)))
-
-
-def _is_set_by_proxy(config: Description, domain: str) -> bool:
-    labels, hostname = config.get("Labels") or {}, config.get("Hostname")
+def _is_set_by_proxy(container: DockerContainer, domain: str) -> bool:
+    labels, hostname = container.labels, container.hostname
     if MARK in labels:
         return hostname in (labels[MARK], f"{labels[MARK]}.{domain}")
     try:
@@ -133,17 +121,16 @@ def _is_set_by_proxy(config: Description, domain: str) -> bool:
         return False
 
 
-def _group(container: Description, domain: str) -> str:
+def _group(container: DockerContainer, domain: str) -> str:
     """Return the subdomain that the user has put a container into; `domain` if there is none."""
-    config = container.get("Config") or {}
-    own = str(config.get("Domainname") or "").strip(".")
+    own = container.domainname.strip(".")
     if not _is_within(own, domain) and _user_hostname(container, domain):
-        own = _fqdn(config).partition(".")[2]
+        own = _fqdn(container).partition(".")[2]
     return own if _is_within(own, domain) else domain
 
 
-def _fqdn(config: Description) -> str:
-    return f"{config.get('Hostname') or ''}.{config.get('Domainname') or ''}".strip(".")
+def _fqdn(container: DockerContainer) -> str:
+    return f"{container.hostname}.{container.domainname}".strip(".")
 
 
 def _completed(name: str, suffix: str, domain: str) -> str:

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import ipaddress
 import struct
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from adapters.shared.docker.container import DockerContainer
 
 LISTENING = {"tcp": "0A", "udp": "07"}
 """The state of a server's socket in /proc/net. Source: proc_net(5)."""
@@ -40,19 +42,18 @@ class UnreachablePort(NamedTuple):
         )
 
 
-def unreachable_ports(container: Mapping[str, Any], cidrs: Collection[str]) -> Iterator[UnreachablePort]:
-    """Yield the unreachable ports. `container` is the inspect result, and `cidrs` are its weavenet addresses."""
-    network = container.get("NetworkSettings") or {}
+def unreachable_ports(container: DockerContainer, cidrs: Collection[str]) -> Iterator[UnreachablePort]:
+    """Yield the unreachable ports. `cidrs` are the container's weavenet addresses."""
     # Addresses that Docker knows are those of the plugin, which Docker may forward to.
-    docker_addresses = [endpoint.get("IPAddress") for endpoint in (network.get("Networks") or {}).values()]
+    docker_addresses = [network.address for network in container.networks.values()]
     ours = [ipaddress.ip_interface(cidr).ip for cidr in cidrs if cidr.partition("/")[0] not in docker_addresses]
-    for port, bindings in (network.get("Ports") or {}).items():
+    for port, host_ports in container.published_ports.items():
         number, _, protocol = port.partition("/")
-        if not bindings or protocol not in LISTENING:
+        if protocol not in LISTENING:
             continue
-        bound = [ip for ip in _listeners(container["State"]["Pid"], protocol, int(number)) if not ip.is_loopback]
+        bound = [ip for ip in _listeners(container.state.pid, protocol, int(number)) if not ip.is_loopback]
         if bound and all(address in ours for address in bound):
-            yield UnreachablePort(container["Name"].removeprefix("/"), port, bindings[0]["HostPort"], str(bound[0]))
+            yield UnreachablePort(container.name, port, host_ports[0], str(bound[0]))
 
 
 def _listeners(pid: int, protocol: str, port: int) -> Iterator[Address]:

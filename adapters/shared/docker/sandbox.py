@@ -8,19 +8,19 @@ This module uses only the standard library.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+
+from adapters.shared.docker.container import DockerContainer
 
 OWN = "/proc/self/ns/net"
 PATH_SIZE_MAX = 120
 """The longest namespace path that the agent accepts, in bytes."""
 
 
-def namespace_of(inspected: Mapping[str, Any]) -> str:
-    """Return the path of a running container's network namespace; `inspected` is the result of inspecting it."""
-    path = f"/proc/{inspected['State']['Pid']}/ns/net"
-    key = str((inspected.get("NetworkSettings") or {}).get("SandboxKey") or "")
+def namespace_of(inspected: DockerContainer) -> str:
+    """Return the path of a running container's network namespace."""
+    path = f"/proc/{inspected.state.pid}/ns/net"
+    key = inspected.sandbox_key
     try:
         # In this mount namespace, the daemon's path may be missing or refer to something else.
         is_same = bool(key) and len(key.encode()) <= PATH_SIZE_MAX and os.path.samefile(key, path)

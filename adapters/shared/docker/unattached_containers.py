@@ -6,11 +6,12 @@ imports it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import Missing
+from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.workload import COMPOSE_PROJECT
 
 UNCHANGED = "weave=unchanged"
@@ -39,35 +40,36 @@ def off_network(get: Callable[[str], Any], attached: Collection[str]) -> list[Un
     Containers that share another one's network namespace are omitted. Raises: DockerError.
     """
     unattached = []
-    for item in [item for item in get("/containers/json") if not _is_attached(item, attached)][:INSPECTED_MAX]:
+    running = map(parse_container, get("/containers/json"))
+    for item in [item for item in running if not _is_attached(item, attached)][:INSPECTED_MAX]:
         try:
-            unattached.append(explain_unattached(get(f"/containers/{item['Id']}/json?{UNCHANGED}"), attached))
+            inspected = parse_container(get(f"/containers/{item.id}/json?{UNCHANGED}"))
         except Missing:
             # It was removed meanwhile.
             continue
+        unattached.append(explain_unattached(inspected, attached))
     return sorted(filter(None, unattached), key=lambda container: container.name)
 
 
-def explain_unattached(inspected: Mapping[str, Any], attached: Collection[str]) -> UnattachedContainer | None:
-    """Explain why a container is not attached; None if it is attached or stopped. `inspected` is its inspect result."""
-    mode = str(inspected["HostConfig"].get("NetworkMode") or "default")
-    if not inspected["State"]["Pid"] or mode.startswith("container:") or _is_attached(inspected, attached):
+def explain_unattached(inspected: DockerContainer, attached: Collection[str]) -> UnattachedContainer | None:
+    """Explain why a container is not attached; None if it is attached or stopped."""
+    if not inspected.state.pid or inspected.shares_network or _is_attached(inspected, attached):
         return None
-    name = str(inspected["Name"]).removeprefix("/")
-    return UnattachedContainer(str(inspected["Id"]), name, *_reason(name, mode, inspected["Config"]))
+    return UnattachedContainer(inspected.id, inspected.name, *_reason(inspected))
 
 
-def _reason(name: str, mode: str, config: Mapping[str, Any]) -> tuple[str, str, bool]:
+def _reason(inspected: DockerContainer) -> tuple[str, str, bool]:
+    name, mode = inspected.name, inspected.network_mode or "default"
     attach = f"run 'weave attach {name}'"
     if mode == "host":
         return "it uses the host's network", "run 'weave expose' to put the host on the network", True
-    if "WEAVE_CIDR=none" in (config.get("Env") or ()):
+    if "WEAVE_CIDR=none" in inspected.env:
         return "it was created with WEAVE_CIDR=none", attach, True
     if mode not in ("default", "bridge", "none"):
-        if COMPOSE_PROJECT in (config.get("Labels") or {}):
+        if COMPOSE_PROJECT in inspected.labels:
             attach += ", or give its service 'network_mode: bridge' and start it after 'eval $(weave env)'"
         return f"it is on Docker's network {mode}, which weavenet does not manage", attach, True
-    if (config.get("Entrypoint") or ())[:1] == ["/w/w"]:
+    if inspected.entrypoint[:1] == ("/w/w",):
         return "it is waiting for an address, or was detached", f"see 'weave status ipam', or {attach}", False
     if mode == "none":
         return "it was created with --net=none and without the proxy", attach, True
@@ -75,7 +77,6 @@ def _reason(name: str, mode: str, config: Mapping[str, Any]) -> tuple[str, str, 
     return why, f"{attach}; 'weave set --all-containers' attaches all such containers", False
 
 
-def _is_attached(inspected: Mapping[str, Any], attached: Collection[str]) -> bool:
-    networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
-    endpoints = (f"{ENDPOINT}{network.get('EndpointID')}" for network in networks.values())
-    return any(holder in attached for holder in (inspected["Id"], *endpoints))
+def _is_attached(inspected: DockerContainer, attached: Collection[str]) -> bool:
+    endpoints = (f"{ENDPOINT}{network.endpoint_id}" for network in inspected.networks.values())
+    return any(holder in attached for holder in (inspected.id, *endpoints))

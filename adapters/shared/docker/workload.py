@@ -7,8 +7,7 @@ The Docker proxy and `weave attach` send these values with every attach request.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from adapters.shared.docker.container import DockerContainer
 
 NAMESPACE = "weave.namespace"
 """The label that sets a container's policy namespace."""
@@ -26,13 +25,13 @@ Images add labels with long descriptions and licences.
 """
 
 
-def workload_form(inspected: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return the form fields for `/attach`; `inspected` is the result of inspecting the container.
+def workload_form(inspected: DockerContainer) -> list[tuple[str, str]]:
+    """Return the form fields for `/attach`.
 
     Labels that no policy can select are omitted. If the limits are exceeded, the longest labels are omitted too.
     """
-    labels = (inspected.get("Config") or {}).get("Labels") or {}
-    selectable = [f"{key}={value}" for key, value in labels.items() if _is_selectable(str(key), str(value))]
+    labels = inspected.labels
+    selectable = [f"{key}={value}" for key, value in labels.items() if _is_selectable(key, value)]
     selectable.sort(key=lambda text: (len(text.encode()), text))
     size, kept = 0, []
     for text in selectable[:LABELS_MAX]:
@@ -40,9 +39,9 @@ def workload_form(inspected: Mapping[str, Any]) -> list[tuple[str, str]]:
         if size <= SIZE_MAX:
             kept.append(text)
     namespace = next(
-        (value for name in (NAMESPACE, COMPOSE_PROJECT) if _is_name(value := str(labels.get(name) or ""))), DEFAULT
+        (value for name in (NAMESPACE, COMPOSE_PROJECT) if _is_name(value := labels.get(name, ""))), DEFAULT
     )
-    name = str(inspected.get("Name") or "").strip("/") or str(inspected["Id"])[:12]
+    name = inspected.name or inspected.id[:12]
     return [("namespace", namespace), ("workload", name), *(("label", text) for text in sorted(kept))]
 
 

@@ -14,9 +14,10 @@ from collections.abc import Callable, Iterable
 from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route, StartError
-from adapters.agent.runtimes.docker.description import Describer, Network, is_running, networks_of
+from adapters.agent.runtimes.docker.description import Describer, Network, is_running
 from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Docker, DockerEvent, Missing
+from adapters.shared.docker.container import parse_container
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.options.discovery import DiscoveryOptions
@@ -72,7 +73,7 @@ class DockerContainers(AgentPart):
         try:
             if self._watcher is not None:
                 self._watcher.starting(str((await request.post())["container"]), request.match_info["endpoint"])
-        except (ValueError, LookupError, TypeError, AttributeError) as error:
+        except (ValueError, LookupError) as error:
             return web.Response(status=400, text=f"invalid configuration of a container: {error!r}\n")
         return web.Response(status=204)
 
@@ -120,9 +121,12 @@ class ContainerWatcher(EventWatcher):
             self.begin(self._inspect, container)
 
     def starting(self, stored_json: str, endpoint: str) -> None:
-        """Describe a container that is joining one of our networks. Raises: the errors of malformed JSON."""
-        stored = json.loads(stored_json)
-        if not DOCKER_ID.fullmatch(stored["Id"]) or not DOCKER_ID.fullmatch(endpoint):
+        """Describe a container that is joining one of our networks. Raises: ValueError."""
+        document = json.loads(stored_json)
+        if not isinstance(document, dict) or not isinstance(document.get("Config"), dict):
+            raise ValueError("it has no object Config")
+        stored = parse_container(document)
+        if not DOCKER_ID.fullmatch(stored.id) or not DOCKER_ID.fullmatch(endpoint):
             raise ValueError("the ID of the container or endpoint is malformed")
         description = self._describer.describe_stored(stored, endpoint)
         # Inspecting a running container gives more than its configuration does.
@@ -137,7 +141,7 @@ class ContainerWatcher(EventWatcher):
         except Missing:
             self._report(ContainerMissing(container))
             return
-        networks = {name: await self._network(name) for name in networks_of(inspected)}
+        networks = {name: await self._network(name) for name in inspected.networks}
         self._report(
             ContainerInspected(self._describer.describe(inspected, networks, self._signals.get(container, ())))
         )

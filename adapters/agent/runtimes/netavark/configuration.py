@@ -16,6 +16,7 @@ from typing import Any
 
 from adapters.agent.runtimes.cni.configuration import DEFAULT_ROUTES, RequestedInterface, part
 from adapters.agent.runtimes.cni.request import BAD_CONFIGURATION, CniError
+from adapters.shared.docker.container import parse_container
 from adapters.shared.docker.dns_names import dns_names
 from core.attach.interface_settings import NUMBER_MAX
 from core.config import Config
@@ -183,5 +184,5 @@ def _routes(network: Json, options: Json, subnets: Sequence[Subnet]) -> tuple[tu
 
 def _names(request: Json, domain: str) -> tuple[str, ...]:
     """Return the DNS names of a container. Podman passes its hostname and its Compose service as aliases."""
-    container = {"Id": request.get("container_id"), "Name": request.get("container_name")}
+    container = parse_container({"Id": request.get("container_id"), "Name": request.get("container_name")})
     return dns_names(container, domain, aliases=map(str, _list(part(request, "network_options"), "aliases")))

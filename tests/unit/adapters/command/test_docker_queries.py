@@ -13,6 +13,7 @@ from adapters.command.bridge import type_of
 from adapters.command.docker_queries import address, inspect
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
+from adapters.shared.docker.container import DockerContainer, parse_container
 
 
 @pytest.mark.parametrize(
@@ -111,11 +112,11 @@ def test_network_namespace_owner_is_found_through_container_network_modes(monkey
     }
     pids = {"ended": 0, "again": 8}
 
-    def inspect(name: str) -> dict[str, object]:
+    def inspect(name: str) -> DockerContainer:
         if name not in modes:
             raise Missing(404, name)
         state = {"Pid": pids.get(name, 7)}
-        return {"Id": f"id of {name}", "HostConfig": {"NetworkMode": modes[name]}, "State": state}
+        return parse_container({"Id": f"id of {name}", "HostConfig": {"NetworkMode": modes[name]}, "State": state})
 
     monkeypatch.setattr(docker_queries, "inspect", inspect)
     monkeypatch.setattr("os.path.samefile", lambda path, other: path == other)

@@ -13,6 +13,7 @@ from adapters.docker_plugin.event_watcher import YOUNG_S, Watch, in_use_on, name
 from adapters.docker_plugin.networks import DefaultNetwork, Networks
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
+from adapters.shared.docker.container import DockerContainer, parse_container
 from core.log_level import LogLevel
 from tests.unit.adapters.docker_plugin.playback import FakeAgent
 
@@ -32,10 +33,10 @@ class FakeDaemon:
     async def network(self, name: str) -> Mapping[str, Any] | None:
         return self.all.get(name)
 
-    async def container(self, name: str) -> Mapping[str, Any]:
+    async def container(self, name: str) -> DockerContainer:
         if name not in self.containers:
             raise Missing(404, name)
-        return self.containers[name]
+        return parse_container(self.containers[name])
 
     async def create_network(self, name: str, driver: str, subnet: str, options: Mapping[str, str]) -> None:
         if self.problem:
@@ -210,8 +211,11 @@ def test_docker_errors_for_the_default_network_are_logged(tmp_path: Path) -> Non
 def test_dns_names_are_derived_from_container_name_hostname_and_aliases(
     name: str, host: str, domain: str, aliases: list[str] | None, names: list[str]
 ) -> None:
-    container = {"Id": "0123456789ab" + "c" * 52, "Name": name, "Config": {"Hostname": host, "Domainname": domain}}
-    assert names_of(container, {"Aliases": aliases}, "weave.local.") == tuple(names)
+    config, network = {"Hostname": host, "Domainname": domain}, {"Networks": {"weave": {"Aliases": aliases}}}
+    container = parse_container(
+        {"Id": "0123456789ab" + "c" * 52, "Name": name, "Config": config, "NetworkSettings": network}
+    )
+    assert names_of(container, container.networks["weave"], "weave.local.") == tuple(names)
 
 
 def test_renaming_a_container_replaces_its_dns_names(tmp_path: Path) -> None:

@@ -34,7 +34,8 @@ class StartingDaemon:
 
 
 def names(daemon: Any, endpoint: str = "e1") -> tuple[str, ...]:
-    return names_of(*asyncio.run(container_at_start(daemon, "n1", endpoint)), DOMAIN)
+    starting = asyncio.run(container_at_start(daemon, "n1", endpoint))
+    return () if starting is None else names_of(*starting, DOMAIN)
 
 
 def test_hostname_and_aliases_are_read_from_dockers_config_file(tmp_path: Path) -> None:

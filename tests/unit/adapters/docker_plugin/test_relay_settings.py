@@ -4,22 +4,28 @@ from __future__ import annotations
 
 from adapters.docker_plugin.relay_settings import Container, by_network, client_for, container_of
 from adapters.shared.dns.relay import Relay, relay_of
+from adapters.shared.docker.container import parse_container
 
 
 def container(service: str, *, links: tuple[str, ...] = (), is_running: bool = True, **addresses: str) -> Container:
     networks = {
-        network: {"Aliases": [service], "Links": links, "IPAddress": address, "IPPrefixLen": 12, "EndpointID": "e"}
+        network: {
+            "Aliases": [service],
+            "Links": list(links),
+            "IPAddress": address,
+            "IPPrefixLen": 12,
+            "EndpointID": "e",
+        }
         for network, address in addresses.items()
     }
     labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": service}
-    return container_of(
-        {
-            "Name": f"/Shop-{service}-1",
-            "Config": {"Labels": labels},
-            "State": {"Running": is_running},
-            "NetworkSettings": {"Networks": networks},
-        }
-    )
+    description = {
+        "Name": f"/Shop-{service}-1",
+        "Config": {"Labels": labels},
+        "State": {"Running": is_running},
+        "NetworkSettings": {"Networks": networks},
+    }
+    return container_of(parse_container(description))
 
 
 def private_names(querier: Container, *others: Container) -> dict[str, tuple[str, ...]]:
@@ -46,4 +52,4 @@ def test_only_links_with_another_alias_are_private() -> None:
 
 def test_a_description_with_null_members_is_accepted() -> None:
     description = {"Config": None, "State": None, "HostConfig": None, "NetworkSettings": {"Networks": {"weave": None}}}
-    assert container_of(description).endpoints["weave"].identity == ""
+    assert container_of(parse_container(description)).endpoints["weave"].identity == ""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,7 @@ from adapters.shared.agent_client import AgentError, SavedAttachment
 from adapters.shared.docker import events as events_module
 from adapters.shared.docker import stuck_allocations
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
+from adapters.shared.docker.container import DockerContainer, parse_container
 from core.ipam.allocation.pending_reasons import Obstacle
 from tests.unit.adapters.docker_proxy.proxy_options import OPTIONS
 
@@ -44,7 +45,7 @@ class Host:
         self.saved_attachment: SavedAttachment | None = None
         self.taken: dict[str, str] = {}
 
-    async def container(self, name: str) -> Mapping[str, Any]:
+    async def container(self, name: str) -> DockerContainer:
         await asyncio.sleep(0)
         if self.inspect_failures:
             self.inspect_failures -= 1
@@ -55,7 +56,9 @@ class Host:
         mounts = [{"Destination": "/w", "Source": self.mount}]
         host = {"NetworkMode": "none"}
         state = {"Pid": self.pid}
-        return {"Id": ID, "Config": config, "HostConfig": host, "State": state, "Mounts": mounts, "HostsPath": "/h"}
+        return parse_container(
+            {"Id": ID, "Config": config, "HostConfig": host, "State": state, "Mounts": mounts, "HostsPath": "/h"}
+        )
 
     async def allocate(self, container: str, subnet: str) -> tuple[str, ...]:
         self.calls.append(f"allocate {subnet or 'default'}")

@@ -13,6 +13,7 @@ from adapters.docker_proxy.inherited_settings import read_image_settings
 from adapters.docker_proxy.json_edit import JsonEdit
 from adapters.docker_proxy.rewrite_create import ImageSettings
 from adapters.shared.docker.client import Docker, Missing
+from adapters.shared.docker.container import DockerContainer, parse_container
 
 CONFIG = {"Entrypoint": ["/entry"], "Cmd": ["a"], "Env": ["B=c"]}
 SETTINGS = ImageSettings(("/entry",), ("a",), ("B=c",))
@@ -33,10 +34,10 @@ class Daemon(Docker):
         self.requests.append((body, platform))
         return "trial"
 
-    async def container(self, name: str) -> Mapping[str, Any]:
+    async def container(self, name: str) -> DockerContainer:
         if name != "trial":
             raise Missing(404, name)
-        return {"Config": CONFIG}
+        return parse_container({"Config": CONFIG})
 
     async def remove(self, container: str) -> None:
         self.requests.append(f"remove {container}")

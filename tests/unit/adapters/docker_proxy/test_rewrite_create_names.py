@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import socket
 from dataclasses import replace
-from typing import Any
 
 import pytest
 
 from adapters.docker_proxy.rewrite_create import names_of
+from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.dns_names import has_shared_hostname
 from tests.unit.adapters.docker_proxy.proxy_options import OPTIONS
 
@@ -17,8 +17,8 @@ COMPOSE = {"com.docker.compose.service": "web", "com.docker.compose.oneoff": "Fa
 PROXY_LABELS = {"works.weave.hostname": "web"}
 
 
-def inspected(host: str, domain: str = "", name: str = "/web", labels: dict[str, str] | None = None) -> dict[str, Any]:
-    return {"Name": name, "Config": {"Hostname": host, "Domainname": domain, "Labels": labels}}
+def inspected(host: str, domain: str = "", name: str = "/web", labels: dict[str, str] | None = None) -> DockerContainer:
+    return parse_container({"Name": name, "Config": {"Hostname": host, "Domainname": domain, "Labels": labels}})
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def inspected(host: str, domain: str = "", name: str = "/web", labels: dict[str,
         (inspected("web", "shop.weave.local", "/web", PROXY_LABELS), "web.shop web"),
         (inspected("web.weave.local", "", "/old", PROXY_LABELS), "old"),
         (inspected("a.b", "weave.local", "/a.b", {**COMPOSE, "works.weave.hostname": "a.b"}), "a.b web"),
-        ({**inspected("other", "", "/web", PROXY_LABELS), "HostConfig": {"UTSMode": "host"}}, "web"),
+        (inspected("other", "", "/web", PROXY_LABELS)._replace(uts_mode="host"), "web"),
         (inspected("0123456789ab", "", "/web", PROXY_LABELS), "web 0123456789ab"),
         (inspected("p_web_1", "weave.local", "/p_web_1", COMPOSE), "p_web_1 web"),
         (inspected("www", "shop.weave.local.", "/p_web_1", COMPOSE), "www.shop p_web_1 web.shop"),
@@ -49,7 +49,7 @@ def inspected(host: str, domain: str = "", name: str = "/web", labels: dict[str,
         (inspected("0123456789ab", "", "/run", {**COMPOSE, "com.docker.compose.oneoff": "True"}), "run 0123456789ab"),
     ],
 )
-def test_dns_names_are_derived_from_name_hostname_and_compose_labels(container: dict[str, Any], names: str) -> None:
+def test_dns_names_are_derived_from_name_hostname_and_compose_labels(container: DockerContainer, names: str) -> None:
     assert names_of(container, DNS_OPTIONS) == tuple(
         name if name[-1] == "." else f"{name}.weave.local." for name in names.split()
     )

@@ -13,6 +13,7 @@ from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.rewrite_create import HostSettings
 from adapters.docker_proxy.user_settings import own_resolver, strip_from_request
 from adapters.shared.dns.container_resolv_conf import pointed, restored
+from adapters.shared.docker.container import parse_container
 from adapters.shared.docker.workload import CHANGES
 from tests.unit.adapters.docker_proxy.create_requests import MOUNT, rewritten_request
 
@@ -61,7 +62,7 @@ def test_the_settings_of_version_0_4_are_recognised() -> None:
     names = {"Hostname": "web", "Domainname": "weave.local", "Labels": {"works.weave.hostname": "web"}}
     config = {"Entrypoint": ["/w/w", "e"], **names}
     assert stripped({**config, "HostConfig": host}) == {"Entrypoint": ["e"], "HostConfig": {"Dns": ["192.0.2.1"]}}
-    assert own_resolver({"Config": config, "HostConfig": host}, DOMAIN) == (["192.0.2.1"], [])
+    assert own_resolver(parse_container({"Config": config, "HostConfig": host}), DOMAIN) == (["192.0.2.1"], [])
 
 
 @given(

@@ -1,5 +1,6 @@
 """Tests how a Docker container's labels and Compose project become its identity for network policy."""
 
+from adapters.shared.docker.container import parse_container
 from adapters.shared.docker.workload import SIZE_MAX, workload_form
 from core.events import SetWorkload
 from core.policy.workloads import problem_of
@@ -7,7 +8,9 @@ from core.policy.workloads import problem_of
 
 def form(labels: dict[str, str] | None) -> dict[str, list[str]]:
     fields: dict[str, list[str]] = {}
-    for field, text in workload_form({"Id": "c0ffee" * 10, "Name": "/web", "Config": {"Labels": labels}}):
+    for field, text in workload_form(
+        parse_container({"Id": "c0ffee" * 10, "Name": "/web", "Config": {"Labels": labels}})
+    ):
         fields.setdefault(field, []).append(text)
     return fields
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from adapters.agent.runtimes.docker.description import Describer, Network, stop_signal
+from adapters.shared.docker.container import DockerContainer, parse_container
 
 DESCRIBER = Describer("weave.local.")
 CHECK = {"Test": ["CMD-SHELL", "true"]}
@@ -22,14 +23,11 @@ OURS, BRIDGE = (
 COMPOSE = {"com.docker.compose.project": "shop", "com.docker.compose.service": "DB"}
 
 
-def container(state: dict[str, Any] | None = None, more: dict[str, Any] | None = None, **config: Any) -> dict[str, Any]:
-    return {
-        "Id": "c" * 64,
-        "Name": "/one",
-        "State": {"Running": True, **(state or {})},
-        "Config": config,
-        **(more or {}),
-    }
+def container(
+    state: dict[str, Any] | None = None, more: dict[str, Any] | None = None, **config: Any
+) -> DockerContainer:
+    running = {"Running": True, **(state or {})}
+    return parse_container({"Id": "c" * 64, "Name": "/one", "State": running, "Config": config, **(more or {})})
 
 
 @pytest.mark.parametrize(

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from adapters.agent.runtimes.docker.description import Describer
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher
 from adapters.shared.docker.client import DockerEvent, Missing
+from adapters.shared.docker.container import DockerContainer, parse_container
 from core.events import ContainerInspected, ContainerMissing, ContainersListed, Event
 
 ID = "c" * 64
@@ -21,10 +21,10 @@ class OneContainer:
     async def existing(self) -> tuple[str, ...]:
         return (ID,) * self.exists
 
-    async def container(self, name: str) -> dict[str, Any]:
+    async def container(self, name: str) -> DockerContainer:
         if not self.exists:
             raise Missing(404, name)
-        return {"Id": ID, "Name": "/web", "State": {"Running": True}, "Config": {}}
+        return parse_container({"Id": ID, "Name": "/web", "State": {"Running": True}, "Config": {}})
 
 
 def test_stop_signal_counts_until_the_container_starts_again_or_the_stream_reconnects() -> None:
