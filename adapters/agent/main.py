@@ -32,7 +32,6 @@ from adapters.agent.storage.journal import Journal
 from adapters.agent.wiring.cleanup import discard_cluster, has_containers, stop_leftovers
 from adapters.agent.wiring.components import create_components
 from adapters.agent.wiring.host import adapted_to_host, check_dns_address, check_host, describe_encryption
-from adapters.agent.wiring.host import diagnose_host as diagnose_host
 from adapters.agent.wiring.migration import MIGRATION_KERNEL
 from adapters.shared.agent_process import LOG
 from adapters.shared.jobs import keep_running, report_failure

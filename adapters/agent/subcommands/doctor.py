@@ -6,7 +6,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import asdict
 
-from adapters.agent import main
+from adapters.agent.wiring import host
 from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.last_launch import last_settings
 from adapters.shared.problems import finding_text
@@ -20,7 +20,7 @@ def doctor(args: list[str]) -> int:
     """Print the problems, or with `--json` all findings; return 1 if a check failed."""
     from adapters.agent.doctor.host_checks import effective_settings
 
-    findings = list(main.diagnose_host(effective_settings(last_settings())))
+    findings = list(host.diagnose_host(effective_settings(last_settings())))
     print(
         json.dumps([asdict(finding) for finding in findings], indent=4)
         if args

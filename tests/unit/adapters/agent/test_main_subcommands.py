@@ -21,7 +21,8 @@ def test_doctor_replaces_control_characters_in_findings(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(
-        "adapters.agent.main.diagnose_host", lambda _settings: [Finding(ERROR, "names", "\x1b[31mred\x07", "do so")]
+        "adapters.agent.wiring.host.diagnose_host",
+        lambda _settings: [Finding(ERROR, "names", "\x1b[31mred\x07", "do so")],
     )
     assert main(["doctor"]) == 1
     assert capsys.readouterr().out == "wrong  names: ?[31mred?\n       → do so\n0 checks are ok\n"
