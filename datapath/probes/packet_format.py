@@ -11,7 +11,12 @@ that frame includes a keyed hash:
     byte 12-19  counter, ascending
     byte 20-35  keyed BLAKE2b hash of all other bytes
     byte 36-37  maximum time until the next probe in milliseconds, big-endian; weavenet 0.1.0 sends 0
-    byte 38-    zero padding; a full-size probe tests whether the largest frames get through
+    byte 38-45  stamp for measuring the round-trip time and the loss; versions up to 0.7.1 send zeros
+    byte 46-    zero padding; a full-size probe tests whether the largest frames get through
+
+A stamp (`core.mesh.transports.link_meter`) has the probe's number (2 bytes), the echoed number (2), the time for which
+the echo was held in microseconds (3), and the count of received probes (1). In a message, it may follow the time until
+the next probe.
 """
 
 from __future__ import annotations
@@ -21,6 +26,7 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from hmac import compare_digest
 
+from core.mesh.transports.link_meter import Stamp
 from datapath.sleeve import frame
 
 HEARS, ASKS, IS_FULL, HEARS_SMALL, HAS_AES, ANSWERS = 1, 2, 4, 8, 16, 32
@@ -44,6 +50,7 @@ VERSION = 1
 _HEAD = struct.Struct("!BBH8sQ")
 _MAC_SIZE = 16
 _MAC_END = _HEAD.size + _MAC_SIZE
+_STAMP = struct.Struct("!HHI")
 _ETHERNET = struct.Struct("!2s4s2s4sH")
 
 
@@ -60,12 +67,13 @@ class FastProbe:
     """Payload in bytes, at least `SMALL_SIZE`."""
     pause_ms: int = 0
     """The maximum time until the next probe; 0 if the sender does not announce it."""
+    stamp: Stamp | None = None
 
 
 def encode(probe: FastProbe, key: bytes) -> bytes:
     """Return the payload of a probe's frame."""
     head = _HEAD.pack(VERSION, probe.flags, probe.size, probe.tag, probe.counter)
-    rest = PAUSE.pack(probe.pause_ms) + bytes(probe.size - _MAC_END - PAUSE.size)
+    rest = (PAUSE.pack(probe.pause_ms) + _pack_stamp(probe.stamp)).ljust(probe.size - _MAC_END, b"\0")
     return head + _mac(key, head, rest) + rest
 
 
@@ -84,17 +92,23 @@ def decode(payload: memoryview, key: bytes) -> FastProbe | None:
     expected = _mac(key, payload[: _HEAD.size], payload[_MAC_END:])
     if not compare_digest(expected, payload[_HEAD.size : _MAC_END]):
         return None
-    return FastProbe(flags, tag, counter, size, PAUSE.unpack_from(payload, _MAC_END)[0])
+    (pause_ms,) = PAUSE.unpack_from(payload, _MAC_END)
+    return FastProbe(flags, tag, counter, size, pause_ms, _stamp_at(payload, _MAC_END + PAUSE.size))
 
 
-def message(kind: int, flags: int, pause_ms: int) -> bytes:
+def message(kind: int, flags: int, pause_ms: int, stamp: Stamp | None = None) -> bytes:
     """Return a probe of the sleeve or the TCP stream."""
-    return MESSAGE.pack(kind, flags) + PAUSE.pack(pause_ms)
+    return MESSAGE.pack(kind, flags) + PAUSE.pack(pause_ms) + _pack_stamp(stamp)
 
 
 def pause_of(body: bytes) -> int:
     """Return the time until the next probe that a message announces, in milliseconds; 0 if absent."""
     return int(PAUSE.unpack_from(body, MESSAGE.size)[0]) if len(body) >= MESSAGE.size + PAUSE.size else 0
+
+
+def stamp_of(body: bytes) -> Stamp | None:
+    """Return the stamp of a message; None if it has none."""
+    return _stamp_at(body, MESSAGE.size + PAUSE.size)
 
 
 def frame_to(address: bytes, payload: bytes) -> bytes:
@@ -119,6 +133,17 @@ def parse_frame(view: memoryview) -> tuple[bytes, memoryview] | None:
     if kind not in (frame.PROBE_TYPE, frame.PROBE_TYPE_IPV6) or mark != b"\x02\x01":
         return None
     return (source, payload) if kind == frame.PROBE_TYPE else (bytes(payload[:IPV6_SIZE]), payload[IPV6_SIZE:])
+
+
+def _pack_stamp(stamp: Stamp | None) -> bytes:
+    return b"" if stamp is None else _STAMP.pack(stamp.number, stamp.echo, stamp.held_us << 8 | stamp.received)
+
+
+def _stamp_at(data: bytes | memoryview, offset: int) -> Stamp | None:
+    if len(data) < offset + _STAMP.size:
+        return None
+    number, echo, rest = _STAMP.unpack_from(data, offset)
+    return Stamp(number, echo, rest >> 8, rest & 0xFF) if number else None
 
 
 def _mac(key: bytes, head: bytes | memoryview, rest: bytes | memoryview) -> bytes:

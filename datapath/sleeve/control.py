@@ -9,11 +9,13 @@ Each message is one packet on a Unix socket: a 32-byte field for a tunnel's secr
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from collections.abc import Mapping
+from dataclasses import astuple, dataclass, fields
 from typing import get_args
 
 import msgpack
 
+from core.health.link_quality import LinkQuality
 from core.health.problems import Problem
 from datapath.sleeve.keys import SECRET_SIZE
 
@@ -59,6 +61,14 @@ class Spare:
     """A worker's request for an unbound UDP socket. The agent echoes the message and passes the file descriptor."""
 
     is_ipv6: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ReportQuality:
+    """Send the quality of all links (`encode_quality`) to the socket whose file descriptor is passed with the message.
+
+    A socket for each request lets the agent wait for the response, which may also exceed `PACKET_MAX`.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +192,8 @@ class Done:
 
 
 _Handover = Succeed | Place | Way | Done
-Message = SetTunnel | TakeStream | Spare | RemoveTunnel | Path | Epochs | Counters | Failed | Beat | _Handover
+_Request = SetTunnel | TakeStream | ReportQuality | RemoveTunnel
+Message = _Request | Spare | Path | Epochs | Counters | Failed | Beat | _Handover
 """Class names are sent on the wire, and `decode` checks the type of every field.
 
 If the names or fields of `Place`, `SetTunnel` or `Way` change, a worker cannot take over from one of an earlier version
@@ -221,6 +232,24 @@ def decode(packet: memoryview) -> Message:
         if not _is_a(str(field.type), value):
             raise ControlError(f"{decoded[0]}.{field.name} must be of type {field.type}")
     return kind(*values)
+
+
+def encode_quality(links: Mapping[str, LinkQuality]) -> bytes:
+    """Return the response to `ReportQuality`; `links` is by peer."""
+    return bytes(msgpack.packb({peer: astuple(quality) for peer, quality in links.items()}))
+
+
+def decode_quality(packet: bytes) -> dict[str, LinkQuality]:
+    """Return the contents of a response to `ReportQuality`. Raises: ControlError."""
+    try:
+        return {
+            str(peer): LinkQuality(
+                None if time_us is None else int(time_us), None if loss is None else float(loss), bool(is_lasting)
+            )
+            for peer, (time_us, loss, is_lasting, *_) in msgpack.unpackb(packet).items()
+        }
+    except (ValueError, TypeError, AttributeError, OverflowError, msgpack.exceptions.UnpackException) as error:
+        raise ControlError(f"invalid link quality: {error}") from error
 
 
 def _is_a(kind: str, value: object) -> bool:

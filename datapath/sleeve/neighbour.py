@@ -12,10 +12,13 @@ to open a TCP connection, when to rekey, and what to report to the agent. The wo
 from __future__ import annotations
 
 import functools
+import time
 from ipaddress import ip_address
 from typing import Protocol
 
+from core.health.link_quality import LinkQuality
 from core.health.problems import Problem
+from core.mesh.transports.link_meter import LinkMeter, Stamp
 from datapath.probes import packet_format
 from datapath.probes.failure_detection import (
     EARLY_MS,
@@ -141,6 +144,7 @@ class Neighbour:
         self._why_no_stream = ""
         self._next_stream_ms = now_ms + STREAM_FIRST_MS
         self._stream_needed_ms = now_ms
+        self._meters = {FASTDP: LinkMeter(), SLEEVE: LinkMeter(), STREAM: LinkMeter()}
         self._pmtu = PathMtu(now_ms)
         self._was_up = False
         self._next_mtu_ms = now_ms
@@ -160,6 +164,13 @@ class Neighbour:
     def mtu(self) -> int:
         """Size in bytes of the largest IP packet that fits into one datagram of the sleeve."""
         return self.sending.room - LENGTH.size - frame.L3_AT
+
+    def quality(self) -> LinkQuality:
+        """Return the measurements of the transport that carries frames."""
+        if self._fast.is_up or self._sleeve.is_up:
+            return self._meters[FASTDP if self._fast.is_up else SLEEVE].quality(now_us())
+        # TCP retransmits, so the probes of a stream show no loss.
+        return LinkQuality(self._meters[STREAM].quality(now_us()).round_trip_us if self._stream.is_up else None)
 
     def change(self, wanted: SetTunnel, now_ms: int) -> bool:
         """Accept new settings for the same session; return whether the socket must be connected to a new address."""
@@ -212,7 +223,7 @@ class Neighbour:
 
     def stream_probe(self) -> bytes:
         """Return the probe for the TCP stream."""
-        return self._message(packet_format.STREAM_PROBE, self._stream)
+        return self._message(packet_format.STREAM_PROBE, self._stream, self._meters[STREAM].stamp(now_us()))
 
     def handle_message(self, body: bytes, now_ms: int, worker: WorkerActions, *, by_stream: bool = False) -> None:
         """Handle a message of the neighbour's worker. Unknown messages are ignored: a later version may send them."""
@@ -221,6 +232,7 @@ class Neighbour:
         kind, value = packet_format.MESSAGE.unpack_from(body)
         if kind == (packet_format.STREAM_PROBE if by_stream else packet_format.PROBE):
             transport = self._stream if by_stream else self._sleeve
+            self._measure(STREAM if by_stream else SLEEVE, packet_format.stamp_of(body))
             self._take_probe(transport, value, packet_format.pause_of(body), now_ms)
             wants = aead.AEGIS if value & packet_format.HAS_AES and self._has_aes else aead.CHACHA
             if self.wanted.is_sealed and self.sending.keys.aead.cipher != wants:
@@ -242,6 +254,7 @@ class Neighbour:
         if source != _ip(self.wanted.address).packed:
             return True
         if probe.flags & packet_format.IS_FULL:
+            self._measure(FASTDP, probe.stamp)
             # The neighbour decides how large such a probe must be, whatever our MTU is.
             self._take_probe(self._fast, probe.flags, probe.pause_ms, now_ms)
             return True
@@ -262,7 +275,9 @@ class Neighbour:
         self._sleeve.tick(now_ms)
         is_joined = self._fast.is_up and self._fast.is_due(now_ms)
         if self._sleeve.is_due(now_ms, JOINED_MS if is_joined else EARLY_MS):
-            self._send_message(self._message(packet_format.PROBE, self._sleeve), 0, worker)
+            # Unlike on the fast datapath, a stamp makes the probe longer, so a standby sleeve is not measured.
+            stamp = None if self._fast.is_up else self._meters[SLEEVE].stamp(now_us())
+            self._send_message(self._message(packet_format.PROBE, self._sleeve, stamp), 0, worker)
             self._sleeve.sent(now_ms)
         due_ms = self._sleeve.wake_ms
         if self.wanted.tries_fastdp:
@@ -335,10 +350,13 @@ class Neighbour:
             self.due_ms = now_ms
         self.due_ms = min(self.due_ms, transport.due_ms)
 
-    def _message(self, kind: int, transport: Liveness) -> bytes:
-        return packet_format.message(
-            kind, _flags(transport) | packet_format.HAS_AES * self._has_aes, transport.pause_ms
-        )
+    def _measure(self, transport: str, stamp: Stamp | None) -> None:
+        if stamp is not None:
+            self._meters[transport].heard(stamp, now_us())
+
+    def _message(self, kind: int, transport: Liveness, stamp: Stamp | None) -> bytes:
+        flags = _flags(transport) | packet_format.HAS_AES * self._has_aes
+        return packet_format.message(kind, flags, transport.pause_ms, stamp)
 
     def _send_message(self, body: bytes, size: int, worker: WorkerActions) -> None:
         worker.send_control(self, body, size)
@@ -397,7 +415,8 @@ class Neighbour:
         address = _ip(self.wanted.address).packed
         # An IPv6 address is a part of the frame.
         size = max(size - len(address) * (len(address) == packet_format.IPV6_SIZE), packet_format.SMALL_SIZE)
-        probe = FastProbe(flags, self.out_tag, self._fast_out, size, self._fast.pause_ms)
+        stamp = self._meters[FASTDP].stamp(now_us()) if flags & packet_format.IS_FULL else None
+        probe = FastProbe(flags, self.out_tag, self._fast_out, size, self._fast.pause_ms, stamp)
         self._fast_out += 1
         worker.write_frame(packet_format.frame_to(address, packet_format.encode(probe, self._probe_keys[0])))
 
@@ -475,6 +494,11 @@ class Neighbour:
         if hears_small:
             return Problem.PATH_MTU, f"frames of {size} bytes do not get through from {host}, smaller ones do"
         return code, f"no VXLAN arrives from {host} ({blocked})"
+
+
+def now_us() -> int:
+    """Return the time for stamps. The `now_ms` of a tick is too coarse, and is read once for all neighbours."""
+    return time.monotonic_ns() // 1_000
 
 
 def _flags(transport: Liveness) -> int:

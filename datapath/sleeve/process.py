@@ -9,6 +9,7 @@ missing, and configures them again.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import ctypes
 import errno
@@ -25,6 +26,7 @@ from pathlib import Path as FilePath
 from typing import Protocol
 
 from core.events import PathDown, PathUp
+from core.health.link_quality import LinkQuality
 from core.kernel.objects import FASTDP, SLEEVE, STREAM, Tunnel
 from core.mesh.transports.transport_selection import PROBER
 from core.types import PeerName
@@ -33,16 +35,19 @@ from datapath.sleeve.control import (
     PACKET_MAX,
     REST_MS,
     Beat,
+    ControlError,
     Counters,
     Epochs,
     Failed,
     Message,
     Path,
     RemoveTunnel,
+    ReportQuality,
     SetTunnel,
     Spare,
     TakeStream,
     decode,
+    decode_quality,
     encode,
 )
 from datapath.sleeve.encoder import INCARNATION_MAX
@@ -59,6 +64,8 @@ SEND_S = 2
 """How long the worker may take to accept a message. It reads its socket in each turn of its loop."""
 MESSAGES_MAX = 1_000
 """Messages read at a time; the others wait for the next call."""
+QUALITY_SIZE_MAX = 65_536
+"""The maximum size of the response to `ReportQuality`, in bytes. 256 neighbours take 10 KB."""
 CHECK_MS = 500
 """The interval between checks of the worker while its heartbeat is overdue. Each heartbeat postpones the next check."""
 SILENT_CHECKS = 2
@@ -174,6 +181,20 @@ class Sleeve:
             # The worker is busy or gone. The other host will retry.
             return False
         return True
+
+    async def link_quality(self) -> dict[PeerName, LinkQuality]:
+        """Return the worker's measurements of each link. The caller must limit the wait. Raises: OSError."""
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with ours:
+            with theirs:
+                self._send_with_fd(ReportQuality(), theirs)
+            ours.setblocking(False)
+            packet = await asyncio.get_running_loop().sock_recv(ours, QUALITY_SIZE_MAX)
+        try:
+            return {PeerName(peer): quality for peer, quality in decode_quality(packet).items()}
+        except ControlError as error:
+            # The packet is empty if the worker has exited.
+            raise OSError(errno.EPROTO, str(error)) from error
 
     def tunnels(self) -> tuple[Tunnel, ...]:
         """Return the tunnels that the worker has.

@@ -35,11 +35,13 @@ from datapath.sleeve.control import (
     Path,
     Place,
     RemoveTunnel,
+    ReportQuality,
     SetTunnel,
     Spare,
     TakeStream,
     decode,
     encode,
+    encode_quality,
 )
 from datapath.sleeve.decoder import ReceiveState
 from datapath.sleeve.drop_counters import DropCounters
@@ -261,6 +263,13 @@ class Worker:
         if values != self._reported_counters and self.report(Counters(values)):
             self._reported_counters = values
 
+    def _report_quality(self, reply_to: socket.socket) -> None:
+        newest = (neighbour for neighbour in self._tunnels if self._tunnels.newest(neighbour.wanted.peer) is neighbour)
+        packet = encode_quality({neighbour.wanted.peer: neighbour.quality() for neighbour in newest})
+        # The agent closes its end if this process was too slow.
+        with reply_to, contextlib.suppress(OSError):
+            reply_to.send(packet, socket.MSG_DONTWAIT)
+
     def _read_control(self) -> None:
         """Execute a message from the agent. Raises: ControlError, because an invalid message from the agent is a
         bug."""
@@ -288,12 +297,15 @@ class Worker:
             self._spares.add(FD.unpack(ancillary[0][2])[0])
             for neighbour, remote in tuple(self._awaiting_socket.items()):
                 self.connect(neighbour, remote)
+        elif isinstance(message, ReportQuality):
+            if ancillary:
+                self._report_quality(socket.socket(fileno=FD.unpack(ancillary[0][2])[0]))
         elif isinstance(message, Beat):
             self.report(message)
         else:
             raise ControlError(f"{type(message).__name__} is nothing an agent says")
         self._control_packet[:size] = bytes(size)
-        if not isinstance(message, Beat):
+        if not isinstance(message, Beat | ReportQuality):
             self._next_ms = self._beat_ms = 0
 
     def _on_agent_exit(self) -> None:
