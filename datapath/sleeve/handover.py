@@ -24,8 +24,8 @@ from dataclasses import dataclass, fields, replace
 from hashlib import blake2b
 from pathlib import Path
 
+from core.mesh.transports.failure_detection import HEARD_FIRST
 from datapath.probes import packet_format
-from datapath.probes.failure_detection import HEARD_FIRST
 from datapath.sleeve.aead import AEGIS
 from datapath.sleeve.control import (
     PACKET_MAX,

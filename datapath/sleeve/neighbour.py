@@ -18,9 +18,7 @@ from typing import Protocol
 
 from core.health.link_quality import LinkQuality
 from core.health.problems import Problem
-from core.mesh.transports.link_meter import LinkMeter, Stamp
-from datapath.probes import packet_format
-from datapath.probes.failure_detection import (
+from core.mesh.transports.failure_detection import (
     EARLY_MS,
     HEARD_AGAIN_LAST,
     JOINED_MS,
@@ -31,6 +29,8 @@ from datapath.probes.failure_detection import (
     WATCHED,
     Liveness,
 )
+from core.mesh.transports.link_meter import LinkMeter, Stamp
+from datapath.probes import packet_format
 from datapath.probes.packet_format import FastProbe
 from datapath.sleeve import aead, frame, keys
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel

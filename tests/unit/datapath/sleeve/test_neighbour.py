@@ -9,8 +9,8 @@ from ipaddress import ip_address
 
 import pytest
 
+from core.mesh.transports.failure_detection import SILENT_MS
 from datapath.probes import packet_format
-from datapath.probes.failure_detection import SILENT_MS
 from datapath.sleeve import aead, frame, keys
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
 from datapath.sleeve.encoder import CAPACITY_MAX

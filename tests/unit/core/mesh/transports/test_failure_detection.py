@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from datapath.probes.failure_detection import RESTING, STANDBY, WATCHED, Liveness, Pace
+from core.mesh.transports.failure_detection import RESTING, STANDBY, WATCHED, Liveness, Pace
 
 STEP_MS = 25
 LossModel = Callable[[int, int], bool]
