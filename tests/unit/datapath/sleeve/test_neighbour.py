@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import socket
-from collections.abc import Callable
 from ipaddress import ip_address
 
 import pytest
@@ -12,7 +11,7 @@ import pytest
 from core.mesh.transports.failure_detection import SILENT_MS
 from datapath.probes import packet_format
 from datapath.sleeve import aead, frame, keys
-from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
+from datapath.sleeve.control import Epochs, Path
 from datapath.sleeve.encoder import CAPACITY_MAX
 from datapath.sleeve.neighbour import (
     FASTDP,
@@ -21,131 +20,17 @@ from datapath.sleeve.neighbour import (
     STREAM_AFTER_MS,
     STREAM_AGAIN_MS,
     STREAM_LINGER_MS,
-    Neighbour,
 )
 from datapath.sleeve.sockets import text_of
 from datapath.sleeve.stream import Stream
-from tests.unit.datapath.sleeve.sleeve_pair import SECRET, SESSION
-
-ADDRESSES = ("198.18.0.1", "198.18.0.2")
-PORTS = (6783, 7783)
-"""The port that each end listens on."""
-
-
-class End:
-    """One end of a tunnel. It stands in for the worker."""
-
-    def __init__(self, number: int, *, is_sealed: bool = True, incarnation: int = 1, now_ms: int = 0) -> None:
-        config = SetTunnel(
-            f"p{number}",
-            SESSION,
-            number == 0,
-            9 - number,
-            ADDRESSES[1 - number],
-            PORTS[1 - number],
-            is_sealed,
-            True,
-            1376,
-            incarnation,
-            0,
-            0,
-            0,
-            PORTS[1] if number == 0 else 0,
-        )
-        self.address = ADDRESSES[number]
-        self.me = Neighbour(config, SECRET, "127.0.0.1", PORTS[number], now_ms)
-        self.reports: list[Message] = []
-        self.out: list[tuple[str, bytes]] = []
-        self.accepts_reports = True
-        self.datagram_size_max = 1472
-        """The size in bytes of the largest datagram that the path delivers."""
-        self.stream_requests: list[int] = []
-
-    def send_by_stream(self, neighbour: Neighbour, body: bytes) -> None:
-        self.out.append((STREAM, body))
-
-    def request_stream(self, neighbour: Neighbour, now_ms: int) -> None:
-        self.stream_requests.append(now_ms)
-
-    def close_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
-        stream = neighbour.stream
-        assert stream is not None
-        stream.close()
-        neighbour.on_stream_end(stream, why, now_ms)
-
-    def send_control(self, neighbour: Neighbour, body: bytes, size: int) -> None:
-        if size <= self.datagram_size_max:
-            self.out.append((SLEEVE, body))
-
-    def write_frame(self, data: bytes) -> None:
-        self.out.append((FASTDP, data))
-
-    def report(self, message: Message) -> bool:
-        if self.accepts_reports:
-            self.reports.append(message)
-        return self.accepts_reports
-
-    def path(self, transport: str) -> Path | None:
-        paths = [message for message in self.reports if isinstance(message, Path) and message.transport == transport]
-        return paths[-1] if paths else None
-
-
-Passes = Callable[[int, str, int], bool]
-
-
-class World:
-    def __init__(self, *, is_sealed: bool = True) -> None:
-        self.ends = (End(0, is_sealed=is_sealed), End(1, is_sealed=is_sealed))
-        self.now_ms = 0
-        self.sources = list(ADDRESSES)
-        self.sent = [0, 0]
-        """The number of bytes that each end has sent."""
-
-    def go_idle(self, passes: Passes = lambda *_: True) -> None:
-        """Stop using the tunnel, so that the probe rate drops."""
-        for end in self.ends:
-            end.me.record_usage(self.now_ms, is_used=False)
-        self.run(10_000, passes)
-        self.sent = [0, 0]
-
-    def run(self, duration_ms: int, passes: Passes = lambda *_: True) -> None:
-        for _ in range(duration_ms // 25):
-            self.now_ms += 25
-            for end in self.ends:
-                end.me.tick(self.now_ms, end)
-            for number, end in enumerate(self.ends):
-                other = self.ends[1 - number]
-                sent, end.out = end.out, []
-                if other.me.stream is None and end.me.stream is not None:
-                    end.me.on_stream_end(end.me.stream, "closed by the other end", self.now_ms)
-                self.sent[number] += sum(len(data) for _, data in sent)
-                for transport, data in sent:
-                    if not passes(number, transport, len(data)):
-                        continue
-                    if transport == STREAM and other.me.stream is None:
-                        continue
-                    if transport != FASTDP:
-                        other.me.handle_message(data, self.now_ms, other, by_stream=transport == STREAM)
-                        continue
-                    parsed = packet_format.parse_frame(memoryview(data))
-                    assert parsed is not None
-                    assert other.me.take_fast_probe(ip_address(self.sources[number]).packed, parsed[1], self.now_ms)
-
-    def connect_stream(self) -> None:
-        """Connect the TCP stream that the first end has requested."""
-        for end, connection in zip(self.ends, socket.socketpair(), strict=True):
-            end.me.use_stream(Stream(connection, b"", self.now_ms), self.now_ms)
-
-    def why(self, number: int, transport: str = FASTDP) -> str:
-        path = self.ends[number].path(transport)
-        assert path is not None
-        assert path.is_up == (path.why == "")
-        return path.why
+from tests.unit.datapath.sleeve import neighbour_pair
+from tests.unit.datapath.sleeve.neighbour_pair import ADDRESSES, End, Passes, World
+from tests.unit.datapath.sleeve.sleeve_pair import SESSION
 
 
 @pytest.mark.parametrize("addresses", [ADDRESSES, ("2001:db8::1", "2001:db8::2")])
 def test_both_transports_come_up_at_both_ends(addresses: tuple[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(globals(), "ADDRESSES", addresses)
+    monkeypatch.setattr(neighbour_pair, "ADDRESSES", addresses)
     world, sizes = World(), dict[int, None]()
     world.run(1_000, lambda _, by, size: by != FASTDP or sizes.setdefault(size) is None)
     assert max(sizes) == frame.VNET_SIZE + 14 + 1376, "as large as the largest frame"
