@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from adapters.agent.dns.process import DnsServerProcess
 from adapters.agent.http.request_scheduling import Shared, Snapshot
+from adapters.agent.link_figures import LinkFigures
 from adapters.agent.part import AgentPart, Entry
 from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
+from core.health.link_quality import LinkQuality
 from core.replica import Replica
+from core.types import PeerName
 from core.views import problem_list
 from core.views.hosts import Item, hosts
 from core.views.shared_dns_names import shared_names
@@ -21,7 +24,12 @@ class StatusReader:
     """Reads the state of one agent. It changes nothing."""
 
     def __init__(
-        self, replica: Replica, journal: Journal, dns_server: DnsServerProcess | None, parts: Sequence[AgentPart]
+        self,
+        replica: Replica,
+        journal: Journal,
+        dns_server: DnsServerProcess | None,
+        parts: Sequence[AgentPart],
+        links: LinkFigures | None = None,
     ) -> None:
         self.is_ready = False
         """Whether all components have started, so that containers can be attached."""
@@ -29,6 +37,7 @@ class StatusReader:
         self._journal = journal
         self._dns_server = dns_server
         self._parts = parts
+        self._links = links
         self._snapshots = Shared(self._read)
 
     @property
@@ -41,16 +50,26 @@ class StatusReader:
         if self._dns_server is not None:
             await self._dns_server.wait_until_serving()
 
+    async def measure_links(self) -> Mapping[PeerName, LinkQuality]:
+        """Fetch and return the quality of the links to the neighbours. This usually takes a millisecond."""
+        if self._links is None:
+            return {}
+        await self._links.measure()
+        return self._links.quality()
+
     def read(self) -> Status:
-        """Return the current status. O(all facts)."""
+        """Return the current status, with the link quality of the last `measure_links`. O(all facts)."""
         status = self._replica.describe(now())
         if self._dns_server is not None:
             status = replace(status, server=self._dns_server.status)
+        if self._links is not None:
+            status = replace(status, link_quality=self._links.quality(), traffic=self._links.traffic())
         alarms = (self._journal.history_error, *(part.alarm() for part in self._parts))
         return replace(status, alarms=(*problem_list.alarms(status), *filter(None, alarms)))
 
     async def snapshot(self) -> Snapshot:
         """Return a status that is read after this call. Callers that wait at the same time share it."""
+        await self.measure_links()
         return await self._snapshots.get()
 
     def hosts(self) -> list[Item]:

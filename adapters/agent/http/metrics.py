@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -11,6 +12,7 @@ from prometheus_client.registry import Collector
 
 from core.health.drop_counters import Counters
 from core.health.problems import Problem
+from core.ipam.status import IpamStatus
 from core.mesh.status import ConnectionStatus
 from core.mesh.transports.transport_selection import TRANSPORTS
 from core.views.status import Status
@@ -18,112 +20,71 @@ from core.views.status import Status
 TRAILING_ZERO = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)
 """Matches the `.0` that Python appends to whole numbers and Go does not."""
 
+Sample = tuple[str, tuple[str, ...], float]
+"""The name of a metric, the values of its labels, and its value."""
 
-class _StatusCollector(Collector):
-    def __init__(self) -> None:
-        self.status: Status | None = None
-        """The current status."""
-        self.counters = Counters()
-        """The most recently read counters."""
 
-    def collect(self) -> Iterator[Metric]:
-        status = self.status
-        if status is None:
-            # The registry calls `collect` at registration, to discover the metric names.
-            return
-        mesh, ipam = status.mesh, status.ipam
-        connections = GaugeMetricFamily(
-            "weave_connections", "Number of peer-to-peer connections.", labels=["encryption", "state", "type"]
-        )
-        for (state, kind), (plain, encrypted) in sorted(_count(mesh.connections).items()):
-            connections.add_metric(["", state, kind], plain)
-            connections.add_metric(["yes", state, kind], encrypted)
-        yield connections
-        yield CounterMetricFamily(
-            "weave_connection_terminations", "Number of peer-to-peer connections terminated.", mesh.terminations
-        )
-        yield GaugeMetricFamily(
-            "weave_alarms", "Number of active alarms, as listed by `weave status`.", len(status.alarms)
-        )
-        yield GaugeMetricFamily(
-            "weave_kernel_troubles", "Number of kernel objects that could not be configured.", len(status.kernel)
-        )
-        yield GaugeMetricFamily("weave_facts", "Number of live facts stored, from all peers.", status.facts)
-        local_entries = sum(entry.peer == status.config.peer for entry in status.names)
-        yield GaugeMetricFamily("weave_dns_entries", "Number of DNS entries.", local_entries)
-        withheld = sum(not entry.is_present for entry in status.names)
-        yield GaugeMetricFamily(
-            "weave_dns_withheld", "Number of DNS entries withheld because their host is unreachable.", withheld
-        )
-        unhealthy = sum(not service.answering for service in status.services)
-        yield GaugeMetricFamily("weave_services", "Number of services in the network.", len(status.services))
-        yield GaugeMetricFamily("weave_services_silent", "Number of services without a healthy endpoint.", unhealthy)
-        healthy = sum(service.answering for service in status.services)
-        yield GaugeMetricFamily("weave_service_endpoints", "Number of healthy service endpoints.", healthy)
-        yield from self._drops()
-        if ipam is None:
-            return
-        ips = GaugeMetricFamily("weave_ips", "Number of IP addresses.", labels=["state"])
-        ips.add_metric(["local-used"], sum(len(cidrs) for _, cidrs in ipam.held))
-        yield ips
-        yield GaugeMetricFamily("weave_max_ips", "Size of IP address space used by allocator.", ipam.size)
-        ranges = GaugeMetricFamily("weave_range_ips", "Number of IP addresses, by range.", labels=["range", "state"])
-        for part in ipam.parts:
-            for state, count in (("total", part.size), ("local-free", part.free), ("local-used", part.used)):
-                ranges.add_metric([part.cidr, state], count)
-        yield ranges
-        unreachable = [owner for owner in ipam.owners if not owner.is_reachable]
-        # Report the worst range. A sum would be dominated by the much larger IPv6 range.
-        share = max(
-            100 * sum(owner.parts[index][0] for owner in unreachable) / part.size
-            for index, part in enumerate(ipam.parts)
-        )
-        yield GaugeMetricFamily("weave_ipam_unreachable_count", "Number of unreachable peers.", len(unreachable))
-        yield GaugeMetricFamily(
-            "weave_ipam_unreachable_percentage", "Percentage of all IP addresses owned by unreachable peers.", share
-        )
-        idle = sum(len(entry.cidrs) for entry in ipam.idle)
-        yield GaugeMetricFamily(
-            "weave_ipam_idle", "Number of local leases that are not assigned to an interface.", idle
-        )
-        yield CounterMetricFamily(
-            "weave_ipam_leaked_found", "Number of IP addresses found to be leaked by an earlier agent.", ipam.left_found
-        )
-        yield CounterMetricFamily(
-            "weave_ipam_leaked_freed",
-            "Number of leaked IP addresses freed because their container no longer exists.",
-            ipam.left_freed,
-        )
-        claims = sum(wait.is_claim for wait in ipam.pending)
-        yield GaugeMetricFamily(
-            "weave_ipam_pending_allocates", "Number of pending allocates.", len(ipam.pending) - claims
-        )
-        yield GaugeMetricFamily("weave_ipam_pending_claims", "Number of pending claims.", claims)
+class Definition(NamedTuple):
+    """One metric. It is a counter if its name ends with `_total`, and otherwise a gauge."""
 
-    def _drops(self) -> Iterator[Metric]:
-        counters = self.counters
-        for name, help_text, label, values in (
-            ("weave_datapath_drops", "Frames dropped by the eBPF programs.", "reason", counters.programs),
-            ("weave_guard_drops", "Unencrypted VXLAN packets dropped by the overlay firewall.", "hook", counters.guard),
-            (
-                "weave_sleeve_events",
-                "Dropped frames and other exceptional events in the sleeve.",
-                "what",
-                counters.sleeve,
-            ),
-        ):
-            family = CounterMetricFamily(name, help_text, labels=[label])
-            for value, count in values.items():
-                family.add_metric([value], count)
-            yield family
-        yield GaugeMetricFamily(
-            "weave_translated_connections",
-            "Connections between containers translated by this host in the last five minutes.",
-            counters.translated_connections,
-        )
-        yield CounterMetricFamily(
-            "weave_sleeve_deaths", "Number of unexpected exits of the sleeve process.", counters.sleeve_deaths
-        )
+    help: str
+    labels: tuple[str, ...] = ()
+
+
+PEER = ("peer", "nickname")
+HOST_METRICS = {
+    "weave_connections": Definition("Number of peer-to-peer connections.", ("encryption", "state", "type")),
+    "weave_connection_terminations_total": Definition("Number of peer-to-peer connections terminated."),
+    "weave_alarms": Definition("Number of active alarms, as listed by `weave status`."),
+    "weave_kernel_troubles": Definition("Number of kernel objects that could not be configured."),
+    "weave_facts": Definition("Number of live facts stored, from all peers."),
+    "weave_dns_entries": Definition("Number of DNS entries."),
+    "weave_dns_withheld": Definition("Number of DNS entries withheld because their host is unreachable."),
+    "weave_services": Definition("Number of services in the network."),
+    "weave_services_silent": Definition("Number of services without a healthy endpoint."),
+    "weave_service_endpoints": Definition("Number of healthy service endpoints."),
+}
+PEER_METRICS = {
+    "weave_link_round_trip_seconds": Definition("Median round-trip time to a neighbour in the last 30 seconds.", PEER),
+    "weave_link_loss_ratio": Definition("Share of round trips to a neighbour lost in the last five minutes.", PEER),
+    "weave_peer_sent_bytes_total": Definition("Bytes of container traffic sent or relayed to a peer.", PEER),
+    "weave_peer_received_bytes_total": Definition("Bytes of container traffic received from a peer.", PEER),
+}
+DATAPATH_METRICS = {
+    "weave_datapath_drops_total": Definition("Frames dropped by the eBPF programs.", ("reason",)),
+    "weave_guard_drops_total": Definition("Unencrypted VXLAN packets dropped by the overlay firewall.", ("hook",)),
+    "weave_sleeve_events_total": Definition("Dropped frames and other exceptional events in the sleeve.", ("what",)),
+    "weave_translated_connections": Definition(
+        "Connections between containers translated by this host in the last five minutes."
+    ),
+    "weave_sleeve_deaths_total": Definition("Number of unexpected exits of the sleeve process."),
+}
+IPAM_METRICS = {
+    "weave_ips": Definition("Number of IP addresses.", ("state",)),
+    "weave_max_ips": Definition("Size of IP address space used by allocator."),
+    "weave_range_ips": Definition("Number of IP addresses, by range.", ("range", "state")),
+    "weave_ipam_unreachable_count": Definition("Number of unreachable peers."),
+    "weave_ipam_unreachable_percentage": Definition("Percentage of all IP addresses owned by unreachable peers."),
+    "weave_ipam_idle": Definition("Number of local leases that are not assigned to an interface."),
+    "weave_ipam_leaked_found_total": Definition("Number of IP addresses found to be leaked by an earlier agent."),
+    "weave_ipam_leaked_freed_total": Definition(
+        "Number of leaked IP addresses freed because their container no longer exists."
+    ),
+    "weave_ipam_pending_allocates": Definition("Number of pending allocates."),
+    "weave_ipam_pending_claims": Definition("Number of pending claims."),
+}
+SECTIONS = (
+    ("Host", "", HOST_METRICS),
+    (
+        "Peers",
+        "A figure that is [unknown](../how-to/link-quality.md#how-it-is-measured) has no series. In a "
+        "[large network](../explanation/large-networks.md), traffic is reported only for neighbours.",
+        PEER_METRICS,
+    ),
+    ("Datapath", "", DATAPATH_METRICS),
+    ("IP address management", "These are absent if the host allocates no addresses.", IPAM_METRICS),
+)
+"""The title, the introduction and the metrics of each section of the reference page."""
 
 
 class Metrics:
@@ -139,6 +100,111 @@ class Metrics:
         """Return all metrics in the Prometheus text format."""
         self._collector.status, self._collector.counters = status, counters
         return TRAILING_ZERO.sub(b"", generate_latest(self._registry))
+
+
+def reference_page() -> str:
+    """Return `docs/reference/metrics.md`."""
+    process = ProcessCollector(registry=None).collect()
+    of_process = {family.samples[0].name: Definition(family.documentation) for family in process}
+    lines = ["# Metrics", "", "Every agent serves these [Prometheus metrics](../how-to/monitoring.md) at `/metrics`."]
+    for title, introduction, definitions in (*SECTIONS, ("Agent process", "", of_process)):
+        lines += ["", f"## {title}", "", *((introduction, "") if introduction else ())]
+        lines += ["| Metric | Type | Labels | Meaning |", "|---|---|---|---|"]
+        for name, definition in definitions.items():
+            labels = ", ".join(f"`{label}`" for label in definition.labels)
+            lines.append(f"| `{name}` | {_family(name, definition).type} | {labels} | {definition.help} |")
+    return "\n".join(lines) + "\n"
+
+
+class _StatusCollector(Collector):
+    def __init__(self) -> None:
+        self.status: Status | None = None
+        """The current status."""
+        self.counters = Counters()
+        """The most recently read counters."""
+
+    def collect(self) -> Iterator[Metric]:
+        status = self.status
+        if status is None:
+            # The registry calls `collect` at registration, to discover the metric names.
+            return
+        yield from _families(HOST_METRICS, _host_samples(status))
+        yield from _families(PEER_METRICS, _peer_samples(status))
+        yield from _families(DATAPATH_METRICS, _datapath_samples(self.counters))
+        if status.ipam is not None:
+            yield from _families(IPAM_METRICS, _ipam_samples(status.ipam))
+
+
+def _families(definitions: dict[str, Definition], samples: Iterable[Sample]) -> Iterable[Metric]:
+    families = {name: _family(name, definition) for name, definition in definitions.items()}
+    for name, labels, value in samples:
+        families[name].add_metric(labels, value)
+    return families.values()
+
+
+def _family(name: str, definition: Definition) -> CounterMetricFamily | GaugeMetricFamily:
+    kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
+    return kind(name, definition.help, labels=definition.labels)
+
+
+def _host_samples(status: Status) -> Iterator[Sample]:
+    for (state, kind), (plain, encrypted) in sorted(_count(status.mesh.connections).items()):
+        yield "weave_connections", ("", state, kind), plain
+        yield "weave_connections", ("yes", state, kind), encrypted
+    yield "weave_connection_terminations_total", (), status.mesh.terminations
+    yield "weave_alarms", (), len(status.alarms)
+    yield "weave_kernel_troubles", (), len(status.kernel)
+    yield "weave_facts", (), status.facts
+    yield "weave_dns_entries", (), sum(entry.peer == status.config.peer for entry in status.names)
+    yield "weave_dns_withheld", (), sum(not entry.is_present for entry in status.names)
+    yield "weave_services", (), len(status.services)
+    yield "weave_services_silent", (), sum(not service.answering for service in status.services)
+    yield "weave_service_endpoints", (), sum(service.answering for service in status.services)
+
+
+def _peer_samples(status: Status) -> Iterator[Sample]:
+    for peer in status.mesh.peers:
+        labels, quality = (peer.peer, peer.nickname), status.link_quality.get(peer.peer)
+        if quality is not None and quality.round_trip_us is not None:
+            yield "weave_link_round_trip_seconds", labels, quality.round_trip_us / 1e6
+        if quality is not None and quality.loss is not None:
+            yield "weave_link_loss_ratio", labels, round(quality.loss, 6)
+        if peer.peer in status.traffic:
+            sent, received = status.traffic[peer.peer]
+            yield "weave_peer_sent_bytes_total", labels, sent
+            yield "weave_peer_received_bytes_total", labels, received
+
+
+def _datapath_samples(counters: Counters) -> Iterator[Sample]:
+    for name, counts in (
+        ("weave_datapath_drops_total", counters.programs),
+        ("weave_guard_drops_total", counters.guard),
+        ("weave_sleeve_events_total", counters.sleeve),
+    ):
+        yield from ((name, (label,), count) for label, count in counts.items())
+    yield "weave_translated_connections", (), counters.translated_connections
+    yield "weave_sleeve_deaths_total", (), counters.sleeve_deaths
+
+
+def _ipam_samples(ipam: IpamStatus) -> Iterator[Sample]:
+    yield "weave_ips", ("local-used",), sum(len(cidrs) for _, cidrs in ipam.held)
+    yield "weave_max_ips", (), ipam.size
+    for part in ipam.parts:
+        for state, count in (("total", part.size), ("local-free", part.free), ("local-used", part.used)):
+            yield "weave_range_ips", (part.cidr, state), count
+    unreachable = [owner for owner in ipam.owners if not owner.is_reachable]
+    # Report the worst range. A sum would be dominated by the much larger IPv6 range.
+    share = max(
+        100 * sum(owner.parts[index][0] for owner in unreachable) / part.size for index, part in enumerate(ipam.parts)
+    )
+    yield "weave_ipam_unreachable_count", (), len(unreachable)
+    yield "weave_ipam_unreachable_percentage", (), share
+    yield "weave_ipam_idle", (), sum(len(entry.cidrs) for entry in ipam.idle)
+    yield "weave_ipam_leaked_found_total", (), ipam.left_found
+    yield "weave_ipam_leaked_freed_total", (), ipam.left_freed
+    claims = sum(wait.is_claim for wait in ipam.pending)
+    yield "weave_ipam_pending_allocates", (), len(ipam.pending) - claims
+    yield "weave_ipam_pending_claims", (), claims
 
 
 def _count(connections: Iterable[ConnectionStatus]) -> dict[tuple[str, str], tuple[int, int]]:
