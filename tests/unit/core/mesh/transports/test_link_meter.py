@@ -29,10 +29,9 @@ class Link:
 
     def run(self, seconds: int, loss: tuple[float, float] = (0, 0), interval_us: int = 250_000) -> None:
         end_us = self.now_us + seconds * SECOND_US
+        times_us = range(self.now_us, end_us, interval_us)
         events: list[tuple[int, int, Stamp | tuple[()]]] = [
-            (at_us + end * interval_us // 3, end, ())
-            for at_us in range(self.now_us, end_us, interval_us)
-            for end in (0, 1)
+            (at_us + end * interval_us // 3, end, ()) for at_us in times_us for end in (0, 1)
         ]
         while events:
             at_us, end, stamp = heapq.heappop(events)
