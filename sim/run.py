@@ -149,6 +149,8 @@ class Run:
         for index, spec in enumerate(scenario.hosts):
             if spec.behind_nat:
                 self.world.network.put_behind_nat(index)
+            if spec.lan:
+                self.world.network.lans.join(index, spec.lan, spec.also_at)
             install(self.world.hosts[index], spec.release)
         self.simulation = Simulation(self.world, scenario)
         self.checks = Checks(self.simulation)

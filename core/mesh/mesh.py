@@ -16,6 +16,7 @@ The components manage control connections, dialling, gossip, transports, routes 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from core.component import Component
 from core.context import Context
@@ -33,6 +34,7 @@ from core.mesh.connections.reauthentication import Renewal
 from core.mesh.connections.session import Closed
 from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.sparse_graph import SparseGraph
+from core.mesh.connections.subnet_dialler import SubnetDialler
 from core.mesh.gossip.gossip import Gossip
 from core.mesh.gossip.message_relay import Relay
 from core.mesh.routing.short_ids import ShortIds
@@ -61,13 +63,15 @@ class Mesh(Component):
         self.transport_selection = TransportSelection(context)
         self.sessions = Sessions(context, self.transport_selection)
         self.dialler = Dialler(context, self.sessions)
+        self.subnet_dialler = SubnetDialler(context, self.sessions, self.dialler)
+        self.sessions.take_expected_peers = self.subnet_dialler.take_expected_peers
         self.topology = Topology(context)
         self.gossip = Gossip(context, self.sessions, self.dialler, self.topology)
         self.renewal = Renewal(context, self.sessions)
         self.relay = Relay(context, self.topology, self.sessions)
         self.short_ids = ShortIds(context)
         self.sparse_graph = SparseGraph(context, self.sessions, self.dialler, self.topology, self.short_ids)
-        self.sessions.listeners = (self.sparse_graph, self.gossip, self.dialler, self)
+        self.sessions.listeners = (self.sparse_graph, self.gossip, self.dialler, self.subnet_dialler, self)
         self._is_alone = False
         self._alone_rounds = 0
         self._has_started = False
@@ -98,6 +102,7 @@ class Mesh(Component):
     def dial_failed(self, event: DialFailed) -> None:
         """Pass the result of a dial on."""
         self.dialler.dial_failed(event)
+        self.subnet_dialler.dial_failed(event)
 
     def session_up(self, _link: LinkId, peer: PeerName) -> None:
         """Use the transport to a neighbour that a previous incarnation used."""
@@ -148,6 +153,7 @@ class Mesh(Component):
             self.short_ids.settle()
         if self.topology.refresh(is_urgent=is_urgent):
             self.sparse_graph.graph_changed()
+        self.subnet_dialler.facts_changed()
 
     def new_incarnation(self) -> None:
         """Start again after this host has begun a new incarnation: it is not in sync until it has compared again."""
@@ -205,7 +211,7 @@ class Mesh(Component):
 
     def describe(self) -> MeshStatus:
         """Return the status of the mesh. O(facts of peers and links)."""
-        return describe(
+        status = describe(
             self._context,
             self.sessions,
             self.transport_selection,
@@ -214,6 +220,7 @@ class Mesh(Component):
             self.short_ids,
             in_sync=self.in_sync,
         )
+        return replace(status, unused_subnets=self.subnet_dialler.describe())
 
     def _recover_links(self) -> None:
         """Resume the links to the neighbours of this host's previous incarnations, to which its kernel still forwards.

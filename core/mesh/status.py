@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from core.health.problems import Problem
-from core.types import PeerName, ShortId
+from core.types import HostPort, PeerName, ShortId
 
 OURSELF = "Cannot connect to ourself"
 """The status of a target that turns out to be this host. It is harmless: all hosts may be given the same list."""
@@ -55,6 +55,21 @@ class NameClash:
     summary: str
     alarm: str
     """The summary with the remedy, as it appears among the alarms."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnusedSubnet:
+    """A peer has an address in a subnet of this host, but is not connected over it."""
+
+    peer: PeerName
+    name: str
+    """Its nickname, or its peer name."""
+    target: HostPort
+    """That address."""
+    connected_at: str = ""
+    """The public address of the direct connection to the peer; empty if its traffic is relayed."""
+    failure: Problem | None = None
+    """Why the dial failed; None if this host does not dial the address on its own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,3 +130,4 @@ class MeshStatus:
     terminations: int
     """The number of connections that have ended since the agent started."""
     name_clashes: tuple[NameClash, ...] = ()
+    unused_subnets: tuple[UnusedSubnet, ...] = ()

@@ -11,11 +11,13 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import replace
 
+from core.config import Config
 from core.defaults import DNS_SERVER
-from core.health.diagnostic import ERROR, PEER_NAME, WARNING, ReportedProblem
+from core.health.diagnostic import ERROR, INFO, PEER_NAME, WARNING, ReportedProblem
+from core.health.link_quality import loss_text
 from core.health.problems import Problem
 from core.mesh.capacity import REMEDY, nearly_full_warning
-from core.mesh.status import ConnectionStatus, NameClash, PeerLink
+from core.mesh.status import ConnectionStatus, NameClash, PeerLink, UnusedSubnet
 from core.views.advice import advice_for
 from core.views.advice import ports_text as ports_text
 from core.views.status import Status
@@ -37,6 +39,8 @@ def alarms(status: Status) -> tuple[str, ...]:
 def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
     """Return all problems, those with the verdict `wrong` first."""
     problems = [*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
+    problems += (problem for problem in _unused_subnets(status) if problem.verdict != INFO)
+    problems += _lossy_links(status)
     if warning := nearly_full_warning(status.config, status.origins):
         problems.append(ReportedProblem(WARNING, "peers", warning, REMEDY, code=Problem.NEARLY_FULL))
     known = {problem.result: None for problem in problems}
@@ -50,6 +54,11 @@ def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
         ),
     ]
     return tuple(sorted(problems, key=lambda problem: problem.verdict != ERROR))
+
+
+def list_notices(status: Status) -> tuple[ReportedProblem, ...]:
+    """Return the suggestions that are no problems. They have the verdict `info`, and only `weave doctor` shows them."""
+    return tuple(notice for notice in _unused_subnets(status) if notice.verdict == INFO)
 
 
 def _alarm(status: Status, text: str, clash: NameClash | None) -> ReportedProblem:
@@ -111,6 +120,39 @@ def _link(status: Status, line: ConnectionStatus) -> Iterator[ReportedProblem]:
     yield ReportedProblem(
         verdict, "peers", text, advice_for(causes, _host(line), status.config.port), line.peer, code=causes[0]
     )
+
+
+def _lossy_links(status: Status) -> Iterator[ReportedProblem]:
+    lines = {line.peer: line for line in status.mesh.connections if line.state == "established"}
+    for peer, quality in status.link_quality.items():
+        if quality.is_loss_lasting and (line := lines.get(peer)) is not None:
+            text = f"the link to {line.nickname or peer} keeps losing packets: {loss_text(quality)} of round trips"
+            advice = advice_for((Problem.PACKET_LOSS,), _host(line), status.config.port)
+            yield ReportedProblem(WARNING, "peers", text, advice, peer, code=Problem.PACKET_LOSS)
+
+
+def _unused_subnets(status: Status) -> Iterator[ReportedProblem]:
+    for unused in status.mesh.unused_subnets:
+        verdict, text, advice = _describe_unused_subnet(unused, status.config)
+        yield ReportedProblem(verdict, "peers", text, advice, unused.peer, code=Problem.SHARED_SUBNET)
+
+
+def _describe_unused_subnet(unused: UnusedSubnet, config: Config) -> tuple[str, str, str]:
+    """Return the verdict, the text and the advice."""
+    name, target = unused.name, unused.target
+    connect = f"'weave connect {target.host if target.port == config.port else shlex.quote(str(target))}'"
+    if unused.connected_at:
+        text = (
+            f"{name} is connected at {unused.connected_at}, but its address {target.host} is in a subnet of this host"
+        )
+        return INFO, text, f"to use that subnet, run {connect} here, and connect to this host's address on {name}"
+    text = f"traffic to {name} is relayed, although its address {target.host} is in a subnet of this host"
+    if unused.failure is not None:
+        advice = f"if both hosts are on that network, open {ports_text(target.port)} on {name}, then run {connect}"
+        return WARNING, f"{text}: no connection could be made there", advice
+    # With a password, only an option, an older version or a lower MTU keeps the hosts from connecting on their own.
+    is_intended = config.has_password or not config.discovery
+    return INFO if is_intended else WARNING, text, f"if both hosts are on that network, run {connect}"
 
 
 def _departed(line: ConnectionStatus) -> Iterator[ReportedProblem]:

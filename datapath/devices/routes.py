@@ -59,14 +59,14 @@ class UnderlayCache:
         """The index of the egress interface of each neighbour."""
         self._uplinks: tuple[int, ...] | None = None
         """The egress interfaces for which `_result` is valid."""
-        self._result: tuple[tuple[str, ...], int] = ((), 0)
+        self._result: tuple[dict[str, int], int] = ({}, 0)
         self._expires_s = 0.0
 
     def close(self) -> None:
         """Unsubscribe."""
         self._changes.close()
 
-    def read(self, neighbours: Iterable[str]) -> tuple[tuple[str, ...], int]:
+    def read(self, neighbours: Iterable[str]) -> tuple[dict[str, int], int]:
         """Return what `read_underlay` would. A new neighbour costs one route lookup. Raises: OSError."""
         if self._changes.take() != [] or time.monotonic() >= self._expires_s:
             self._egress, self._uplinks, self._expires_s = {}, None, time.monotonic() + CACHE_S
@@ -98,10 +98,11 @@ def overlapping_route(subnet: str, *, ignore_device: str) -> str | None:
     return None
 
 
-def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ...], int]:
+def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[dict[str, int], int]:
     """Return the CIDRs by which other machines know this host, and the smallest MTU of the links to its neighbours.
 
-    Addresses on these links come first. The MTU is 0 without a route to any neighbour. Raises: OSError.
+    Each CIDR maps to the MTU of its link, and those on the links to neighbours come first. The smallest MTU is 0
+    without a route to any neighbour. Raises: OSError.
     """
     used = dict.fromkeys(egress_ifindex(host.partition("%")[0]) for host in neighbours)
     outward = {*used, egress_ifindex(ANYWHERE)}
@@ -112,7 +113,7 @@ def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ..
     candidates = map(find_by_index, filter(None, dict.fromkeys((*used, *own))))
     links = [link for link in candidates if link is not None and _may_be_uplink(link, bridge)]
     known = [link for link in links if link.index in outward or link.kind not in LOCAL_KINDS]
-    cidrs = tuple(cidr for link in known for cidr in own.get(link.index, ()))
+    cidrs = {cidr: link.mtu for link in known for cidr in own.get(link.index, ())}
     return cidrs, min((link.mtu for link in links if link.index in used), default=0)
 
 

@@ -104,6 +104,7 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
             result += ", but the host responds to ping: a firewall rejects the connection"
             advice = f"open {ports_text(settings.config.port)} on that host"
         yield Finding(problem.verdict, problem.what, result, advice, code=problem.code)
+    yield from _notices(settings)
     if not any(problem.what == "peers" for problem in problems):
         count = sum(item["State"] == "established" for item in report["Router"]["Connections"])
         yield Finding(OK, "peers", f"connections: {count}, total peers: {len(report['Router']['Peers'])}")
@@ -114,6 +115,17 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
     yield from container_findings(settings.socket, settings.proxy if listen else None)
     if not settings.config.is_node and not (settings.runtime / MARKER).exists():
         yield from _next_boot(settings)
+
+
+def _notices(settings: Settings) -> list[Finding]:
+    """Return the agent's suggestions; versions up to 0.7.1 have none. Raises: AgentError."""
+    try:
+        notices = json.loads(send_request(settings.socket, "GET", "/notices", timeout_s=TIMEOUT_S))
+    except RouteNotFound:
+        return []
+    return [
+        Finding(item["verdict"], item["what"], item["result"], item["advice"], code=item["code"]) for item in notices
+    ]
 
 
 def _proxy_addresses(settings: Settings) -> list[str]:

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 from typing import Protocol
 
 from adapters.agent.loop import Loop
@@ -32,8 +33,8 @@ POLL_S = 5.0
 class Underlay(Protocol):
     """`UnderlayCache` in `datapath/devices/routes.py`."""
 
-    def read(self, neighbours: Iterable[str]) -> tuple[tuple[str, ...], int]:
-        """Return this host's CIDRs, and the smallest MTU towards the neighbours. Raises: OSError."""
+    def read(self, neighbours: Iterable[str]) -> tuple[dict[str, int], int]:
+        """Return this host's CIDRs with their MTUs, and the smallest MTU towards the neighbours. Raises: OSError."""
 
     def close(self) -> None:
         """Close all sockets."""
@@ -55,8 +56,10 @@ class UnderlayWatch(AgentPart):
         while True:
             links = self._selection.link_policies
             neighbours = [link.remote.host for link in links.values()]
-            addresses, mtu = await asyncio.to_thread(self._underlay.read, neighbours)
-            event = UnderlayChanged(tuple(sorted(addresses[:ADDRESSES_MAX])), max(0, mtu - MTU_OVERHEAD))
+            mtus, mtu = await asyncio.to_thread(self._underlay.read, neighbours)
+            addresses = tuple(sorted(islice(mtus, ADDRESSES_MAX)))
+            mtus_max = tuple(max(0, mtus[cidr] - MTU_OVERHEAD) for cidr in addresses)
+            event = UnderlayChanged(addresses, max(0, mtu - MTU_OVERHEAD), mtus_max)
             if event != previous:
                 self._loop.report(event)
             previous = event

@@ -21,6 +21,9 @@ forgotten peer again.
 the operator has configured or that Kubernetes lists serve only as entry points. Such a target is not dialled if its
 peer is reachable through other hosts. Only a few targets of a long list are dialled at a time.
 
+**Shared subnets.** `subnet_dialler` makes the connections over subnets that two hosts share. Discovery ignores their
+addresses, which may belong to other machines at another site.
+
 **IPv6.** If a peer is discovered at both IPv4 and IPv6 addresses, the IPv6 addresses are dialled only when no IPv4
 address responds. The IPv4 header is smaller, and version 0.1.0 sends VXLAN over IPv4 only.
 
@@ -44,8 +47,9 @@ from core.mesh.connections.configured_targets import changes_to_name, named_targ
 from core.mesh.connections.operator_splits import separated_neighbours
 from core.mesh.connections.session import Closed, limit_of
 from core.mesh.connections.sessions import HOLD, Sessions
+from core.mesh.connections.shared_subnets import dialable_targets
 from core.mesh.routing.topology import read_graphs, separated_peers
-from core.types import LinkId, PeerName, RequestId, host_port_of
+from core.types import HostPort, LinkId, PeerName, RequestId, host_port_of
 
 RETRY = "mesh/retry"
 WAIT_MIN_MS = 2_000
@@ -142,6 +146,16 @@ class Dialler(Component):
         return tuple(entry.target for entry in self._dial_targets.values() if entry.is_named or entry.is_listed)
 
     @property
+    def selected(self) -> Mapping[PeerName, None] | None:
+        """The peers to which discovery is restricted; None for all."""
+        return self._selected
+
+    def has_target(self, address: HostPort) -> bool:
+        """Return whether an address is a target, with or without its port."""
+        is_default_port = address.port == self._context.config.port
+        return str(address) in self._dial_targets or (is_default_port and address.host in self._dial_targets)
+
+    @property
     def has_untried_targets(self) -> bool:
         """Whether a neighbour may still be found: some target has not failed yet."""
         return self._awaits_nodes or any(
@@ -202,7 +216,8 @@ class Dialler(Component):
 
     def remove_named(self, targets: tuple[str, ...]) -> None:
         """Stop dialling targets. Open connections are kept."""
-        context, by_address = self._context, self._peers_by_address()
+        context = self._context
+        by_address = (self._peers_on_subnets() if targets else {}) | self._peers_by_address()
         peers = {target: self._peer_at(target, by_address) for target in targets}
         self._keep_named(name for name in named_targets(context.facts) if name not in peers)
         for target in targets:
@@ -274,7 +289,7 @@ class Dialler(Component):
         by_address = {
             (link.address.rpartition(":")[0].strip("[]"), ports[key][1]): ports[key][0]
             for _, key, link in facts.all(LinkRecord)
-            if key in ports and ports[key][0] in self._served
+            if key in ports and not link.by_shared_subnet and ports[key][0] in self._served
         }
         for entry in unknown:
             entry.peer = self._peer_at(entry.target, by_address)
@@ -289,16 +304,18 @@ class Dialler(Component):
                 for writer in facts.peers()
                 if writer != me
                 for key, link in facts.of(writer, LinkRecord)
+                if not link.by_shared_subnet
             }
             yield from ((read_link_key(key), link) for (key, _), link in links.items())
         for peer in self._selected or ():
             for key, _ in facts.of(peer, LinkRecord):
-                if (link := facts.get(read_link_key(key), link_key(peer), LinkRecord)) is not None:
+                link = facts.get(read_link_key(key), link_key(peer), LinkRecord)
+                if link is not None and not link.by_shared_subnet:
                     yield peer, link
 
     def _addresses_by_links(self) -> dict[str, PeerName]:
         """Return the addresses in the links of other hosts, each with the peer that is there."""
-        context, separated = self._context, self._separated()
+        context, separated = self._context, self.separated()
         seen: dict[PeerName, dict[str, None]] = {}
         for peer, record in self._reported_links():
             known = context.facts.get(peer, peer_key(), PeerRecord)
@@ -313,7 +330,7 @@ class Dialler(Component):
             wanted |= dict.fromkeys(sorted(targets, key=_is_ipv6)[:ADDRESSES_PER_PEER_MAX], peer)
         return wanted
 
-    def _separated(self) -> frozenset[PeerName]:
+    def separated(self) -> frozenset[PeerName]:
         """Return the peers that must not be dialled unless the operator names them."""
         context = self._context
         forgotten = [(writer, read_forgotten_key(key)) for writer, key, _ in context.facts.all(ForgottenRecord)]
@@ -426,6 +443,16 @@ class Dialler(Component):
             (session.remote.host, session.hello.port): session.hello.peer
             for session in self._sessions.all()
             if session.hello is not None
+        }
+
+    def _peers_on_subnets(self) -> dict[tuple[str, int], PeerName]:
+        """Return the peers by the addresses at which only `subnet_dialler` dials them."""
+        facts, config = self._context.facts, self._context.config
+        return {
+            (target.host, target.port): peer
+            for peer in facts.peers()
+            for target in dialable_targets(facts, config, peer)
+            if not self.has_target(target)
         }
 
     def _peer_at(self, target: str, by_address: dict[tuple[str, int], PeerName]) -> PeerName | None:

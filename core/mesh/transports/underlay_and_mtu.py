@@ -5,7 +5,8 @@ every host without `--mtu` uses the lowest value among the reachable hosts. The 
 existing interfaces are updated in place. The MTU decreases immediately, but increases only after `MTU_RAISE_DELAY_MS`,
 so that restarting a host does not change it.
 
-Network policies use the published addresses to identify hosts.
+Network policies use the published addresses to identify hosts, and `core.mesh.connections.subnet_dialler` dials those
+that lie in a shared subnet.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import underlay_key
 from core.facts.types import AttachmentRecord, UnderlayRecord, put
 from core.log_level import LogLevel
-from core.types import IPV6, Address, PeerName, cidr_of
+from core.types import IPV6, Address, PeerName, address_of, cidr_of
 
 MTU_RAISE_TIMER = "underlay/rise"
 MTU_RAISE_DELAY_MS = 60_000
@@ -34,6 +35,16 @@ def addresses_of(facts: FactIndex, peer: PeerName) -> tuple[Address, ...]:
     return tuple(cidr_of(text).address for text in _record_of(facts, peer).addresses[:ADDRESSES_MAX])
 
 
+def is_listened_on(cidr: str, listen_address: str) -> bool:
+    """Return whether a host accepts connections on one of its addresses, given its `--host`."""
+    if listen_address in ("", "::" if ":" in cidr else "0.0.0.0"):
+        return True
+    try:
+        return cidr_of(cidr).address == address_of(listen_address)
+    except ValueError:
+        return False
+
+
 class Underlay(Component):
     """The fact `underlay/self`, and the MTU of this host."""
 
@@ -43,6 +54,8 @@ class Underlay(Component):
         self._context = context
         self._launch_mtu = context.config.mtu
         self._addresses: tuple[str, ...] | None = None
+        self._mtus_max: dict[str, int] = {}
+        """For each address, the largest MTU of containers that fits its link."""
         self._state: tuple[object, ...] = ()
         self._is_rising = False
         before = _record_of(context.facts, context.me)
@@ -53,6 +66,7 @@ class Underlay(Component):
     def seen(self, event: UnderlayChanged) -> None:
         """Record this host's addresses and link MTU. While it has no neighbours, the last known MTU applies."""
         self._addresses, self._state = event.addresses, ()
+        self._mtus_max = dict(zip(event.addresses, event.mtus_max, strict=False))
         if self._context.config.learns_mtu:
             self._mtu_max = event.mtu_max or self._mtu_max
 
@@ -71,7 +85,8 @@ class Underlay(Component):
         if self._is_rising != (wanted > context.config.mtu):
             self._is_rising = not self._is_rising
             context.timer(MTU_RAISE_TIMER, MTU_RAISE_DELAY_MS if self._is_rising else None)
-        record = UnderlayRecord(self._addresses, self._mtu_max, context.config.mtu)
+        config = context.config
+        record = UnderlayRecord(self._addresses, self._mtu_max, config.mtu, self._dialable(), config.listen_address)
         if record != _record_of(facts, context.me) and context.room:
             context.write(put(underlay_key(), record))
 
@@ -79,6 +94,15 @@ class Underlay(Component):
         """Raise the MTU."""
         self._is_rising, self._state = False, ()
         self._set_mtu(self._wanted_mtu())
+
+    def _dialable(self) -> tuple[str, ...]:
+        """Return the addresses for connections over shared subnets.
+
+        A link with a lower MTU, such as a VPN, is left out: a connection over it would lower the MTU of all containers.
+        """
+        config = self._context.config
+        fitting = (cidr for cidr, mtu in self._mtus_max.items() if mtu >= config.mtu and config.dials_shared_subnets)
+        return tuple(cidr for cidr in fitting if is_listened_on(cidr, config.listen_address))
 
     def _wanted_mtu(self) -> int:
         context = self._context

@@ -73,7 +73,7 @@ def test_underlay_addresses_exclude_container_bridges(host: str) -> None:
     ip("link", "add", "docker0", "up", "type", "bridge")
     ip("addr", "add", "172.17.0.1/16", "dev", "docker0")
     path = f"/run/netns/{host}"
-    assert run_in(path, lambda: read_underlay((), "weave")) == (("192.0.2.1/24", "100.64.0.1/24"), 0)
+    assert run_in(path, lambda: read_underlay((), "weave")) == ({"192.0.2.1/24": 1500, "100.64.0.1/24": 1420}, 0)
     assert run_in(path, lambda: read_underlay(("192.0.2.2", "100.64.0.2", "203.0.113.1"), "weave"))[1] == 1420
 
 

@@ -1,0 +1,78 @@
+"""Finds the addresses of other hosts that lie in a subnet that this host is directly on.
+
+These are pure functions of the addresses that each host publishes (`UnderlayRecord`). A match is only a hint, because
+unrelated sites often use the same private range. `subnet_dialler` tries such addresses, and `weave doctor` names them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from core.config import Config
+from core.facts.index import FactIndex
+from core.facts.keys import link_key, peer_key, read_link_key, underlay_key
+from core.facts.types import LinkRecord, PeerRecord, UnderlayRecord
+from core.mesh.transports.underlay_and_mtu import ADDRESSES_MAX, UNKNOWN, addresses_of, is_listened_on
+from core.types import PORT_MAX, Cidr, HostPort, PeerName, address_of, address_text, cidr_of, is_v4, subnet_of
+
+TARGETS_PER_PEER_MAX = 4
+"""As for ordinary discovery. Hosts rarely share more than one subnet of each family."""
+PRIVATE = tuple(map(subnet_of, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")))
+"""Source: RFC 1918, RFC 4193."""
+
+
+def dialable_targets(facts: FactIndex, config: Config, peer: PeerName) -> list[HostPort]:
+    """Return the addresses at which this host may dial a peer on its own, IPv4 first. Both ends must allow that."""
+    return _targets(facts, config, peer, _record(facts, config.peer).dialable, _record(facts, peer).dialable)
+
+
+def shared_targets(facts: FactIndex, config: Config, peer: PeerName) -> list[HostPort]:
+    """Return the addresses at which an operator could connect this host to a peer, IPv4 first."""
+    ours, theirs = (
+        [text for text in record.addresses[:ADDRESSES_MAX] if is_listened_on(text, record.listen_address)]
+        for record in (_record(facts, config.peer), _record(facts, peer))
+    )
+    return _targets(facts, config, peer, ours, theirs)
+
+
+def are_at_different_sites(facts: FactIndex, one: PeerName, other: PeerName) -> bool:
+    """Return whether at least one of two hosts is behind a NAT, and other hosts see them at different addresses."""
+    seen = {peer: frozenset(_seen_at(facts, peer)) for peer in (one, other)}
+    is_translated = any(not seen[peer] <= frozenset(map(address_text, addresses_of(facts, peer))) for peer in seen)
+    return is_translated and seen[one].isdisjoint(seen[other])
+
+
+def is_private(host: str) -> bool:
+    """Return whether a numeric address is private. One with an IPv6 zone is link-local, which counts too."""
+    return "%" in host or any(address_of(host) in subnet for subnet in PRIVATE)
+
+
+def _targets(
+    facts: FactIndex, config: Config, peer: PeerName, ours: Sequence[str], theirs: Sequence[str]
+) -> list[HostPort]:
+    identity = facts.get(peer, peer_key(), PeerRecord)
+    if identity is None or not 0 < identity.port <= PORT_MAX:
+        return []
+    subnets = [cidr.subnet for cidr in _outside_overlay(config, ours)]
+    own = addresses_of(facts, config.peer)
+    candidates = (cidr.address for cidr in _outside_overlay(config, theirs) if cidr.address not in own)
+    shared = [address for address in candidates if any(address in subnet for subnet in subnets)]
+    shared.sort(key=lambda address: not is_v4(address))
+    return [HostPort(address_text(address), identity.port) for address in shared[:TARGETS_PER_PEER_MAX]]
+
+
+def _outside_overlay(config: Config, texts: Sequence[str]) -> Iterator[Cidr]:
+    cidrs = map(cidr_of, texts[:ADDRESSES_MAX])
+    return (cidr for cidr in cidrs if config.universe is None or cidr.address not in config.universe)
+
+
+def _seen_at(facts: FactIndex, peer: PeerName) -> Iterator[str]:
+    """Yield the addresses at which a host's neighbours see it, except over shared subnets."""
+    for key, _ in facts.of(peer, LinkRecord):
+        link = facts.get(read_link_key(key), link_key(peer), LinkRecord)
+        if link is not None and not link.by_shared_subnet:
+            yield link.address.rpartition(":")[0].strip("[]")
+
+
+def _record(facts: FactIndex, peer: PeerName) -> UnderlayRecord:
+    return facts.get(peer, underlay_key(), UnderlayRecord) or UNKNOWN

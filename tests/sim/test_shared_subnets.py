@@ -1,0 +1,248 @@
+"""Tests that hosts on one LAN connect directly, and that other sites and networks in its range are unaffected."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.effects import Dial
+from core.events import Connect, Forget, UnderlayChanged
+from core.health.diagnostic import INFO, WARNING
+from core.health.problems import Problem
+from core.replica import Replica
+from core.views.problem_list import list_notices, list_problems
+from core.views.status import Status
+from sim.actions import Attach, Cut, Heal, HostIndex, Kill, Start, StepClock
+from sim.generate import draw
+from sim.run import play
+from sim.scenario import HostSpec
+from sim.world.names import address_of, peer_name
+from tests.unit.sim.watched import SimulatedNetwork
+
+VPS, ANN, BOB, FAR, STRANGER = map(HostIndex, range(5))
+HOUR_MS = 3_600_000
+HOME = (
+    HostSpec("vps"),
+    HostSpec("ann", (VPS,), behind_nat=True, lan="home"),
+    HostSpec("bob", (VPS,), behind_nat=True, lan="home"),
+)
+TWO_SITES = (*HOME, HostSpec("far", (VPS,), behind_nat=True, lan="office"))
+TWO_NETWORKS = (*TWO_SITES, HostSpec("stranger", universe="none", lan="office", also_at=(ANN,)))
+"""A host of another network is on the LAN of `far`, and has the address that `ann` has at home."""
+
+
+def network_of(hosts: tuple[HostSpec, ...], *, password: bool = True, **fields: object) -> SimulatedNetwork:
+    network = SimulatedNetwork(hosts, password=password, until_ms=10 * HOUR_MS, **fields)
+    network.run.snapshot_every_ms = 60_000
+    return network
+
+
+def replica_of(network: SimulatedNetwork, host: int) -> Replica:
+    replica = network.world.hosts[host].replica
+    assert isinstance(replica, Replica)
+    return replica
+
+
+def status_of(network: SimulatedNetwork, host: int) -> Status:
+    return replica_of(network, host).describe(network.world.hosts[host].clock.at(network.world.now_us))
+
+
+def is_direct(network: SimulatedNetwork, one: int = ANN, other: int = BOB) -> bool:
+    return replica_of(network, one).mesh.next_hops.get(peer_name(other)) == peer_name(other)
+
+
+def dials(network: SimulatedNetwork, host: int, to: int) -> list[int]:
+    """Return the times at which a host has dialled the private address of another."""
+    dial = Dial(f"{address_of(to)}:6783")
+    return [at_ms for at_ms, index, _, effects in network.history if index == host and dial in effects]
+
+
+def reports(network: SimulatedNetwork, host: int) -> list[tuple[str, str]]:
+    """Return the verdict and the advice of each finding about a shared subnet."""
+    status = status_of(network, host)
+    findings = (*list_problems(status), *list_notices(status))
+    return [(finding.verdict, finding.advice) for finding in findings if finding.code == Problem.SHARED_SUBNET]
+
+
+def reconfigure(network: SimulatedNetwork, host: HostIndex, **options: object) -> None:
+    network.perform(Kill(host))
+    machine = network.world.hosts[host]
+    machine.config = replace(machine.config, **options)  # type: ignore[arg-type]  # tests may set any option
+    network.perform(Start(host))
+
+
+def test_hosts_behind_one_nat_connect_over_their_lan() -> None:
+    network = network_of(HOME)
+    network.perform(Attach(ANN, "a"), Attach(BOB, "b"))
+    network.wait(20_000)
+    assert is_direct(network)
+    for host in (VPS, ANN, BOB):
+        assert {line.state for line in status_of(network, host).mesh.connections} == {"established"}
+        assert reports(network, host) == []
+    network.settle()
+
+
+def test_restart_and_renewal_keep_the_direct_route_and_its_address_local() -> None:
+    network = network_of(TWO_SITES)
+    network.wait(60_000)
+    for action in (Kill(BOB), Start(BOB), StepClock(ANN, 60_000), StepClock(BOB, 60_000)):
+        network.perform(action)
+        for _ in range(30):
+            network.wait(1_000)
+            assert is_direct(network, ANN, BOB)
+    assert network.links(ANN) == 2
+    assert not any(line.address.startswith(address_of(BOB)) for line in status_of(network, FAR).mesh.connections)
+
+
+def test_lan_link_returns_after_an_outage_of_the_lan() -> None:
+    network = network_of(HOME)
+    network.wait(60_000)
+    network.perform(Cut(ANN, BOB), Cut(BOB, ANN))
+    network.wait(90_000)
+    assert not is_direct(network)
+    network.perform(Heal())
+    network.wait(120_000)
+    assert is_direct(network)
+
+
+def test_site_with_the_same_range_is_dialled_ever_more_rarely_and_shows_no_failure() -> None:
+    network = network_of(TWO_SITES, kernels=False)
+    network.wait(2 * HOUR_MS)
+    assert is_direct(network)
+    times_ms = dials(network, FAR, ANN)
+    assert len(times_ms) == 6
+    assert times_ms[-1] - times_ms[-2] >= HOUR_MS
+    assert dials(network, VPS, ANN) == []
+    for host in (ANN, FAR):
+        assert reports(network, host) == []
+        assert not any(
+            line.state != "established" and line.address.startswith("10.")
+            for line in status_of(network, host).mesh.connections
+        )
+
+
+@pytest.mark.parametrize("password", [b"first", b"another"])
+def test_separate_network_at_a_peers_address_stays_separate_and_is_dialled_once_an_hour(password: bytes) -> None:
+    network = network_of(TWO_NETWORKS, kernels=False)
+    network.world.hosts[STRANGER].given_keys = (password,)
+    network.wait(60_000)
+    assert len(dials(network, FAR, ANN)) == 1
+    assert status_of(network, STRANGER).mesh.connections == ()
+    assert status_of(network, FAR).mesh.terminations == 0
+    assert reports(network, FAR) == []
+    # The peer's return must not give the stranger another guess.
+    network.perform(Kill(ANN))
+    network.wait(120_000)
+    network.perform(Start(ANN))
+    network.wait(HOUR_MS - 180_000)
+    assert len(dials(network, FAR, ANN)) == 1
+    network.wait(HOUR_MS // 3)
+    assert len(dials(network, FAR, ANN)) == 2
+    assert replica_of(network, STRANGER).facts.peers() == (peer_name(STRANGER),)
+    assert peer_name(STRANGER) not in replica_of(network, FAR).facts.peers()
+
+
+def test_operator_can_still_connect_to_an_address_at_which_a_stranger_was_found() -> None:
+    network = network_of(TWO_NETWORKS, kernels=False)
+    network.wait(20_000)
+    network.simulation.operate(network.world.hosts[FAR], Connect((f"{address_of(ANN)}:6783",), False))
+    network.wait(2_000)
+    assert peer_name(STRANGER) in replica_of(network, FAR).mesh.sessions.links
+
+
+def test_without_a_password_the_doctor_names_the_command() -> None:
+    network = network_of((HostSpec("vps"), *(replace(spec, behind_nat=False) for spec in HOME[1:])), password=False)
+    network.perform(Kill(BOB), Cut(ANN, BOB), Cut(BOB, ANN), Start(BOB))
+    network.wait(90_000)
+    advice = f"if both hosts are on that network, run 'weave connect {address_of(BOB)}'"
+    assert reports(network, ANN) == [(WARNING, advice)]
+
+
+def test_firewall_on_the_lan_is_reported() -> None:
+    hosts = (HostSpec("vps"), *(replace(spec, behind_nat=False) for spec in HOME[1:]))
+    network = network_of(hosts, walls=((ANN, BOB), (BOB, ANN)))
+    network.wait(30_000)
+    ((verdict, advice),) = reports(network, ANN)
+    assert verdict == WARNING
+    assert "open TCP 6783, UDP 6783 and UDP 6784 on bob" in advice
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"discovery": False}, {"listen_address": "192.0.2.9"}, {"accepts_none": True, "has_two_passwords": True}],
+)
+def test_option_of_one_host_keeps_both_from_dialling(options: dict[str, object]) -> None:
+    network = network_of(HOME)
+    reconfigure(network, BOB, **options)
+    network.wait(120_000)
+    assert dials(network, ANN, BOB) == dials(network, BOB, ANN) == []
+
+
+def test_host_option_that_names_the_lan_address_allows_the_connection() -> None:
+    network = network_of(HOME)
+    reconfigure(network, BOB, listen_address=address_of(BOB))
+    network.wait(20_000)
+    assert is_direct(network)
+
+
+def test_nothing_is_dialled_without_a_password_or_in_the_overlays_range() -> None:
+    for network in (network_of(HOME, password=False), network_of(HOME, universe="10.0.0.0/24")):
+        network.wait(120_000)
+        assert dials(network, ANN, BOB) == dials(network, BOB, ANN) == []
+
+
+def test_link_with_a_lower_mtu_is_not_used() -> None:
+    network = network_of(HOME)
+    network.world.apply(network.world.hosts[BOB], UnderlayChanged((f"{address_of(BOB)}/16",), 0, (1296,)))
+    network.wait(120_000)
+    assert dials(network, ANN, BOB) == dials(network, BOB, ANN) == []
+
+
+@pytest.mark.parametrize("after_ms", [2_000, 60_000])
+def test_forgotten_address_is_not_dialled_by_either_host(after_ms: int) -> None:
+    network = network_of(HOME)
+    network.wait(after_ms)
+    network.simulation.operate(network.world.hosts[ANN], Forget((address_of(BOB),)))
+    network.wait(1_000)
+    network.clear_history()
+    network.perform(Kill(BOB), Start(BOB))
+    network.wait(300_000)
+    assert dials(network, ANN, BOB) == dials(network, BOB, ANN) == []
+    assert reports(network, ANN) == []
+
+
+def test_working_public_connection_is_kept_and_the_private_subnet_is_only_mentioned() -> None:
+    network = network_of((HostSpec("vps"), HostSpec("ann", (VPS,), behind_nat=True)))
+    for host in (VPS, ANN):
+        addresses = (f"172.20.0.{host + 1}/24",)
+        network.world.apply(network.world.hosts[host], UnderlayChanged(addresses, 0, (1376,)))
+    network.wait(120_000)
+    network.perform(Kill(ANN))
+    network.wait(120_000)
+    assert not any(Dial("172.20.0.2:6783") in effects for *_, effects in network.history)
+    network.perform(Start(ANN))
+    network.wait(20_000)
+    ((verdict, advice),) = reports(network, VPS)
+    assert verdict == INFO
+    assert "'weave connect 172.20.0.2'" in advice
+
+
+def test_large_network_opens_a_direct_path_over_the_lan() -> None:
+    servers = tuple(HostSpec(f"s{number}", (VPS,)) for number in range(4))
+    network = network_of((*HOME, *servers), sparse=True)
+    network.wait(60_000)
+    short_id = replica_of(network, BOB).mesh.short_ids.mine()
+    assert short_id is not None
+    for _ in range(20):
+        network.world.traffic.talked[ANN] = {short_id: None}
+        network.wait(1_000)
+    assert peer_name(BOB) in replica_of(network, ANN).mesh.sessions.links
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_random_faults_at_two_sites_violate_no_invariant(seed: int) -> None:
+    hosts = tuple(replace(spec, esp=seed % 2 == 0) for spec in TWO_SITES)
+    scenario = replace(draw(seed), hosts=hosts, password=True, walls=(), firewalls=(), tcp_only=(), core=())
+    report = play(scenario, profile="all")
+    assert not report.violation, str(report)
