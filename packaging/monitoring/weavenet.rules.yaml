@@ -32,6 +32,23 @@ groups:
           description: >-
             Run 'weave status connections' there: it says why. For a host that is gone for good, run 'weave forget HOST'.
 
+      - alert: WeaveLinkLosesPackets
+        expr: weave_link_loss_ratio > 0.02
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the link to {{ $labels.nickname }} loses {{ $value | humanizePercentage }}"
+          description: "Run 'weave doctor' there: it prints the command that finds where packets are lost."
+
+      # Links differ too much for a fixed limit, so each is compared with its own best time.
+      - alert: WeaveLinkSlow
+        expr: weave_link_round_trip_seconds > 2 * min_over_time(weave_link_round_trip_seconds[1d]) + 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a round trip to {{ $labels.nickname }} takes {{ $value | humanizeDuration }}"
+          description: "The link may be saturated, or a host overloaded. Run 'weave ls' there to compare its links."
+
       - alert: WeaveRequestsWait
         expr: weave_ipam_pending_allocates + weave_ipam_pending_claims > 0
         for: 5m
