@@ -13,10 +13,11 @@ import platform
 import re
 import resource
 import struct
+import sys
 from collections.abc import Iterator
 
 SYSCALL_NUMBERS = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s390x": 351}
-"""The syscall number of bpf(2), by architecture."""
+"""The syscall number of bpf(2) for 64-bit programs, by architecture."""
 
 MAP_CREATE, MAP_LOOKUP, MAP_UPDATE, MAP_DELETE, MAP_NEXT_KEY, PROG_LOAD = 0, 1, 2, 3, 4, 5
 PROG_BY_ID, MAP_BY_ID, OBJECT_INFO, MAP_LOOKUP_BATCH, LINK_CREATE = 13, 14, 15, 24, 28
@@ -36,6 +37,18 @@ UNLIMITED_SINCE = (5, 11)
 """Before this kernel version, maps and programs count against RLIMIT_MEMLOCK, which defaults to 64 KiB."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
+
+
+def unsupported_architecture() -> str:
+    """Return why this process cannot call bpf(2), and what to do; empty if it can."""
+    machine = platform.machine()
+    # uname(2) reports the kernel's architecture. In a 32-bit process, its numbers mean other system calls.
+    if sys.maxsize < 1 << 32:
+        problem = f"this system's Python is a 32-bit program (the kernel is {machine}), which is unsupported"
+        return f"{problem}: install a 64-bit operating system, such as Debian for amd64 or arm64"
+    if machine not in SYSCALL_NUMBERS:
+        return f"the {machine} architecture is unsupported: use an x86-64 or arm64 host"
+    return ""
 
 
 def raise_memory_limit() -> None:
@@ -236,10 +249,9 @@ def _info(fd: int, prefilled: bytes) -> bytearray:
 
 
 def _call(command: int, buffer: ctypes.Array[ctypes.c_char]) -> int:
-    machine = platform.machine()
-    if machine not in SYSCALL_NUMBERS:
-        raise OSError(errno.ENOSYS, f"the bpf(2) syscall number is unknown for {machine}")
-    result: int = _libc.syscall(SYSCALL_NUMBERS[machine], command, buffer, len(buffer))
+    if reason := unsupported_architecture():
+        raise OSError(errno.ENOSYS, reason)
+    result: int = _libc.syscall(SYSCALL_NUMBERS[platform.machine()], command, buffer, len(buffer))
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

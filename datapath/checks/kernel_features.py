@@ -28,6 +28,8 @@ TRIAL_SPI = 0xFFFF_FEED
 
 def missing_features() -> tuple[str, ...]:
     """Return one line for each missing feature, with what to do; empty when nothing is missing."""
+    if reason := syscall.unsupported_architecture():
+        return (reason,)
     if os.geteuid() != 0:
         return ("weave must run as root to create network devices and load eBPF programs",)
     missing = []

@@ -1,4 +1,4 @@
-"""Tests loading eBPF programs: retries after a signal, and RLIMIT_MEMLOCK on older kernels."""
+"""Tests loading eBPF programs: retries after a signal, RLIMIT_MEMLOCK on older kernels, and 32-bit systems."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import resource
 import pytest
 
 from datapath.bpf import syscall
+from datapath.checks.kernel_features import missing_features
 
 
 class InterruptedBpf:
@@ -75,3 +76,15 @@ def test_rlimit_memlock_is_raised_as_far_as_permitted(
     monkeypatch.setattr(resource, "setrlimit", limits.set)
     syscall.raise_memory_limit()
     assert limits.soft == expected
+
+
+@pytest.mark.parametrize("machine", ["aarch64", "x86_64", "armv7l"])
+def test_a_32_bit_process_is_refused_before_any_system_call(monkeypatch: pytest.MonkeyPatch, machine: str) -> None:
+    monkeypatch.setattr("sys.maxsize", 2**31 - 1)
+    monkeypatch.setattr("platform.machine", lambda: machine)
+    monkeypatch.setattr(syscall, "_libc", None)
+    with pytest.raises(OSError, match="32-bit"):
+        syscall.map_create(2, 4, 4, 1, 0, "probe")
+    (problem,) = missing_features()
+    assert f"32-bit program (the kernel is {machine})" in problem
+    assert "install a 64-bit operating system" in problem
