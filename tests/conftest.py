@@ -5,6 +5,7 @@ from __future__ import annotations
 import hypothesis
 import pytest
 
+from tests.support import other_docker
 from tests.targets import LONG, TARGETS, target_of
 
 # How long an example takes depends on the machine's load more than on the code.
@@ -14,6 +15,10 @@ hypothesis.settings.load_profile("weave")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--target", choices=tuple(TARGETS), help="run only the tests of this make target")
+
+
+def pytest_configure() -> None:
+    other_docker.put_on_path()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

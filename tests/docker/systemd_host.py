@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import waiting
+from tests.support import other_docker, waiting
 from tests.support.machine import Machine
 from tests.support.timeouts import BOOT_TIMEOUT_S
 
@@ -39,7 +39,7 @@ UNIT = "system.slice/weave.service"
 TARGETS = ("sysinit", "basic", "shutdown", "network-online", "multi-user")
 ETC = ("alternatives", "docker", "group", "hosts", "ld.so.cache", "nsswitch.conf", "passwd", "ssl")
 """The entries of /etc that programs need. Copying more could leak this machine's settings into the host."""
-SETUP = """
+SETUP = f"""
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
 mount -t bpf bpf /sys/fs/bpf
@@ -48,12 +48,14 @@ mount -t cgroup2 cgroup2 /sys/fs/cgroup
 for path in /etc /var/lib; do mount --bind "$1$path" $path; done
 mount -t tmpfs tmpfs /usr/local/bin
 ln -s "$2" /usr/local/bin/weave
+{other_docker.mount_command()}
 ip link set lo up
 export container=test SYSTEMD_UNIT_PATH="/etc/systemd/system:$1/units"
 """
 INIT = "exec /lib/systemd/systemd --system --unit=multi-user.target --log-target=console --show-status=0"
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # systemctl would otherwise notice that its root differs from that of this machine's init process.
-ENVIRONMENT = ("-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "SYSTEMD_IGNORE_CHROOT=1")
+ENVIRONMENT = ("-i", f"PATH={PATH}", "HOME=/root", "SYSTEMD_IGNORE_CHROOT=1")
 DOCKER = {
     "docker.socket": "[Socket]\nListenStream=/run/docker.sock\n[Install]\nWantedBy=multi-user.target\n",
     "docker.service": "[Unit]\nRequires=docker.socket\nAfter=docker.socket\n[Service]\nType=notify\n"

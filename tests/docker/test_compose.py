@@ -14,7 +14,7 @@ import pytest
 from adapters.command.lab.hosts import Lab
 from tests.docker.orphans import CheckedHost, orphans
 from tests.docker.orphans import no_orphans as no_orphans
-from tests.support import debian_root
+from tests.support import debian_root, other_docker
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as docker_marks
@@ -107,7 +107,7 @@ class NewestDocker(Docker):
         for name in BINARIES:
             (programs / name).symlink_to(next(root.glob(f"usr/*bin/{name}")))
         wrapper = directory / "dockerd"
-        wrapper.write_text(f'#!/bin/sh\nPATH={programs}:$PATH exec dockerd "$@"\n')
+        wrapper.write_text(f'#!/bin/sh\nPATH={other_docker.DIRECTORY or programs}:{programs}:$PATH exec dockerd "$@"\n')
         wrapper.chmod(0o755)
         self.program = str(wrapper)
         # The containerd image store is the default in Docker 29.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tests.support import other_docker
 from tests.support.machine import Machine
 
 CHECKOUT = Path(__file__).parents[2]
@@ -43,6 +44,7 @@ for path in run tmp var/lib; do mount -t tmpfs none $r/$path; done
 [ -z "$disk" ] || mount --bind $disk $r/var/lib
 mount --bind -o ro $checkout $r{PRODUCT}
 mount --bind -o ro $packages $site
+{other_docker.mount_command("$r")}
 mkdir $r/run/netns
 hostname $name
 echo "127.0.0.1 localhost $name" > $r/etc/hosts
