@@ -30,7 +30,7 @@ INSTALLED = "weavenet-installed"
 FINISHED = "migration-finished"
 """A key of the ConfigMap `NAME`."""
 PHASE, GATEWAY_LABEL, ERROR = "weavenet/migration", "weavenet/gateway", "weavenet/migration-error"
-"""The agent's side of these is in adapters/agent/kubernetes/migration/cluster.py."""
+"""The agent's side of these is in adapters/agent/migration/kubernetes/cluster.py."""
 PENDING, REQUESTED, DONE = "pending", "requested", "done"
 CARRIED_OVER = (
     *("IPALLOC_RANGE", "NO_MASQ_LOCAL", "WEAVE_NO_FASTDP", "CONN_LIMIT", "EXTRA_ARGS"),
