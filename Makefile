@@ -28,7 +28,7 @@ $(READY_QUICK): $(SETUP_FILES)
 	@./setup.sh $(VENV) quick
 	@touch $@
 
-$(VENV)/.ready-test $(VENV)/.ready-machines: $(VENV)/.ready-%: $(SETUP_FILES)
+$(VENV)/.ready-test $(VENV)/.ready-release $(VENV)/.ready-machines: $(VENV)/.ready-%: $(SETUP_FILES)
 	@./setup.sh $(VENV) $*
 	@touch $@ $(VENV)/.ready
 
@@ -80,7 +80,7 @@ system-compute:
 system-daemons:
 	$(call run-part,tests $(addprefix --ignore=,tests/kernel tests/kubernetes $(COMPUTE)) --numprocesses=2 $(BY_FILE))
 
-# The Debian package on whole virtual machines: README's commands, ESP and reboots. Not in CI.
+# The Debian package on whole virtual machines: README's commands, ESP, reboots and arm64. Not in CI.
 test-machines: $(VENV)/.ready-machines
 	$(call run-once,tests/machines)
 
@@ -150,12 +150,13 @@ deb: setup
 docker-plugin: setup
 	$(PY) packaging/docker_plugin.py
 
-# All files of a release, with an apt index, an SBOM and checksums: build/release.
-release: setup
+# All files of a release for x86-64 and arm64, with an apt index, SBOMs and checksums: build/release.
+release: $(VENV)/.ready-release
 	$(PY) packaging/release.py
 
-# Check that the release is reproducible: build it again from scratch in another directory, and compare.
+# Check the files of the release. Then build it again from scratch in another directory, and compare.
 test-release: release
+	$(PY) -m pytest tests/packaging/release_files.py
 	rm -rf build/again && mkdir build/again
 	git ls-files -z | xargs -0 cp --parents --target-directory=build/again
 	umask 077 && SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) $(PY) build/again/packaging/release.py

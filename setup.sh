@@ -5,11 +5,12 @@
 #   quick      only what `make test` needs
 #   build      the default: for the demo, the manual, and building packages and images
 #   test       build, and what `make test` and `make test-system` need
-#   machines   build, and what `make test-machines` needs
+#   release    build, and the emulator that checks the image of the other architecture
+#   machines   release, and what `make test-machines` needs
 #
 # Without root it lists the missing Debian packages and continues; tests that need them are skipped.
 set -eu
-venv=${1:?usage: ./setup.sh VENV_DIRECTORY [quick|build|test|machines]}
+venv=${1:?usage: ./setup.sh VENV_DIRECTORY [quick|build|test|release|machines]}
 level=${2:-build}
 
 # step TEXT COMMAND...: run a quiet command, printing a dot every second.
@@ -50,16 +51,18 @@ system="tcpdump:tcpdump docker-compose:docker-compose dig:bind9-dnsutils musl-gc
     gpg:gpg gpg-agent:gpg-agent"
 # User-Mode Linux exists only for x86-64; elsewhere the tests in a guest kernel are skipped.
 [ "$(uname -m)" != x86_64 ] || system="$system linux.uml:user-mode-linux"
-machines="qemu-system-x86_64:qemu-system-x86 mmdebstrap:mmdebstrap debugfs:e2fsprogs ssh:openssh-client
-    systemctl:systemd tcpdump:tcpdump"
+release="qemu-aarch64-static:qemu-user-static"
+machines="qemu-system-x86_64:qemu-system-x86 qemu-system-aarch64:qemu-system-arm mmdebstrap:mmdebstrap
+    debugfs:e2fsprogs ssh:openssh-client systemctl:systemd tcpdump:tcpdump"
 
 extra=dev
 case $level in
 quick) wanted="$agent $quick" extra=test ;;
 build) wanted="$agent $build" ;;
 test) wanted="$agent $build $quick $system" ;;
-machines) wanted="$agent $build $machines" ;;
-*) echo "setup: unknown level '$level'; use quick, build, test or machines" >&2 && exit 2 ;;
+release) wanted="$agent $build $release" ;;
+machines) wanted="$agent $build $release $machines" ;;
+*) echo "setup: unknown level '$level'; use quick, build, test, release or machines" >&2 && exit 2 ;;
 esac
 
 missing=

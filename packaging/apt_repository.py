@@ -1,6 +1,6 @@
 """Turns a directory of Debian packages into a flat apt repository: `python packaging/apt_repository.py DIRECTORY`.
 
-`make release` does this for build/release. Run it again after adding the package of another architecture. The index
+`make release` does this for build/release. One index serves all architectures and versions in the directory, and
 depends only on the packages and on `SOURCE_DATE_EPOCH`. Signing `Release` is left to the holder of the key.
 
 Source: https://wiki.debian.org/DebianRepository/Format#Flat_Repository_Format

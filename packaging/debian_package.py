@@ -8,22 +8,20 @@ other files are identical. Dependencies are pinned to the versions in this envir
 from __future__ import annotations
 
 import gzip
+import hashlib
 import os
-import platform
-import re
 import shutil
 import subprocess
 import sys
-import zipfile
 from pathlib import Path
 
 import image
 import rootfs
+import wheels
+from architectures import Architecture, native
 
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
 """The versions in Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 25.04, and Ubuntu 26.04."""
-LIBC = ("manylinux_2_28", "manylinux_2_17", "manylinux2014", "manylinux_2_5", "manylinux1")
-"""Extension modules may require at most glibc 2.28; Debian 12 has 2.36."""
 HOME = "usr/lib/weavenet"
 SITE = f"{HOME}/lib/python3/site-packages"
 SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
@@ -33,8 +31,18 @@ COMPLETION = {
     "fish": "usr/share/fish/vendor_completions.d/weave.fish",
 }
 WEAVE = f"#!/{HOME}/bin/python3 -P\nimport sys\nfrom adapters.command.cli import main\nsys.exit(main())\n"
-UNWANTED = re.compile(r"__pycache__|\.(pyi|pyx|pxd|c|h)$|\.dist-info/(RECORD|WHEEL)$")
-"""Files in wheels that only compilers and installers read."""
+COPYRIGHT = """\
+weavenet is Copyright 2026 The weavenet authors.
+
+It is licensed under the Apache License, Version 2.0. On Debian systems, the
+text of that licence is in /usr/share/common-licenses/Apache-2.0.
+
+This package also contains the following Python packages. The copyright notices
+and licence of each are in its .dist-info directory in
+/{site}.
+
+{packages}
+"""
 CONTROL = """\
 Package: weavenet
 Version: {version}
@@ -54,40 +62,38 @@ Description: containers on many hosts, joined into one virtual Ethernet switch
 
 def main() -> int:
     """Build the package, and print its path."""
-    file = build(image.BUILD)
+    file = build(image.BUILD, native())
     print(f"deb: {file.relative_to(rootfs.ROOT)}, {file.stat().st_size >> 20} MiB")
     print(f"deb: install it with 'apt install ./{file.relative_to(rootfs.ROOT)}'")
     return 0
 
 
-def build(directory: Path) -> Path:
+def build(directory: Path, architecture: Architecture) -> Path:
     """Build the package in a directory, and return its path. Raises: CalledProcessError, OSError."""
     if sys.version_info[:2] != rootfs.PYTHON:
         sys.exit(f"deb: requires Debian 12's Python 3.11, but this is {sys.version.split()[0]}")
     tree = image.BUILD / "deb"
     shutil.rmtree(tree, ignore_errors=True)
-    fill(tree, image.BUILD / "wheels")
-    _progress("packing")
-    file = pack(tree, image.project_version(), directory)
+    fill(tree, rootfs.WHEELS, architecture)
+    print(f"deb: packing for {architecture.name} ...", flush=True)
+    file = pack(tree, image.project_version(), directory, architecture)
     shutil.rmtree(tree)
     return file
 
 
-def fill(tree: Path, wheels: Path) -> None:
-    """Stage the package's files in `tree`; `wheels` caches downloads. Raises: CalledProcessError, OSError."""
+def fill(tree: Path, cache: Path, architecture: Architecture) -> None:
+    """Stage the package's files in `tree`; `cache` keeps downloads. Raises: CalledProcessError, OSError."""
     site = tree / SITE
     site.mkdir(parents=True)
-    used = set()
+    dependencies = rootfs.python_versions()
+    wheels.remove_other_versions(dependencies, cache)
     for version in PYTHONS:
-        for wheel in _wheels(version, wheels):
-            _unpack(wheel, site)
-            used.add(wheel)
+        for wheel in wheels.download(dependencies, version, architecture, cache):
+            wheels.unpack(wheel, site)
         (tree / HOME / "lib" / f"python{version}").symlink_to("python3")
-    for old in set(wheels.glob("*.whl")) - used:
-        old.unlink()
     _check_versions(site)
     subprocess.run(("llvm-strip", "--strip-unneeded", *site.rglob("*.so")), check=True)
-    for file in rootfs.project_files():
+    for file in rootfs.project_files(architecture):
         copy(file, site / file.relative_to(rootfs.ROOT))
     _write(tree / HOME / "pyvenv.cfg", "home = /usr/bin\ninclude-system-site-packages = false\n")
     _write(tree / HOME / "bin/weave", WEAVE, mode=0o755)
@@ -97,58 +103,28 @@ def fill(tree: Path, wheels: Path) -> None:
     _add_system_files(tree)
 
 
-def pack(tree: Path, version: str, directory: Path, *, level: int = 10) -> Path:
+def pack(tree: Path, version: str, directory: Path, architecture: Architecture, *, level: int = 10) -> Path:
     """Pack a staged tree at a zstd compression level; return the package's path. Raises: CalledProcessError."""
-    architecture = image.ARCHITECTURES[platform.machine()]
+    shutil.rmtree(tree / "DEBIAN", ignore_errors=True)
     size = sum(path.lstat().st_size for path in tree.rglob("*") if path.is_file()) >> 10
     newest = int(PYTHONS[-1].partition(".")[2])
     fields = {"oldest": PYTHONS[0], "next": f"3.{newest + 1}~", "size": size}
-    _write(tree / "DEBIAN/control", CONTROL.format(version=version, architecture=architecture, **fields))
+    _write(tree / "DEBIAN/md5sums", _md5sums(tree))
+    _write(tree / "DEBIAN/control", CONTROL.format(version=version, architecture=architecture.name, **fields))
     for name in SCRIPTS:
         copy(Path(__file__).parent / "debian" / name, tree / "DEBIAN" / name, mode=0o755)
-    file = directory / f"weavenet_{version}_{architecture}.deb"
+    file = directory / f"weavenet_{version}_{architecture.name}.deb"
     # With xz it would be a sixth smaller, and take ten times as long.
     command = ("dpkg-deb", "--root-owner-group", "-Zzstd", f"-z{level}", "--build", tree, file)
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return file
 
 
-def _wheels(python: str, directory: Path) -> list[Path]:
-    """Return the wheels for a Python version, downloading those that are not cached."""
-    wanted = rootfs.python_versions()
-    wheels = {name: _wheel(directory, name, version, python) for name, version in wanted.items()}
-    missing = [f"{name}=={wanted[name]}" for name, wheel in wheels.items() if wheel is None]
-    if missing:
-        _progress(f"downloading {len(missing)} packages for Python {python}")
-        platforms = [f"--platform={libc}_{platform.machine()}" for libc in LIBC]
-        options = ("--quiet", "--no-deps", "--only-binary=:all:", "--implementation=cp", f"--python-version={python}")
-        pip = (sys.executable, "-m", "pip", "download", "--disable-pip-version-check")
-        subprocess.run((*pip, *options, *platforms, f"--dest={directory}", *missing), check=True)
-        wheels = {name: _wheel(directory, name, version, python) for name, version in wanted.items()}
-    assert None not in wheels.values(), f"pip has downloaded all that it was asked for: {wheels}"
-    return [wheel for wheel in wheels.values() if wheel is not None]
-
-
-def _wheel(directory: Path, name: str, version: str, python: str) -> Path | None:
-    """Return a package's cached wheel for a Python version, if there is one."""
-    start = re.sub("[-_.]+", "_", name).lower()
-    own = f"cp{python.replace('.', '')}"
-    for kind in ("none-any", "abi3-*", f"{own}-*"):
-        for wheel in directory.glob(f"{start}-{version}-*-{kind}.whl"):
-            return wheel
-    return None
-
-
-def _unpack(wheel: Path, site: Path) -> None:
-    """Unpack a wheel. Files that the wheel for another Python version has added must be identical."""
-    with zipfile.ZipFile(wheel) as files:
-        for member in files.infolist():
-            if member.is_dir() or UNWANTED.search(member.filename):
-                continue
-            target, data = site / member.filename, files.read(member)
-            assert not target.exists() or target.read_bytes() == data, f"{wheel.name}: {member.filename} differs"
-            target.parent.mkdir(parents=True, exist_ok=True)
-            target.write_bytes(data)
+def _md5sums(tree: Path) -> str:
+    """Return the checksums that `dpkg --verify` and `debsums` compare the installed files with."""
+    files = sorted(path for path in tree.rglob("*") if path.is_file() and not path.is_symlink())
+    digests = (hashlib.md5(file.read_bytes(), usedforsecurity=False).hexdigest() for file in files)
+    return "".join(f"{digest}  {file.relative_to(tree)}\n" for digest, file in zip(digests, files, strict=True))
 
 
 def _check_versions(site: Path) -> None:
@@ -161,7 +137,7 @@ def _check_versions(site: Path) -> None:
 
 
 def _add_system_files(tree: Path) -> None:
-    """Add the systemd unit, shell completions, manual page and licence."""
+    """Add the systemd unit, shell completions, manual page and copyright file."""
     from adapters.command import completion
 
     here = Path(__file__).parent
@@ -174,7 +150,8 @@ def _add_system_files(tree: Path) -> None:
     page = tree / "usr/share/man/man1/weave.1.gz"
     page.parent.mkdir(parents=True)
     page.write_bytes(gzip.compress((rootfs.ROOT / "docs/reference/weave.1").read_bytes(), mtime=0))
-    copy(rootfs.ROOT / "LICENSE", tree / "usr/share/doc/weavenet/copyright")
+    packages = "\n".join(f"  {name} {version}" for name, version in rootfs.python_versions().items())
+    _write(tree / "usr/share/doc/weavenet/copyright", COPYRIGHT.format(site=SITE, packages=packages))
 
 
 def copy(file: Path, target: Path, mode: int | None = None) -> None:
@@ -188,10 +165,6 @@ def _write(target: Path, text: str, mode: int = 0o644) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
     target.write_text(text)
     target.chmod(mode)
-
-
-def _progress(text: str) -> None:
-    print(f"deb: {text} ...", flush=True)
 
 
 if __name__ == "__main__":

@@ -11,9 +11,11 @@ import ctypes
 import json
 import shutil
 import sys
+from pathlib import Path
 from typing import Any
 
 import image
+from architectures import Architecture, native
 
 DIRECTORY = image.BUILD / "docker-plugin"
 SETTINGS = {
@@ -72,14 +74,14 @@ def config() -> dict[str, Any]:
     }
 
 
-def build(configuration: dict[str, Any]) -> None:
+def build(directory: Path, configuration: dict[str, Any], architecture: Architecture) -> None:
     """Create the directory, replacing any existing one."""
-    image.layers()
-    shutil.rmtree(DIRECTORY, ignore_errors=True)
-    tree = DIRECTORY / "rootfs"
+    image.layers(architecture)
+    shutil.rmtree(directory, ignore_errors=True)
+    tree = directory / "rootfs"
     tree.mkdir(parents=True)
-    image.unpack(tree)
-    (DIRECTORY / "config.json").write_text(json.dumps(configuration, indent=2))
+    image.unpack(tree, architecture)
+    (directory / "config.json").write_text(json.dumps(configuration, indent=2))
 
 
 def main() -> int:
@@ -88,7 +90,7 @@ def main() -> int:
     if not ctypes.CDLL(None).prctl(PR_CAPBSET_READ, CAP_SYS_RESOURCE, 0, 0, 0):
         configuration["linux"]["capabilities"].remove(FOR_5_10)
         print(f"docker-plugin: without {FOR_5_10}, which is not available here; for Linux 5.10 use 'make release'")
-    build(configuration)
+    build(DIRECTORY, configuration, native())
     directory = DIRECTORY.relative_to(image.BUILD.parent)
     print(f"docker-plugin: {directory}; install it with 'docker plugin create weavenet/net-plugin {directory}'")
     return 0

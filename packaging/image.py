@@ -11,19 +11,20 @@ import hashlib
 import io
 import json
 import os
-import platform
 import shutil
 import sys
 import tarfile
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import rootfs
+import wheels
+from architectures import Architecture, native
 
 BUILD = rootfs.ROOT / "build"
 LAYERS = BUILD / "layers"
-ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin", "LANG": "C.UTF-8", "PYTHONDONTWRITEBYTECODE": "1"}
 REPOSITORIES = ("weavenet/weave", "weavenet.invalid/weave")
 """The second is for the Kubernetes manifest: kubelet pulls a missing image, so nobody must be able to own its name."""
@@ -31,25 +32,35 @@ CREATED = "1970-01-01T00:00:00Z"
 
 
 def main() -> int:
-    """Build the image, and print its path."""
-    BUILD.mkdir(exist_ok=True)
-    lock = os.open(BUILD, os.O_RDONLY | os.O_CLOEXEC)
-    fcntl.flock(lock, fcntl.LOCK_EX)
+    """Build the image for this machine's architecture, and print its path."""
     version = project_version()
     image = BUILD / f"weave-{version}.tar"
-    base, application = layers()
-    config = _config([_digest(base), _digest(application)], version)
+    with _locked(BUILD):
+        build(image, native())
+        write_install_script(BUILD)
+    print(f"image: weavenet/weave:{version}, {image.stat().st_size >> 20} MiB")
+    print(f"image: {image.relative_to(rootfs.ROOT)}; load it with 'docker load -i {image.relative_to(rootfs.ROOT)}'")
+    return 0
+
+
+def build(image: Path, architecture: Architecture) -> None:
+    """Write the image to a file, unless that is up to date. Raises: CalledProcessError, OSError."""
+    version = project_version()
+    parts = layers(architecture)
+    config = _config([_digest(part) for part in parts], version, architecture)
     name = hashlib.sha256(config).hexdigest()
     if _name_of(image) != name:
         with tempfile.TemporaryDirectory(dir=BUILD) as directory:
-            unpack(Path(directory))
-            rootfs.try_out(Path(directory))
-        _write_image(image, name, config, (base, application), [f"{repo}:{version}" for repo in REPOSITORIES])
-    (BUILD / "weave").write_text(Path(__file__).with_name("weave.sh").read_text().replace("@VERSION@", version))
-    (BUILD / "weave").chmod(0o755)
-    print(f"image: weavenet/weave:{version}, {sum(file.stat().st_size for file in (base, application)) >> 20} MiB")
-    print(f"image: {image.relative_to(rootfs.ROOT)}; load it with 'docker load -i {image.relative_to(rootfs.ROOT)}'")
-    return 0
+            unpack(Path(directory), architecture)
+            rootfs.try_out(Path(directory), architecture)
+        _write_image(image, name, config, parts, [f"{repo}:{version}" for repo in REPOSITORIES])
+
+
+def write_install_script(directory: Path) -> None:
+    """Write the script `weave`, which is the same for all architectures."""
+    script = Path(__file__).with_name("weave.sh").read_text()
+    (directory / "weave").write_text(script.replace("@VERSION@", project_version()))
+    (directory / "weave").chmod(0o755)
 
 
 def project_version() -> str:
@@ -60,48 +71,60 @@ def project_version() -> str:
     return VERSION
 
 
-def layers() -> tuple[Path, Path]:
+def layers(architecture: Architecture) -> tuple[Path, Path]:
     """Return the tars of both layers, building them unless they are cached."""
-    tools = Path(rootfs.__file__).read_bytes()
-    versions = json.dumps([rootfs.debian_versions(), rootfs.python_versions()]).encode()
-    base_key = hashlib.sha256(tools + versions)
-    application_key = hashlib.sha256(tools)
-    for file in (*rootfs.sources(), rootfs.UNIT):
-        application_key.update(f"{file.relative_to(rootfs.ROOT)}\0".encode() + file.read_bytes())
-    base = LAYERS / f"base-{base_key.hexdigest()[:16]}.tar"
-    application = LAYERS / f"application-{application_key.hexdigest()[:16]}.tar"
-    _make(base, rootfs.make_base)
-    _make(application, rootfs.make_application)
+    directory = LAYERS / architecture.name
+    tools = Path(rootfs.__file__).read_bytes() + Path(wheels.__file__).read_bytes()
+    with _locked(directory):
+        versions = json.dumps([rootfs.debian_versions(architecture), rootfs.python_versions()]).encode()
+        base_key = hashlib.sha256(tools + versions)
+        application_key = hashlib.sha256(tools)
+        for file in (*rootfs.sources(architecture), rootfs.UNIT):
+            application_key.update(f"{file.relative_to(rootfs.ROOT)}\0".encode() + file.read_bytes())
+        base = directory / f"base-{base_key.hexdigest()[:16]}.tar"
+        application = directory / f"application-{application_key.hexdigest()[:16]}.tar"
+        _make(base, rootfs.make_base, architecture)
+        _make(application, rootfs.make_application, architecture)
     return base, application
 
 
-def unpack(tree: Path) -> None:
+def unpack(tree: Path, architecture: Architecture) -> None:
     """Fill a directory with the files of the image."""
-    for layer in layers():
+    for layer in layers(architecture):
         with tarfile.open(layer) as tar:
             tar.extractall(tree, filter="tar")
 
 
-def _make(layer: Path, fill: Callable[[Path], None]) -> None:
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    directory.mkdir(parents=True, exist_ok=True)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _make(layer: Path, fill: Callable[[Path, Architecture], None], architecture: Architecture) -> None:
     if layer.exists():
         return
-    LAYERS.mkdir(parents=True, exist_ok=True)
     kind = layer.name.partition("-")[0]
-    print(f"image: building layer {kind}", flush=True)
-    with tempfile.TemporaryDirectory(dir=LAYERS) as directory:
+    print(f"image: building layer {kind} for {architecture.name}", flush=True)
+    with tempfile.TemporaryDirectory(dir=layer.parent) as directory:
         tree = Path(directory) / "tree"
         tree.mkdir()
-        fill(tree)
+        fill(tree, architecture)
         packed = Path(directory) / "tar"
         rootfs.pack(tree, packed)
-        for old in LAYERS.glob(f"{kind}-*.tar"):
+        for old in layer.parent.glob(f"{kind}-*.tar"):
             old.unlink()
         packed.replace(layer)
 
 
-def _config(digests: list[str], version: str) -> bytes:
+def _config(digests: list[str], version: str, architecture: Architecture) -> bytes:
     config = {
-        "architecture": ARCHITECTURES[platform.machine()],
+        "architecture": architecture.name,
         "os": "linux",
         "created": CREATED,
         "config": {

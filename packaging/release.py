@@ -1,6 +1,6 @@
-"""`make release`: all files of a release, in build/release.
+"""`make release`: all files of a release, for all architectures, in build/release.
 
-The build is reproducible: the files depend only on the commit and on the package versions that the SBOM lists. The
+The build is reproducible: the files depend only on the commit and on the package versions that the SBOMs list. The
 directory is also a flat apt repository.
 """
 
@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import os
-import platform
 import shutil
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
 import apt_repository
 import debian_package
@@ -20,6 +20,7 @@ import docker_plugin
 import image
 import rootfs
 import sbom
+from architectures import ARCHITECTURES, Architecture
 
 DIRECTORY = image.BUILD / "release"
 FOR_THE_WHEEL = (
@@ -42,19 +43,17 @@ def main() -> int:
     version = image.project_version()
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     DIRECTORY.mkdir(parents=True)
-    image.main()
-    shutil.copyfile(image.BUILD / f"weave-{version}.tar", DIRECTORY / f"weave-{version}.tar")
-    shutil.copy(image.BUILD / "weave", DIRECTORY)
-    docker_plugin.build(docker_plugin.config())
-    rootfs.pack(docker_plugin.DIRECTORY, DIRECTORY / f"net-plugin-{version}.tar")
-    debian_package.build(DIRECTORY)
+    for architecture in ARCHITECTURES:
+        suffix = f"{version}-{architecture.name}"
+        image.build(DIRECTORY / f"weave-{suffix}.tar", architecture)
+        _make_plugin(DIRECTORY / f"net-plugin-{suffix}.tar", architecture)
+        debian_package.build(DIRECTORY, architecture)
+        make_wheel(DIRECTORY, architecture)
+        (DIRECTORY / f"weavenet-{suffix}.cdx.json").write_text(sbom.of_release(version, architecture))
+    image.write_install_script(DIRECTORY)
     apt_repository.write_index(DIRECTORY)
-    _make_wheel()
     shutil.copyfile(rootfs.ROOT / "packaging/kubernetes/weavenet.yaml", DIRECTORY / "weavenet.yaml")
     shutil.copy(rootfs.ROOT / "packaging/kubernetes/migrate.py", DIRECTORY)
-    # The image and the plugin contain all of these; the Debian package contains only the Python packages.
-    debian, python = sbom.debian_packages(rootfs.debian_versions()), rootfs.python_versions()
-    (DIRECTORY / f"weavenet-{version}.cdx.json").write_text(sbom.document(version, platform.machine(), debian, python))
     sums = "".join(
         f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in sorted(DIRECTORY.iterdir())
     )
@@ -63,16 +62,25 @@ def main() -> int:
     return 0
 
 
-def _make_wheel() -> None:
+def make_wheel(destination: Path, architecture: Architecture) -> None:
     """Build the wheel from a copy, because setuptools would include leftovers of earlier builds in the checkout."""
-    print("release: building the wheel ...", flush=True)
+    print(f"release: building the wheel for {architecture.name} ...", flush=True)
     with tempfile.TemporaryDirectory() as directory:
-        for file in (*rootfs.project_files(), *(rootfs.ROOT / name for name in FOR_THE_WHEEL)):
+        for file in (*rootfs.project_files(architecture), *(rootfs.ROOT / name for name in FOR_THE_WHEEL)):
             debian_package.copy(file, directory / file.relative_to(rootfs.ROOT))
+        # The binaries use no C library and no Python API, so the tag names only the architecture.
+        Path(directory, "setup.cfg").write_text(f"[bdist_wheel]\nplat_name = linux_{architecture.machine}\n")
         pip = (sys.executable, "-m", "pip", "wheel", "--quiet", "--disable-pip-version-check", "--no-deps")
         # Only these variables pin the isolated build environment: the first in old versions of pip, the second in new.
         pins = dict.fromkeys(("PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"), (rootfs.ROOT / "constraints.txt").as_uri())
-        subprocess.run((*pip, f"--wheel-dir={DIRECTORY}", directory), env=os.environ | pins, check=True)
+        subprocess.run((*pip, f"--wheel-dir={destination}", directory), env=os.environ | pins, check=True)
+
+
+def _make_plugin(file: Path, architecture: Architecture) -> None:
+    with tempfile.TemporaryDirectory(dir=image.BUILD) as directory:
+        plugin = Path(directory, "plugin")
+        docker_plugin.build(plugin, docker_plugin.config(), architecture)
+        rootfs.pack(plugin, file)
 
 
 def _time_of_source() -> str:

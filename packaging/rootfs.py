@@ -1,12 +1,14 @@
 """Assembles the root file system of the agent's image: Debian packages, Python packages and this project.
 
 As for distroless images, Debian packages are downloaded and unpacked, without running their scripts. Python packages
-are copied from the virtual environment, so the image has the versions with which the tests ran. There is no shell and
-no package manager. The result is reproducible: sorted names, no timestamps, and unchecked hash-based bytecode.
+have the versions in the virtual environment, with which the tests ran. There is no shell and no package manager. The
+result is reproducible: sorted names, no timestamps, and unchecked hash-based bytecode. Only `try_out` runs programs of
+the tree, so the rest works for any architecture without emulation.
 """
 
 from __future__ import annotations
 
+import functools
 import re
 import shutil
 import subprocess
@@ -16,10 +18,14 @@ import tomllib
 from importlib.metadata import distribution
 from pathlib import Path
 
+import wheels
+from architectures import Architecture
 from pip._vendor.packaging.requirements import Requirement
+from pip._vendor.packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[1]
-ARCHIVES = ROOT / "build" / "apt"
+APT = ROOT / "build" / "apt"
+WHEELS = ROOT / "build" / "wheels"
 UNIT = ROOT / "packaging" / "weave.service"
 """For hosts on which `weave.sh` unpacks the image."""
 SOURCES = ("crdt", "core", "datapath", "adapters")
@@ -62,44 +68,40 @@ MODULES = (
 """The modules of the agent and its helper processes, which are test-imported in the finished tree."""
 
 
-def debian_versions() -> list[str]:
+def debian_versions(architecture: Architecture) -> list[str]:
     """Return `NAME=VERSION` of all required Debian packages. Raises: CalledProcessError."""
-    try:
-        output = _apt("--simulate")
-    except subprocess.CalledProcessError:
-        # A fresh machine has no lists yet.
-        subprocess.run(("apt-get", "update", "-qq"), check=True)
-        output = _apt("--simulate")
-    packages = re.findall(r"^Inst (\S+) \((\S+) ", output, re.M)
+    packages = re.findall(r"^Inst (\S+) \((\S+) ", _apt_install(architecture, "--simulate"), re.M)
     return sorted(f"{name}={version}" for name, version in packages if not UNWANTED_PACKAGES.fullmatch(name))
 
 
+def debian_records(architecture: Architecture) -> list[str]:
+    """Return the control fields of all required Debian packages. Raises: CalledProcessError."""
+    command = ("apt-cache", *_apt_options(architecture), "show", *debian_versions(architecture))
+    return subprocess.check_output(command, text=True).strip().split("\n\n")
+
+
 def python_versions() -> dict[str, str]:
-    """Return the version of every Python package that the project needs, by name."""
+    """Return the version of every Python package that the project needs, by normalised name."""
     needed = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     versions: dict[str, str] = {}
     while needed:
         requirement = Requirement(needed.pop())
-        if requirement.name in versions or (requirement.marker and not requirement.marker.evaluate({"extra": ""})):
+        name = canonicalize_name(requirement.name)
+        if name in versions or (requirement.marker and not requirement.marker.evaluate({"extra": ""})):
             continue
-        installed = distribution(requirement.name)
-        versions[requirement.name] = installed.version
+        installed = distribution(name)
+        versions[name] = installed.version
         needed += installed.requires or []
     return dict(sorted(versions.items()))
 
 
-def make_base(tree: Path) -> None:
+def make_base(tree: Path, architecture: Architecture) -> None:
     """Fill a directory with Debian's programs and the Python packages. Raises: CalledProcessError, OSError."""
     if sys.version_info[:2] != PYTHON:
         raise SystemExit(f"image: requires Debian 12's Python 3.11, but this is {sys.version.split()[0]}")
-    try:
-        _apt("--download-only")
-    except subprocess.CalledProcessError:
-        # The package lists are stale, and the mirror no longer has these versions.
-        subprocess.run(("apt-get", "update", "-qq"), check=True)
-        _apt("--download-only")
-    for name, _, version in (spec.partition("=") for spec in debian_versions()):
-        (package,) = ARCHIVES.glob(f"{name}_{version.replace(':', '%3a')}_*.deb")
+    _apt_install(architecture, "--download-only")
+    for name, _, version in (spec.partition("=") for spec in debian_versions(architecture)):
+        (package,) = (APT / architecture.name).glob(f"{name}_{version.replace(':', '%3a')}_*.deb")
         subprocess.run(("dpkg-deb", "--extract", package, tree), check=True)
     for pattern in UNWANTED_FILES:
         for path in tree.glob(pattern):
@@ -111,16 +113,16 @@ def make_base(tree: Path) -> None:
     for file, text in FILES.items():
         (tree / file).write_text(text)
     (tree / "usr/bin/weave").chmod(0o755)
-    for name in python_versions():
-        _copy_distribution(name, tree / SITE)
+    for wheel in wheels.download(python_versions(), ".".join(map(str, PYTHON)), architecture, WHEELS):
+        wheels.unpack(wheel, tree / SITE)
     libraries = [path for path in (tree / SITE).rglob("*.so*") if path.is_file()]
     subprocess.run(("llvm-strip", "--strip-unneeded", *libraries), check=True)
     _compile(tree / "usr/lib", tree)
 
 
-def make_application(tree: Path) -> None:
+def make_application(tree: Path, architecture: Architecture) -> None:
     """Fill a directory with this project's files."""
-    for file in sources():
+    for file in sources(architecture):
         target = tree / SITE / file.relative_to(ROOT)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(file, target)
@@ -129,22 +131,22 @@ def make_application(tree: Path) -> None:
     shutil.copy(UNIT, tree / "usr/lib/systemd/system")
 
 
-def sources() -> list[Path]:
+def sources(architecture: Architecture) -> list[Path]:
     """Return this project's files that an agent needs."""
-    paths = (path for name in SOURCES for path in (ROOT / name).rglob("*"))
+    paths = (path for name in SOURCES for path in (ROOT / name).rglob("*") if architecture.needs(path))
     return sorted(
         path for path in paths if path.is_file() and path.suffix in SUFFIXES and "__pycache__" not in str(path)
     )
 
 
-def project_files() -> list[Path]:
-    """Return all files that `pip install` would install: modules, and data as `pyproject.toml` names it."""
+def project_files(architecture: Architecture) -> list[Path]:
+    """Return the modules, and the data that `pyproject.toml` names, without binaries for other architectures."""
     options = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
     directories = [pattern.rstrip("*") for pattern in options["packages"]["find"]["include"]]
     paths = {path for directory in directories for path in (ROOT / directory).rglob("*.py")}
     for directory, patterns in options["package-data"].items():
         paths.update(path for pattern in patterns for path in (ROOT / directory).glob(pattern) if path.is_file())
-    return sorted(paths)
+    return sorted(filter(architecture.needs, paths))
 
 
 def pack(tree: Path, file: Path) -> None:
@@ -154,9 +156,15 @@ def pack(tree: Path, file: Path) -> None:
             tar.add(path, str(path.relative_to(tree)), recursive=False, filter=_normalised)
 
 
-def try_out(tree: Path) -> None:
-    """Check that the agent's modules and nft can run in the tree. Raises: CalledProcessError."""
+def try_out(tree: Path, architecture: Architecture) -> None:
+    """Check that the agent's modules and nft can run in a scratch copy of the tree. Raises: CalledProcessError."""
     enter = ("unshare", "--map-root-user", "--root", str(tree))
+    if not architecture.is_native:
+        emulator = f"qemu-{architecture.machine}-static"
+        if (path := shutil.which(emulator)) is None:
+            raise SystemExit(f"image: {emulator} is needed to check the image; install qemu-user-static")
+        shutil.copy(path, tree)
+        enter += (f"/{emulator}",)
     code = "import " + ", ".join(MODULES)
     environment = {"PATH": "/usr/sbin:/usr/bin", "PYTHONDONTWRITEBYTECODE": "1"}
     subprocess.run((*enter, "/usr/bin/python3", "-P", "-c", code), check=True, env=environment)
@@ -172,32 +180,38 @@ def _normalised(member: tarfile.TarInfo) -> tarfile.TarInfo:
     return member
 
 
-def _apt(*args: str) -> str:
-    """Run apt-get for the packages as if none were installed; return its output."""
-    (ARCHIVES / "partial").mkdir(parents=True, exist_ok=True)
-    (ARCHIVES / "status").touch()
-    options = {
-        "Dir::State::status": ARCHIVES / "status",
-        "Dir::Cache::archives": ARCHIVES,
-        "APT::Install-Recommends": "false",
-        "APT::Sandbox::User": "root",
-        "Debug::NoLocking": "true",
-    }
-    flags = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
-    command = ("apt-get", "-qq", "-y", *flags, *args, "install", *PACKAGES)
-    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+def _apt_install(architecture: Architecture, action: str) -> str:
+    """Run `apt-get install` for the packages as if none were installed; return its output."""
+    apt_get = ("apt-get", "-qq", "-y", *_apt_options(architecture))
+    command = (*apt_get, action, "install", *PACKAGES)
+    try:
+        return subprocess.check_output(command, text=True)
+    except subprocess.CalledProcessError:
+        # A fresh machine has no package lists yet, and stale lists name versions that the mirror no longer has.
+        subprocess.run(("apt-get", "-qq", "update") if architecture.is_native else (*apt_get, "update"), check=True)
+        return subprocess.check_output(command, text=True)
 
 
-def _copy_distribution(name: str, site: Path) -> None:
-    installed = distribution(name)
-    for file in installed.files or ():
-        is_noise = file.parts[0] == ".." or "__pycache__" in file.parts or file.suffix in (".pyi", ".pyx", ".c", ".h")
-        is_record = file.parts[0].endswith(".dist-info") and not file.name.startswith(("METADATA", "LICENSE"))
-        if is_noise or is_record:
-            continue
-        target = site / file
-        target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(installed.locate_file(file), target)
+@functools.cache
+def _apt_options(architecture: Architecture) -> tuple[str, ...]:
+    """Return apt's options. Another architecture needs package lists of its own, which the first call updates."""
+    directory = APT / architecture.name
+    for name in ("partial", "lists/partial"):
+        (directory / name).mkdir(parents=True, exist_ok=True)
+    (directory / "status").touch()
+    options = (
+        *(f"-oDir::State::status={directory}/status", f"-oDir::Cache::archives={directory}"),
+        *("-oAPT::Install-Recommends=false", "-oAPT::Sandbox::User=root", "-oDebug::NoLocking=true"),
+    )
+    if not architecture.is_native:
+        options += (
+            *(f"-oAPT::Architecture={architecture.name}", f"-oAPT::Architectures={architecture.name}"),
+            f"-oDir::State::lists={directory}/lists",
+            *(f"-oDir::Cache::pkgcache={directory}/lists.bin", "-oDir::Cache::srcpkgcache="),
+            *("-oAcquire::Languages=none", "-oAcquire::IndexTargets::deb::DEP-11::DefaultEnabled=false"),
+        )
+        subprocess.run(("apt-get", "-qq", *options, "update"), check=True)
+    return options
 
 
 def _compile(directory: Path, tree: Path) -> None:

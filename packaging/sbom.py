@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from email.parser import HeaderParser
 from urllib.parse import quote
+
+import rootfs
+from architectures import Architecture
 
 DEBIAN_RELEASE = "12"
 DEBIAN_VERSION = re.compile(r"(?:(?P<Epoch>\d+):)?(?P<Version>.+?)(?:-(?P<Release>[^-]+))?")
@@ -31,11 +33,27 @@ class DebianPackage:
     source_version: str
 
 
-def debian_packages(specs: Sequence[str]) -> list[DebianPackage]:
-    """Look up packages, given as `NAME=VERSION`, in apt's lists. Raises: CalledProcessError."""
-    records = subprocess.check_output(("apt-cache", "show", *specs), text=True).strip().split("\n\n")
-    packages = {f"{package.name}={package.version}": package for package in map(parse_record, records)}
-    return [packages[spec] for spec in specs]
+def of_release(version: str, architecture: Architecture) -> str:
+    """Return the validated SBOM of an architecture's files. Raises: CalledProcessError, ValueError.
+
+    The image and the plugin contain all of its components; the Debian package contains only the Python packages.
+    """
+    # apt prints a record for each source that offers a package.
+    packages = {package.name: package for package in map(parse_record, rootfs.debian_records(architecture))}
+    debian = [packages[name] for name in sorted(packages)]
+    text = document(version, architecture.machine, debian, rootfs.python_versions())
+    validate(text)
+    return text
+
+
+def validate(text: str) -> None:
+    """Check a document against the official schema. Raises: ValueError."""
+    # Only the `dev` extra has this library.
+    from cyclonedx.schema import SchemaVersion
+    from cyclonedx.validation.json import JsonStrictValidator
+
+    if error := JsonStrictValidator(SchemaVersion.V1_5).validate_str(text):
+        raise ValueError(f"the SBOM is not valid CycloneDX 1.5: {error}")
 
 
 def parse_record(text: str) -> DebianPackage:

@@ -25,7 +25,15 @@ if [ "${1:-}" != install ]; then
     exec "$root/usr/bin/python3" -P "$root/usr/bin/weave.py" "$@"
 fi
 
-image=${2:-$(dirname "$0")/weave-$version.tar}
+case $(uname -m) in
+x86_64) architecture=amd64 ;;
+aarch64) architecture=arm64 ;;
+*) fail "there is no image for this machine, $(uname -m); weavenet requires a 64-bit x86 or Arm system" ;;
+esac
+# `make image` builds for one architecture, and leaves it out of the name.
+image=$(dirname "$0")/weave-$version.tar
+[ -e "$image" ] && [ ! -e "${image%.tar}-$architecture.tar" ] || image=${image%.tar}-$architecture.tar
+image=${2:-$image}
 [ "$(id -u)" = 0 ] || fail "only root can install; try 'sudo sh $0 install'"
 command -v tar >/dev/null || fail "the program tar is missing; install it first"
 tar -xOf "$image" manifest.json | grep -qF "weave:$version\"" ||
@@ -42,7 +50,7 @@ for layer in base application; do
 done
 libraries=lib/$(uname -m)-linux-gnu
 loader=$(echo "$root.new/$libraries"/ld-linux*)
-[ -x "$loader" ] || fail "$image is not for this machine, $(uname -m)"
+[ -x "$loader" ] || fail "$image is for another architecture; download weave-$version-$architecture.tar"
 wrap usr/bin/python3 usr/bin/python3.11
 wrap tools/nft usr/sbin/nft
 mv "$root.new/usr/bin/weave" "$root.new/usr/bin/weave.py"

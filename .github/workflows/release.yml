@@ -13,7 +13,7 @@ jobs:
 
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 60
     container:
       image: debian:12
       # The build tries out the image in a user namespace.
@@ -49,12 +49,14 @@ jobs:
         with:
           name: release
           path: release
-      - name: Push the image, and pin it in the manifest
+      - name: Push the images under one name, and pin it in the manifest
         run: |
           version=${GITHUB_REF_NAME#v}
           image=ghcr.io/${GITHUB_REPOSITORY,,}:$version
-          echo "$GH_TOKEN" | skopeo login --username "$GITHUB_ACTOR" --password-stdin ghcr.io
-          skopeo copy --digestfile digest "docker-archive:release/weave-$version.tar" "docker://$image"
+          echo "$GH_TOKEN" | podman login --username "$GITHUB_ACTOR" --password-stdin ghcr.io
+          podman manifest create images
+          for file in release/weave-"$version"-*.tar; do podman manifest add images "docker-archive:$file"; done
+          podman manifest push --all --digestfile digest images "docker://$image"
           python3 packaging/kubernetes/pin_image.py release "$image@$(cat digest)"
         env:
           GH_TOKEN: ${{ github.token }}

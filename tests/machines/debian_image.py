@@ -1,7 +1,8 @@
 """Disk images of whole Debian systems, with Debian's kernel, systemd, AppArmor and Docker.
 
-`mmdebstrap` builds an image from the mirror that this machine's apt uses. It takes some minutes, so images stay in the
-download cache. An image has no hostname, address or SSH key for root: `virtual_machine.py` adds them to each copy.
+`mmdebstrap` builds an image from the mirror that this machine's apt uses. It takes some minutes, and longer for arm64,
+whose maintainer scripts run under emulation, so images stay in the download cache. An image has no hostname, address or
+SSH key for root: `virtual_machine.py` adds them to each copy.
 """
 
 from __future__ import annotations
@@ -11,14 +12,26 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from architectures import AMD64, ARM64, Architecture
+
 from tests.support import debian_root
 from tests.support import download_cache as cache
 
 PACKAGES = (
-    *("linux-image-amd64", "apparmor", "dbus", "libpam-systemd", "systemd-timesyncd", "ifupdown", "openssh-server"),
+    *("apparmor", "dbus", "libpam-systemd", "systemd-timesyncd", "ifupdown", "openssh-server"),
     *("busybox-static", "curl", "docker.io", "iproute2", "nftables", "python3", "tcpdump"),
 )
+KERNELS = {AMD64: "linux-image-amd64", ARM64: "linux-image-cloud-arm64"}
+"""The cloud kernel has far fewer modules to unpack under emulation."""
+WITH_EMULATOR = """
+set -e
+mount -t binfmt_misc binfmt_misc /proc/sys/fs/binfmt_misc
+[ -e /proc/sys/fs/binfmt_misc/qemu-$0 ] || cat /usr/lib/binfmt.d/qemu-$0.conf >/proc/sys/fs/binfmt_misc/register
+exec "$@"
+"""
+"""Registers the emulator of qemu-user-static, as systemd does at boot; a container has no systemd."""
 DISK_SIZE = "6G"
+BUILD_TIMEOUT_S = 3_600
 SMALL_INITRAMFS = """
 mkdir -p "$1/etc/initramfs-tools/conf.d" "$1/usr/share/initramfs-tools/modules.d"
 echo MODULES=list >"$1/etc/initramfs-tools/conf.d/virtio"
@@ -45,24 +58,28 @@ class Image:
     disk: Path
     kernel: Path
     initramfs: Path
+    architecture: Architecture
 
 
-def debian_image(suite: str, extra_packages: tuple[str, ...] = ()) -> Image:
+def debian_image(suite: str, extra_packages: tuple[str, ...] = (), *, architecture: Architecture = AMD64) -> Image:
     """Return the image of a suite such as `bookworm`, building it if necessary. Raises: UnavailableError."""
     # Since Debian 13 the Docker client is a separate package.
-    packages = (*PACKAGES, *extra_packages, *(() if suite == "bookworm" else ("docker-cli",)))
+    packages = (KERNELS[architecture], *PACKAGES, *extra_packages, *(() if suite == "bookworm" else ("docker-cli",)))
     name = f"{suite}-machine-{cache.key_of(packages)}"
+    build = partial(_build, suite, packages, architecture)
     with cache.locked(name):
-        directory = cache.newest(name, (SMALL_INITRAMFS, CONFIGURE, DISK_SIZE), partial(_build, suite, packages))
-    return Image(directory / "disk", directory / "vmlinuz", directory / "initrd.img")
+        directory = cache.newest(name, (SMALL_INITRAMFS, CONFIGURE, DISK_SIZE), build)
+    return Image(directory / "disk", directory / "vmlinuz", directory / "initrd.img", architecture)
 
 
-def _build(suite: str, packages: tuple[str, ...], directory: Path) -> None:
-    root, what = directory / "root", f"the disk image of Debian {suite}"
+def _build(suite: str, packages: tuple[str, ...], architecture: Architecture, directory: Path) -> None:
+    root, what = directory / "root", f"the disk image of Debian {suite} for {architecture.name}"
     options = ("--mode=root", "--variant=important", "--dpkgopt=force-unsafe-io", f"--include={','.join(packages)}")
-    hook = f"--essential-hook={SMALL_INITRAMFS}"
+    options += (f"--architectures={architecture.name}", "--skip=check/qemu", f"--essential-hook={SMALL_INITRAMFS}")
+    emulator = () if architecture.is_native else ("sh", "-c", WITH_EMULATOR, architecture.machine)
     # In a private mount namespace, an interrupted build leaves no /dev or /proc mounted inside the cache.
-    cache.run("unshare", "--mount", "mmdebstrap", *options, hook, suite, root, debian_root.mirror(), what=what)
+    command = ("unshare", "--mount", *emulator, "mmdebstrap", *options, suite, root, debian_root.mirror())
+    cache.run(*command, what=what, timeout_s=BUILD_TIMEOUT_S)
     cache.run("sh", "-c", CONFIGURE, "sh", root, what=what)
     for name in ("vmlinuz", "initrd.img"):
         (file,) = (root / "boot").glob(f"{name}-*")

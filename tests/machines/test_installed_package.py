@@ -5,18 +5,23 @@ These are the only tests with a distribution's kernel and modules, AppArmor, and
 
 from __future__ import annotations
 
-import re
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import debian_package
 import pytest
+from architectures import AMD64
 
+from tests.machines.checks import (
+    Hosts,
+    count_packets,
+    join_command,
+    start_web_servers,
+    wait_for_encrypted_traffic,
+    wait_for_output,
+)
 from tests.machines.debian_image import debian_image
-from tests.machines.virtual_machine import PAGE, VirtualMachine, virtual_machines, why_unavailable
-from tests.support.timeouts import EMULATION_TIMEOUT_S
-from tests.support.waiting import eventually
+from tests.machines.virtual_machine import PAGE, virtual_machines, why_unavailable
 
 WHY_NOT = why_unavailable()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)
@@ -26,13 +31,12 @@ INSTALL = "apt update && apt install -y ./weavenet_*.deb docker.io"
 LAUNCH = "weave launch --secure"
 RUN_WEB = "docker run -d --net=weave --name web nginx"
 PING_WEB = "docker run --rm --net=weave alpine ping -c 3 web"
-Hosts = tuple[VirtualMachine, ...]
 
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     """Two machines on which README's commands have installed the package, launched a network and started `web`."""
-    package = debian_package.build(tmp_path_factory.mktemp("package"))
+    package = debian_package.build(tmp_path_factory.mktemp("package"), AMD64)
     with virtual_machines(debian_image("bookworm"), debian_image("trixie")) as machines:
         for machine in machines:
             machine.import_stand_in_images()
@@ -41,41 +45,14 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         host1, host2 = machines
         output = host1.run(f"{LAUNCH} 2>&1")
         host1.run(RUN_WEB)
-        join = re.search(r"weave launch --join weave1-\S+", output)
-        assert join is not None, f"the launch printed no command to join with:\n{output}"
-        host2.run(join[0])
+        host2.run(join_command(output))
         yield machines
 
 
 @pytest.fixture(scope="module")
 def services(hosts: Hosts) -> None:
     """A web server on each host, `on-host1` and `on-host2`, that Docker restarts after a reboot."""
-    for host in hosts:
-        host.run(f"docker $(weave config) run -d --restart=always --name on-{host.name} nginx")
-
-
-def wait_for_output(host: VirtualMachine, script: str, pattern: str) -> None:
-    """Repeat a command until its output matches; a failure shows the agent's status and log."""
-    try:
-        eventually(
-            lambda: re.search(pattern, host.try_run(script).stdout), repr(pattern), timeout_s=EMULATION_TIMEOUT_S
-        )
-    except AssertionError as error:
-        details = host.try_run(f"exec 2>&1; {script}; docker ps -a; weave status; journalctl -n 60 -u weave -u docker")
-        raise AssertionError(f"{host.name}: {script}: {error}\n{details.stdout}") from None
-
-
-def wait_for_encrypted_traffic(hosts: Hosts) -> None:
-    """Wait until both hosts use the kernel datapath with encryption, and their containers reach each other by name."""
-    for host, other in (hosts, reversed(hosts)):
-        wait_for_output(host, "weave status connections", r"established +encrypted +fastdp")
-        wait_for_output(host, f"docker exec on-{host.name} wget -qO- http://on-{other.name}/", PAGE)
-
-
-def count_packets(capture: Path, expression: str) -> int:
-    with capture.open("rb") as file:
-        command = ("tcpdump", "-nn", "-r", "-", expression)
-        return len(subprocess.run(command, stdin=file, capture_output=True, check=True).stdout.splitlines())
+    start_web_servers(hosts)
 
 
 @pytest.mark.parametrize("command", [INSTALL, LAUNCH, RUN_WEB, PING_WEB])

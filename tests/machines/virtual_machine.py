@@ -4,7 +4,7 @@
         host1.run("ping -c1 host2")
 
 Machine N is `hostN` at 192.0.2.N. Commands run as root over SSH. QEMU emulates the CPU, which works everywhere;
-`WEAVE_QEMU_ACCEL=kvm` is much faster where KVM is available.
+`WEAVE_QEMU_ACCEL=kvm` is much faster for x86-64 machines where KVM is available.
 """
 
 from __future__ import annotations
@@ -18,16 +18,27 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from architectures import AMD64, ARM64
+
 from tests.machines.debian_image import Image
 from tests.support.timeouts import EMULATION_TIMEOUT_S
 from tests.support.waiting import eventually
 
-PROGRAMS = ("qemu-system-x86_64", "mmdebstrap", "mke2fs", "debugfs", "ssh", "ssh-keygen", "systemctl", "tcpdump")
-ACCELERATOR = os.environ.get("WEAVE_QEMU_ACCEL", "tcg,tb-size=1024")
+PROGRAMS = (
+    *("qemu-system-x86_64", "qemu-system-aarch64", "qemu-aarch64-static"),
+    *("mmdebstrap", "mke2fs", "debugfs", "ssh", "ssh-keygen", "systemctl", "tcpdump"),
+)
+EMULATION = "tcg,tb-size=1024"
+QEMU = {
+    AMD64: ("qemu-system-x86_64", "-accel", os.environ.get("WEAVE_QEMU_ACCEL", EMULATION), "-cpu", "Westmere"),
+    # The CPU of a Raspberry Pi 4. Later ones have pointer authentication, which is slow to emulate.
+    ARM64: ("qemu-system-aarch64", "-accel", EMULATION, "-machine", "virt", "-cpu", "cortex-a72"),
+}
+CONSOLES = {AMD64: "ttyS0", ARM64: "ttyAMA0"}
 GATEWAY = "192.0.2.254"
 """The bridge. It is the guests' default route and DNS server, and neither forwards nor resolves."""
 MACHINES_MAX = 9
-KERNEL_OPTIONS = "root=/dev/vda ro console=ttyS0 quiet net.ifnames=0 mitigations=off"
+KERNEL_OPTIONS = "root=/dev/vda ro quiet net.ifnames=0 mitigations=off"
 SSH_OPTIONS = (
     *("BatchMode=yes", "IdentitiesOnly=yes", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null"),
     *("LogLevel=ERROR", "ConnectTimeout=60", "ServerAliveInterval=15", "ServerAliveCountMax=12"),
@@ -140,11 +151,13 @@ class VirtualMachine:
 
     def power_on(self) -> None:
         """Start QEMU without waiting for the boot, so that several machines can boot at once."""
+        architecture = self._image.architecture
+        kernel_options = f"{KERNEL_OPTIONS} console={CONSOLES[architecture]}"
         # fmt: off
         qemu = (
-            "qemu-system-x86_64", "-accel", ACCELERATOR, "-cpu", "Westmere", "-smp", "1", "-m", "2G",
+            *QEMU[architecture], "-smp", "1", "-m", "2G",
             "-nodefaults", "-display", "none", "-serial", "stdio", "-device", "virtio-rng-pci",
-            "-kernel", self._image.kernel, "-initrd", self._image.initramfs, "-append", KERNEL_OPTIONS,
+            "-kernel", self._image.kernel, "-initrd", self._image.initramfs, "-append", kernel_options,
             "-drive", f"file={self._directory / 'disk'},format=raw,if=virtio",
             "-netdev", f"tap,id=nic,ifname={self._tap},script=no,downscript=no",
             "-device", f"virtio-net-pci,netdev=nic,mac={self._mac},romfile=",

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import debian_package
 import pytest
+from architectures import AMD64
 
 from tests.machines.debian_image import debian_image
 from tests.machines.virtual_machine import virtual_machines, why_unavailable
@@ -26,7 +27,7 @@ FASTDP = r"established encrypted +fastdp"
 
 
 def test_live_migration_from_weave_net_fastdp_with_ipsec(tmp_path: Path) -> None:
-    package, image = debian_package.build(tmp_path), debian_image("bookworm")
+    package, image = debian_package.build(tmp_path, AMD64), debian_image("bookworm")
     with virtual_machines(image, image) as hosts:
         host1, host2 = hosts
         network = Network(hosts, "/usr/bin/weave", EMULATION_TIMEOUT_S / 3)

@@ -11,6 +11,7 @@ from pathlib import Path
 import debian_package
 import image
 import pytest
+from architectures import native
 
 from tests.support import debian_root
 from tests.support import download_cache as cache
@@ -45,13 +46,13 @@ def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
     version = image.project_version()
     with cache.locked("wheels"):
         try:
-            debian_package.fill(tree, cache.folder() / "wheels")
+            debian_package.fill(tree, cache.folder() / "wheels", native())
         except subprocess.CalledProcessError as error:
             pytest.skip(f"THE DEBIAN PACKAGE IS NOT TESTED: {error}")
-    first = debian_package.pack(tree, version, directory, level=1)
+    first = debian_package.pack(tree, version, directory, native(), level=1)
     module = tree / debian_package.SITE / "core" / "version.py"
     module.write_text(module.read_text().replace(f'"{version}"', f'"{NEXT}"'))
-    second = debian_package.pack(tree, NEXT, directory, level=1)
+    second = debian_package.pack(tree, NEXT, directory, native(), level=1)
     shutil.rmtree(tree)
     return first, second
 
@@ -96,6 +97,9 @@ def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, pa
     apt(host, "install", first)
     host("weave", "launch", "--ipalloc-init", "consensus=1")
     address = host("weave", "expose")
+    assert host("dpkg", "--verify", "weavenet") == ""
+    host("sh", "-c", "echo >>/usr/share/doc/weavenet/copyright")
+    assert host("dpkg", "--verify", "weavenet").split() == ["??5??????", "/usr/share/doc/weavenet/copyright"]
     assert f"{image.project_version()} -> {NEXT}" in apt(host, "install", second)
     assert NEXT in host("weave", "version")
     assert address.partition("/")[0] in host("weave", "ps", "weave:expose")

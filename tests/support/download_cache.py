@@ -86,16 +86,16 @@ def is_recent(path: Path) -> bool:
     return path.exists() and time.time() - path.stat().st_mtime < LATEST_AGE_MAX_S
 
 
-def run(*args: str | Path, what: str) -> str:
+def run(*args: str | Path, what: str, timeout_s: int = DOWNLOAD_TIMEOUT_S) -> str:
     """Run a command that downloads or unpacks, and return its output. Raises: UnavailableError about `what`."""
     try:
         result = subprocess.run(
-            args, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DOWNLOAD_TIMEOUT_S, check=True
+            args, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout_s, check=True
         )
     except FileNotFoundError as error:
         raise UnavailableError(f"{what}: {args[0]} is not installed") from error
     except subprocess.TimeoutExpired as error:
-        raise UnavailableError(f"{what}: {args[0]} took longer than {DOWNLOAD_TIMEOUT_S} s") from error
+        raise UnavailableError(f"{what}: {args[0]} took longer than {timeout_s} s") from error
     except subprocess.CalledProcessError as error:
         lines = [line for line in f"{error.stdout}\n{error.stderr}".splitlines() if line.strip()]
         raise UnavailableError(f"{what}: {' / '.join(lines[-3:])}") from error

@@ -1,0 +1,84 @@
+"""Checks the files in build/release. `make test-release` builds them, and then runs this file."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import subprocess
+import tarfile
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from architectures import AMD64, ARCHITECTURES, ARM64, Architecture
+from release import DIRECTORY
+
+from core.version import VERSION
+
+ELF_MACHINES = {AMD64: 62, ARM64: 183}
+ELF_MACHINE_BPF = 247
+PER_ARCHITECTURE = (
+    "weave-{version}-{name}.tar",
+    "net-plugin-{version}-{name}.tar",
+    "weavenet_{version}_{name}.deb",
+    "weavenet-{version}-py3-none-linux_{machine}.whl",
+)
+SBOM = "weavenet-{version}-{name}.cdx.json"
+each_architecture = pytest.mark.parametrize("architecture", ARCHITECTURES, ids=lambda each: each.name)
+
+
+def released(pattern: str, architecture: Architecture) -> Path:
+    return DIRECTORY / pattern.format(version=VERSION, name=architecture.name, machine=architecture.machine)
+
+
+def contents(archive: Path) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the data of each regular file in a release file."""
+    if archive.suffix == ".whl":
+        with zipfile.ZipFile(archive) as wheel:
+            yield from ((name, wheel.read(name)) for name in wheel.namelist())
+    elif archive.suffix == ".deb":
+        yield from tar_contents(subprocess.check_output(("dpkg-deb", "--fsys-tarfile", archive)))
+    else:
+        yield from tar_contents(archive.read_bytes())
+
+
+def tar_contents(archive: bytes) -> Iterator[tuple[str, bytes]]:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        for member in filter(tarfile.TarInfo.isfile, tar):
+            data = tar.extractfile(member).read()
+            yield from tar_contents(data) if member.name.endswith("/layer.tar") else [(member.name, data)]
+
+
+@each_architecture
+@pytest.mark.parametrize("pattern", PER_ARCHITECTURE)
+def test_each_file_has_the_binaries_of_its_architecture_and_no_others(pattern: str, architecture: Architecture) -> None:
+    files = contents(released(pattern, architecture))
+    machines = {name: int.from_bytes(data[18:20], "little") for name, data in files if data.startswith(b"\x7fELF")}
+    allowed = (ELF_MACHINES[architecture], ELF_MACHINE_BPF)
+    assert [name for name, machine in machines.items() if machine not in allowed] == []
+    own = {f"{name}-{architecture.machine}" for name in ("weave-net", "wait", "no-wait", "ordinary_frames")}
+    assert own <= {Path(name).name for name in machines}
+
+
+@each_architecture
+def test_the_image_and_the_sbom_name_their_architecture(architecture: Architecture) -> None:
+    files = dict(contents(released(PER_ARCHITECTURE[0], architecture)))
+    (manifest,) = json.loads(files["manifest.json"])
+    assert json.loads(files[manifest["Config"]])["architecture"] == architecture.name
+    components = json.loads(released(SBOM, architecture).read_text())["components"]
+    (libc,) = (component for component in components if component["name"] == "libc6")
+    assert f"arch={architecture.name}&" in libc["purl"]
+
+
+def test_one_apt_index_lists_all_architectures() -> None:
+    assert "Architectures: amd64 arm64\n" in (DIRECTORY / "Release").read_text()
+    for architecture in ARCHITECTURES:
+        assert f"Filename: {released(PER_ARCHITECTURE[2], architecture).name}\n" in (DIRECTORY / "Packages").read_text()
+
+
+def test_the_checksums_cover_every_file() -> None:
+    sums = {name: digest for digest, name in map(str.split, (DIRECTORY / "SHA256SUMS").read_text().splitlines())}
+    files = (file for file in DIRECTORY.iterdir() if file.name != "SHA256SUMS")
+    assert sums == {file.name: hashlib.sha256(file.read_bytes()).hexdigest() for file in files}
