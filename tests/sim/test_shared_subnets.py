@@ -8,6 +8,7 @@ import pytest
 
 from core.effects import Dial
 from core.events import Connect, Forget, UnderlayChanged
+from core.facts.types import ForgottenRecord
 from core.health.diagnostic import INFO, WARNING
 from core.health.problems import Problem
 from core.replica import Replica
@@ -210,6 +211,15 @@ def test_forgotten_address_is_not_dialled_by_either_host(after_ms: int) -> None:
     network.wait(300_000)
     assert dials(network, ANN, BOB) == dials(network, BOB, ANN) == []
     assert reports(network, ANN) == []
+
+
+def test_relaunch_without_a_peers_lan_address_still_uses_the_lan() -> None:
+    network = network_of((*HOME[:2], replace(HOME[2], targets=(VPS, ANN))))
+    network.wait(60_000)
+    reconfigure(network, BOB, targets=(address_of(VPS),))
+    network.wait(120_000)
+    assert not replica_of(network, BOB).facts.has(ForgottenRecord)
+    assert is_direct(network)
 
 
 def test_working_public_connection_is_kept_and_the_private_subnet_is_only_mentioned() -> None:

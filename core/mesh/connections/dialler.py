@@ -191,7 +191,7 @@ class Dialler(Component):
 
     def forget(self, request: RequestId, command: Forget) -> None:
         """Remove targets."""
-        self.remove_named(command.peers)
+        self.remove_named(command.peers, self._peers_on_subnets())
         self._release_separated()
         self._context.answer(request)
 
@@ -214,10 +214,9 @@ class Dialler(Component):
         self._identify_targets()
         self.dial_due()
 
-    def remove_named(self, targets: tuple[str, ...]) -> None:
-        """Stop dialling targets. Open connections are kept."""
-        context = self._context
-        by_address = (self._peers_on_subnets() if targets else {}) | self._peers_by_address()
+    def remove_named(self, targets: tuple[str, ...], known: dict[tuple[str, int], PeerName] | None = None) -> None:
+        """Stop dialling targets. Open connections are kept. `known` has the peers at further addresses."""
+        context, by_address = self._context, (known or {}) | self._peers_by_address()
         peers = {target: self._peer_at(target, by_address) for target in targets}
         self._keep_named(name for name in named_targets(context.facts) if name not in peers)
         for target in targets:
@@ -446,11 +445,12 @@ class Dialler(Component):
         }
 
     def _peers_on_subnets(self) -> dict[tuple[str, int], PeerName]:
-        """Return the peers by the addresses at which only `subnet_dialler` dials them."""
+        """Return the reachable peers by the addresses at which only `subnet_dialler` dials them."""
         facts, config = self._context.facts, self._context.config
         return {
             (target.host, target.port): peer
             for peer in facts.peers()
+            if self._context.network.reachable(peer)
             for target in dialable_targets(facts, config, peer)
             if not self.has_target(target)
         }
