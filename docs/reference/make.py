@@ -100,6 +100,13 @@ def _section(verb: str) -> str:
     return "\n\n".join(filter(None, parts))
 
 
+def metrics() -> str:
+    """Return `metrics.md`."""
+    from adapters.agent.http.metrics import reference_page
+
+    return reference_page()
+
+
 def man() -> str:
     """Return `weave.1`, the manual page, in the language of man(7)."""
     from adapters.command.help import description_of, synopsis_of
@@ -180,4 +187,5 @@ def _described(path: Path) -> dict[str, tuple[str, dict[str, str]]]:
 if __name__ == "__main__":
     (HERE / "facts.md").write_text(facts())
     (HERE / "cli.md").write_text(cli())
+    (HERE / "metrics.md").write_text(metrics())
     (HERE / "weave.1").write_text(man())

@@ -23,5 +23,6 @@ def make(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
 
 
 def test_the_reference_is_up_to_date(make: ModuleType) -> None:
-    for name, generate in (("facts.md", make.facts), ("cli.md", make.cli), ("weave.1", make.man)):
+    pages = {"facts.md": make.facts, "cli.md": make.cli, "metrics.md": make.metrics, "weave.1": make.man}
+    for name, generate in pages.items():
         assert (REFERENCE / name).read_text() == generate(), "run: python docs/reference/make.py"
