@@ -275,3 +275,8 @@ def test_at_and_why_read_the_history_file_if_no_agent_is_running(path: Path, mon
     assert history.why(["10.32.0.7"], agent_down).startswith("10.32.0.7 is held by db on bob\n")
     with pytest.raises(QueryFailed, match="in the future"):
         history.at(["2999-01-01", "status"], agent_down)
+    monkeypatch.setattr(history, "is_terminal", lambda: True)
+    assert history.at([str(DAY_MS // 1000 + 55), "why", "10.32.0.7"], agent_down).splitlines()[1:3] == [
+        "10.32.0.7 is not in use",
+        "  ann released it from web at 2023-11-14 22:14:10 UTC",
+    ]
