@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from adapters.command.host_list import Item
+from core.health.link_quality import LinkQuality, loss_text, round_trip_text
 
+EMPTY = "-"
 _HOST_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "HOST": lambda host: host["NickName"],
     "STATE": lambda host: f"via {host['Via']}" if host["Via"] else host["State"],
     "ADDRESS": lambda host: host["Address"],
     "TRANSPORT": lambda host: host["Transport"],
     "ENCRYPTED": lambda host: {True: "yes", False: "no", None: ""}[host["Encrypted"]],
+    "RTT": lambda host: round_trip_text(_quality(host)),
+    "LOSS": lambda host: loss_text(_quality(host)),
     "CONTAINERS": lambda host: str(len(host["Containers"])),
     "VERSION": lambda host: host["Version"],
     "KIND": lambda host: "ephemeral" if host.get("Ephemeral") else "",
@@ -41,10 +45,15 @@ def tables(hosts: Sequence[Item]) -> list[str]:
 
 def _table(columns: Mapping[str, Callable[[Item], str]], items: Sequence[Item]) -> list[str]:
     """Return a heading and a line for each item. Columns that are empty in all lines are left out."""
-    cells = {title: [cell(item) for item in items] for title, cell in columns.items()}
-    shown = [[title, *(text or "-" for text in texts)] for title, texts in cells.items() if any(texts)]
+    cells = {title: [cell(item) or EMPTY for item in items] for title, cell in columns.items()}
+    shown = [[title, *texts] for title, texts in cells.items() if any(text != EMPTY for text in texts)]
     widths = [max(map(len, column)) for column in shown]
     return ["  ".join(map(str.ljust, row, widths)) for row in zip(*shown, strict=True)]
+
+
+def _quality(host: Item) -> LinkQuality:
+    round_trip_ms = host.get("RoundTripMS")
+    return LinkQuality(None if round_trip_ms is None else round(1000 * round_trip_ms), host.get("Loss"))
 
 
 def _notes(host: Item) -> Iterator[str]:

@@ -8,6 +8,7 @@ from core.containers.index import by_holder, state_of
 from core.facts.index import FactIndex
 from core.facts.keys import read_attachment_key, read_retired_key
 from core.facts.types import AttachmentRecord, RetiredRecord
+from core.health.link_quality import LinkQuality
 from core.types import PeerName
 from core.views.status import Status
 from core.views.topology_map.container_names import HASH, ContainerNames
@@ -46,6 +47,7 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
                 "Transport": attributes.get("name", ""),
                 "Encrypted": attributes.get("encrypted"),
                 "Via": "" if via == name else nicknames.get(via, via),
+                **_quality(status.link_quality.get(name) or LinkQuality()),
                 "Containers": containers.get(name, []),
             }
         )
@@ -58,6 +60,11 @@ def public_part(items: list[Item]) -> list[Item]:
         host | {"Containers": [{key: item[key] for key in item if key != "State"} for item in host["Containers"]]}
         for host in items
     ]
+
+
+def _quality(quality: LinkQuality) -> Item:
+    round_trip_ms = None if quality.round_trip_us is None else quality.round_trip_us / 1000
+    return {"RoundTripMS": round_trip_ms, "Loss": quality.loss}
 
 
 def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:

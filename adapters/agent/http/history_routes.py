@@ -13,6 +13,7 @@ from adapters.agent.http import history_text
 from adapters.agent.http.history_text import QueryError
 from adapters.agent.http.request_scheduling import BackgroundWork, Busy
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
+from adapters.agent.status_reader import StatusReader
 from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.clock import now
 from adapters.shared.options.settings import Settings
@@ -27,7 +28,9 @@ WAITING_MAX = 16
 class HistoryRoutes(AgentPart):
     """The handlers for history queries, which share one worker thread."""
 
-    def __init__(self, settings: Settings, replica: Replica) -> None:
+    def __init__(self, settings: Settings, replica: Replica, status: StatusReader | None = None) -> None:
+        """`status` measures the links for `weave why HOST`."""
+        self._status = status
         self._settings = settings
         self._replica = replica
         self._worker = BackgroundWork("looking", WAITING_MAX)
@@ -47,12 +50,13 @@ class HistoryRoutes(AgentPart):
 
     async def _why(self, request: web.Request) -> web.Response:
         what, form = request.query.get("what", ""), request.query.get("format", "")
+        links = {} if self._status is None else await self._status.measure_links()
         # Fact streams are immutable, so the copy is a consistent snapshot for the worker thread.
         store, settings, now_ms = self._replica.store.copy(), self._settings, now().wall_ms
         history = settings.data / HISTORY_FILE if settings.history_size_max else None
 
         def query() -> str:
-            explanation = history_text.why(settings.config, history, now_ms, _streams(store), what)
+            explanation = history_text.why(settings.config, history, now_ms, _streams(store), what, links=links)
             return history_text.formatted(explanation, form)
 
         return await self.answer(query)

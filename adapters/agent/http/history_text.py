@@ -27,6 +27,7 @@ from core.kernel.plan import EXPOSED
 from core.types import utc_text
 from core.views.past_status import Past
 from core.views.status import Status
+from core.views.why.evidence import NO_LINKS, Links
 from core.views.why.explain import Explanation, explain, history_search_terms
 from core.views.why.history import HistoryFact
 from crdt.fact import Delta
@@ -94,7 +95,15 @@ def at(config: Config, history: Path, now_ms: int, when: str, what: str, argumen
     raise UnknownSection(f"unknown query '{what} {argument}'".rstrip())
 
 
-def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Delta] | None, what: str) -> Explanation:
+def why(
+    config: Config,
+    history: Path | None,
+    now_ms: int,
+    streams: Iterable[Delta] | None,
+    what: str,
+    *,
+    links: Links = NO_LINKS,
+) -> Explanation:
     """Answer `weave why WHAT` from `streams`, or else from the history's latest state. Raises: QueryError."""
     try:
         if streams is None:
@@ -109,7 +118,7 @@ def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Del
         except HistoryError as error:
             # The current facts can still be explained.
             history_error = str(error)
-        return explain(what, now, facts, history_error)
+        return explain(what, now, facts, history_error, links=links)
     except HistoryError as error:
         raise QueryError(str(error)) from None
 

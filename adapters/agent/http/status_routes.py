@@ -20,7 +20,7 @@ from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Handler, Route, routes_for
 from adapters.agent.status_reader import StatusReader
 from core.views.hosts import public_part
-from core.views.problem_list import list_problems
+from core.views.problem_list import list_notices, list_problems
 from core.views.status import Status
 
 if TYPE_CHECKING:
@@ -68,6 +68,7 @@ class StatusRoutes(AgentPart):
                 ("GET", "/version", self._show_version),
                 ("GET", "/peers", self._json_handler(report_excerpts.peers_json)),
                 ("GET", "/waiting", self._json_handler(report_excerpts.waiting_json)),
+                ("GET", "/notices", self._json_handler(_notices_json)),
                 ("GET", "/alarms", self._json_handler(report_excerpts.alarms_json)),
             ],
         )
@@ -166,12 +167,14 @@ class StatusRoutes(AgentPart):
         return web.json_response(text=text)
 
     async def _show_hosts(self, _request: web.Request) -> web.Response:
+        await self._status.measure_links()
         return web.json_response(self._status.hosts())
 
     async def _show_public_hosts(self, _request: web.Request) -> web.Response:
         return web.json_response(text=await self._public_hosts.get())
 
     async def _list_public_hosts(self) -> str:
+        await self._status.measure_links()
         return json.dumps(public_part(self._status.hosts()))
 
     async def _show_shared_names(self, _request: web.Request) -> web.Response:
@@ -179,3 +182,7 @@ class StatusRoutes(AgentPart):
 
     async def _show_holders(self, _request: web.Request) -> web.Response:
         return web.Response(text=holders_text((await self._status.snapshot()).status))
+
+
+def _notices_json(status: Status) -> str:
+    return json.dumps([asdict(notice) for notice in list_notices(status)])

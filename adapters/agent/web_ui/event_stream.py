@@ -34,6 +34,8 @@ REDRAW_S = 5.0
 """How often the map is recomputed if no fact has changed, because it also shows other state."""
 RATES_S = 1.0
 """How often the traffic counters of links are read."""
+QUALITY_S = 2.0
+"""How often the quality of links is sent. It is sent even if it has not changed, for the sake of new clients."""
 SHARE_MAX = 0.015
 """The fraction of one CPU that computing the map may use."""
 EVENTS_KEPT = 200
@@ -51,6 +53,9 @@ class TopologySource(Protocol):
 
     async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
         """Return for each link the bytes per second, out and in, since the last call."""
+
+    async def quality(self) -> Mapping[str, tuple[str, str]]:
+        """Return for each link of this host its round-trip time and its loss, as text."""
 
 
 @dataclass(eq=False, slots=True)
@@ -131,6 +136,7 @@ class EventStream:
             self._tasks = [
                 asyncio.create_task(keep_running("updating the web UI's topology map", self._watch)),
                 asyncio.create_task(keep_running("updating the web UI's traffic rates", self._poll_rates)),
+                asyncio.create_task(keep_running("updating the web UI's link quality", self._poll_quality)),
             ]
         client = Client(self._snapshot_event)
         self._clients[client] = None
@@ -192,6 +198,15 @@ class EventStream:
                 last_sent = rates
                 self._broadcast("rates", rates)
             await asyncio.sleep(RATES_S)
+
+    async def _poll_quality(self) -> None:
+        had_links = False
+        while True:
+            quality = await self._source.quality()
+            if quality or had_links:
+                self._broadcast("quality", quality)
+            had_links = bool(quality)
+            await asyncio.sleep(QUALITY_S)
 
     def _snapshot_event(self) -> bytes:
         """Return the event with a full snapshot. It is encoded once per version and shared by all clients."""

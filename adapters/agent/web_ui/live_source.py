@@ -1,4 +1,4 @@
-"""Computes the web UI's topology map from the running agent's state, and measures the throughput of its links."""
+"""Computes the web UI's topology map from the running agent's state, and measures its links."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ from dataclasses import dataclass
 
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.status_reader import StatusReader
+from core.health.link_quality import loss_text, round_trip_text
 from core.replica import Replica
 from core.types import PeerName
-from core.views.topology_map.build_snapshot import draw
+from core.views.topology_map.build_snapshot import draw, link_id
 from core.views.topology_map.rates import Traffic, rates
 from core.views.topology_map.snapshot import Section
 
@@ -50,3 +51,8 @@ class LiveSource:
         span_ms = now_ms - previous.at_ms
         me = PeerName(self._replica.facts.me.peer)
         return rates(previous.traffic, traffic, span_ms, me=me, numbers=short_ids, hops=hops)
+
+    async def quality(self) -> dict[str, tuple[str, str]]:
+        """Return the round-trip time and the loss of each link of this host, as text."""
+        me, links = self._replica.facts.me.peer, await self._status.measure_links()
+        return {link_id(me, peer): (round_trip_text(quality), loss_text(quality)) for peer, quality in links.items()}

@@ -9,13 +9,15 @@ display only. If a fact has no timestamp, the step shows when this host received
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
+from types import MappingProxyType
 from typing import Any, Generic, TypeVar, cast
 
 from core.facts.removed_peers import removed_peers
 from core.facts.types import NAMES, Body, parse
+from core.health.link_quality import LinkQuality
 from core.ipam.peer_names import PeerLabels
 from core.types import Address, PeerName, address_text, utc_text
 from core.views.past_status import Past
@@ -23,6 +25,9 @@ from core.views.why.history import HistoryFact
 from crdt.fact import Fact, Origin
 
 B = TypeVar("B", bound=Body)
+Links = Mapping[PeerName, LinkQuality]
+"""The measured quality of the links to this host's neighbours. It is known only for the present."""
+NO_LINKS: Links = MappingProxyType({})
 RECEIVED_LATE_MS = 2_000
 """If a fact took longer to arrive, or clocks differ by more, an explanation mentions it."""
 PEER_NAME = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
@@ -73,8 +78,9 @@ class ParsedFact(Generic[B]):
 class Evidence:
     """The facts of one host at one time, sorted for explanations."""
 
-    def __init__(self, past: Past, history: Iterable[HistoryFact], history_error: str) -> None:
+    def __init__(self, past: Past, history: Iterable[HistoryFact], history_error: str, links: Links = NO_LINKS) -> None:
         self.past = past
+        self.links = links
         self.me = past.context.me
         self.history_error = history_error
         """Why the history is unavailable; empty if it is available."""

@@ -33,7 +33,7 @@ from core.views.past_status import Past
 from core.views.why.address import address_steps, holder_names
 from core.views.why.dns_records import absolute, name_steps, names
 from core.views.why.docker_containers import docker_steps
-from core.views.why.evidence import Evidence, Step
+from core.views.why.evidence import NO_LINKS, Evidence, Links, Step
 from core.views.why.history import HistoryFact
 from core.views.why.peers import peer_steps
 from core.views.why.services import service_steps, services
@@ -99,13 +99,15 @@ def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
     return tuple(terms)
 
 
-def explain(what: str, past: Past, history: tuple[HistoryFact, ...], history_error: str = "") -> Explanation:
+def explain(
+    what: str, past: Past, history: tuple[HistoryFact, ...], history_error: str = "", *, links: Links = NO_LINKS
+) -> Explanation:
     """Explain a word. O(all facts).
 
     `history` holds the facts that the history found for `history_search_terms`; `history_error` explains why there are
     none.
     """
-    evidence = Evidence(past, history, history_error)
+    evidence = Evidence(past, history, history_error, links)
     meaning = _meaning(what, evidence)
     parts: list[tuple[str, str, tuple[Step, ...]]] = []
     if meaning.address is not None:

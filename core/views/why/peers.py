@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from core.facts.keys import fence_key, link_key, peer_key, read_link_key, retired_key
 from core.facts.types import FenceRecord, LinkRecord, PeerRecord, RetiredRecord, TakeoverRecord
+from core.health.link_quality import loss_text, round_trip_text
 from core.types import PeerName
 from core.views.why.evidence import Evidence, Step, cited
 from crdt.fact import Origin
@@ -45,6 +46,10 @@ def _route(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         yield Step(f"traffic to it is relayed through {evidence.of(hop)}", is_main=True)
     elif peer != evidence.me:
         yield Step("no route: there is no path of established links to it", is_main=True)
+    if hop is not None and (quality := evidence.links.get(hop)) is not None and quality.round_trip_us is not None:
+        loss = "" if quality.loss is None else f", loss {loss_text(quality)}"
+        text = f"link to {evidence.of(hop)}: round trip {round_trip_text(quality)}{loss}"
+        yield Step(text, depth=1, is_main=True)
 
 
 def _removed(evidence: Evidence, peer: PeerName) -> Iterator[Step]:

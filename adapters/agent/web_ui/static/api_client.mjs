@@ -2,7 +2,7 @@
 
 const AGAIN_MS = 3000;
 
-// Dispatches server-sent events to the callbacks `whole`, `change`, `rates` and `state`.
+// Dispatches server-sent events to the callbacks `whole`, `change`, `rates`, `quality` and `state`.
 export class Feed {
   constructor(callbacks) {
     this.callbacks = callbacks;
@@ -29,6 +29,7 @@ export class Feed {
       return undefined;
     });
     source.addEventListener("rates", (event) => this.callbacks.rates(JSON.parse(event.data)));
+    source.addEventListener("quality", (event) => this.callbacks.quality(JSON.parse(event.data)));
     source.addEventListener("error", () => {
       this.callbacks.state("lost", "the agent is not responding");
       // The browser reconnects by itself, unless the agent has rejected the request.

@@ -155,6 +155,9 @@ export class Details {
     const rate = this.model.rates[id];
     const notes = [TRANSPORTS[transportOf(link)].title];
     if (link.encrypted !== null) notes.push(link.encrypted ? "encrypted" : "unencrypted");
+    const [roundTrip, loss] = this.model.qualityOf(id);
+    if (roundTrip) notes.push(`${roundTrip} round trip`);
+    if (loss) notes.push(`${loss} loss`);
     if (rate) notes.push(`${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in`);
     return element("li", {}, swatch(transportOf(link)), " ", this.to("links", id, this.model.label(other), other), element("small", {}, notes.join(" · ")));
   }
@@ -213,6 +216,8 @@ export class Details {
         ["Fallback reason", item.why],
         ["Encryption", item.encrypted === null ? "known only on the two hosts" : item.encrypted ? "encrypted" : unencrypted(this.model.host)],
         ["MTU", item.mtu],
+        ["Round trip", this.model.qualityOf(key)[0]],
+        ["Loss", this.model.qualityOf(key)[1]],
         ["Rate", rate ? `${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : item.one === this.model.host.peer || item.two === this.model.host.peer ? "idle" : "known only on the two hosts"],
         ...ends,
       ]),

@@ -7,6 +7,7 @@ import { TRANSPORTS, bytesPerSecond, called, clock, inOrder, percent, transportO
 const ROWS_MAX = 300;
 const NAMES_MAX = 12; // in a cell
 const LONG = 20; // characters, from which a word of a cell may be broken
+const rankOf = (figure) => (figure ? parseFloat(figure) : -1);
 const yesNo = (value) => (value === null || value === undefined ? "" : value ? "yes" : "no");
 
 // The containers in a list of `peer\tcontainer`, or their number. Without a list, the policy restricts nothing.
@@ -37,6 +38,8 @@ const LISTS = [
     ["Transport", (item) => TRANSPORTS[transportOf(item)].title],
     ["State", (item) => item.state],
     ["Encrypted", (item) => yesNo(item.encrypted)],
+    ["Round trip", (item, key, model) => model.qualityOf(key)[0], (item, key, model) => rankOf(model.qualityOf(key)[0])],
+    ["Loss", (item, key, model) => model.qualityOf(key)[1], (item, key, model) => rankOf(model.qualityOf(key)[1])],
     ["Out", (item, key, model) => (model.rates[key] ? bytesPerSecond(model.rates[key][0]) : ""), (item, key, model) => (model.rates[key] || [0])[0]],
     ["In", (item, key, model) => (model.rates[key] ? bytesPerSecond(model.rates[key][1]) : ""), (item, key, model) => (model.rates[key] || [0, 0])[1]],
     ["Fallback reason", (item) => item.why],
@@ -176,7 +179,7 @@ export class Lists {
     if (!this.isVisible) return;
     const [section, title, columns] = LISTS[this.shown];
     // Sorting 30,000 rows takes most of a second: it is not repeated for each key of a search, or for new rates.
-    const basis = [this.model.containersOf, this.sorted, section === "links" && this.model.rates];
+    const basis = [this.model.containersOf, this.sorted, section === "links" && this.model.rates, section === "links" && this.model.quality];
     if (basis.some((one, index) => one !== this.made?.basis[index])) {
       const all = [...this.model.section(section)].map(([key, item]) => [key, columns.map(([, text]) => String(text(item, key, this.model))), item]);
       this.sort(all, section, columns);

@@ -132,6 +132,14 @@ new Feed({
     details.show(state.selected);
     lists.update();
   },
+  quality: (quality) => {
+    if (JSON.stringify(quality) === JSON.stringify(live.quality)) return;
+    live.quality = quality;
+    if (state.isPast) return;
+    model.quality = quality;
+    details.show(state.selected);
+    lists.update();
+  },
 });
 
 function showLive() {
@@ -146,6 +154,7 @@ function showPast(found) {
   if (time.atMs === null) return;
   model.load(found.picture, found.at_ms);
   model.rates = {};
+  model.quality = {};
   state.then = found;
   graph.update();
   if (!wanted.isSelected) follow();

@@ -9,8 +9,14 @@ export class Model {
   constructor() {
     this.sections = new Map();
     this.rates = {};
+    this.quality = {};
     this.atMs = 0;
     this.index();
+  }
+
+  // The round-trip time and the loss of a link; empty where they are unknown.
+  qualityOf(link) {
+    return (this.quality[link] || ["-", "-"]).map((text) => (text === "-" ? "" : text));
   }
 
   load(picture, atMs) {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -10,8 +11,9 @@ import pytest
 
 from adapters.agent.status_reader import StatusReader
 from core.events import NameAdd
+from core.health.link_quality import LinkQuality
 from core.kernel.reconciler import FailingOperation
-from tests.unit.adapters.command.served_network import Host, Weave, healthy_host, serving, troubled_host
+from tests.unit.adapters.command.served_network import HOST2, Host, Weave, healthy_host, serving, troubled_host
 from tests.unit.core.playbook import config
 
 
@@ -116,3 +118,16 @@ def test_why_stays_short_for_a_name_with_many_records(tmp_path: Path) -> None:
     with serving(host, tmp_path) as weave:
         lines = weave.at_terminal("why", "many").out.splitlines()
     assert lines[7:] == ["  … and 14 more lines", "Add -v for the whole history."]
+
+
+def test_ls_shows_the_quality_of_each_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    read, links = StatusReader.read, {HOST2: LinkQuality(23_400, 0.012)}
+    monkeypatch.setattr(StatusReader, "read", lambda self: replace(read(self), link_quality=links))
+    with serving(healthy_host(), tmp_path) as weave:
+        table = weave.at_terminal("ls").out.splitlines()
+        hosts = json.loads(weave.piped("ls", "--json").out)
+    assert [line.split()[4:8] for line in table[:3:2]] == [
+        ["ENCRYPTED", "RTT", "LOSS", "CONTAINERS"],
+        ["no", "23", "ms", "1.2%"],
+    ]
+    assert [(host["RoundTripMS"], host["Loss"]) for host in hosts] == [(None, None), (23.4, 0.012), (None, None)]

@@ -69,6 +69,13 @@ class Sample:
             for index in range(1, min(6, self.hosts))
         }
 
+    async def quality(self) -> Mapping[str, tuple[str, str]]:
+        """Return the quality of some links of the first host."""
+        figures = (("0.4 ms", "0%"), ("23 ms", "1.2%"), ("8.1 ms", "-"))
+        return {
+            link_id(_peer(0), _peer(index)): pair for index, pair in zip(range(1, self.hosts), figures, strict=False)
+        }
+
 
 def sample(hosts: int, containers: int, name: str = "") -> Picture:
     """Return the topology map of a synthetic network."""

@@ -33,6 +33,9 @@ class FakeTopology:
     async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
         return {}
 
+    async def quality(self) -> Mapping[str, tuple[str, str]]:
+        return {}
+
     def add(self, name: str) -> None:
         self.peers[name] = {}
         self.revision_now += 1

@@ -40,6 +40,9 @@ class FakeTopology:
     async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
         return {}
 
+    async def quality(self) -> Mapping[str, tuple[str, str]]:
+        return {}
+
 
 async def respond(render: Callable[[], str]) -> web.Response:
     try:

@@ -206,3 +206,27 @@ def test_narrow_window_collapses_the_legend_and_does_not_scroll_horizontally(pag
     page.device(1440, 900)
     page.wait_for("document.getElementById('legend').open")
     assert page.console == []
+
+
+def test_links_show_their_round_trip_and_loss(page: Browser) -> None:
+    navigate(page, "list=links&find=ms")
+    page.wait_for("document.querySelector('#table').innerText.includes('23 ms')")
+    assert [text for text in column(page, 4) if text] == ["0.4 ms", "23 ms", "8.1 ms"]
+    assert [text for text in column(page, 5) if text] == ["0%", "1.2%"]
+    page.evaluate("document.querySelector('#table tbody button').click()")
+    page.wait_for("/Round trip\\s+0.4 ms\\s+Loss\\s+0%/.test(document.getElementById('details').innerText)")
+
+
+def test_event_list_takes_only_the_room_that_it_needs_and_less_than_the_details(page: Browser) -> None:
+    heights = "[...document.querySelector('aside').children].map((section) => section.offsetHeight)"
+    details_height, events_height = page.evaluate(heights)
+    assert events_height < 100 < details_height
+    line = "Object.assign(document.createElement('li'), { textContent: 'event' })"
+    page.evaluate(f"document.getElementById('events').append(...Array.from({{ length: 99 }}, () => {line}))")
+    details_height, events_height = page.evaluate(heights)
+    assert 200 < events_height < details_height
+
+
+def test_small_share_of_the_range_is_not_shown_as_zero(page: Browser) -> None:
+    shares = "import('/page/format.mjs').then(({ percent }) => [256 / 2 ** 20, 0.004, 0.5].map(percent))"
+    assert page.evaluate(shares) == ["<0.1%", "0.4%", "50%"]
