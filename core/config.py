@@ -19,6 +19,8 @@ from core.defaults import (
     PORT,
 )
 from core.ipam.address_range import Universe
+from core.membership.lock.saved_state import SavedAccessList
+from core.protocol.credentials import Credentials
 from core.types import SHORT_ID_MAX, PeerName, Subnet
 from core.version import VERSION
 from crdt.fact import Delta, Origin
@@ -141,6 +143,12 @@ class Config:
     """How long the facts of a host that has left or was removed are kept (`core.membership.purge`)."""
     listen_address: str = ""
     """The address on which the host accepts connections from peers; empty for all."""
+    credentials: Credentials = field(default_factory=Credentials)
+    """The keys with which this host signs its handshakes (`core.membership.lock`)."""
+    issuer: str = ""
+    """The host key of the issuer of this host's invitation; empty without an invitation."""
+    access_list: SavedAccessList = field(default_factory=SavedAccessList)
+    """What the last agent has saved with `SaveAccessList`."""
 
     @property
     def vxlan_port(self) -> int:

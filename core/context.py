@@ -137,6 +137,8 @@ class Context:
     """When the agent started, on the monotonic clock."""
     lost_ms: dict[PeerName, int] = field(default_factory=dict)
     """When each peer last became unreachable, on the monotonic clock; see `core.ipam.removal.unreachable_peers`."""
+    excluded: tuple[PeerName, ...] = ()
+    """The peers that were revoked, or that a locked network has not admitted; see `core.membership.lock`."""
     marks: dict[str, int] = field(default_factory=dict)
     """How often each coverage mark was reached, see `core.coverage_marks`."""
     network: Network = field(default_factory=FixedNetwork)

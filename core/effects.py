@@ -14,6 +14,7 @@ from core.dns.answer_types import NameAnswers
 from core.kernel.objects import Op
 from core.kernel.scope import Part
 from core.log_level import LogLevel
+from core.membership.lock.saved_state import SavedAccessList
 from core.protocol.messages import Message
 from core.services.health_checks import Check
 from core.types import Address, LinkId, RequestId, Ticket
@@ -32,6 +33,13 @@ class Persist:
     """Streams to delete."""
     sync: bool
     """The commit must survive a power failure (fsync). Otherwise it may be batched, and may be lost."""
+
+
+@dataclass(frozen=True, slots=True)
+class SaveAccessList:
+    """Replace the copy of the access list that the next agent gets in `Config.access_list`. Nothing is reported."""
+
+    access_list: SavedAccessList
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +187,7 @@ class EmitLog:
 
 Effect = (
     Persist
+    | SaveAccessList
     | Send
     | Dial
     | Hangup

@@ -15,6 +15,7 @@ from core.health.problems import Problem
 from core.kernel.objects import KernelObject, Op, OpResult
 from core.kernel.policy_objects import PolicyDrop
 from core.kernel.scope import Part
+from core.protocol.credentials import Credentials
 from core.protocol.messages import Message
 from core.services.health_checks import CheckResult
 from core.types import Address, HostPort, LinkId, RequestId, Ticket
@@ -43,6 +44,8 @@ class LinkUp:
     """This host's IP address on the connection; empty if it is not known."""
     by_old_password: bool = field(default=False, repr=False)
     """This host has two passwords, and the handshake used the old one."""
+    credentials: Credentials = field(default_factory=Credentials, repr=False)
+    """The keys that the peer has proved to have in the handshake."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -630,6 +633,51 @@ class PolicyDropsExplain:
     drops: tuple[PolicyDrop, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class LockNetwork:
+    """Admit the known hosts, and from now on others only by invitation."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnlockNetwork:
+    """Admit every host that has the password again."""
+
+
+@dataclass(frozen=True, slots=True)
+class CreateInvitation:
+    """Issue an invitation, and respond with this host's key."""
+
+    id: str
+    """The fingerprint of the invitation's public key. The agent never sees the secret."""
+    is_reusable: bool
+    lifetime_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class ListInvitations:
+    """Return a table of the invitations of all hosts."""
+
+
+@dataclass(frozen=True, slots=True)
+class CancelInvitation:
+    """Cancel an invitation of any host."""
+
+    id: str
+    """Its ID, or a unique prefix."""
+
+
+@dataclass(frozen=True, slots=True)
+class RevokeHost:
+    """Exclude a host's key permanently."""
+
+    host: str
+    """Its peer name or nickname."""
+    keeps_invitation: bool = False
+    """Do not cancel the reusable invitation with which it joined."""
+
+
+LockCommand = LockNetwork | UnlockNetwork | CreateInvitation | ListInvitations | CancelInvitation | RevokeHost
+
 Command = (
     Connect
     | Forget
@@ -659,6 +707,7 @@ Command = (
     | PolicyRemove
     | PolicyExplain
     | PolicyDropsExplain
+    | LockCommand
 )
 
 

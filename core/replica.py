@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import Any
+from typing import Any, get_args
 
 from core.attach.address_conflicts import AddressConflicts
 from core.attach.attachments import Attachments
@@ -43,6 +43,7 @@ from core.events import (
     AddressesProbed,
     Allocate,
     AttachRequested,
+    CancelInvitation,
     Claim,
     Command,
     CommandReceived,
@@ -51,6 +52,7 @@ from core.events import (
     ContainerInspected,
     ContainerMissing,
     ContainersListed,
+    CreateInvitation,
     DetachRequested,
     DialFailed,
     DnsServerStarted,
@@ -67,6 +69,8 @@ from core.events import (
     LinkDown,
     LinkUp,
     ListingRequested,
+    LockCommand,
+    LockNetwork,
     Lookup,
     LookupSavedSettings,
     NameAdd,
@@ -91,6 +95,7 @@ from core.events import (
     RemovePeers,
     RequestCancelled,
     RestoreNames,
+    RevokeHost,
     ServiceBind,
     ServiceRemove,
     ServiceSet,
@@ -101,6 +106,7 @@ from core.events import (
     Started,
     TimerFired,
     UnderlayChanged,
+    UnlockNetwork,
 )
 from core.facts.index import FactIndex
 from core.facts.purge_list import PurgeList
@@ -118,6 +124,8 @@ from core.kernel.reconciler import RUN_TIMER, Reconciler
 from core.membership.ephemeral_hosts import EphemeralHosts
 from core.membership.incarnations import Incarnations
 from core.membership.kubernetes_nodes import ClusterNodes
+from core.membership.lock.admission import Admission
+from core.membership.lock.commands import LockCommands
 from core.membership.migration import Migration
 from core.membership.purge import Purge
 from core.mesh.connections.sparse_graph import SparseGraph
@@ -144,7 +152,8 @@ CommandHandlers = dict[type[Command], Callable[[RequestId, Any], None]]
 
 GROWING = Allocate | Claim | NameAdd | SetNames | ServiceSet | ServiceBind | SetWorkload | PolicySet
 """The commands that add facts to this host's stream, whose size is limited."""
-UNDURABLE = Allocate | Claim | RemovePeers | FinishMigration | Leave | HandBack
+LOCK_CHANGES = LockNetwork | UnlockNetwork | CreateInvitation | CancelInvitation | RevokeHost
+UNDURABLE = Allocate | Claim | RemovePeers | FinishMigration | Leave | HandBack | LOCK_CHANGES
 """The commands that are rejected up front while the journal is unwritable. Otherwise they would get an error later, and
 still take effect once the disk recovers."""
 SELF_CONTAINED_TIMERS = (*Gossip.timers, *SparseGraph.timers, RUN_TIMER)
@@ -158,6 +167,7 @@ class Replica:
 
     | Component | Responsibility |
     |---|---|
+    | `core/membership/lock` | which hosts may connect: the lock, invitations and revocations |
     | `core/mesh` | connections, gossip, routing, transport selection and ESP keys |
     | `core/membership/incarnations.py` | recovery after this host's journal was lost or rolled back |
     | `core/dns` | this host's DNS records, and the zone that its DNS server serves |
@@ -210,6 +220,8 @@ class Replica:
             )
         self._context = context = Context(config, store, facts, entropy)
         self.mesh = context.network = Mesh(context)
+        self.admission = Admission(context, self.mesh)
+        self._lock_commands = LockCommands(context, self.admission)
         self.reconciler = context.kernel = self.make_reconciler(context, self)
         self._pending_writes = PendingWrites(context)
         self._underlay = Underlay(context)
@@ -270,6 +282,7 @@ class Replica:
     def _list_readers(self) -> tuple[Component, ...]:
         """Return the components that process changed facts, in order. Some are active only on hosts with a datapath."""
         always: tuple[Component, ...] = (
+            self.admission,
             self.mesh,
             self._stale_exposure,
             self._incarnations,
@@ -314,10 +327,10 @@ class Replica:
                 self.allocator.started,
                 self.reconciler.started,
             ),
-            LinkUp: (mesh.dialler.link_up, mesh.sessions.link_up),
+            LinkUp: (mesh.dialler.link_up, mesh.sessions.link_up, self.admission.link_up),
             DialFailed: (mesh.dial_failed,),
             LinkDown: (mesh.sessions.link_down,),
-            Received: (self._received,),
+            Received: (self._received, self.admission.received),
             ProtocolViolated: (mesh.sessions.protocol_violated,),
             PathUp: (mesh.transport_selection.path_up, self._gratuitous_arp.path_up),
             PathDown: (mesh.transport_selection.path_down,),
@@ -326,6 +339,7 @@ class Replica:
             Persisted: (
                 self._pending_writes.persisted,
                 mesh.gossip.persisted,
+                self.admission.persisted,
                 self.orphans.persisted,
                 attachments.persisted,
             ),
@@ -406,6 +420,7 @@ class Replica:
             **dict.fromkeys((ServiceSet, ServiceBind, ServiceRemove), services.perform),
             SetWorkload: self._workloads.publish,
             **dict.fromkeys((PolicySet, PolicyRemove, PolicyExplain, PolicyDropsExplain), self.policy.perform),
+            **dict.fromkeys(get_args(LockCommand), self._lock_commands.perform),
         }
 
     # Event handling.
@@ -573,7 +588,7 @@ class Replica:
         context.at = at
         ipam = self.allocator.describe(self._ephemeral_hosts.warnings())
         alarms = self.mesh.alarms() + (() if ipam is None else (*ipam.alarms, *ipam.conflicts))
-        alarms += self.cluster_nodes.alarms()
+        alarms += self.cluster_nodes.alarms() + self.admission.alarms()
         alarms += tuple(self._mac_owners.alarms())
         if self._incarnations.alarm:
             alarms = (self._incarnations.alarm, *alarms)
@@ -596,4 +611,5 @@ class Replica:
             kept=self.attachments.kept.containers(),
             policy=self.policy.describe(),
             workloads=workload_names(context.facts),
+            membership=self.admission.describe(),
         )

@@ -12,7 +12,9 @@ from hashlib import blake2b
 from core.types import Address, PeerName
 from crdt.fact import KEY_SIZE_MAX
 
+ACCESS_PREFIX = "access/"
 ADDRESS_PREFIX = "ip/"
+ADMISSION_PREFIX = "admission/"
 ATTACHMENT_PREFIX = "att/"
 CLOSED_PREFIX = "closed/"
 CONTAINER_PREFIX = "container/"
@@ -20,6 +22,7 @@ FENCE_PREFIX = "fence/"
 FORGOTTEN_PREFIX = "forgotten/"
 HOME_PREFIX = "home/"
 INTERFACE_PREFIX = "interface/"
+INVITATION_PREFIX = "invitation/"
 KEPT_PREFIX = "kept"
 """Without a slash, so that it also matches hashed keys, which keep only the first four characters."""
 LABELS_PREFIX = "labels/"
@@ -304,6 +307,32 @@ def underlay_key() -> str:
 def node_key() -> str:
     """Key of the writer's Kubernetes node identity."""
     return "node/self"
+
+
+def host_key_key() -> str:
+    """Key of the writer's host key."""
+    return "key/self"
+
+
+def access_key(kind: str, name: str) -> str:
+    """Key of an entry of the access list."""
+    return f"{ACCESS_PREFIX}{kind}/{name}"
+
+
+def read_access_key(key: str) -> tuple[str, str]:
+    """Return the kind of an entry of the access list, and what it names."""
+    kind, _, name = _after(ACCESS_PREFIX, key).partition("/")
+    return kind, name
+
+
+def admission_key(host_key: str, invitation: str) -> str:
+    """Key of the admission of a host key, with an invitation or without."""
+    return _shortened(f"{ADMISSION_PREFIX}{host_key}/{invitation}")
+
+
+def invitation_key(invitation: str) -> str:
+    """Key of an invitation."""
+    return _shortened(f"{INVITATION_PREFIX}{invitation}")
 
 
 def _after(prefix: str, key: str) -> str:

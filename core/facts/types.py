@@ -591,6 +591,58 @@ class MigrationRecord:
     """How many such hosts there are."""
 
 
+@dataclass(frozen=True, slots=True)
+class HostKeyRecord:
+    """`key/self`: the key with which the writer signs its handshakes."""
+
+    key: str
+    """The fingerprint of the public key."""
+    version: str
+    """Software version that wrote this. The writer signs all handshakes only while it runs that version."""
+    invitation: str
+    """The ID of the invitation that it has saved, which a revocation cancels; empty for none."""
+
+
+@dataclass(frozen=True, slots=True)
+class AccessRecord:
+    """`access/<kind>/<name>`: a permanent entry of the access list. The key is its whole content: `locked` or
+    `unlocked` with a tag, `revoked` with a host key, or `cancelled` with the ID of an invitation."""
+
+
+@dataclass(frozen=True, slots=True)
+class AdmissionRecord:
+    """`admission/<host key>/<invitation>`: a host key is a member of the locked network, unless it is revoked."""
+
+    key: str
+    """The fingerprint of the host key."""
+    peer: str
+    """The host's peer name when it was admitted."""
+    nickname: str
+    """Its nickname at that time."""
+    invitation: str
+    """The ID of the invitation that it used; empty if `weave lock` admitted it."""
+    admitter: str
+    """The host key of the host that redeemed the invitation; empty without one."""
+    admitter_nickname: str
+    """The nickname of that host."""
+    at_ms: int
+    """When, on the admitting host's wall clock. The latest admission of a key is displayed."""
+
+
+@dataclass(frozen=True, slots=True)
+class InvitationRecord:
+    """`invitation/<ID>`: the writer has issued an invitation to the locked network."""
+
+    id: str
+    """The fingerprint of the public key that is derived from the invitation's secret."""
+    issuer: str
+    """The writer's host key when it issued the invitation."""
+    is_reusable: bool
+    """It admits any number of hosts."""
+    expires_ms: int
+    """When it expires, on the wall clock of the host that redeems it."""
+
+
 Body = (
     PeerRecord
     | LinkRecord
@@ -630,6 +682,10 @@ Body = (
     | EnforcedRecord
     | UnderlayRecord
     | MigrationRecord
+    | HostKeyRecord
+    | AccessRecord
+    | AdmissionRecord
+    | InvitationRecord
 )
 
 KINDS: dict[str, type[Body]] = {
@@ -671,6 +727,10 @@ KINDS: dict[str, type[Body]] = {
     "enforced.1": EnforcedRecord,
     "underlay.1": UnderlayRecord,
     "migration.1": MigrationRecord,
+    "key.1": HostKeyRecord,
+    "access.1": AccessRecord,
+    "admission.1": AdmissionRecord,
+    "invitation.1": InvitationRecord,
 }
 NAMES: dict[type[Body], str] = {body: name for name, body in KINDS.items()}
 

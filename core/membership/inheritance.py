@@ -11,10 +11,21 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from core.context import Context
-from core.facts.keys import RING_PREFIX, SEED_PREFIX, node_key, read_retired_key, ring_prefix
+from core.facts.keys import RING_PREFIX, SEED_PREFIX, node_key, read_access_key, read_retired_key, ring_prefix
 from core.facts.removed_peers import is_obsolete, position
-from core.facts.types import KINDS, NodeRecord, PolicyRecord, RetiredRecord, RingClaim, ServiceRecord, put
+from core.facts.types import (
+    KINDS,
+    AccessRecord,
+    AdmissionRecord,
+    NodeRecord,
+    PolicyRecord,
+    RetiredRecord,
+    RingClaim,
+    ServiceRecord,
+    put,
+)
 from core.ipam.ring.ring import Ring, rank_of
+from core.membership.lock.access_list import copies_of
 from core.policy.registry import KUBERNETES
 from core.types import Address, PeerName
 from crdt.fact import Change, Fact
@@ -63,6 +74,12 @@ def _removals(context: Context, peer: PeerName) -> Iterator[Change]:
             yield put(key, record)
 
 
+def _access_list(context: Context, peer: PeerName) -> Iterator[Change]:
+    """Yield the locks, revocations and admissions. Admissions that have lapsed are deleted later."""
+    entries = (key for key, _ in context.facts.of(peer, AccessRecord) if read_access_key(key)[0])
+    yield from copies_of(context, entries, (record for _, record in context.facts.of(peer, AdmissionRecord)))
+
+
 def _services(context: Context, peer: PeerName) -> Iterator[Change]:
     facts = context.facts
     for key, record in facts.of(peer, ServiceRecord):
@@ -106,4 +123,4 @@ def _revision_of_copy(context: Context, peer: PeerName, revisions: dict[PeerName
     return revision + any(rank > (revision, context.me) for rank in ranks)
 
 
-INHERITED: tuple[Inherit, ...] = (_removals, _services, _policies)
+INHERITED: tuple[Inherit, ...] = (_access_list, _removals, _services, _policies)

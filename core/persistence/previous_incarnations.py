@@ -13,13 +13,16 @@ from collections.abc import Iterator
 from core.context import Context
 from core.facts import keys
 from core.facts.types import (
+    AccessRecord,
     AddressRecord,
+    AdmissionRecord,
     AttachmentRecord,
     Body,
     ClosedRecord,
     FenceRecord,
     HomeRecord,
     InterfaceRecord,
+    InvitationRecord,
     KeptRecord,
     NameRecord,
     PolicyRecord,
@@ -40,15 +43,18 @@ from crdt.fact import Origin
 
 ADOPTED = AttachmentRecord | ShortIdRecord | RetiredRecord | FenceRecord | NameRecord | PortRecord | TextRecord
 ADOPTED |= UnmaskedRecord | ClosedRecord | ServiceRecord | TurnRecord | KeptRecord | WorkloadRecord
-ADOPTED |= InterfaceRecord | PolicyRecord | PurgedRecord
+ADOPTED |= InterfaceRecord | PolicyRecord | PurgedRecord | AccessRecord | AdmissionRecord | InvitationRecord
 """Facts that a new incarnation republishes unchanged. The allocator handles leases and ranges."""
 _KEY_PREFIXES: dict[type[Body], str] = {
+    AccessRecord: keys.ACCESS_PREFIX,
     AddressRecord: keys.ADDRESS_PREFIX,
+    AdmissionRecord: keys.ADMISSION_PREFIX,
     AttachmentRecord: keys.ATTACHMENT_PREFIX,
     ClosedRecord: keys.CLOSED_PREFIX,
     FenceRecord: keys.FENCE_PREFIX,
     HomeRecord: keys.HOME_PREFIX,
     InterfaceRecord: keys.INTERFACE_PREFIX,
+    InvitationRecord: keys.INVITATION_PREFIX,
     KeptRecord: keys.KEPT_PREFIX,
     NameRecord: keys.NAME_PREFIX,
     PolicyRecord: keys.POLICY_PREFIX,

@@ -171,4 +171,29 @@ class NameTaken:
     why: str
 
 
-Message = Hello | Heartbeat | Have | Need | Deltas | Digest | Buckets | Routed | EspOffer | EspTaken | NameTaken | Renew
+@dataclass(frozen=True, slots=True)
+class NotAdmitted:
+    """The sender closes the connection because the receiver is not a member of its locked network.
+
+    It may come instead of a Hello. It is sent only to peers that have proved a host key, because older versions do not
+    know it.
+    """
+
+    why: str
+
+
+Message = (
+    Hello
+    | Heartbeat
+    | Have
+    | Need
+    | Deltas
+    | Digest
+    | Buckets
+    | Routed
+    | EspOffer
+    | EspTaken
+    | NameTaken
+    | Renew
+    | NotAdmitted
+)

@@ -30,6 +30,7 @@ from core.protocol.messages import (
     Message,
     NameTaken,
     Need,
+    NotAdmitted,
     Renew,
     Routed,
     SpaceAsk,
@@ -390,6 +391,7 @@ _ENCODERS: dict[type[Message], tuple[int, Callable[[Any], list[object]]]] = {
     EspTaken: (9, lambda message: [message.epoch]),
     NameTaken: (10, lambda message: [message.why]),
     Renew: (11, lambda _: []),
+    NotAdmitted: (12, lambda message: [message.why]),
 }
 _DECODERS: dict[int, Callable[[_Fields], Message]] = {
     0: _read_hello,
@@ -404,4 +406,5 @@ _DECODERS: dict[int, Callable[[_Fields], Message]] = {
     9: lambda fields: EspTaken(fields.integer(-1, EPOCH_MAX)),
     10: lambda fields: NameTaken(fields.text(REASON_SIZE_MAX)),
     11: lambda _: Renew(),
+    12: lambda fields: NotAdmitted(fields.text(REASON_SIZE_MAX)),
 }

@@ -31,6 +31,10 @@ ADVICE = {
         "wait a minute, the connection is retried; if this persists, 'weave status connections' on the accepting "
         "host shows which handshakes fail"
     ),
+    Problem.NOT_ADMITTED: (
+        "to admit the rejected host, run 'weave invite' on a member, and on that host 'weave stop' ('weave reset "
+        "--force' if it was revoked) and the printed command; to stop dialling it, run 'weave forget'"
+    ),
     Problem.CONNECTION_LIMIT: "raise the limit with 'weave set --conn-limit' on the host that reports it",
     Problem.PROTOCOL_VIOLATION: "see the agent's log on both hosts",
     Problem.FORMER_CLUSTER: "run 'kubectl delete node' for this host in its previous cluster",

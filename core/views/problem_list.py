@@ -58,7 +58,14 @@ def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
 
 def list_notices(status: Status) -> tuple[ReportedProblem, ...]:
     """Return the suggestions that are no problems. They have the verdict `info`, and only `weave doctor` shows them."""
-    return tuple(notice for notice in _unused_subnets(status) if notice.verdict == INFO)
+    return tuple(notice for notice in (*_unused_subnets(status), *_unlocked(status)) if notice.verdict == INFO)
+
+
+def _unlocked(status: Status) -> Iterator[ReportedProblem]:
+    if status.config.credentials.host_key and status.membership is not None and not status.membership.is_locked:
+        text = "the network is not locked, so the password or an old join token admits any host"
+        advice = "to admit hosts only by invitation, run 'weave lock'"
+        yield ReportedProblem(INFO, "encryption", text, advice, code=Problem.NOT_LOCKED)
 
 
 def _alarm(status: Status, text: str, clash: NameClash | None) -> ReportedProblem:

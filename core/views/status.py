@@ -14,6 +14,7 @@ from core.dns.status import DnsServerStatus, NameStatus
 from core.health.link_quality import LinkQuality
 from core.ipam.status import IpamStatus
 from core.kernel.reconciler import FailingOperation
+from core.membership.lock.status import MembershipStatus
 from core.mesh.status import MeshStatus
 from core.policy.status import PolicyStatus
 from core.services.status import ServiceStatus
@@ -56,6 +57,8 @@ class Status:
     """Network policy; None if there is none."""
     workloads: Mapping[str, str] = field(default_factory=dict)
     """The `namespace/name` of all Kubernetes pods, by container ID."""
+    membership: MembershipStatus | None = None
+    """The network lock; None on a host without a key in a network that has never been locked."""
     server: DnsServerStatus | None = None
     """The status of the DNS server, which the I/O layer fills in."""
     link_quality: Mapping[PeerName, LinkQuality] = field(default_factory=dict)

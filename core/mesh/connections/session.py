@@ -11,6 +11,7 @@ from typing import Protocol
 
 from core.config import Config
 from core.health.problems import Problem
+from core.protocol.credentials import Credentials
 from core.protocol.messages import LINK, Hello, Message
 from core.types import HostPort, LinkId, PeerName
 
@@ -27,6 +28,8 @@ RENEWAL_TIMER = "mesh/renewal"
 class SessionState(Enum):
     """The state of a connection. `core.mesh.connections.sessions.Sessions` describes the transitions."""
 
+    ADMITTING = "admitting"
+    """This host has sent nothing, because it does not know yet whether the peer may connect."""
     GREETING = "greeting"
     """This host is waiting for the peer's Hello."""
     WAITING = "waiting"
@@ -65,11 +68,15 @@ class Session:
     """While this host withholds its Hello: the peers of which one must have answered the dial (`subnet_dialler`)."""
     by_shared_subnet: bool = False
     """As in `LinkRecord`."""
-    state: SessionState = SessionState.GREETING
+    credentials: Credentials = field(default_factory=Credentials)
+    """The keys that the peer has proved to have."""
+    rejection: str = ""
+    """While `ADMITTING`: why the peer is not admitted so far."""
+    state: SessionState = SessionState.ADMITTING
     hello: Hello | None = None
     """The neighbour's Hello; None until the session is up."""
     queued: list[Message] = field(default_factory=list)
-    """While `WAITING`: the messages received so far, Hello first."""
+    """While `ADMITTING` or `WAITING`: the messages received so far, Hello first."""
     question: int = 0
     """While `WAITING`: the number of the liveness check sent to the existing neighbour."""
     renew_ms: int | None = None
@@ -110,7 +117,7 @@ class Closed:
     at_ms: int
     """When it ended, on the monotonic clock."""
     is_refused: bool = False
-    """The neighbour refuses this host, because it knows another one of that name."""
+    """One end rejects the other, for a duplicate name or because of the network lock."""
     expected: tuple[PeerName, ...] = ()
     """The peers that should have responded, if none of them did."""
 

@@ -40,7 +40,17 @@ from core.mesh.transports.allowed_transports import (
     transports_of,
 )
 from core.mesh.transports.transport_selection import PROBER_DOWN_NOTICE_MS, PROBER_DOWN_TIMER, TransportSelection
-from core.protocol.messages import NOTHING, PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
+from core.protocol.messages import (
+    NOTHING,
+    PROTOCOL_MAX,
+    PROTOCOL_MIN,
+    Heartbeat,
+    Hello,
+    Message,
+    NameTaken,
+    NotAdmitted,
+    Renew,
+)
 from core.types import LinkId, PeerName
 from crdt.fact import Origin
 
@@ -59,6 +69,8 @@ HOLD_MS = 60_000
 """How long a link is held. No restart or upgrade of an agent takes longer."""
 UNNEEDED_HOLD_MS = 5_000
 """How long a private link is held that neither end needs. No route uses it, and its probes would only cost CPU time."""
+REJECTED_MS = 60_000
+"""How long requests fail with the reason for a rejection, instead of waiting. The peer is dialled again meanwhile."""
 CLOSED_SHOWN_MAX = 16
 """Failed inbound connections that status shows."""
 CLOSED_SHOWN_MS = 600_000
@@ -78,6 +90,8 @@ class Sessions(Component):
     A session is up once both ends have sent a Hello and neither has rejected the other's. A connection goes through
     these states (`SessionState`):
 
+    - `ADMITTING`: messages are queued until `core.membership.lock.admission` calls `greet` or `reject`. Unless the
+      network is locked, that happens at once.
     - `GREETING`: the peer's Hello is awaited. A valid Hello leads to `UP` or `WAITING`. The connection is closed if the
       Hello is rejected, if another message comes first, or after `HANDSHAKE_MS`. This host sends its own Hello at once,
       or, if it expects a particular peer, after that peer's.
@@ -118,14 +132,17 @@ class Sessions(Component):
 
     def _list_handlers(self) -> dict[SessionState, tuple[dict[type[Message], Handler], Handler | None]]:
         """Return each state's handlers by message type, and its default handler (None for other components)."""
+        greeting: dict[type[Message], Handler] = {Hello: self._hello_received, NotAdmitted: self._not_admitted}
         on_session: dict[type[Message], Handler] = {
             Hello: self._hello_repeated,
             Heartbeat: self._heartbeat_received,
             NameTaken: self._refused,
+            NotAdmitted: self._not_admitted,
             Renew: self._renewal_requested,
         }
         return {
-            SessionState.GREETING: ({Hello: self._hello_received}, self._message_before_hello),
+            SessionState.ADMITTING: ({}, self._keep),
+            SessionState.GREETING: (greeting, self._message_before_hello),
             SessionState.WAITING: ({}, self._keep),
             SessionState.UP: (on_session, None),
             SessionState.ACCEPTED: (on_session, None),
@@ -144,6 +161,10 @@ class Sessions(Component):
 
     def all(self) -> Iterator[Session]:
         yield from self._sessions.values()
+
+    def at(self, link: LinkId) -> Session | None:
+        """Return an open connection."""
+        return self._sessions.get(link)
 
     def peer_at(self, link: LinkId) -> PeerName | None:
         """Return the neighbour with a session on a connection; None if there is none."""
@@ -171,7 +192,7 @@ class Sessions(Component):
             self._context.timer(HOLD + peer, HOLD_MS)
 
     def link_up(self, event: LinkUp) -> None:
-        """Send a Hello on a new connection."""
+        """Record a new connection."""
         context = self._context
         now, link = context.at.mono_ms, event.link
         if event.outbound:
@@ -189,6 +210,7 @@ class Sessions(Component):
             is_encrypted=event.is_sealed,
             by_old_password=event.by_old_password,
             addresses=addresses_of(event),
+            credentials=event.credentials,
             expected=expected,
             by_shared_subnet=bool(expected),
         )
@@ -199,8 +221,6 @@ class Sessions(Component):
             self.close(session, f"Connection limit reached ({limit})", Problem.CONNECTION_LIMIT)
             return
         context.timer(f"{HANDSHAKE}{link}", HANDSHAKE_MS)
-        if not expected:
-            self._send_hello(session)
 
     def _send_hello(self, session: Session) -> None:
         context, config = self._context, self._context.config
@@ -220,10 +240,37 @@ class Sessions(Component):
         )
         context.emit(Send(session.link, hello))
 
+    def greet(self, session: Session) -> None:
+        """Continue a connection whose peer is admitted: send the Hello, and process what has arrived so far."""
+        self._context.following.extend(Received(session.link, message) for message in session.queued)
+        session.state, session.queued = SessionState.GREETING, []
+        if not session.expected:
+            self._send_hello(session)
+
+    def reject(self, session: Session, why: str, why_for_peer: str) -> None:
+        """Close the connection of a peer that is not admitted, and remove its link at once."""
+        if session.credentials.host_key:
+            self._context.emit(Send(session.link, NotAdmitted(why_for_peer)))
+        else:
+            # This is the only rejection whose reason older versions display.
+            if session.state is SessionState.ADMITTING:
+                self._send_hello(session)
+            self._context.emit(Send(session.link, NameTaken(why_for_peer)))
+        self._close_rejected(session, why)
+
+    def drop_held_link(self, peer: PeerName) -> None:
+        """Remove the link to a peer that has no session, instead of holding it."""
+        if peer not in self._by_peer and self.own_links.get(peer) is not None:
+            self._context.timer(HOLD + peer, None)
+            self._retract_link(peer)
+
     def link_down(self, event: LinkDown) -> None:
         """End the session of a closed connection."""
         session = self._sessions.get(event.link)
-        if session is not None:
+        if session is not None and session.state is SessionState.ADMITTING:
+            # The peer has probably rejected this host in turn, but its reason cannot be trusted.
+            self._end(session, session.rejection, Problem.NOT_ADMITTED)
+        elif session is not None:
             self._end(session, event.reason, event.code)
 
     def protocol_violated(self, event: ProtocolViolated) -> None:
@@ -282,6 +329,16 @@ class Sessions(Component):
             # That neighbour does not accept this host, so no frames come this way.
             self._context.timer(HOLD + peer, None)
             self._retract_link(peer)
+
+    def _not_admitted(self, session: Session, message: NotAdmitted) -> None:
+        self._close_rejected(session, message.why)
+        if not self._by_peer:
+            self._context.reject(message.why, REJECTED_MS)
+
+    def _close_rejected(self, session: Session, why: str) -> None:
+        self.close(session, why, Problem.NOT_ADMITTED, is_refused=True)
+        if session.hello is not None:
+            self.drop_held_link(session.hello.peer)
 
     def timer(self, name: str) -> None:
         if name == HEARTBEAT:

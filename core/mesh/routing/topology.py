@@ -40,7 +40,7 @@ class Topology:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._is_eager = context.config.datapath or context.config.discovery
-        self._seen: tuple[int, ...] | None = None
+        self._seen: tuple[object, ...] | None = None
         self._relinked = context.facts.watch(LinkRecord)
         self._unexamined = context.facts.watch(LinkRecord) if self._is_eager else {}
         self._throttle = Throttle()
@@ -144,8 +144,9 @@ class Topology:
         last_ms = self._throttle.last_ms
         return last_ms is not None and self._context.at.mono_ms < last_ms + self._quiet_ms
 
-    def _version(self) -> tuple[int, ...]:
-        return (*self._context.facts.version(LinkRecord, PeerRecord), bool(self._context.journal_error))
+    def _version(self) -> tuple[object, ...]:
+        context = self._context
+        return (*context.facts.version(LinkRecord, PeerRecord), bool(context.journal_error), context.excluded)
 
     def _take_failures(self) -> bool:
         """Return whether a peer whose links have changed since the last call reports a link failure."""
@@ -153,17 +154,22 @@ class Topology:
         self._unexamined.clear()
         return any(reports_failure(record) for peer in peers for _, record in facts.of(peer, LinkRecord))
 
-    def _compute(self, version: tuple[int, ...]) -> bool:
+    def _compute(self, version: tuple[object, ...]) -> bool:
         facts = self._context.facts
         self._seen, self._due_ms = version, None
         graph, session_graph = self._reported = read_graphs(facts, self._reported, self._relinked)
+        excluded = dict.fromkeys(self._context.excluded)
+        if excluded:
+            # A host that is down, or cannot write to its journal, still reports its link to a revoked host.
+            graph, session_graph = _isolate(graph, excluded), _isolate(session_graph, excluded)
         if self._context.journal_error:
             graph = self._without_unsaved_links(graph)
         for peer in self._relinked:
             self._silent[peer] = [read_link_key(key) for key, link in facts.of(peer, LinkRecord) if is_silent(link)]
             if facts.incarnation(peer) is None:
                 del self._silent[peer]
-        fallback = fallback_of(facts, graph, ((peer, end) for peer, ends in self._silent.items() for end in ends))
+        silent = ((peer, end) for peer, ends in self._silent.items() for end in ends)
+        fallback = fallback_of(facts, graph, (link for link in silent if not any(end in excluded for end in link)))
         if fallback != self.fallback:
             self.fallback = fallback
         self._relinked.clear()
@@ -250,6 +256,13 @@ def reached_through(graph: Graph, me: PeerName, neighbours: Iterable[PeerName]) 
     """Return the peers that these neighbours reach without this host, including themselves."""
     rest = _without(graph, me)
     return frozenset[PeerName]().union(*(rest.reachable(peer) for peer in neighbours))
+
+
+def _isolate(graph: Graph, peers: Iterable[PeerName]) -> Graph:
+    """Return a graph without the links of some peers."""
+    bits = sum(1 << graph.indices[peer] for peer in peers if peer in graph.indices)
+    adjacency = (0 if bits >> index & 1 else links & ~bits for index, links in enumerate(graph.adjacency))
+    return Graph(graph.names, graph.indices, tuple(adjacency))
 
 
 def _without(graph: Graph, peer: PeerName) -> Graph:

@@ -17,11 +17,15 @@ from unittest import mock
 import sim.run
 from core.facts.causes import Reason
 from core.facts.keys import (
+    access_key,
+    admission_key,
     container_key,
     enforced_key,
     forgotten_key,
+    host_key_key,
     interface_key,
     inventory_key,
+    invitation_key,
     kept_key,
     labels_key,
     migration_key,
@@ -36,11 +40,15 @@ from core.facts.keys import (
 )
 from core.facts.types import (
     KINDS,
+    AccessRecord,
+    AdmissionRecord,
     ContainerRecord,
     EnforcedRecord,
     ForgottenRecord,
+    HostKeyRecord,
     InterfaceRecord,
     InventoryRecord,
+    InvitationRecord,
     KeptRecord,
     LabelsRecord,
     MigrationRecord,
@@ -55,7 +63,7 @@ from core.facts.types import (
     parse,
     put,
 )
-from core.protocol.messages import Deltas, EspOffer, EspTaken, Message, NameTaken, Renew
+from core.protocol.messages import Deltas, EspOffer, EspTaken, Message, NameTaken, NotAdmitted, Renew
 from core.protocol.wire import encode
 from core.types import PeerName, address_of
 from crdt.fact import Fact, Origin
@@ -89,7 +97,13 @@ CONTAINER = ContainerRecord(
     at_ms=1_700_000_000_000,
 )
 LABELS = LabelsRecord(("traefik.enable",), ("true",), ("80/tcp",))
-RARE = (EspOffer(7, 0xC0FFEE), EspTaken(7), NameTaken("a copy of host b has gone on in its name since 12:00"), Renew())
+RARE = (
+    EspOffer(7, 0xC0FFEE),
+    EspTaken(7),
+    NameTaken("a copy of host b has gone on in its name since 12:00"),
+    Renew(),
+    NotAdmitted("this host was revoked"),
+)
 """Messages that none of the seeds produces."""
 
 
@@ -126,6 +140,13 @@ def main() -> None:
         put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
         put(purged_key(b""), PurgedRecord(bytes.fromhex("789c030000000001"))),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),
+        put(host_key_key(), HostKeyRecord("c7" * 16, "0.8.0", "1d" * 16)),
+        put(access_key("revoked", "c7" * 16), AccessRecord()),
+        put(
+            admission_key("c7" * 16, "1d" * 16),
+            AdmissionRecord("c7" * 16, "c", "host3", "1d" * 16, "a0" * 16, "host1", 7),
+        ),
+        put(invitation_key("1d" * 16), InvitationRecord("1d" * 16, "a0" * 16, True, 1_700_000_000_000)),
     ):
         before = store.seq(origin)
         store.write(origin, [change])

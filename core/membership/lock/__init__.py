@@ -1,0 +1,1 @@
+"""The network lock: which hosts are members, invitations for new ones, and revocations."""

@@ -1,0 +1,229 @@
+"""Executes `weave lock`, `unlock`, `invite` and `revoke`, each of which only adds facts to this host's stream.
+
+Invariant: a lock is written together with the admission of every member that this host knows. Streams replicate
+atomically, so no host learns of a lock without learning whom it must still accept.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from core.context import Context
+from core.events import (
+    CancelInvitation,
+    CreateInvitation,
+    ListInvitations,
+    LockCommand,
+    LockNetwork,
+    RevokeHost,
+    UnlockNetwork,
+)
+from core.facts.keys import access_key, home_key, host_key_key, invitation_key
+from core.facts.removed_peers import removed_peers
+from core.facts.types import AdmissionRecord, HomeRecord, HostKeyRecord, InvitationRecord, PeerRecord, put
+from core.ipam.peer_names import PeerLabels
+from core.membership.lock.access_list import AccessList, copies_of
+from core.membership.lock.admission import Admission
+from core.membership.lock.saved_state import CANCELLED, LOCKED, REVOKED, UNLOCKED
+from core.persistence.previous_incarnations import has_recovered
+from core.types import PeerName, RequestId
+from crdt.fact import Change
+
+SHORT_ID_SIZE = 12
+"""The hex digits of an invitation's ID that are displayed."""
+INVITATIONS_MAX = 1024
+"""Per host, including those that expired in the last week."""
+NOT_LOCKED = "the network is not locked, so the password alone admits any host; run 'weave lock' first"
+UNITS_MS = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000))
+
+
+class _Refused(Exception):
+    """A command cannot be executed. The message is the response."""
+
+
+class LockCommands:
+    """The commands that read and change the access list."""
+
+    def __init__(self, context: Context, admission: Admission) -> None:
+        self._context = context
+        self._admission = admission
+        self._labels = PeerLabels(context)
+
+    def perform(self, request: RequestId, command: LockCommand) -> None:
+        """Execute a command, and respond once its changes are on disk."""
+        context = self._context
+        try:
+            if not has_recovered(context):
+                raise _Refused("this host is still catching up with its peers; try again in a few seconds")
+            changes, lines = self._execute(command, self._admission.access_list())
+            if changes and (excess := context.excess(changes)):
+                raise _Refused(excess)
+        except _Refused as refusal:
+            context.refuse(request, str(refusal))
+            return
+        for change in changes:
+            context.write(change)
+        context.answer(request, "".join(f"{line}\n" for line in lines))
+
+    def _execute(self, command: LockCommand, access: AccessList) -> tuple[list[Change], list[str]]:
+        """Return the changes that a command makes, and the lines of its response. Raises: _Refused."""
+        match command:
+            case LockNetwork():
+                return self._lock(access)
+            case UnlockNetwork():
+                changes = copies_of(self._context, (access_key(UNLOCKED, tag) for tag in access.locks), ())
+                return changes, ["The network is not locked: any host with the password can join."]
+            case CreateInvitation():
+                return self._invite(command, access)
+            case ListInvitations():
+                return [], list(self._list_invitations(access))
+            case CancelInvitation():
+                return self._cancel(command.id, access)
+            case RevokeHost():
+                return self._revoke(command, access)
+
+    # Locking.
+
+    def _lock(self, access: AccessList) -> tuple[list[Change], list[str]]:
+        context, config = self._context, self._context.config
+        if not config.has_password or config.accepts_none:
+            raise _Refused(
+                "only an encrypted network can be locked; give all hosts a password with 'weave set-password'"
+            )
+        if config.is_node:
+            raise _Refused("a Kubernetes cluster cannot be locked, because new nodes could not join it")
+        admissions = dict(access.admissions)
+        if not access.is_locked:
+            for peer, key in self._keys_to_admit().items():
+                nickname = self._labels.nickname(peer)
+                admissions.setdefault(key, AdmissionRecord(key, peer, nickname, "", "", "", context.at.wall_ms))
+        members = [record for key, record in admissions.items() if not access.has(REVOKED, key)]
+        peers = {key: peer for peer, key in access.host_keys.items()}
+        hosts = sorted(self._describe_member(peers.get(record.key), record) for record in members)
+        head = f"The network is {'already ' if access.is_locked else ''}locked. Its members are:"
+        return self._new_lock(members), [head, *hosts, "To add a host, run 'weave invite'."]
+
+    def _keys_to_admit(self) -> dict[PeerName, str]:
+        """Return the keys of all hosts that have not left or been removed. Raises: _Refused if one cannot sign."""
+        context, facts, removed = self._context, self._context.facts, removed_peers(self._context)
+        keys, unable = {}, []
+        for peer, _, record in facts.all(PeerRecord):
+            has_departed = peer in removed or facts.get(peer, home_key(), HomeRecord) is None
+            if has_departed and not context.network.reachable(peer):
+                continue
+            key = facts.get(peer, host_key_key(), HostKeyRecord)
+            if key is not None and key.version == record.version:
+                keys[peer] = key.key
+            else:
+                unable.append(f"{self._labels.of(peer)} (version {record.version})")
+        if unable:
+            raise _Refused(
+                f"cannot lock the network, because these hosts have published no host key: {', '.join(unable)}. "
+                "A host needs version 0.8.0 or later, a password other than 'none', and a writable data directory. "
+                "Upgrade them, or remove those that no longer exist with 'weave rmpeer'"
+            )
+        return keys
+
+    def _new_lock(self, members: list[AdmissionRecord]) -> list[Change]:
+        tag = f"{self._context.entropy.getrandbits(64):016x}"
+        return copies_of(self._context, (access_key(LOCKED, tag),), members)
+
+    def _describe_member(self, peer: PeerName | None, admission: AdmissionRecord) -> str:
+        nickname = admission.nickname if peer is None else self._labels.nickname(peer)
+        state = "" if peer is not None and self._context.network.reachable(peer) else ", unreachable"
+        return f"  {nickname} ({peer or admission.peer}{state})"
+
+    # Invitations.
+
+    def _invite(self, command: CreateInvitation, access: AccessList) -> tuple[list[Change], list[str]]:
+        """The response is this host's key, for the token."""
+        context, own_key = self._context, self._context.config.credentials.host_key
+        self._check_member(access)
+        if len(context.facts.of(context.me, InvitationRecord)) >= INVITATIONS_MAX:
+            text = f"this host has {INVITATIONS_MAX} invitations, including those that expired in the last week"
+            raise _Refused(f"{text}; run 'weave invite' on another host, and use --reusable for many hosts")
+        record = InvitationRecord(command.id, own_key, command.is_reusable, context.at.wall_ms + command.lifetime_ms)
+        return [put(invitation_key(command.id), record)], [own_key]
+
+    def _list_invitations(self, access: AccessList) -> Iterator[str]:
+        rows = [("ID", "ISSUER", "KIND", "STATE", "ADMITTED")]
+        for issuer, invitation in sorted(access.invitations(), key=lambda item: item[1].expires_ms):
+            hosts = sorted(record.nickname for record in access.uses(invitation).values())
+            left_ms = invitation.expires_ms - self._context.at.wall_ms
+            state = f"expires in {_duration(left_ms)}" if left_ms > 0 else "expired"
+            state = "used" if hosts and not invitation.is_reusable else state
+            state = "cancelled" if access.is_cancelled(issuer, invitation) else state
+            kind = "reusable" if invitation.is_reusable else "single-use"
+            admitted = f"{len(hosts)} hosts" if len(hosts) > 3 else ", ".join(hosts)
+            rows.append((invitation.id[:SHORT_ID_SIZE], self._labels.of(issuer), kind, state, admitted))
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        for row in rows:
+            yield "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
+
+    def _cancel(self, prefix: str, access: AccessList) -> tuple[list[Change], list[str]]:
+        matches = {record.id: None for _, record in access.invitations() if prefix and record.id.startswith(prefix)}
+        if len(matches) != 1:
+            what = "several invitations have" if matches else "no invitation has"
+            raise _Refused(f"{what} this ID; see 'weave invite --list'")
+        (invitation,) = matches
+        text = f"Invitation {invitation[:SHORT_ID_SIZE]} is cancelled. Hosts that have joined with it remain members."
+        return copies_of(self._context, (access_key(CANCELLED, invitation),), ()), [text]
+
+    # Revocation.
+
+    def _revoke(self, command: RevokeHost, access: AccessList) -> tuple[list[Change], list[str]]:
+        self._check_member(access)
+        peer, key = self._resolve(command.host, access)
+        if key == self._context.config.credentials.host_key:
+            raise _Refused("a host cannot revoke its own key; run 'weave revoke' on another host")
+        names = [other for other, its_key in access.host_keys.items() if its_key == key] or [peer]
+        entries, lines = [access_key(REVOKED, key)], [f"Revoked the key {key} of {self._labels.listed(names)}."]
+        # A host that joined while the network was unlocked has an invitation that it has never used.
+        saved = {
+            record.invitation: None for _, _, record in self._context.facts.all(HostKeyRecord) if record.key == key
+        }
+        # Expiry is ignored, because this host's clock is not the one that counts.
+        for issuer, invitation in access.invitations():
+            name, uses = invitation.id[:SHORT_ID_SIZE], access.uses(invitation)
+            if access.is_cancelled(issuer, invitation) or (uses and not invitation.is_reusable):
+                continue
+            if invitation.issuer == key:
+                lines.append(f"Cancelled invitation {name}, which it issued.")
+            elif (key in uses or invitation.id in saved) and command.keeps_invitation:
+                lines.append(f"Kept invitation {name}, with which it joined. Anyone with its disk can use that.")
+            elif key in uses or invitation.id in saved:
+                entries.append(access_key(CANCELLED, invitation.id))
+                lines.append(f"Cancelled invitation {name}, with which it joined.")
+        members = [record for other, record in access.admissions.items() if other != key and access.is_member(other)]
+        if admitted := sorted(record.nickname for record in members if record.admitter == key):
+            lines.append(f"It admitted these hosts, which remain members unless you revoke them: {', '.join(admitted)}")
+        lines.append(f"To reclaim its addresses, run 'weave rmpeer {self._labels.typed(names)}'.")
+        # With a new lock, no 'weave unlock' on the revoked host can open the network.
+        return [*copies_of(self._context, entries, ()), *self._new_lock(members)], lines
+
+    def _resolve(self, name: str, access: AccessList) -> tuple[PeerName, str]:
+        """Return the peer with a name or nickname, and its key. Raises: _Refused."""
+        # An admitted host may not have published anything yet.
+        known = {PeerName(record.peer): (record.nickname, key) for key, record in access.admissions.items()}
+        for peer, key in access.host_keys.items():
+            known[peer] = (self._labels.nickname(peer), key)
+        matches = {peer: key for peer, (nickname, key) in known.items() if name in (peer, nickname)}
+        matches = {peer: key for peer, key in matches.items() if not access.has(REVOKED, key)} or matches
+        if not matches:
+            raise _Refused(f"no host with a host key is named {name}; see 'weave ls'")
+        if len(dict.fromkeys(matches.values())) > 1:
+            raise _Refused(f"several hosts are named {name}; pass one of their peer names: {', '.join(matches)}")
+        return next(iter(matches.items()))
+
+    def _check_member(self, access: AccessList) -> None:
+        """Raises: _Refused unless this host is a member of a locked network."""
+        if not access.is_locked:
+            raise _Refused(NOT_LOCKED)
+        if not access.is_member(self._context.config.credentials.host_key):
+            raise _Refused("this host is not a member of the locked network; run this command on a member")
+
+
+def _duration(span_ms: int) -> str:
+    """Return a duration in the largest unit of which it has at least two, rounded."""
+    unit, unit_ms = next((item for item in UNITS_MS if span_ms >= 2 * item[1]), UNITS_MS[-1])
+    return f"{round(span_ms / unit_ms)}{unit}"
