@@ -1,4 +1,4 @@
-"""The entry points of `weave launch`, `agent`, `stop`, `reset`, `upgrade`, `set`, `set-password` and `token`.
+"""The entry points of the commands that start, stop and replace the agent, and of `weave token` and `invite`.
 
 Each function takes the command's arguments, prints its own output, and returns the exit status.
 """
@@ -27,6 +27,7 @@ from adapters.shared.command_line import (
     exec_program,
     is_terminal,
     print_stderr,
+    show,
     warn,
 )
 from adapters.shared.last_launch import data_directory, last_settings, settings_of
@@ -56,12 +57,13 @@ def launch(args: list[str]) -> int:
     """Start an agent that keeps running after this command has exited. Raises: Failure."""
     if args[:1] in (["--help"], ["-h"]):
         return _show_options("launch")
-    from adapters.command.launch import start
+    from adapters.command.launch import start, token
     from adapters.shared.options.kubernetes import with_environment
 
     password, args = _password("launch", with_environment(args, os.environ))
+    invitation, args = token.take_invitation(args)
     with _as_failure():
-        return start.launch(args, password)
+        return start.launch(args, password, invitation)
 
 
 def agent(args: list[str]) -> int:
@@ -151,22 +153,31 @@ def set_options(args: list[str]) -> int:
 def set_password(args: list[str]) -> int:
     """Replace the agent with one that has other passwords. Raises: Failure."""
     from adapters.command.launch.set_password import set_password
-    from adapters.command.launch.token import JOINED
+    from adapters.command.launch.token import JOINED, take_invitation
 
     password, args = _password("set-password", args)
+    invitation, args = take_invitation(args)
     expect_no_args([arg for arg in args if arg != JOINED])
     with _as_failure():
-        return set_password(runtime_directory(), password, is_token=JOINED in args)
+        return set_password(runtime_directory(), password, is_token=JOINED in args, invitation=invitation)
 
 
 def token(args: list[str]) -> int:
-    """Print the command with which another host joins this one, optionally at a given address. Raises: Failure."""
-    from adapters.command.launch.start import saved_join_line
+    """Print the command with which another host joins this one, or a token with a new password. Raises: Failure."""
+    from adapters.command.launch import join_commands
 
-    if args[1:] or any(arg.startswith("-") for arg in args):
-        raise UsageError
     with _as_failure():
-        print(saved_join_line("".join(args)))
+        show(join_commands.token_command(args))
+    return 0
+
+
+def invite(args: list[str]) -> int:
+    """Print the command with which another host joins a locked network, or manage invitations. Raises: Failure."""
+    from adapters.command.launch import join_commands
+
+    password, args = _password("invite", args)
+    with _as_failure():
+        show(join_commands.invite_command(args, password))
     return 0
 
 
@@ -262,5 +273,7 @@ def _show_options(verb: str) -> int:
     return 0
 
 
-VERBS = {verb.__name__.replace("_", "-"): verb for verb in (launch, agent, stop, reset, upgrade, set_password, token)}
+VERBS = {
+    verb.__name__.replace("_", "-"): verb for verb in (launch, agent, stop, reset, upgrade, set_password, token, invite)
+}
 VERBS["set"] = set_options

@@ -30,7 +30,7 @@ _ASSIGNMENT = re.compile(
 )
 _PASSWORD_LINE = re.compile(
     rf"""\b(?P<name>{"|".join(SECRETS)})(?:\s*[=:]\s*|\s+)(?!=|""\s*$|''\s*$)\S
-    |\b{ARGUMENTS}\b.*(?:-(?:password|join)\b|weave1-\S+@)""",
+    |\b{ARGUMENTS}\b.*(?:-(?:password|join)\b|weave[12]-\S+@)""",
     re.IGNORECASE | re.VERBOSE,
 )
 """A line that was meant to set a password."""
@@ -64,7 +64,7 @@ class Defaults:
     def has_password(self) -> bool:
         """Whether the agent gets a password from the file."""
         variables = self.variables
-        options = (re.match("--?(password|join)(=|$)", arg) or FORM.fullmatch(arg) for arg in self.arguments)
+        options = (re.match("--?(password|join)(-file)?(=|$)", arg) or FORM.fullmatch(arg) for arg in self.arguments)
         return any(variables.get(name) for name in SECRETS) or any(options)
 
     def problems(self) -> list[str]:

@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
 from adapters.shared.command_line import exec_program
-from adapters.shared.join_token import resembles_token
+from adapters.shared.join_token import Invitation, resembles_token
 
 VARIABLE = "WEAVE_PASSWORD"
 OPTION = "--password"
@@ -33,6 +33,8 @@ KEY_FD_OPTION = "--key-fd"
 """Internal option: the descriptor of the pipe that contains the derived key. Unlike a password, the agent saves it."""
 KEY_FILE_OPTION = "--key-file"
 """Internal option: a file with the derived key, for agents that Docker starts."""
+INVITATION_FD_OPTION = "--invitation-fd"
+"""Internal option: the descriptor of the pipe that contains the invitation of a token."""
 KEY_SIZE = 32
 NO_KEY = bytes(KEY_SIZE)
 """Represents no password during a rotation."""
@@ -174,6 +176,14 @@ def key_from_pipe(fd: int) -> bytes:
     """Read the derived key from a pipe, and close the pipe. Raises: OSError."""
     with open(fd, "rb") as pipe:
         return pipe.read(SIZE_MAX)
+
+
+def invitation_from_pipe(fd: str) -> Invitation:
+    """Read an invitation from a pipe, and close the pipe. Raises: PasswordError."""
+    try:
+        return Invitation.unpack(key_from_pipe(int(fd)))
+    except (OSError, ValueError) as error:
+        raise PasswordError(f"the invitation was not received: {error}") from error
 
 
 def from_key_file(path: str) -> bytes:

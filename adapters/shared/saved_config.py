@@ -24,7 +24,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from adapters.shared import join_token
+from adapters.shared import host_keys, join_token
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.atomic_file import atomic_update, sync_directory, temporary_name
 from adapters.shared.command_line import Failure
@@ -173,8 +173,8 @@ def unsaved_warning(data: Path, error: Exception) -> str:
 
 
 def delete(data: Path) -> None:
-    """Delete the configuration in a data directory. Raises: OSError."""
-    _replace_files({data / name: None for name in (CONFIG, TOKEN, KEY)})
+    """Delete the configuration and the host keys in a data directory. Raises: OSError."""
+    _replace_files({data / name: None for name in (CONFIG, TOKEN, KEY, *host_keys.FILES)})
 
 
 def docker_tls(data: Path) -> Tls | None:

@@ -15,16 +15,19 @@ from adapters.agent.lifecycle.service_managers import is_restarted_container
 from adapters.shared import etc_default_weave, saved_config, systemd_unit
 from adapters.shared.agent_process import JOINED, MANAGED_PLUGIN, READY_FD, READY_FILE, REPLACES, running_pid
 from adapters.shared.command_line import Failure, ensure_root
+from adapters.shared.join_token import Invitation
 from adapters.shared.last_launch import settings_of
 from adapters.shared.launch.gather import data_directories, decide_or_fail
 from adapters.shared.launch.inputs import Inputs, Starter, Stored, UnitInputs
 from adapters.shared.options.settings import Settings, runtime_directory, split_peers, value_options
 from adapters.shared.password import (
     FD_OPTION,
+    INVITATION_FD_OPTION,
     KEY_FD_OPTION,
     KEY_FILE_OPTION,
     from_key_file,
     from_pipe,
+    invitation_from_pipe,
     key_from_pipe,
     keys_of,
     protect_process,
@@ -33,7 +36,7 @@ from adapters.shared.password import (
 from adapters.shared.saved_config import Launch, SavedConfig
 from core.mesh.connections.passwords import with_passwords
 
-INTERNAL = (READY_FD, READY_FILE, REPLACES, FD_OPTION, KEY_FD_OPTION, KEY_FILE_OPTION)
+INTERNAL = (READY_FD, READY_FILE, REPLACES, FD_OPTION, KEY_FD_OPTION, KEY_FILE_OPTION, INVITATION_FD_OPTION)
 """The internal options, each with a value, that only weavenet's own programs pass. They precede the user's options."""
 INTERNAL_FLAGS = (JOINED, MANAGED_PLUGIN)
 
@@ -62,6 +65,10 @@ class Start:
     replaces: int | None = None
     """The pid of the agent that it takes over from."""
     alarms: tuple[str, ...] = ()
+    previous_data: Path | None = None
+    """The data directory from which that configuration comes, if it is another one."""
+    invitation: Invitation | None = None
+    """The invitation in the token that a supervisor passes at every start. `weave launch` saves its own."""
 
 
 def split_internal(args: Sequence[str]) -> tuple[dict[str, str], list[str]]:
@@ -115,19 +122,23 @@ def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[st
         launch = launch or Launch([], [], {}, os.getcwd(), has_key=True, resume=False)
         key = decision.key if decision.saves_key else None
         alarms += tuple(filter(None, [saved_config.write_unit_launch(launch, key)]))
+    invitation = invitation_from_pipe(internal[INVITATION_FD_OPTION]) if INVITATION_FD_OPTION in internal else None
+    is_elsewhere = decision.stored.directory.resolve() != settings.data.resolve()
     start = Start(
         settings,
         list(decision.args),
         decision.key,
         decision.saves_key,
         saved=None if inputs.starter is Starter.POD else decision.stored.config,
-        is_moved=not decision.stored.has_config or decision.stored.directory.resolve() != settings.data.resolve(),
+        is_moved=not decision.stored.has_config or is_elsewhere,
         requires_encryption=decision.requires_encryption,
         is_unit=decision.uses_unit,
         is_standalone=launch is None if decision.uses_unit else not is_awaited,
         is_new_launch=is_awaited and not decision.resumes,
         replaces=replaces,
         alarms=alarms,
+        previous_data=decision.stored.directory if decision.stored.has_config and is_elsewhere else None,
+        invitation=None if decision.saves_key else invitation,
     )
     return _completed(start, resumes=decision.resumes)
 

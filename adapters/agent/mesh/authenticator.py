@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 
 from adapters.agent.mesh.handshake import TOO_MANY, Handshake, HandshakeSucceeded, Refused, StreamRequested
+from adapters.agent.mesh.identity import Identity
 from adapters.shared.password import has_trailing_newline, keys_of
 from core.health.problems import Problem, socket_problem
 from core.mesh.connections.passwords import attempts
@@ -46,9 +47,10 @@ class Authenticator:
     guesses from the address of a peer, and so prevent this host from dialling that peer.
     """
 
-    def __init__(self, key: bytes | None) -> None:
+    def __init__(self, key: bytes | None, identity: Identity | None = None) -> None:
         """`key` is what was derived from one password or two (`password.stretched`); None without a password."""
         self._keys = keys_of(key)
+        self._identity = identity
         self.warning = OWN_TRAILING_NEWLINE if key and has_trailing_newline(key) else ""
         """A likely cause of refusals; empty if none is known."""
         self._incoming = AttemptLimiter()
@@ -90,7 +92,9 @@ class Authenticator:
 
         The caller must flush and close the connection, whatever the outcome is.
         """
-        handshake = Handshake(is_dialler=is_dialler, key=self._keys[0], old=self._keys[1:], attempt=attempt)
+        handshake = Handshake(
+            is_dialler=is_dialler, key=self._keys[0], old=self._keys[1:], attempt=attempt, identity=self._identity
+        )
         limiter = self._outgoing if is_dialler else self._incoming
         is_reserved = False
         try:

@@ -7,8 +7,10 @@ sends a proof that it has this key. Without a password, only the preambles are e
     dialler (A in SPAKE2)                          acceptor (B)
     preamble, share    ------------------------->
                        <-------------------------  preamble, share
-    proof              ------------------------->
-                       <-------------------------  proof
+    proof, identity    ------------------------->
+                       <-------------------------  proof, identity
+
+The identities (`identity.py`) are sent only if both ends have a host key.
 
 `Handshake` is a state machine without I/O: it takes received bytes and returns the bytes to send. `authenticator.py`
 runs it on a socket.
@@ -19,20 +21,22 @@ from __future__ import annotations
 import hmac
 import os
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Any
 
+from adapters.agent.mesh.identity import IDENTITY_SIZE, Identity, verify
 from core.health.problems import Problem
 from core.mesh.connections.passwords import Keys, acceptor_key, attempts
-from core.protocol.key_derivation import STREAM_PREAMBLE, STREAM_TAG_SIZE
+from core.protocol.credentials import Credentials
+from core.protocol.key_derivation import FROM_ACCEPTOR, FROM_DIALLER, STREAM_PREAMBLE, STREAM_TAG_SIZE
 
 MAGIC = b"weave"
 VERSION_MIN, VERSION_MAX = 3, 3
 WEAVE_NET_VERSION_MAX = 2
 """Versions 1 and 2 are Weave Net's. Its handshake has the same prefix, so both sides can report the mismatch."""
-HAS_PASSWORD, WANTS_NEW, HAS_TWO, THROTTLED = 0x01, 0x02, 0x04, 0x08
-"""Flags. Only a dialler sets the second, only an acceptor the last two. Older versions ignore unknown flags."""
+HAS_PASSWORD, WANTS_NEW, HAS_TWO, THROTTLED, HAS_IDENTITY = 0x01, 0x02, 0x04, 0x08, 0x10
+"""Flags. Only a dialler sets the second, only an acceptor the next two. Older versions ignore unknown flags."""
 RANDOM_SIZE = 32
 VERSIONS_SIZE = 2
 PREAMBLE_SIZE = len(MAGIC) + VERSIONS_SIZE + 1 + RANDOM_SIZE
@@ -73,6 +77,8 @@ class HandshakeSucceeded:
     """The highest version that both ends know."""
     by_old_password: bool = False
     """This end has used the old one of its two passwords."""
+    credentials: Credentials = field(default_factory=Credentials)
+    """The keys that the other end has proved to have; none unless both ends have a host key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,11 +135,20 @@ class Handshake:
     """
 
     def __init__(
-        self, *, is_dialler: bool, key: bytes | None, old: Keys = (), attempt: int = 0, entropy: Entropy = os.urandom
+        self,
+        *,
+        is_dialler: bool,
+        key: bytes | None,
+        old: Keys = (),
+        attempt: int = 0,
+        identity: Identity | None = None,
+        entropy: Entropy = os.urandom,
     ) -> None:
         """`key` is derived from the password, or None without one; `old` may hold a second key. `attempt` is the index
-        of the dialler's attempt. Tests replace `entropy`."""
+        of the dialler's attempt. `identity` has this host's keys, if any. Tests replace `entropy`."""
         self._is_dialler = is_dialler
+        self._identity = identity
+        self._our_identity = self._their_context = self._their_identity_key = b""
         self._keys = (key, *old)
         self._entropy = entropy
         self._preamble = b""
@@ -200,7 +215,7 @@ class Handshake:
     def _use(self, key: bytes | None, flags: int) -> None:
         """Select one of our keys, and build the preamble."""
         self._by_old_password = key != self._keys[0]
-        flags |= 0 if key is None else HAS_PASSWORD
+        flags |= 0 if key is None else HAS_PASSWORD | HAS_IDENTITY * (self._identity is not None)
         self._preamble = MAGIC + bytes((VERSION_MIN, VERSION_MAX, flags)) + self._entropy(RANDOM_SIZE)
         self._spake = None if key is None else _spake(key, is_dialler=self._is_dialler, entropy=self._entropy)
 
@@ -249,6 +264,8 @@ class Handshake:
             self._version = min(highest, VERSION_MAX)
             first, second = (self._preamble, MAGIC + data) if self._is_dialler else (MAGIC + data, self._preamble)
             self._transcript = first + second
+            if not flags & HAS_IDENTITY:
+                self._identity = None
             if has_password:
                 # The acceptor sends nothing before it has received a share, so that unauthenticated clients learn less.
                 self.wants, self._next = SHARE_SIZE, self._on_share
@@ -271,16 +288,38 @@ class Handshake:
         self._agreed = self._agreement(key, is_encrypted=True)
         proofs = [self._derive(key, label) for label in (b"weave proof o", b"weave proof i")]
         self._our_proof, self._their_proof = proofs if self._is_dialler else reversed(proofs)
+        if self._identity is not None:
+            ours, theirs = (FROM_DIALLER, FROM_ACCEPTOR) if self._is_dialler else (FROM_ACCEPTOR, FROM_DIALLER)
+            self._our_identity = self._identity.prove(*self._identity_inputs(key, ours))
+            self._their_context, self._their_identity_key = self._identity_inputs(key, theirs)
         self._spake = None
         self.wants, self._next = PROOF_SIZE, self._on_proof
-        return self._our_proof if self._is_dialler else self._preamble + self._share
+        return self._our_proof + self._our_identity if self._is_dialler else self._preamble + self._share
 
     def _on_proof(self, data: bytes) -> bytes:
         if not hmac.compare_digest(data, self._their_proof):
             self._refuse(Problem.WRONG_PASSWORD, WRONG_PASSWORD)
             return b""
-        self.outcome, self._agreed = self._agreed, None
-        return b"" if self._is_dialler else self._our_proof
+        if self._identity is None:
+            self.outcome, self._agreed = self._agreed, None
+        else:
+            self.wants, self._next = IDENTITY_SIZE, self._on_identity
+        # The password is right, so a failure from now on is not a guess.
+        self._has_tried_password = False
+        return b"" if self._is_dialler else self._our_proof + self._our_identity
+
+    def _on_identity(self, data: bytes) -> bytes:
+        assert self._agreed is not None, "the proof came first"
+        credentials = verify(data, self._their_context, self._their_identity_key)
+        if credentials is None:
+            self._refuse(Problem.NOT_A_PEER, "handshake failed: the signature of the peer's host key is invalid")
+        else:
+            self.outcome, self._agreed = replace(self._agreed, credentials=credentials), None
+        return b""
+
+    def _identity_inputs(self, key: bytes, role: bytes) -> tuple[bytes, bytes]:
+        """Return what the end with this role signs, and the key that encrypts its identity."""
+        return role + self._derive(key, b"weave signed"), self._derive(key, b"weave identity " + role)
 
     def _shared_key(self, share: bytes) -> bytes | None:
         """Return the key that both ends compute, 32 bytes; None if the share is no valid point, or is our own."""

@@ -20,6 +20,7 @@ from adapters.agent.mesh.authenticator import Authenticator
 from adapters.agent.mesh.dial import CONTROL_MSS, call
 from adapters.agent.mesh.framing import Channel, FrameReader, PlaintextChannel, packed
 from adapters.agent.mesh.handshake import HandshakeSucceeded, Refused, StreamRequested
+from adapters.agent.mesh.identity import Identity
 from adapters.agent.mesh.keyring import GRACE_S, Keyring
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.peer_address import parse_target
@@ -91,19 +92,20 @@ class Transport(AgentPart):
         port: int,
         host: str = "",
         key: bytes | None = None,
+        identity: Identity | None = None,
         keyring: Keyring | None = None,
         take_stream: Callable[[bytes, socket.socket], object] = lambda *_: None,
         log: WriteLog = lambda *_: None,
     ) -> None:
         """Prepare to listen on `port` of `host`, or of all addresses if `host` is empty.
 
-        `key` is derived from the password; None without one. `keyring` stores the secrets of connections. `take_stream`
-        is called with a connection that requests a TCP stream, and the tag of its tunnel. It must duplicate the socket
-        to keep it. `log` logs a message, given its level and text.
+        `key` is derived from the password, and `identity` has this host's keys; both are None without a password.
+        `keyring` stores the secrets of connections. `take_stream` is called with a connection that requests a TCP
+        stream, and the tag of its tunnel. It must duplicate the socket to keep it.
         """
         self._report = report
         self._log = log
-        self._authenticator = Authenticator(key)
+        self._authenticator = Authenticator(key, identity)
         self._keyring = keyring or Keyring()
         self._take_stream = take_stream
         self._host = host
@@ -294,7 +296,17 @@ class Transport(AgentPart):
         if not is_dialler:
             self._unverified[link] = None
         self._report(
-            LinkUp(link, is_dialler, remote, target, session, agreed.is_encrypted, local, agreed.by_old_password)
+            LinkUp(
+                link,
+                is_dialler,
+                remote,
+                target,
+                session,
+                agreed.is_encrypted,
+                local,
+                agreed.by_old_password,
+                agreed.credentials,
+            )
         )
         if link in self._connections:
             connection.reading = self._spawn(self._read(link, connection), self._tasks)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 import secrets
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from adapters.agent.children.handover import ChildProcess
 from adapters.agent.health_checks.checker import Checker
@@ -16,8 +16,10 @@ from adapters.agent.kernel.address_prober import AddressProber
 from adapters.agent.kernel.device_readiness import DeviceReadiness
 from adapters.agent.lifecycle.configuration import Configuration
 from adapters.agent.lifecycle.startup import Start
+from adapters.agent.link_figures import LinkFigures
 from adapters.agent.loop import Loop, StateMachine
 from adapters.agent.mesh.keyring import Keyring
+from adapters.agent.mesh.network_lock import load_identity
 from adapters.agent.mesh.transport import Transport
 from adapters.agent.migration.startup import Migration
 from adapters.agent.part import AgentPart, Alarm
@@ -58,8 +60,12 @@ class Components:
 def create_components(
     start: Start, journal: Journal, recovered: Recovered, *, log: Log, worker: ChildProcess, migration: Migration
 ) -> Components:
-    """Create all components. `recovered` is the content of the journal, and `worker` is the sleeve's process."""
-    settings, config, key = start.settings, start.settings.config, start.key
+    """Create all components. `recovered` is the content of the journal, and `worker` is the sleeve's process.
+
+    Raises: StartError.
+    """
+    config, identity = load_identity(start, has_journal=bool(recovered.streams), log=log.write)
+    settings, key = replace(start.settings, config=config), start.key
     assert (key is not None) == config.has_password, "a key is required if and only if a password is set"
     entropy = secrets.randbits(128)
     replica = Replica(config, recovered, random.Random(entropy))
@@ -84,6 +90,7 @@ def create_components(
         Alarm(loop.job_failures.alarm),
         Alarm(driver.udp_flows.alarm),
     ]
+    links = LinkFigures(replica.mesh, sleeve.link_quality, driver.traffic)
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
     parts: list[AgentPart] = [
         Transport(
@@ -91,6 +98,7 @@ def create_components(
             port=config.port,
             host=settings.host,
             key=key,
+            identity=identity,
             keyring=keyring,
             take_stream=sleeve.take_stream,
             log=log.write,
@@ -105,7 +113,9 @@ def create_components(
         Checker(loop.report),
         Housekeeping(replica, log, loop.report),
         UnderlayWatch(replica, UnderlayCache(config.bridge), loop),
-        *user_facing_parts(settings, replica, journal, loop, driver, log, *jobs, configuration, migration=migration),
+        *user_facing_parts(
+            settings, replica, journal, loop, driver, log, *jobs, configuration, migration=migration, links=links
+        ),
         *recording,
     ]
     return Components(loop, tuple(parts), configuration.launch_warnings)

@@ -26,7 +26,9 @@ from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.kubernetes.node_agent import node_agent
 from adapters.agent.kubernetes.parts import node_parts
 from adapters.agent.lifecycle.hand_back import hand_back_at_shutdown
+from adapters.agent.link_figures import LinkFigures
 from adapters.agent.loop import Loop
+from adapters.agent.mesh.network_lock import NetworkLock
 from adapters.agent.migration.startup import Migration
 from adapters.agent.part import AgentPart, Alarm
 from adapters.agent.requests import Requests
@@ -62,6 +64,7 @@ def user_facing_parts(
     log: Log,
     *more: AgentPart,
     migration: Migration,
+    links: LinkFigures | None = None,
 ) -> list[AgentPart]:
     """Return the components that serve local users and programs. They stop responding before the others are closed.
 
@@ -95,7 +98,8 @@ def user_facing_parts(
     others += migration.parts(
         settings, replica, requests=requests, loop=loop, node=node, program_fds=driver.program_fds, log=write_log
     )
-    status = StatusReader(replica, journal, dns_server, others)
+    others.append(NetworkLock(settings.data, requests, lambda: replica.mesh.in_sync))
+    status = StatusReader(replica, journal, dns_server, others, links)
     history = HistoryRoutes(settings, replica)
     served = [
         StatusRoutes(status, kernel),

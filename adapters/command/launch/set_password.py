@@ -12,8 +12,9 @@ from pathlib import Path
 
 from adapters.command.launch import container, daemon, running_agent, systemd, token
 from adapters.command.launch.upgrade import RECONNECT_TIMEOUT_S, fetch_agent_state, wait_for_reconnect
-from adapters.shared import agent_process, saved_config
+from adapters.shared import agent_process, host_keys, saved_config
 from adapters.shared.command_line import Failure, warn
+from adapters.shared.join_token import Invitation
 from adapters.shared.last_launch import last_settings, record_data_directory
 from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
 from adapters.shared.saved_config import Encryption
@@ -21,10 +22,11 @@ from adapters.shared.saved_config import Encryption
 BOTH = f"{VARIABLE} and {OLD_VARIABLE}"
 
 
-def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int:
+def set_password(runtime: Path, password: str, *, is_token: bool = False, invitation: Invitation | None = None) -> int:
     """Replace the agent with one that has a result of `password.split`; return the exit status.
 
-    `is_token`: the new password comes from a join token, which the host then keeps. Raises: Failure, LaunchError.
+    `is_token`: the new password comes from a join token, which the host then keeps, with its `invitation`.
+    Raises: Failure, LaunchError.
     """
     if not password:
         raise Failure(f"set {VARIABLE} to the new password, and {OLD_VARIABLE} to the one that other hosts still use")
@@ -40,6 +42,10 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int
     for warning in warnings_about(password):
         warn(warning)
     before, settings = fetch_agent_state(), last_settings()
+    if "" in password.split(SEPARATOR) and host_keys.is_locked(settings.data):
+        raise Failure(
+            "a locked network needs a password on every host; to turn encryption off, run 'weave unlock' first"
+        )
     saved, key = running_agent.current_config(runtime, settings.data, pid), stretched(password) if password else None
     is_unit = daemon.is_started_by_systemd(pid)
     if is_unit and (saved_config.unit_launch() is None or saved.has_key != before.has_password):
@@ -48,6 +54,8 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int
     # The new agent saves its key. It must not mistake a password that was removed on purpose for a lost one.
     running_agent.save(settings.data, saved if key else replace(saved, encryption=Encryption.OPTIONAL))
     try:
+        if invitation is not None:
+            host_keys.save_invitation(settings.data, invitation)
         if is_unit:
             _restart_unit(pid, key)
         else:

@@ -1,4 +1,4 @@
-"""Implements `weave launch`, which starts the agent, and `weave token`, which prints the command to join the network.
+"""Implements `weave launch`, which starts the agent.
 
 `plan.py` determines the agent's options and encryption key. This module then starts the agent as a background process,
 a systemd unit or a Docker container.
@@ -13,15 +13,16 @@ from collections.abc import Mapping
 from adapters.command import docker_queries
 from adapters.command.launch import container, daemon, docker_tls, running_agent, systemd, token
 from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save, unused_password_warning
-from adapters.shared import agent_process, etc_default_weave, saved_config, systemd_unit
+from adapters.shared import agent_process, etc_default_weave, host_keys, systemd_unit
 from adapters.shared.command_line import Failure, is_terminal, print_stderr, protect_files, show, warn
 from adapters.shared.docker.client import DockerError
-from adapters.shared.last_launch import last_settings, settings_of
+from adapters.shared.join_token import Invitation
+from adapters.shared.last_launch import settings_of
 from adapters.shared.launch.dropped_options import dropped_warnings
 from adapters.shared.options.docker_access import warnings_of
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
-from adapters.shared.password import fingerprints, warnings_about, without_passwords
+from adapters.shared.password import warnings_about, without_passwords
 from adapters.shared.peer_address import start_lookups
 from adapters.shared.peer_name import rename_warning
 
@@ -35,14 +36,9 @@ This agent will not start again when the host boots, because the systemd unit is
   weave stop
   weave launch --resume"""
 WEAVE_NET = "Weave Net is running on this host; migrate it with 'weave import'."
-NO_TOKEN = (
-    "this host has no join token: it was not launched with --secure or --join, it joined with version 0.6.0, or its "
-    "password has changed since; save the token with 'weave set-password --join TOKEN', or launch the next host with "
-    "the password in WEAVE_PASSWORD, if there is one"
-)
 
 
-def launch(args: list[str], secret: str) -> int:
+def launch(args: list[str], secret: str, invitation: Invitation | None = None) -> int:
     """Launch an agent with a result of `password.split`; return the exit status. Raises: Failure, LaunchError."""
     protect_files()
     plan = plan_launch(args, secret, os.environ)
@@ -52,12 +48,13 @@ def launch(args: list[str], secret: str) -> int:
     if agent_process.running_pid(plan.settings.runtime) is not None or is_starting:
         started: int | str | None = systemd.restarted_pid(plan.args, os.environ, plan.key) if plan.uses_unit else None
     else:
+        _save_invitation(plan, secret, invitation)
         started = _start(plan, secret)
     if started is None:
         has_token = plan.prints_token and plan.previous.config.token
         print_stderr(agent_process.ALREADY_RUNNING + (" 'weave token' prints the join line." if has_token else ""))
         return agent_process.EXIT_RUNNING
-    env = _agent_environment(os.environ, is_unit=plan.uses_unit)
+    env = agent_environment(os.environ, is_unit=plan.uses_unit)
     args = agent_process.last_options(plan.settings.runtime)
     # The agent may have more options than these, from a drop-in file of the unit.
     settings = settings_of(args, env) if plan.uses_unit else plan.settings
@@ -77,20 +74,13 @@ def launch(args: list[str], secret: str) -> int:
     return 0
 
 
-def saved_join_line(address: str) -> str:
-    """Return the line for `weave token`; `address` may be empty. Raises: Failure, LaunchError, AgentError."""
-    settings, is_unit = last_settings(), systemd.is_installed(os.environ)
-    saved = saved_config.load(settings.data, is_unit=is_unit)
-    password = saved.token_password()
-    if password and agent_process.running_pid(settings.runtime) is not None:
-        # The saved key is out of date if saving has failed since.
-        actual = running_agent.key_fingerprints()
-        password = password if actual is None or actual[0] == fingerprints(saved.key)[0] else ""
-    if not password:
-        raise Failure(NO_TOKEN)
-    args = agent_process.last_options(settings.runtime) or (saved.launch.words if saved.launch else [])
-    env = _agent_environment(saved.launch.variables if saved.launch else os.environ, is_unit=is_unit)
-    return token.join_line(token.token_for(settings, password, address), args, env)
+def _save_invitation(plan: Plan, secret: str, invitation: Invitation | None) -> None:
+    """Save the invitation for the agent. A new launch with other credentials discards the last one. Raises: Failure."""
+    try:
+        if invitation is not None or ((secret or plan.prints_token) and not plan.settings.config.resume):
+            host_keys.save_invitation(plan.settings.data, invitation)
+    except OSError as error:
+        raise Failure(f"cannot save the invitation in {plan.settings.data}: {error.strerror or error}") from error
 
 
 def _start(plan: Plan, secret: str) -> int | str:
@@ -137,5 +127,6 @@ def _warn_about_docker(settings: Settings, args: list[str]) -> None:
         warn(warning)
 
 
-def _agent_environment(variables: Mapping[str, str], *, is_unit: bool) -> dict[str, str]:
+def agent_environment(variables: Mapping[str, str], *, is_unit: bool) -> dict[str, str]:
+    """Return the variables that an agent gets, without passwords."""
     return without_passwords({**(etc_default_weave.read().variables if is_unit else {}), **variables})

@@ -1,7 +1,7 @@
 """Join tokens on the command line: `weave launch --secure` creates one, `--join` takes one, `weave token` prints it.
 
-A token contains the network's password and the address of a peer. The command splits it into the two, so no agent sees
-a token. `adapters/shared/join_token.py` has the format.
+A token contains the network's password, the address of a peer, and possibly an invitation. The command splits it into
+these, so no agent sees a token. `adapters/shared/join_token.py` has the format.
 """
 
 from __future__ import annotations
@@ -13,13 +13,21 @@ import shlex
 import socket
 from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from itertools import islice
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from adapters.shared.agent_process import JOINED as JOINED
 from adapters.shared.command_line import Failure
 from adapters.shared.host_network import ipv4_of
-from adapters.shared.join_token import DAMAGED, FORM, decode, encode, resembles_token
-from adapters.shared.password import OLD_OPTION, OLD_VARIABLE
+from adapters.shared.join_token import DAMAGED, FORM, Invitation, decode, encode, invitation_in, resembles_token
+from adapters.shared.password import (
+    INVITATION_FD_OPTION,
+    OLD_OPTION,
+    OLD_VARIABLE,
+    PasswordError,
+    invitation_from_pipe,
+    to_pipe,
+)
 from adapters.shared.password import OPTION as PASSWORD
 from adapters.shared.peer_address import parse_target
 from core.defaults import PORT
@@ -28,6 +36,9 @@ if TYPE_CHECKING:
     from adapters.shared.options.settings import Settings
 
 SECURE, OPTION, VARIABLE = "--secure", "--join", "WEAVE_JOIN"
+FILE_OPTIONS = {f"{option}-file": option for option in (OPTION, PASSWORD, OLD_OPTION)}
+"""The options that read the value of another option from a file."""
+FILE_SIZE_MAX = 16_384
 ADDRESS = re.compile(
     r"(?:[\w-]+(?:\.[\w-]+)*|(?:[\w-]+\.)+[a-zA-Z][\w-]*\.|\[[\w:.%-]+\])(?::\d+)?|[0-9a-fA-F:]+", re.ASCII
 )
@@ -44,13 +55,13 @@ def expanded(
 ) -> list[str]:
     """Replace a token in the arguments or in `env` with a password and, if `with_peer`, its address.
 
-    `is_strict` also refuses the mistakes with which version 0.6.0 started. `mark` adds `JOINED` if there is a token.
-    Raises: Failure.
+    `is_strict` also refuses the mistakes with which version 0.6.0 started. `mark` adds `JOINED` if there is a token,
+    and passes its invitation in a pipe (see `take_invitation`). Raises: Failure.
     """
     token = env.pop(VARIABLE, None)
     if FORM.fullmatch(env.get(OLD_VARIABLE, "").strip()):
         env[OLD_VARIABLE] = decode(env[OLD_VARIABLE])[0]
-    explicit, rest = _take(args, is_strict=is_strict)
+    explicit, rest = _take(_with_files_read(args), is_strict=is_strict)
     if explicit is None and token is not None and not token.strip():
         if is_strict:
             raise Failure(f"{VARIABLE} is empty: set it to the token, or unset it")
@@ -64,7 +75,21 @@ def expanded(
     if is_strict and not ADDRESS.fullmatch(address):
         raise Failure("the address at the end of the token is invalid: remove any punctuation that was copied with it")
     is_wanted = with_peer and not {"--resume", "-resume", "--resume=true", address} & set(rest)
-    return [PASSWORD, password, *([JOINED] if mark else []), *([address] if is_wanted else []), *rest]
+    marks = [JOINED] if mark else []
+    if mark and (invitation := invitation_in(token)) is not None:
+        os.set_inheritable(fd := to_pipe(invitation.pack()), True)
+        marks[:0] = [INVITATION_FD_OPTION, str(fd)]
+    return [PASSWORD, password, *marks, *([address] if is_wanted else []), *rest]
+
+
+def take_invitation(args: list[str]) -> tuple[Invitation | None, list[str]]:
+    """Return the invitation that `expanded` has passed on, if any, and the other arguments. Raises: Failure."""
+    if args[:1] != [INVITATION_FD_OPTION]:
+        return None, args
+    try:
+        return invitation_from_pipe("".join(args[1:2])), args[2:]
+    except PasswordError as error:
+        raise Failure(str(error)) from error
 
 
 def check_peers(peers: Iterable[str]) -> None:
@@ -78,7 +103,7 @@ def new_password() -> str:
     return f"w.{secrets.token_urlsafe(16)}"
 
 
-def token_for(settings: Settings, password: str, address: str = "") -> str:
+def token_for(settings: Settings, password: str, address: str = "", invitation: Invitation | None = None) -> str:
     """Return the token for joining this host, by default at its most likely address. Raises: Failure."""
     try:
         if address and not ADDRESS.fullmatch(address):
@@ -88,7 +113,7 @@ def token_for(settings: Settings, password: str, address: str = "") -> str:
         raise Failure("the address must be HOST[:PORT], with an IPv6 address in brackets before a port") from error
     # Without a port, the next host would assume its own.
     has_port = ":" in host or port != PORT or port != settings.config.port
-    return encode(password, (f"[{host}]" if ":" in host else host) + (f":{port}" if has_port else ""))
+    return encode(password, (f"[{host}]" if ":" in host else host) + (f":{port}" if has_port else ""), invitation)
 
 
 def join_line(token: str, args: Sequence[str], env: Mapping[str, str] = os.environ) -> str:
@@ -100,6 +125,39 @@ def join_line(token: str, args: Sequence[str], env: Mapping[str, str] = os.envir
             shared[name] = value if equals else following
     options = (f"--{name}={value}" for name, value in shared.items() if value not in (None, "observer"))
     return shlex.join(("weave", "launch", *options, OPTION, token))
+
+
+def _with_files_read(args: Sequence[str]) -> list[str]:
+    """Replace each of the `FILE_OPTIONS` with the option that it stands for. Raises: Failure."""
+    result, remaining = list[str](), iter(args)
+    for arg in remaining:
+        _, equals, value = arg.partition("=")
+        if name := next((name for name in FILE_OPTIONS if _is_option(arg, name)), ""):
+            result += [FILE_OPTIONS[name], _read_secret(name, value if equals else next(remaining, ""))]
+        elif not equals and any(_is_option(arg, option) for option in FILE_OPTIONS.values()):
+            result += [arg, *islice(remaining, 1)]
+        else:
+            result.append(arg)
+    return result
+
+
+def _read_secret(option: str, path: str) -> str:
+    """Return the password or token in a file, which may also hold a whole join command. Raises: Failure."""
+    from adapters.command.input_files import FileError, read_text
+
+    if not path or resembles_token(path):
+        raise Failure(f"{option} needs the name of a file")
+    try:
+        text = read_text(Path(path), FILE_SIZE_MAX).rstrip("\n")
+    except FileError as error:
+        raise Failure(f"{option}: {error}") from error
+    # An empty file must not turn encryption off.
+    if not text.strip() or "\0" in text:
+        raise Failure(f"{option}: {path} is empty, or is not a text file")
+    tokens = [word for word in (word.strip("'") for word in text.split()) if FORM.fullmatch(word)]
+    if FILE_OPTIONS[option] == OPTION and len(tokens) != 1:
+        raise Failure(f"{option}: {path} must contain exactly one complete token")
+    return tokens[0] if len(tokens) == 1 and FILE_OPTIONS[option] != PASSWORD else text
 
 
 def _take(args: Sequence[str], *, is_strict: bool) -> tuple[str | None, list[str]]:

@@ -167,6 +167,8 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
     parsed = parser.parse_intermixed_args(args)
     if parsed.secure or parsed.join is not None:
         raise SettingsError("run 'weave launch --secure' on the first host, and --join TOKEN on the others")
+    if any(file is not None for file in (parsed.join_file, parsed.password_file, parsed.old_password_file)):
+        raise SettingsError("pass --join-file, --password-file and --old-password-file directly to 'weave launch'")
     peers = targets(parsed.peers)
     if parsed.resume and peers:
         raise SettingsError("You must not specify an initial peer list in conjunction with --resume")
@@ -259,6 +261,8 @@ def _parser(verb: str = "launch") -> _Parser:
     add(OPTION, metavar="TEXT", help=about)
     about = f"also accept this password during a rotation; either one may be the word 'none' ({OLD_VARIABLE})"
     add(OLD_OPTION, metavar="TEXT", help=about)
+    for option in ("--join", OPTION, OLD_OPTION):
+        add(f"{option}-file", metavar="FILE", help=f"read the value of {option} from a file, without trailing newlines")
     about = "subnets in which traffic between hosts is not encrypted (none)"
     add("--trusted-subnets", metavar="CIDR,…", help=about)
     about = f"MTU of containers (the MTU of the underlay, minus {MTU_OVERHEAD})"
@@ -294,8 +298,7 @@ def _parser(verb: str = "launch") -> _Parser:
     add("--resolv-conf", metavar="FILE", default="", help=f"file that lists the upstream DNS servers ({RESOLV_CONF})")
     add("--container", action="store_true", help="run the agent in a Docker container")
     add("--no-restart", action="store_true", help="do not restart the agent after a crash or at boot")
-    for flag in ("--without-dns",):
-        add(flag, action="store_true", help=argparse.SUPPRESS)
+    add("--without-dns", action="store_true", help="do not register containers in DNS, or point them at the DNS server")
     docker_options.add_options(parser)
     for feature in FEATURES:
         feature.add_options(parser)

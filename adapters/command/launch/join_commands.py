@@ -1,0 +1,155 @@
+"""Implements `weave token` and `weave invite`, which print the command with which another host joins the network.
+
+The secret of an invitation is generated here and printed once. The agent gets only the ID that is derived from it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+
+from adapters.command.common import UsageError, check_utf8, request_or_fail
+from adapters.command.launch import running_agent, systemd, token
+from adapters.command.launch.plan import split_defaults
+from adapters.command.launch.start import agent_environment
+from adapters.shared import agent_process, etc_default_weave, host_keys, saved_config
+from adapters.shared.command_line import Failure, is_terminal, print_stderr, warn
+from adapters.shared.http_message import quoted
+from adapters.shared.join_token import LIFETIME_MAX_MS, SECRET_SIZE, Invitation
+from adapters.shared.last_launch import last_settings
+from adapters.shared.options.settings import Settings
+from adapters.shared.password import SEPARATOR, fingerprints, stretched
+from adapters.shared.saved_config import Encryption, SavedConfig
+
+ROTATE, REUSABLE, EXPIRES, LIST, CANCEL = "--rotate", "--reusable", "--expires", "--list", "--cancel"
+DEFAULT_LIFETIME = "1h"
+UNITS_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+NO_PASSWORD = (
+    "this host has no join token, because it has no password; the next host joins with 'weave launch THIS_HOST'. To "
+    "create an encrypted network, use 'weave launch --secure'"
+)
+NOT_SAVED = (
+    "this host has no join token, because it was given only the password; launch the next host with the same "
+    "password, or save a token here with 'weave set-password --join TOKEN'"
+)
+PASSWORD_CHANGED = (
+    "this host has no join token, because its password has changed; launch the next host with the new password, or "
+    "change it again with 'weave token --rotate'"
+)
+ROTATION = """\
+Nothing has changed yet. Copy this token to a file NEW on every host, and the output of 'weave token' (or the current
+password) to a file OLD. Then run the first command on every host, and after that the second:
+
+  weave set-password --join-file NEW --old-password-file OLD
+  weave set-password --join-file NEW
+"""
+
+
+def token_command(args: list[str]) -> str:
+    """Return the output of `weave token`. Raises: UsageError, Failure, LaunchError, AgentError."""
+    address = _address_in([arg for arg in args if arg != ROTATE])
+    settings, saved = _last_launch()
+    if ROTATE in args:
+        if not saved.expects_password:
+            raise Failure("this host has no password to rotate; to set one, use 'weave set-password'")
+        new_token = token.token_for(settings, token.new_password(), address)
+        print_stderr(ROTATION if is_terminal() else "")
+        return f"{new_token}\n"
+    password = saved.token_password()
+    if password and agent_process.running_pid(settings.runtime) is not None:
+        # The saved key is out of date if saving has failed since.
+        actual = running_agent.key_fingerprints()
+        password = password if actual is None or actual[0] == fingerprints(saved.key)[0] else ""
+    if not password:
+        raise Failure(_why_no_token(saved))
+    if host_keys.is_locked(settings.data):
+        warn("the network is locked, so this token admits no new host; use 'weave invite'")
+    return _join_line(settings, saved, token.token_for(settings, password, address))
+
+
+def invite_command(args: list[str], password: str) -> str:
+    """Return the output of `weave invite`. `password` is a result of `password.split`. Raises: as `token_command`."""
+    check_utf8(args)
+    args = [part for arg in args for part in (arg.split("=", 1) if arg.startswith("--") else (arg,))]
+    if args == [LIST]:
+        return request_or_fail("GET", "/invitations")
+    if len(args) == 2 and args[0] == CANCEL:
+        if not re.fullmatch("[0-9a-f]+", args[1]):
+            raise Failure(f"{CANCEL} needs the ID of an invitation; see 'weave invite {LIST}'")
+        return request_or_fail("DELETE", f"/invitations/{quoted(args[1])}")
+    is_reusable, lifetime, rest = False, DEFAULT_LIFETIME, []
+    remaining = iter(args)
+    for arg in remaining:
+        if arg == REUSABLE:
+            is_reusable = True
+        elif arg == EXPIRES:
+            lifetime = next(remaining, "")
+        else:
+            rest.append(arg)
+    return _invite(_address_in(rest), password, lifetime, is_reusable=is_reusable)
+
+
+def _invite(address: str, password: str, lifetime: str, *, is_reusable: bool) -> str:
+    form = [("lifetime-ms", str(_lifetime_ms(lifetime))), ("reusable", str(is_reusable).lower())]
+    settings, saved = _last_launch()
+    password = _current_password(saved, password)
+    # An invalid address must fail before the invitation exists.
+    token.token_for(settings, password, address)
+    secret = secrets.token_bytes(SECRET_SIZE)
+    invitation_id = host_keys.fingerprint(bytes(host_keys.invitation_key(secret).verify_key))
+    issuer = request_or_fail("PUT", f"/invitations/{invitation_id}", form).strip()
+    if is_terminal():
+        admits = "any number of hosts" if is_reusable else "one host"
+        print_stderr(
+            f"This invitation admits {admits} within {lifetime}. Keep it secret, and run it on the new host:\n"
+        )
+    return _join_line(settings, saved, token.token_for(settings, password, address, Invitation(secret, issuer)))
+
+
+def _current_password(saved: SavedConfig, given: str) -> str:
+    """Return the running agent's password, which only a token or `/etc/default/weave` saves. Raises: Failure."""
+    actual = (running_agent.key_fingerprints() or [""])[0]
+    if not actual:
+        raise Failure("invitations need an encrypted network; set a password with 'weave set-password' on all hosts")
+    password = given or saved.token_password() or split_defaults(etc_default_weave.read())[0]
+    password = password.partition(SEPARATOR)[0]
+    if password and fingerprints(stretched(password))[0] == actual:
+        return password
+    if given:
+        raise Failure("this is not the network's password")
+    text = "an invitation contains the network's password, which is not saved on this host"
+    raise Failure(f"{text}; pass it with --password-file, or in WEAVE_PASSWORD")
+
+
+def _lifetime_ms(text: str) -> int:
+    """Parse a duration such as `90m`, `1h30m` or `30d`. Raises: Failure."""
+    parts = re.findall("([0-9]+)(.)", text) if re.fullmatch("([0-9]{1,9}[smhd])+", text) else []
+    lifetime_ms = sum(int(count) * UNITS_MS[unit] for count, unit in parts)
+    if not 0 < lifetime_ms <= LIFETIME_MAX_MS:
+        raise Failure(f"{EXPIRES} needs a duration such as 10m, 12h or 30d, up to {LIFETIME_MAX_MS // UNITS_MS['d']}d")
+    return lifetime_ms
+
+
+def _why_no_token(saved: SavedConfig) -> str:
+    if saved.token or saved.encryption is Encryption.REQUIRED:
+        return PASSWORD_CHANGED if saved.has_key else NOT_SAVED
+    return NOT_SAVED if saved.expects_password else NO_PASSWORD
+
+
+def _address_in(args: list[str]) -> str:
+    if args[1:] or any(arg.startswith("-") for arg in args):
+        raise UsageError
+    return "".join(args)
+
+
+def _last_launch() -> tuple[Settings, SavedConfig]:
+    settings = last_settings()
+    return settings, saved_config.load(settings.data, is_unit=systemd.is_installed(os.environ))
+
+
+def _join_line(settings: Settings, saved: SavedConfig, join_token: str) -> str:
+    args = agent_process.last_options(settings.runtime) or (saved.launch.words if saved.launch else [])
+    variables = saved.launch.variables if saved.launch else os.environ
+    env = agent_environment(variables, is_unit=systemd.is_installed(os.environ))
+    return f"{token.join_line(join_token, args, env)}\n"

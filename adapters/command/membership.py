@@ -1,0 +1,36 @@
+"""The commands `weave lock`, `unlock` and `revoke`, which control which hosts may be part of the network.
+
+`weave invite` needs the password, and is in `adapters/command/launch/join_commands.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from adapters.command.common import UsageError, expect_no_args, request_or_fail
+
+KEEP_INVITATION = "--keep-invitation"
+
+
+def lock(args: list[str]) -> str:
+    """Admit new hosts only by invitation; return the list of members. Raises: UsageError, Failure."""
+    expect_no_args(args)
+    return request_or_fail("PUT", "/lock")
+
+
+def unlock(args: list[str]) -> str:
+    """Admit every host that has the password again. Raises: UsageError, Failure."""
+    expect_no_args(args)
+    return request_or_fail("DELETE", "/lock")
+
+
+def revoke(args: list[str]) -> str:
+    """Exclude a host permanently; return what else has changed. Raises: UsageError, Failure."""
+    names = [arg for arg in args if arg != KEEP_INVITATION]
+    if len(names) != 1 or not names[0] or names[0].startswith("-"):
+        raise UsageError
+    keeps = str(KEEP_INVITATION in args).lower()
+    return request_or_fail("POST", "/revocations", [("host", names[0]), ("keep-invitation", keeps)])
+
+
+VERBS: dict[str, Callable[[list[str]], str]] = {"lock": lock, "unlock": unlock, "revoke": revoke}
