@@ -10,6 +10,7 @@ import random
 from dataclasses import dataclass, replace
 from itertools import combinations
 
+from core.types import SHORT_ID_MAX
 from sim.action import HostIndex
 from sim.scenario import RINGS, HostSpec, Scenario
 from sim.world.names import NEXT, TODAY
@@ -61,12 +62,14 @@ PROFILE_SHAPES: dict[str, Shape] = {
     "reinstall": Shape((2, 3, 3, 4), ("consensus",), (150_000,), core=0.0),
     # The counts are those of machines for ephemeral hosts, each of which is replaced many times.
     "ageing": Shape((2, 3, 4), ("observer",), (1_800_000,), 0.15, ("10.32.0.0/16", "10.32.0.0/20")),
+    # As above. The hosts on these machines are invited and revoked.
+    "lock": Shape((2, 3), ("observer",), (300_000, 900_000), 0.3, ("10.32.0.0/16",)),
 }
 """The profiles. `all` tests everything, and each of the others focuses on one area.
 
 These are peer removal, exposed hosts, services, network policy, mismatched ranges, Kubernetes nodes, the initial
 division of the range, the sparse graph of large networks, ephemeral hosts under all faults, many short-lived instances,
-a reinstalled first host, and the purging of departed hosts.
+a reinstalled first host, the purging of departed hosts, and the network lock.
 """
 PROFILES = tuple(PROFILE_SHAPES)
 
@@ -127,6 +130,8 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
         return autoscaling(seed, count)
     if profile == "ageing":
         return ageing(seed, count)
+    if profile == "lock":
+        return replace(ageing(seed, count, profile), password=True, host_keys=True, hosts_max=SHORT_ID_MAX)
     knows_all = (entropy.random() < 0.5 or profile == "cluster") and profile != "reinstall"
     kernels = shape.kernels == 1.0 or entropy.random() < shape.kernels
     universe = entropy.choice(shape.universes if kernels else SCARCE)
@@ -205,9 +210,9 @@ def autoscaling(seed: int | str, count: int) -> Scenario:
     )
 
 
-def ageing(seed: int | str, count: int) -> Scenario:
+def ageing(seed: int | str, count: int, profile: str = "ageing") -> Scenario:
     """Return a scenario with a few permanent hosts and `count` machines for others, a short memory and a low limit."""
-    entropy, shape = random.Random(f"{seed}/ageing"), PROFILE_SHAPES["ageing"]
+    entropy, shape = random.Random(f"{seed}/ageing"), PROFILE_SHAPES[profile]
     permanent = tuple(map(HostIndex, range(entropy.randint(1, 3))))
     seeds = (HostSpec(f"h{index}", permanent[:index], ring="seed", among=permanent) for index in permanent)
     machines = (HostSpec(f"m{number}", permanent, starts=False, ephemeral_ms=EPHEMERAL_MS) for number in range(count))

@@ -12,9 +12,10 @@ from dataclasses import dataclass, replace
 from core.config import PURGE_MS, Config, SeedMode
 from core.ipam.address_range import Universe, universe_of
 from core.kernel.desired_interfaces import dns_server_addresses
+from core.protocol.credentials import Credentials
 from core.types import SHORT_ID_MAX
 from sim.action import Action, HostIndex
-from sim.world.names import address_of, peer_name
+from sim.world.names import address_of, key_of, peer_name
 
 ALLOWANCES = ("amnesia", "false-death", "lying-fsync", "two-rings")
 """Faults outside the fault model, which a scenario must allow explicitly.
@@ -173,6 +174,8 @@ class Scenario:
     """The number of streams at which no new host is admitted."""
     is_ageing: bool = False
     """Whether all hosts outside `core` must have been purged at the end."""
+    host_keys: bool = False
+    """Whether hosts have keys, so that the network can be locked. This requires `password`."""
 
     def configs(self) -> tuple[Config, ...]:
         """Return the configuration of each host."""
@@ -198,6 +201,7 @@ class Scenario:
                 may_give_way=self.default_init and not host.targets and not host.ring,
                 purge_ms=self.purge_ms,
                 hosts_max=self.hosts_max,
+                credentials=Credentials(key_of(index) if self.host_keys and self.password else ""),
             )
             for index, host in enumerate(self.hosts)
         )

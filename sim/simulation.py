@@ -15,6 +15,7 @@ from core.events import Command, CommandReceived
 from core.kernel.plan import EXPOSED
 from core.replica import Replica
 from sim.action import Action, action_name
+from sim.expected.lock import ExpectedLock
 from sim.expected.state import ExpectedState, Pending, User
 from sim.scenario import Scenario
 from sim.world.api_server import ApiServer
@@ -34,6 +35,7 @@ class Simulation:
         self.world = world
         self.scenario = scenario
         self.expected = ExpectedState.of(len(world.hosts))
+        self.lock = ExpectedLock()
         self.leftovers: dict[tuple[int, str], None] = {}
         """Containers that a much earlier agent left behind and that no host has a record of, by host."""
         self.moving: dict[str, None] = {}

@@ -28,10 +28,12 @@ I19 Vanished ephemeral hosts are removed, and no others are. A partitioned one s
 I20 A reinstalled first host yields to the older ring, and only its own containers change address.
 I21 After faults end, all hosts know the states and projects of Docker containers, and list those with labels.
 I22 Departed hosts are purged, so the state stays bounded. No claim, service or policy is lost with them.
+I23 A locked network gives no facts and no route to a host that it has not admitted, or has revoked. An invitation works
+    only while it is valid. No lock or revocation is ever forgotten.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
-`reinstalls`, I21 in `readiness`, I22 in `purge`, and the others here, in `rings` and in `replicas`.
+`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -62,6 +64,7 @@ from sim.checks.cluster import ClusterChecks
 from sim.checks.dns import NameChecks
 from sim.checks.ephemeral import EphemeralChecks
 from sim.checks.links import LinkChecks
+from sim.checks.lock import LockChecks
 from sim.checks.mobility import MobilityChecks
 from sim.checks.policies import PolicyChecks
 from sim.checks.purge import PurgeChecks
@@ -105,6 +108,7 @@ class Checks:
         self._policies = PolicyChecks(simulation)
         self._ephemeral = EphemeralChecks(simulation)
         self._purge = PurgeChecks(simulation, self._store)
+        self._lock = LockChecks(simulation)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
 
     # Checks on each event.
@@ -125,6 +129,7 @@ class Checks:
     def persisted(self, host: Host, effect: Persist) -> None:
         """Pass durable facts, including removals, to the observer."""
         self._ephemeral.persisted(host, effect.deltas)
+        self._lock.saved(host, effect.deltas)
         self._observe(host, effect.deltas)
 
     def answered(self, host: Host, answer: Answer) -> None:
@@ -168,6 +173,7 @@ class Checks:
 
     def started(self, host: Host, recovered: Recovered) -> None:
         """Pass recovered facts to the observer, because a commit can be durable without having been acknowledged."""
+        self._lock.saved(host, recovered.streams)
         self._observe(host, recovered.streams)
         self._reachability.started(host, recovered)
         self._simulation.docker.agent_started(host)
@@ -184,6 +190,7 @@ class Checks:
         self._rings.applied(host)
         self._policies.applied(host)
         self._purge.applied(host, effects)
+        self._lock.applied(host, effects)
         self._duplicates.record_decisions(host, effects)
         if reinstalls.is_isolated_after_reinstall(self._simulation, host):
             self._duplicates.record_isolated_founder(host)
@@ -203,6 +210,7 @@ class Checks:
         self._cluster.snapshot()
         self._ephemeral.snapshot()
         self._policies.snapshot()
+        self._lock.snapshot()
         by_root: dict[int, tuple[Host, Replica]] = {}
         for host in self._world.hosts:
             replica = host.replica
@@ -259,6 +267,7 @@ class Checks:
         problems.extend(self._cluster.unfinished(replicas))
         problems.extend(self._ephemeral.unfinished(replicas))
         problems.extend(self._purge.unfinished(replicas))
+        problems.extend(self._lock.unfinished(replicas))
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))

@@ -25,6 +25,7 @@ from sim.faults import (
     firewalls,
     kernels,
     links,
+    lock,
     machines,
     operators,
     reinstalls,
@@ -91,6 +92,8 @@ class Mix:
     """Interval between two faults of the same kind."""
     forgetful: float = 0.2
     """Probability that hosts lose their state in a run."""
+    without: tuple[str, ...] = ()
+    """Kinds of fault that are never drawn."""
 
 
 MIXES: dict[str, Mix] = {
@@ -100,6 +103,8 @@ MIXES: dict[str, Mix] = {
     "ephemeral": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
     "reinstall": Mix((0, 0, 1, 1, 2), (5_000, 60_000), 0.0),
     "ageing": Mix((0, 1, 1, 2, 3), (20_000, 120_000), 0.0),
+    # A permanent host that is removed and purged would need an invitation.
+    "lock": Mix((0, 1, 1, 2, 3), (5_000, 60_000), 0.0, ("operators",)),
     "autoscaling": Mix((0,), forgetful=0.0),
     # Consensus takes less than a second, so faults must be frequent to hit it.
     "agreement": Mix((1, 2, 2, 3), (20, 1_500), 0.4),
@@ -125,6 +130,7 @@ class FaultInjector:
         mix = MIXES.get(profile, Mix())
         loses_state = mix.forgetful > 0 and entropy.random() < mix.forgetful
         pool = [name for name in GENERATORS if name not in (ISOLATING if loses_state else STATE_LOSS)]
+        pool = [name for name in pool if name not in mix.without]
         drawn = entropy.sample(pool, min(len(pool), entropy.choice(mix.counts)))
         late = [host for host in simulation.world.hosts if not simulation.scenario.hosts[host.index].starts]
         for number, host in enumerate(late):
@@ -140,6 +146,10 @@ class FaultInjector:
             schedule.every(0, ephemeral.DEPARTURES_MS, entropy, partial(ephemeral.departures, context))
             sleepers = GeneratorContext(simulation, schedule, random.Random(f"{seed}/suspends"))
             schedule.every(0, ephemeral.SUSPENDS_MS, sleepers.entropy, partial(ephemeral.suspends, sleepers))
+        if profile == "lock":
+            schedule.every(0, lock.COMMANDS_MS, entropy, partial(lock.commands, context))
+            schedule.every(0, lock.JOINS_MS, entropy, partial(lock.joins, context))
+            schedule.every(0, lock.PARTITIONS_MS, entropy, partial(lock.partitions, context))
         if profile == "reinstall":
             schedule.every(0, reinstalls.REINSTALLS_MS, entropy, partial(reinstalls.reinstalls, context))
         if profile == "takeover":

@@ -18,6 +18,7 @@ from core.events import Event
 from core.facts.index import FactIndex
 from core.kernel.objects import Op, OpResult
 from core.mesh.connections.passwords import Keys
+from core.protocol.credentials import Credentials
 from core.protocol.messages import Message
 from core.types import Instant, LinkId, RequestId, address_of
 from crdt.store import Store
@@ -120,6 +121,8 @@ class Host:
     is_powered_off: bool = False
     links: dict[LinkId, tuple[Connection, End]] = field(default_factory=dict)
     """The open connections of the running agent."""
+    proved: dict[LinkId, Credentials] = field(default_factory=dict)
+    """What the other end of each connection has proved in the handshake, if both have host keys."""
     timers: dict[str, int] = field(default_factory=dict)
     """Armed timers, each with a serial number that distinguishes it from earlier timers of that name."""
     netns: dict[str, None] = field(default_factory=dict)

@@ -39,3 +39,8 @@ def netns_of(container: str) -> str:
 def name_of(container: str) -> str:
     """Return the DNS name of a container."""
     return f"{container}.{DNS_DOMAIN}"
+
+
+def key_of(index: int, number: int = 0) -> str:
+    """Return the fingerprint of a host's first key, or of a later one."""
+    return f"key-{index}-{number}"

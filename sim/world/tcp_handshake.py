@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from core.events import DialFailed, Event, LinkUp
 from core.health.problems import Problem
 from core.mesh.connections.passwords import Keys, acceptor_key, attempts
+from core.protocol.credentials import Credentials
 from core.types import HostPort, LinkId
 from sim.world.host import Host
 from sim.world.names import address_of, nat_address_of
@@ -129,6 +130,8 @@ class TcpHandshakes:
         host.links[near.link] = (connection, near)
         remote = HostPort(attempt.target.partition(":")[0], other.config.port)
         connection.key = common[0]
+        if connection.key is not None and host.config.credentials.host_key and other.config.credentials.host_key:
+            host.proved[near.link], other.proved[far.link] = other.config.credentials, host.config.credentials
         self._apply(host, _link_up(host, near, connection, remote, attempt.target))
 
     def _fail(self, attempt: Call, reason: str, code: Problem) -> None:
@@ -160,7 +163,8 @@ def _common_keys(dialler: Keys, acceptor: Keys) -> Keys:
 
 def _link_up(host: Host, end: End, connection: Connection, remote: HostPort, target: str | None) -> LinkUp:
     is_encrypted, local, is_old = connection.key is not None, address_of(host.index), connection.key != host.keys[0]
-    return LinkUp(end.link, target is not None, remote, target, connection.session, is_encrypted, local, is_old)
+    proved = host.proved.get(end.link, Credentials())
+    return LinkUp(end.link, target is not None, remote, target, connection.session, is_encrypted, local, is_old, proved)
 
 
 def _new_end(host: Host, life: int) -> End:

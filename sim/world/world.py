@@ -10,6 +10,7 @@ from __future__ import annotations
 import heapq
 import random
 from collections.abc import Callable
+from dataclasses import replace
 
 from core.attach.address_conflicts import PROBE as CONTEST
 from core.attach.exposure import HOST_NETNS
@@ -28,6 +29,7 @@ from core.effects import (
     LookAtKernel,
     Persist,
     ProbeAddresses,
+    SaveAccessList,
     Send,
     ServeNames,
     SetTimer,
@@ -345,6 +347,8 @@ class World:
         match effect:
             case Persist():
                 self._persist(host, effect)
+            case SaveAccessList(access_list):
+                host.config = replace(host.config, access_list=access_list)
             case Send(link, message):
                 self._send(host, link, message)
             case Dial(target):

@@ -28,6 +28,7 @@ from sim.actions import (
     Heal,
     HostIndex,
     Kill,
+    Lock,
     RemovePeers,
     ResetHost,
     SlowDisk,
@@ -220,6 +221,11 @@ RARE: dict[str, Scenario] = {
         (20_000, Wipe(A)),
         (21_000, Start(A)),
         allow=("amnesia",),
+    ),
+    "lock.republished": replace(
+        build_scenario(1, 60, (5_000, Lock(A)), (10_000, Wipe(A)), (11_000, Start(A)), allow=("amnesia",)),
+        password=True,
+        host_keys=True,
     ),
     "takeover.forced": build_scenario(
         3, 700, (5_000, CutPower(B)), (5_000, CutPower(C)), (60_000, RemovePeers(A, (B,), True))

@@ -19,6 +19,7 @@ POLICY_SEEDS = range(8)
 EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
 AGEING_SEEDS = range(2)
+LOCK_SEEDS = range(2)
 RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
 
@@ -55,7 +56,7 @@ def policies() -> Campaign:
 
 @pytest.fixture(scope="module")
 def turnover() -> tuple[Campaign, ...]:
-    seeds = {"ephemeral": EPHEMERAL_SEEDS, "reinstall": REINSTALL_SEEDS, "ageing": AGEING_SEEDS}
+    seeds = {"ephemeral": EPHEMERAL_SEEDS, "reinstall": REINSTALL_SEEDS, "ageing": AGEING_SEEDS, "lock": LOCK_SEEDS}
     return tuple(explore(seeds[profile], profile=profile) for profile in seeds)
 
 
@@ -106,9 +107,10 @@ def test_every_kind_of_action_is_applied_by_some_seed(
 
 
 def test_every_coverage_mark_is_reached_by_a_seed_or_has_a_dedicated_test(
-    tally: Tally, takeovers: Campaign, clusters: Campaign
+    tally: Tally, takeovers: Campaign, clusters: Campaign, turnover: tuple[Campaign, ...]
 ) -> None:
-    missed = [mark for mark in tally.unmarked if mark in takeovers.tally.unmarked and mark in clusters.tally.unmarked]
+    others = (takeovers, clusters, *turnover)
+    missed = [mark for mark in tally.unmarked if all(mark in other.tally.unmarked for other in others)]
     assert sorted(MARKS & {*RARE, *UNIT}) == sorted({*RARE, *UNIT}), "every targeted mark exists"
     assert [mark for mark in missed if mark not in RARE and mark not in UNIT] == [], "add a scenario to rare.py"
 
