@@ -42,6 +42,10 @@ ROOT_COMMANDS = (
     "set",
     "set-password",
     "token",
+    "lock",
+    "unlock",
+    "invite",
+    "revoke",
     "attach",
     "detach",
     "expose",
@@ -49,7 +53,7 @@ ROOT_COMMANDS = (
     "attach-bridge",
 )
 """Commands that require root, checked here for a clear error. `launch` and `agent` validate their options first."""
-WITH_PASSWORD = ("launch", "agent", "upgrade", "set", "set-password")
+WITH_PASSWORD = ("launch", "agent", "upgrade", "set", "set-password", "invite")
 """Commands whose arguments may contain a password, which need not be UTF-8."""
 WITH_TOKEN = (*WITH_PASSWORD, "lab")
 """Commands whose arguments may contain a join token. Others would pass it to the log, the status or a recording."""
@@ -210,7 +214,7 @@ def _hint_at_interrupted_import() -> None:
 
 def _refuse_tokens(args: list[str]) -> None:
     # Most commands never need this import.
-    if any("weave1" in arg.lower() for arg in args):
+    if any("weave1" in arg.lower() or "weave2" in arg.lower() for arg in args):
         from adapters.shared.join_token import MISPLACED, resembles_token
 
         if any(map(resembles_token, args)):
@@ -263,6 +267,10 @@ _VERBS = {
     "set": _lifecycle_command("set"),
     "set-password": _lifecycle_command("set-password"),
     "token": _lifecycle_command("token"),
+    "lock": _lazy_command("membership", "lock"),
+    "unlock": _lazy_command("membership", "unlock"),
+    "invite": _lifecycle_command("invite"),
+    "revoke": _lazy_command("membership", "revoke"),
     "prime": _lazy_command("peers", "prime"),
     "version": _lazy_command("status", "version"),
     "status": _lazy_command("status", "status"),

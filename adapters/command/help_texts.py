@@ -22,6 +22,8 @@ class Command(NamedTuple):
 
 _SECTIONS = "[targets | connections | peers | dns | ipam | services]"
 _JSON = {"--json": "print JSON"}
+_OTHER_ADDRESS = "Pass an address if other hosts reach this one at another address than its own, as behind NAT."
+_FROM_FILES = "Secrets can come from files: --join-file <file>, --password-file <file> and --old-password-file <file>."
 
 _COMMON = {
     "launch": Command(
@@ -74,9 +76,10 @@ _COMMON = {
 _HOSTS = {
     "token": Command(
         "Print the command that joins another host to this one",
-        ("[<peer>]",),
+        ("[--rotate] [<peer>]",),
         "weave token 203.0.113.7",
-        details="Pass an address if other hosts reach this one at another address than its own, as behind NAT.",
+        {"--rotate": "print a token with a new password, for 'weave set-password'"},
+        _OTHER_ADDRESS,
     ),
     "connect": Command(
         "Add peers to connect to",
@@ -100,6 +103,34 @@ _HOSTS = {
         {"--force": "do not hand this host's addresses over to another host; works without a running agent"},
         "This deletes the host's interfaces, journal and saved configuration.",
     ),
+}
+_ADMISSION = {
+    "lock": Command(
+        "Admit new hosts only by invitation",
+        ("",),
+        "weave lock",
+        details="Run it once, on any host. From then on, the password alone admits no host.",
+    ),
+    "invite": Command(
+        "Print a join command for a locked network",
+        ("[--reusable] [--expires <duration>] [--password-file <file>] [<peer>]", "--list | --cancel <id>"),
+        "weave invite --reusable --expires 30d",
+        {
+            "--reusable": "admit any number of hosts, not just one",
+            "--expires <duration>": "how long the invitation is valid (1h)",
+            "--password-file <file>": "read the network's password from a file, if this host has no saved token",
+            "--list": "list the invitations",
+            "--cancel <id>": "cancel an invitation",
+        },
+        _OTHER_ADDRESS,
+    ),
+    "revoke": Command(
+        "Permanently exclude a host from a locked network",
+        ("[--keep-invitation] <nickname>",),
+        "weave revoke host3",
+        {"--keep-invitation": "do not cancel the reusable invitation with which the host joined"},
+    ),
+    "unlock": Command("Admit every host that has the password again", ("",), "weave unlock"),
 }
 _CONTAINERS = {
     "ps": Command(
@@ -242,6 +273,7 @@ _MAINTENANCE = {
             "--join <token>": "take the new password from a join token, and save the token (WEAVE_JOIN)",
             "--old-password <text>": "also accept this password or token, or the word 'none' (WEAVE_OLD_PASSWORD)",
         },
+        _FROM_FILES,
     ),
     "upgrade": Command(
         "Replace the running agent with the installed version",
@@ -252,7 +284,7 @@ _MAINTENANCE = {
             "--password <text>": "the current password, if this host has not saved its key (WEAVE_PASSWORD)",
             "--old-password <text>": "the other password, during a rotation (WEAVE_OLD_PASSWORD)",
         },
-        "Containers are not interrupted.",
+        f"Containers are not interrupted. {_FROM_FILES}",
     ),
     "at": Command(
         "Show this host's view of the network at an earlier time",
@@ -337,6 +369,7 @@ _SCRIPTS = {
 GROUPS = {
     "Common commands": _COMMON,
     "Hosts": _HOSTS,
+    "Access control": _ADMISSION,
     "Containers": _CONTAINERS,
     "Routing and policy": _NETWORKING,
     "DNS": _DNS,
