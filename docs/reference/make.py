@@ -56,7 +56,8 @@ def facts() -> str:
     ]
     for kind, shape in KINDS.items():
         title, notes = described[shape.__name__]
-        lines += ["", f"## {kind}", "", title, "", "| Field | Type | Meaning |", "|---|---|---|"]
+        lines += ["", f"## {kind}", "", title]
+        lines += ["", "| Field | Type | Meaning |", "|---|---|---|"] if fields(shape) else []
         lines += [f"| `{field.name}` | {field.type} | {notes[field.name]} |" for field in fields(shape)]
     return "\n".join(lines) + "\n"
 
