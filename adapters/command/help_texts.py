@@ -23,7 +23,6 @@ class Command(NamedTuple):
 _SECTIONS = "[targets | connections | peers | dns | ipam | services]"
 _JSON = {"--json": "print JSON"}
 _OTHER_ADDRESS = "Pass an address if other hosts reach this one at another address than its own, as behind NAT."
-_FROM_FILES = "Secrets can come from files: --join-file <file>, --password-file <file> and --old-password-file <file>."
 
 _COMMON = {
     "launch": Command(
@@ -266,14 +265,19 @@ _MAINTENANCE = {
     ),
     "set-password": Command(
         "Set or rotate the password without interrupting containers",
-        ("[--password <text> | --join <token>] [--old-password <text>]",),
+        (
+            "[--password <text> | --password-file <file> | --join <token> | --join-file <file>]",
+            " [--old-password <text> | --old-password-file <file>]",
+        ),
         "weave set-password --password NEW --old-password none",
         {
             "--password <text>": "the new password, or the word 'none' (WEAVE_PASSWORD)",
             "--join <token>": "take the new password from a join token, and save the token (WEAVE_JOIN)",
             "--old-password <text>": "also accept this password or token, or the word 'none' (WEAVE_OLD_PASSWORD)",
+            "--password-file <file>": "read --password from a file",
+            "--join-file <file>": "read --join from a file",
+            "--old-password-file <file>": "read --old-password from a file",
         },
-        _FROM_FILES,
     ),
     "upgrade": Command(
         "Replace the running agent with the installed version",
@@ -284,7 +288,7 @@ _MAINTENANCE = {
             "--password <text>": "the current password, if this host has not saved its key (WEAVE_PASSWORD)",
             "--old-password <text>": "the other password, during a rotation (WEAVE_OLD_PASSWORD)",
         },
-        f"Containers are not interrupted. {_FROM_FILES}",
+        "Containers are not interrupted. The passwords can also be given as for 'weave set-password'.",
     ),
     "at": Command(
         "Show this host's view of the network at an earlier time",

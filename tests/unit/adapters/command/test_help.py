@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import ast
 import re
 from pathlib import Path
@@ -11,12 +12,15 @@ import pytest
 from adapters.command import cli
 from adapters.command.help import help_of, overview, synopsis_of, usage_of
 from adapters.command.help_texts import COMMANDS
+from adapters.shared.options import settings
 
 ROOT = Path(__file__).parents[4]
 OPTION = re.compile(r"(?<![\w<-])--?[a-z][a-z-]*")
 PARSERS = (
     *("attach", "dns", "history", "ipam", "ls", "peers", "policy", "services", "status"),
     "migration/command",
+    "membership",
+    "launch/join_commands",
 )
 """The modules that parse arguments without argparse, and run no other programs with options."""
 
@@ -53,6 +57,11 @@ def test_every_option_that_a_command_parses_is_described(module: str) -> None:
     # `history.py` runs `python -m`.
     described = [*OPTION.findall("".join(map(help_of, COMMANDS))), "-m"]
     assert [text for text in parsed if isinstance(text, str) and OPTION.fullmatch(text) and text not in described] == []
+
+
+def test_no_launch_option_is_hidden() -> None:
+    actions = settings._parser()._actions
+    assert [action.option_strings for action in actions if action.help in (None, argparse.SUPPRESS)] == []
 
 
 def test_usage_explains_only_its_own_placeholders() -> None:
