@@ -10,6 +10,7 @@ from adapters.shared.agent_client import PermissionDenied, RouteNotFound
 
 Item = dict[str, Any]  # arbitrary JSON; see `core/views/hosts.py`
 NOT_CONNECTED = "not connected"
+LOCKED = "The network is locked."
 
 
 def fetch_hosts() -> list[Item]:
@@ -24,3 +25,9 @@ def fetch_hosts() -> list[Item]:
             raise denied from None
     hosts: list[Item] = json.loads(text)
     return hosts
+
+
+def admitted_by(host: Item) -> str:
+    """Return the host that admitted a host, or `password`; empty unless the network is locked."""
+    admitter = host.get("AdmittedBy")
+    return "" if admitter is None else admitter or "password"

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from adapters.command.common import UsageError, control_socket
 from adapters.command.container_names import with_names
 from adapters.command.docker_queries import unattached_containers
-from adapters.command.host_list import NOT_CONNECTED, Item, fetch_hosts
+from adapters.command.host_list import NOT_CONNECTED, Item, admitted_by, fetch_hosts
 from adapters.command.ls_tables import host_table, tables
 from adapters.command.status_summaries import LINES_MAX, counted, first_of
 from adapters.shared.agent_client import AgentError
@@ -105,7 +105,7 @@ def _terms(item: Item) -> list[str]:
 
 def _summary(hosts: list[Item]) -> Iterator[str]:
     """Yield the totals, one line per host if they fit on a screen, and the first problems."""
-    states = counted("not connected" if host["State"] == "not connected" else "connected" for host in hosts)
+    states = counted("connected" if host["State"] == "this host" else host["State"] for host in hosts)
     versions = counted(f"of version {host['Version']}" for host in hosts)
     yield f"{len(hosts)} hosts with {sum(len(host['Containers']) for host in hosts)} containers: {states}; {versions}"
     if len(hosts) <= HOSTS_MAX:
@@ -131,7 +131,8 @@ def _heading(host: Item) -> str:
     state = f"{host['State']} through {host['Via']}" if host["Via"] else host["State"]
     # An agent of an earlier version does not report this.
     kind, version = "ephemeral" if host.get("Ephemeral") else "", host["Version"] and f"version {host['Version']}"
-    facts = (state, kind, host["Address"], host["Transport"], encryption, version)
+    lock = admitted_by(host) and f"locked, admitted by {admitted_by(host)}"
+    facts = (state, kind, host["Address"], host["Transport"], encryption, version, lock)
     return f"{host['NickName']} ({', '.join(filter(None, facts))})"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from adapters.command.host_list import Item
+from adapters.command.host_list import LOCKED, Item, admitted_by
 from core.health.link_quality import LinkQuality, loss_text, round_trip_text
 
 EMPTY = "-"
@@ -18,6 +18,7 @@ _HOST_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "LOSS": lambda host: loss_text(_quality(host)),
     "CONTAINERS": lambda host: str(len(host["Containers"])),
     "VERSION": lambda host: host["Version"],
+    "ADMITTED BY": admitted_by,
     "KIND": lambda host: "ephemeral" if host.get("Ephemeral") else "",
 }
 """An agent of an earlier version lacks the fields that are read with `get`."""
@@ -31,8 +32,8 @@ _CONTAINER_COLUMNS: Mapping[str, Callable[[Item], str]] = {
 
 
 def host_table(hosts: Sequence[Item]) -> list[str]:
-    """Return the lines of the table of hosts."""
-    return _table(_HOST_COLUMNS, hosts)
+    """Return the lines of the table of hosts, and whether the network is locked."""
+    return [*_table(_HOST_COLUMNS, hosts), *([LOCKED] if hosts[0].get("Locked") else [])]
 
 
 def tables(hosts: Sequence[Item]) -> list[str]:

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from adapters.command.common import control_socket
-from adapters.command.host_list import NOT_CONNECTED, Item, fetch_hosts
+from adapters.command.host_list import LOCKED, NOT_CONNECTED, Item, fetch_hosts
 from adapters.shared.agent_client import AgentError
 from adapters.shared.problems import LEVELS, fetch_problems, finding_text
 from core.health.diagnostic import ERROR, WARNING, ReportedProblem
@@ -55,6 +55,7 @@ def _verdict(hosts: Sequence[Item], problems: Sequence[ReportedProblem]) -> str:
         network = "It is not connected to any other host."
     else:
         network = f"It reaches {f'{reached} of ' if reached < total else ''}{_count(total, 'other host')}."
+    network += f" {LOCKED}" if local.get("Locked") else ""
     return f"{local['NickName']} {f'has {levels}' if levels else 'is healthy'}. {network}"
 
 

@@ -10,6 +10,7 @@ from core.facts.keys import read_attachment_key, read_retired_key
 from core.facts.types import AttachmentRecord, RetiredRecord
 from core.health.link_quality import LinkQuality
 from core.types import PeerName
+from core.views.membership import admitter_of, is_locked, members_by_peer
 from core.views.status import Status
 from core.views.topology_map.container_names import HASH, ContainerNames
 
@@ -23,7 +24,7 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
     removed = {read_retired_key(key) for _, key, _ in facts.all(RetiredRecord)}
     nicknames = {peer.peer: peer.nickname or peer.peer for peer in status.mesh.peers}
     direct = {line.peer: line for line in status.mesh.connections if line.state == "established"}
-    items: list[Item] = []
+    members, items = members_by_peer(status), list[Item]()
     for peer in status.mesh.peers:
         name, line = peer.peer, direct.get(peer.peer)
         via = hops.get(name, name)
@@ -35,6 +36,9 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
             state = "not connected"
         else:
             continue
+        member = members.get(name)
+        if member is not None and not member.is_member and state != "this host":
+            state = "revoked" if member.is_revoked else "not admitted"
         attributes = {} if line is None else dict(line.attributes)
         items.append(
             {
@@ -48,6 +52,7 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
                 "Encrypted": attributes.get("encrypted"),
                 "Via": "" if via == name else nicknames.get(via, via),
                 **_quality(status.link_quality.get(name) or LinkQuality()),
+                **({"Locked": True, "AdmittedBy": admitter_of(member)} if is_locked(status) else {}),
                 "Containers": containers.get(name, []),
             }
         )

@@ -100,7 +100,7 @@ def user_facing_parts(
     )
     others.append(NetworkLock(settings.data, requests, lambda: replica.mesh.in_sync))
     status = StatusReader(replica, journal, dns_server, others, links)
-    history = HistoryRoutes(settings, replica)
+    history = HistoryRoutes(settings, replica, status)
     served = [
         StatusRoutes(status, kernel),
         history,

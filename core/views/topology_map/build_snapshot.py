@@ -15,6 +15,7 @@ from core.facts.types import AttachmentRecord, LinkRecord
 from core.ipam.status import IpamStatus
 from core.mesh.status import ConnectionStatus
 from core.types import EXACT_MAX, Address, PeerName, address_of, address_text
+from core.views.membership import admitter_of, is_locked, members_by_peer
 from core.views.past_status import NOT_IN_HISTORY
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
@@ -35,7 +36,7 @@ def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
 
     | Section | Id | Fields |
     |---|---|---|
-    | `host` | `me` | `peer nickname version universe domain in_sync has_password ring_state disk` |
+    | `host` | `me` | `peer nickname version universe domain in_sync has_password is_locked ring_state disk` |
     | `peers` | name | as below |
     | `links` | `one` and `two`, ascending | `one two state transport encrypted mtu why outbound ends` |
     | `tries` | direction and address | `address outbound state info peer retry_at_ms` |
@@ -46,7 +47,8 @@ def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
     | `ranges` | first address | `lo hi size peer generation epoch part start end` |
     | `alarms` | the text | `text hint` |
 
-    A peer has `nickname version short_id is_reachable is_me is_ephemeral via born_ms facts addresses active parts`.
+    A peer has `nickname version short_id is_reachable is_me is_ephemeral via born_ms facts addresses active parts`,
+    and `is_revoked`. In a locked network, its `admitted_by` is a nickname, or empty for the password; otherwise null.
 
     In `links`, `containers` and `names`, the parts of an ID are joined with tabs.
 
@@ -97,6 +99,7 @@ def _host(status: Status) -> Item:
         "domain": config.domain if config.dns else "",
         "in_sync": status.mesh.in_sync,
         "has_password": config.has_password,
+        "is_locked": is_locked(status),
         "ring_state": "" if status.ipam is None else status.ipam.state,
         "disk": status.disk,
     }
@@ -104,9 +107,9 @@ def _host(status: Status) -> Item:
 
 def _peers(status: Status) -> Iterator[tuple[str, Item]]:
     owners = {owner.peer: owner for owner in (() if status.ipam is None else status.ipam.owners)}
-    hops = dict(status.mesh.next_hops)
+    hops, members = dict(status.mesh.next_hops), members_by_peer(status)
     for peer in status.mesh.peers:
-        owner = owners.get(peer.peer)
+        owner, member = owners.get(peer.peer), members.get(peer.peer)
         yield (
             peer.peer,
             {
@@ -116,6 +119,8 @@ def _peers(status: Status) -> Iterator[tuple[str, Item]]:
                 "is_reachable": peer.is_reachable,
                 "is_me": peer.peer == status.config.peer,
                 "is_ephemeral": peer.is_ephemeral,
+                "is_revoked": member is not None and member.is_revoked,
+                "admitted_by": admitter_of(member) if is_locked(status) else None,
                 "via": hops.get(peer.peer, ""),
                 "born_ms": peer.incarnation * 1000 if 0 < peer.incarnation <= BORN_MAX else None,
                 "facts": _number(peer.seq),

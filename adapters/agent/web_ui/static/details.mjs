@@ -1,7 +1,7 @@
 // The details panel: shows the selected item, or a summary of the network if nothing is selected.
 
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS, bytesPerSecond, called, count, percent, since, transportOf } from "./format.mjs";
+import { TRANSPORTS, admittedBy, bytesPerSecond, called, count, percent, since, transportOf } from "./format.mjs";
 
 const SHOWN_MAX = 60;
 const TRIES_MAX = 6;
@@ -65,6 +65,7 @@ export class Details {
         ["IP range", host.universe || "none (allocation is disabled on this host)"],
         ["Allocation", host.ring_state],
         ["Encryption", host.has_password ? "enabled" : unencrypted(host)],
+        ["New hosts", host.is_locked ? "by invitation only: the network is locked" : null],
         ["Version", host.version],
         ...this.groups(),
         ["Disk", host.disk || "ok"],
@@ -112,7 +113,7 @@ export class Details {
       ? badge("this host", "me")
       : item.is_reachable
         ? badge(way && way.length > 2 ? `relayed, ${way.length - 1} hops` : "direct", "good")
-        : badge("unreachable", "bad");
+        : badge(item.is_revoked ? "revoked" : "unreachable", "bad");
     return [
       this.head("Host", model.label(key), state),
       facts([
@@ -120,6 +121,7 @@ export class Details {
         ["Nickname", item.nickname],
         ["Version", item.version],
         ["Ephemeral", item.is_ephemeral ? "yes: removed automatically if it stays unreachable" : null],
+        ["Admitted by", admittedBy(item)],
         ["Short ID", item.short_id],
         ["Since", since(item.born_ms, model.atMs)],
         ["Route", way && way.length > 2 ? way.slice(1).flatMap((peer, index) => [index ? " → " : "", this.toPeer(peer)]) : null],

@@ -47,6 +47,11 @@ export function bytesPerSecond(count) {
   return `${value.toFixed(1)} GB/s`;
 }
 
+// Empty unless the network is locked.
+export function admittedBy(peer) {
+  return peer.admitted_by === "" ? "password" : (peer.admitted_by ?? "");
+}
+
 export function count(number, one, many) {
   return `${number} ${number === 1 ? one : many}`;
 }

@@ -2,7 +2,7 @@
 // keyboard.
 
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS, bytesPerSecond, called, clock, inOrder, percent, transportOf } from "./format.mjs";
+import { TRANSPORTS, admittedBy, bytesPerSecond, called, clock, inOrder, percent, transportOf } from "./format.mjs";
 
 const ROWS_MAX = 300;
 const NAMES_MAX = 12; // in a cell
@@ -25,13 +25,14 @@ const LISTS = [
   ["peers", "Hosts", [
     ["Host", (item, key, model) => model.label(key)],
     ["Peer name", (item, key) => key],
-    ["Route", (item, key, model) => (item.is_me ? "this host" : !item.is_reachable ? "unreachable" : item.via === key ? "direct" : `via ${model.label(item.via)}`)],
+    ["Route", (item, key, model) => (item.is_me ? "this host" : item.is_revoked ? "revoked" : !item.is_reachable ? "unreachable" : item.via === key ? "direct" : `via ${model.label(item.via)}`)],
     ["Containers", (item, key, model) => (model.containersOf.get(key) || []).length],
     ["Addresses", (item) => Number(item.addresses).toLocaleString("en"), (item) => Number(item.addresses)],
     ["In use", (item) => item.active],
     ["Short ID", (item) => item.short_id ?? ""],
     ["Version", (item) => item.version],
     ["Kind", (item) => (item.is_ephemeral ? "ephemeral" : "permanent")],
+    ["Admitted by", admittedBy],
   ]],
   ["links", "Links", [
     ["Link", (item, key, model) => `${model.label(item.one)} – ${model.label(item.two)}`],

@@ -176,9 +176,10 @@ function showHead() {
   document.title = label ? `${label} – weave` : "weave";
   const links = new Map(Object.keys(TRANSPORTS).map((name) => [name, 0]));
   for (const link of model.section("links").values()) links.set(transportOf(link), links.get(transportOf(link)) + 1);
-  const lost = [...model.section("peers").values()].filter((peer) => !peer.is_reachable && !peer.is_me).length;
+  const lost = [...model.section("peers").values()].filter((peer) => !peer.is_reachable && !peer.is_me && !peer.is_revoked).length;
   const chips = [
     element("li", {}, element("b", {}, String(model.section("peers").size)), " hosts"),
+    host.is_locked ? element("li", { title: "New hosts need an invitation" }, "locked") : null,
     lost ? element("li", { class: "bad" }, element("b", {}, String(lost)), " unreachable") : null,
     element("li", {}, element("b", {}, String(model.section("containers").size)), " containers"),
     ...[...links].filter(([, number]) => number).map(([name, number]) =>

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -13,8 +14,18 @@ from adapters.agent.status_reader import StatusReader
 from core.events import NameAdd
 from core.health.link_quality import LinkQuality
 from core.kernel.reconciler import FailingOperation
-from tests.unit.adapters.command.served_network import HOST2, Host, Weave, healthy_host, serving, troubled_host
-from tests.unit.core.playbook import config
+from core.membership.lock.status import MembershipStatus, MemberStatus
+from tests.unit.adapters.command.served_network import (
+    HOST2,
+    HOST3,
+    HOST4,
+    Host,
+    Weave,
+    healthy_host,
+    serving,
+    troubled_host,
+)
+from tests.unit.core.playbook import ME, config
 
 
 @pytest.fixture(scope="module")
@@ -131,3 +142,27 @@ def test_ls_shows_the_quality_of_each_link(tmp_path: Path, monkeypatch: pytest.M
         ["no", "23", "ms", "1.2%"],
     ]
     assert [(host["RoundTripMS"], host["Loss"]) for host in hosts] == [(None, None), (23.4, 0.012), (None, None)]
+
+
+def test_locked_network_shows_who_admitted_each_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    members = (
+        *(MemberStatus(peer, "key", "", is_revoked=False) for peer in (ME, HOST2)),
+        MemberStatus(HOST3, "key", "host2", is_revoked=False),
+        MemberStatus(HOST4, "key", "host1", is_revoked=True, is_member=False),
+    )
+    read, membership = StatusReader.read, MembershipStatus(True, members)
+    monkeypatch.setattr(StatusReader, "read", lambda self: replace(read(self), membership=membership))
+    with serving(troubled_host(), tmp_path) as weave:
+        table, status = weave.at_terminal("ls").out.splitlines(), weave.at_terminal("status").out
+        piped = weave.piped("ls").out
+    assert [line.split()[-1] for line in table[:5]] == ["BY", "password", "password", "host2", "host1"]
+    assert (table[4].split()[:2], table[5]) == (["host4", "revoked"], "The network is locked.")
+    assert status.startswith("host1 has 2 warnings. It reaches 2 other hosts. The network is locked.\n")
+    assert "host3 (connected through host2, version 0.7.0, locked, admitted by host2)" in piped
+
+
+def test_why_shows_the_quality_of_the_link_to_the_first_hop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(StatusReader, "measure_links", AsyncMock(return_value={HOST2: LinkQuality(23_400, 0.012)}))
+    with serving(healthy_host(), tmp_path) as weave:
+        lines = weave.at_terminal("why", "host3").out.splitlines()
+    assert lines[1:3] == ["  traffic to it is relayed through host2", "    link to host2: round trip 23 ms, loss 1.2%"]

@@ -119,6 +119,7 @@ def _me(nickname: str) -> Item:
     return {
         "peer": _peer(0), "nickname": nickname, "version": VERSION, "universe": "10.32.0.0/12",
         "domain": "weave.local.", "in_sync": True, "has_password": True, "ring_state": "ready", "disk": "",
+        "is_locked": True,
     }  # fmt: skip
 
 
@@ -128,6 +129,7 @@ def _host(index: int, nickname: str, hosts: int) -> Item:
         "nickname": nickname, "version": VERSION, "short_id": index + 1, "is_reachable": not is_down,
         "is_me": index == 0, "via": "" if is_down or index == 0 else _peer(index), "born_ms": 1_795_000_000_000,
         "facts": 200 + index, "addresses": 2**20 // hosts, "active": 30, "parts": [2**20 // hosts],
+        "is_revoked": False, "admitted_by": "" if index < 2 else "ams-01" if hosts > len(SHORT_NAMES) else "ann",
     }  # fmt: skip
 
 

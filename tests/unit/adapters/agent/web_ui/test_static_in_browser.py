@@ -230,3 +230,9 @@ def test_event_list_takes_only_the_room_that_it_needs_and_less_than_the_details(
 def test_small_share_of_the_range_is_not_shown_as_zero(page: Browser) -> None:
     shares = "import('/page/format.mjs').then(({ percent }) => [256 / 2 ** 20, 0.004, 0.5].map(percent))"
     assert page.evaluate(shares) == ["<0.1%", "0.4%", "50%"]
+
+
+def test_locked_network_shows_who_admitted_each_host(page: Browser) -> None:
+    assert "locked" in page.evaluate("document.getElementById('counts').innerText")
+    navigate(page, "list=peers")
+    assert column(page, 9)[:3] == ["password", "password", "ams-01"]
