@@ -3,12 +3,12 @@
 The allocation range is divided among the hosts, so each allocates on its own. A host that runs out of addresses
 requests a range from another host. This module coordinates the other modules of `core/ipam`, and keeps each request
 pending until it can be served. It allocates nothing until this host has synchronised with the network and recovered any
-state that it has lost.
+state that it has lost. `mode.py` has the table of what it may do when.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -25,6 +25,7 @@ from core.ipam.allocation import delayed_release, duplicate_address_detection, r
 from core.ipam.allocation.delayed_release import DelayedRelease, unattached
 from core.ipam.allocation.duplicate_address_detection import DuplicateAddressDetection
 from core.ipam.allocation.leases import Leases, is_ident
+from core.ipam.allocation.mode import PERMISSIONS, Mode, Permissions, mode_of
 from core.ipam.allocation.pending_allocations import (
     CATCHING_UP,
     NO_DELAY,
@@ -157,7 +158,7 @@ class Allocator(Component):
     def hand_back(self, request: RequestId, _command: HandBack) -> None:
         """Grant all free addresses to another host, and assign none from now on."""
         parts = self._ready()
-        if parts is None or parts.decommission.is_in_progress:
+        if parts is None or not self._may.hand_back:
             self._context.refuse(request, self._general_delay().why or "IP address allocation is disabled on this host")
             return
         self._is_shutting_down = True
@@ -200,7 +201,7 @@ class Allocator(Component):
     def remove_ephemeral(self, lost: Collection[PeerName], due: Mapping[PeerName, Position]) -> None:
         """Take over the addresses of the `due` ones of the `lost` ephemeral peers."""
         parts = self._ready()
-        if parts is not None and not parts.decommission.is_in_progress and not self._is_shutting_down:
+        if parts is not None and self._may.reorganise:
             parts.takeover.remove_ephemeral(lost, due)
 
     def allow_until(self, until_ms: int) -> None:
@@ -218,8 +219,7 @@ class Allocator(Component):
     @property
     def is_suspended(self) -> bool:
         """Whether this host assigns no new addresses. Containers keep those that they have, also over a restart."""
-        until_ms = self._allowed_until_ms
-        return self._is_shutting_down or (until_ms is not None and self._context.at.mono_ms >= until_ms)
+        return self._is_shutting_down or self._is_cut_off
 
     @property
     def suspension(self) -> str:
@@ -232,7 +232,7 @@ class Allocator(Component):
     def space(self) -> Space | None:
         """This host's ranges; None while it must not change them, or is about to hand them over."""
         parts = self._ready()
-        return None if parts is None or parts.decommission.is_in_progress or self._is_shutting_down else parts.space
+        return parts.space if parts is not None and self._may.reorganise else None
 
     # For `reinstalled_founder`.
 
@@ -241,7 +241,7 @@ class Allocator(Component):
         """Whether this host acts on its ring, and no reset, shutdown or removal is in progress that depends on it."""
         parts, context = self._ready(), self._context
         is_removing = context.facts.get(context.me, takeover_key(), TakeoverRecord) is not None
-        return not (parts is None or parts.decommission.is_in_progress or self._is_shutting_down or is_removing)
+        return parts is not None and self._may.reorganise and not is_removing
 
     def switch(self, names: tuple[str, ...]) -> None:
         """Abandon our ring, and join the one that was divided among `names`."""
@@ -361,7 +361,7 @@ class Allocator(Component):
             wants = (want for allocation in self._pending.values() for want in allocation.wants)
             is_wanted = any(not isinstance(want, Cidr) and body.lo in want for want in wants)
             why = "it is cut off or shutting down"
-            if not self.is_suspended:
+            if self._may.assign:
                 why = parts.space_grants.answer(source, body, is_wanted_here=is_wanted)
             if why:
                 self._context.network.send_to(source, SpaceRefused(body.lo, body.hi, why))
@@ -378,7 +378,7 @@ class Allocator(Component):
 
     def facts_changed(self) -> None:
         """React to changes of facts or of reachability. Cheap when none matters here."""
-        if not self._has_resumed_releases and self._may_act:
+        if not self._has_resumed_releases and self._has_recovered:
             # This needs no ring: addresses that an earlier launch assigned from another range are released, too.
             self._has_resumed_releases = True
             self._delayed_release.resume()
@@ -416,26 +416,11 @@ class Allocator(Component):
         self._serve_pending()
 
     def timer(self, name: str) -> None:
-        parts = self._parts
-        if name == bootstrap.TIMER and self.bootstrap is not None:
-            self.bootstrap.timer()
-        elif name == duplicate_address_detection.TIMER:
-            self._duplicates.timer()
-        elif name == TIMEOUT_TIMER:
-            self._check_timeouts()
-        elif name.startswith(delayed_release.TIMER):
+        if name.startswith(delayed_release.TIMER):
             ident = name.removeprefix(delayed_release.TIMER)
             self.release(ident, self._delayed_release.expired(ident, is_waiting=self.is_waiting(ident)))
-        elif parts is not None and name == space_requests.TIMER:
-            parts.space_requests.timer()
-        elif parts is not None and name == decommission.TIMER:
-            parts.decommission.timer()
-        elif parts is not None and name == hand_back.TIMER:
-            parts.hand_backs.timer()
-        elif parts is not None and name == takeover.TIMER:
-            parts.takeover.timer()
-        elif parts is not None and name == takeover.TARGET_RETURNED_TIMER:
-            parts.takeover.target_returned_timer()
+        elif handler := self._timer_handlers().get(name):
+            handler()
         self._serve_pending()
 
     def adopt(self) -> bool:
@@ -448,6 +433,16 @@ class Allocator(Component):
         recovery.adopt_leases(self._context, self.leases, self.bootstrap)
         parts = self._make_parts()
         return recovery.adopt_claims(self._context, self.bootstrap, None if parts is None else parts.space)
+
+    @property
+    def mode(self) -> Mode:
+        """How far this host takes part in address allocation at present."""
+        return mode_of(
+            is_ready=self.ring is not None and self._has_recovered,
+            is_resetting=self._has_left or (self._parts is not None and self._parts.decommission.is_in_progress),
+            is_shutting_down=self._is_shutting_down,
+            is_cut_off=self._is_cut_off,
+        )
 
     @property
     def waiting(self) -> int:
@@ -475,8 +470,23 @@ class Allocator(Component):
 
     # Internal.
 
+    def _timer_handlers(self) -> dict[str, Callable[[], None]]:
+        """Return the handlers of the components that exist at present, by the name of their timer."""
+        handlers = {duplicate_address_detection.TIMER: self._duplicates.timer, TIMEOUT_TIMER: self._check_timeouts}
+        if self.bootstrap is not None:
+            handlers[bootstrap.TIMER] = self.bootstrap.timer
+        if (parts := self._parts) is not None:
+            handlers |= {
+                space_requests.TIMER: parts.space_requests.timer,
+                decommission.TIMER: parts.decommission.timer,
+                hand_back.TIMER: parts.hand_backs.timer,
+                takeover.TIMER: parts.takeover.timer,
+                takeover.TARGET_RETURNED_TIMER: parts.takeover.target_returned_timer,
+            }
+        return handlers
+
     def _enqueue(self, allocation: PendingAllocation) -> None:
-        if self._has_left or (self._parts is not None and self._parts.decommission.is_in_progress):
+        if not self._may.accept_requests:
             allocation.callback("this host is being reset")
         elif not is_ident(allocation.ident):
             allocation.callback("the container name must be 1 to 200 bytes long")
@@ -545,7 +555,7 @@ class Allocator(Component):
 
     def _is_blocked_by_suspension(self, allocation: PendingAllocation) -> bool:
         """Return whether a request needs a new address while this host is suspended."""
-        if not self.is_suspended or allocation.is_in_use:
+        if allocation.is_in_use or self._may.assign:
             return False
         held = self.leases.of(allocation.ident) if allocation.replaces is None else ()
         return not all(
@@ -617,14 +627,22 @@ class Allocator(Component):
 
     def _ready(self) -> RingParts | None:
         """Return the components that act on the ring; None while this host must not use it."""
-        if self.bootstrap is None or self.bootstrap.ring is None or not self._may_act:
+        if not self._may.use_ring:
             # Force a full update once the host is ready, even if no fact has changed by then.
             self._seen = ()
             return None
         return self._make_parts()
 
     @property
-    def _may_act(self) -> bool:
+    def _may(self) -> Permissions:
+        return PERMISSIONS[self.mode]
+
+    @property
+    def _is_cut_off(self) -> bool:
+        return self._allowed_until_ms is not None and self._context.at.mono_ms >= self._allowed_until_ms
+
+    @property
+    def _has_recovered(self) -> bool:
         return has_recovered(self._context) and self._context.has_claimed
 
     def _general_delay(self) -> Delay:
