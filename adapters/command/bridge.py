@@ -5,13 +5,15 @@ The first two inspect this host's bridges. `attach-bridge` asks the agent to con
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from adapters.command.common import UsageError, expect_no_args, request_or_fail
-from adapters.shared.command_line import Failure
+from adapters.shared.command_line import Failure, warn
 from core.defaults import BRIDGE, DOCKER_BRIDGE
+from core.health.guest_mtu import guest_mtu_finding
 
 DEVICES = Path("/proc/net/dev")
 """Lists the devices of this process's network namespace, whereas /sys shows those of the namespace that mounted it."""
@@ -48,7 +50,13 @@ def attach_bridge(args: list[str]) -> str:
     """Connect our bridge to another one, by default Docker's, with a veth pair. Raises: UsageError, Failure."""
     if len(args) > 1 or any(arg.startswith("-") for arg in args):
         raise UsageError
-    request_or_fail("POST", "/attach-bridge", [("bridge", args[0] if args else docker_bridge(os.environ))])
+    from adapters.shared.host_network import mtu_of
+
+    other = args[0] if args else docker_bridge(os.environ)
+    request_or_fail("POST", "/attach-bridge", [("bridge", other)])
+    bridge = json.loads(request_or_fail("GET", "/report"))["Router"]["Interface"].split()[0]
+    if finding := guest_mtu_finding(other, mtu_of(other), mtu_of(bridge)):
+        warn(f"{finding.result}; {finding.advice}")
     return ""
 
 

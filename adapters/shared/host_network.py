@@ -12,13 +12,14 @@ import ipaddress
 import os
 import socket
 import struct
+import sys
 from collections.abc import Container, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from core.defaults import BRIDGE
 
-SIOCGIFADDR = 0x8915
+SIOCGIFADDR, SIOCGIFMTU = 0x8915, 0x8921
 NAME_SIZE_MAX = 15
 """Bytes of an interface name: IFNAMSIZ without the terminating zero."""
 ROUTES = Path("/proc/net/route")
@@ -43,12 +44,23 @@ class ListeningSocket(NamedTuple):
 
 def ipv4_of(name: str) -> str:
     """Return the IPv4 address of an interface; empty if it has none or does not exist."""
+    value = _query_interface(name, SIOCGIFADDR)
+    return socket.inet_ntoa(value[4:8]) if value else ""
+
+
+def mtu_of(name: str) -> int:
+    """Return the MTU of an interface; 0 if it does not exist."""
+    return int.from_bytes(_query_interface(name, SIOCGIFMTU)[:4], sys.byteorder)
+
+
+def _query_interface(name: str, request: int) -> bytes:
+    """Return what follows the name in the kernel's `struct ifreq`; empty on an error. Source: netdevice(7)."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         try:
-            ifreq = fcntl.ioctl(sock.fileno(), SIOCGIFADDR, struct.pack("256s", os.fsencode(name)[:NAME_SIZE_MAX]))
+            ifreq = fcntl.ioctl(sock.fileno(), request, struct.pack("256s", os.fsencode(name)[:NAME_SIZE_MAX]))
         except OSError:
-            return ""
-    return socket.inet_ntoa(ifreq[20:24])
+            return b""
+    return ifreq[NAME_SIZE_MAX + 1 :]
 
 
 def overlap(cidr: str, routes: Path = ROUTES, bridge: str = BRIDGE) -> str:

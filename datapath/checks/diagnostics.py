@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from core.health.diagnostic import ERROR, OK, WARNING, Finding
+from core.health.guest_mtu import guest_mtu_finding
 from core.types import host_port_of
 from datapath.bpf import tc_filters, translated_connections
 from datapath.checks.foreign_marks import mark_findings
@@ -21,7 +22,7 @@ from datapath.checks.foreign_rules import foreign_findings
 from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
 from datapath.checks.kube_proxy import kube_proxy_findings
 from datapath.checks.policy_routing import routing_findings
-from datapath.devices import bridge_and_vxlan
+from datapath.devices import bridge_and_vxlan, bridge_link
 from datapath.devices.routes import overlapping_route, underlay_mtu
 from datapath.firewall import conntrack, nat, nftables, overlay_firewall, services
 from datapath.kernel_errors import HINT, HINTS, OPERATING_ERRORS, is_transient, number_of
@@ -69,6 +70,7 @@ def kernel_findings(case: LaunchSettings) -> Iterator[Finding]:
         ("kernel features", lambda: _features(case)),
         ("devices", lambda: _devices(case)),
         ("MTU", lambda: (_mtu(case),)),
+        ("MTU", lambda: _attached_bridges(case)),
         ("address range", lambda: _ranges(case)),
         ("forwarding", lambda: _forwarding(case)),
         ("routing", lambda: routing_findings(case.bridge)),
@@ -212,6 +214,13 @@ def _mtu(case: LaunchSettings) -> Finding:
             f"run 'weave set --mtu {link_mtu - case.overhead}'",
         )
     return Finding(OK, "MTU", text)
+
+
+def _attached_bridges(case: LaunchSettings) -> Iterator[Finding]:
+    ours = find(case.bridge)
+    for other in bridge_link.attached_bridges():
+        if ours is not None and (finding := guest_mtu_finding(other.name, other.mtu, ours.mtu)):
+            yield finding
 
 
 def _ranges(case: LaunchSettings) -> Iterator[Finding]:

@@ -12,7 +12,7 @@ from datapath.devices.bridge_and_vxlan import delete
 from datapath.devices.container_interfaces import wait_for_forwarding
 from datapath.kernel_errors import OPERATING_ERRORS, number_of
 from datapath.netlink import changes
-from datapath.netlink.interfaces import find, find_created, interfaces
+from datapath.netlink.interfaces import Interface, find, find_created, interfaces
 
 OURS, THEIRS = "vethwebl", "vethwebg"
 """Prefixes for the names of the two ends; the other bridge's name follows. Source: Weave Net."""
@@ -50,6 +50,13 @@ def join(bridge: str, other: str) -> None:
             raise BridgeLinkError(f"{name} is not a bridge: {what}; list bridges with 'ip link show type bridge'")
         indices[name] = (link.index, link.mtu)
     _create(other, indices[bridge], indices[other])
+
+
+def attached_bridges() -> list[Interface]:
+    """Return the bridges that are connected to ours. Raises: OSError."""
+    links = interfaces()
+    masters = [link.master for link in links if link.name.startswith(THEIRS)]
+    return [link for link in links if link.index in masters]
 
 
 def remove_all() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -79,3 +80,28 @@ def test_the_second_link_to_a_lan_is_blocked_until_the_first_fails(world: World)
     eventually_equal(blocked, [])
     ip(world, "lan", "neigh flush dev br0")
     eventually_equal(lambda: all(reaches(world, "lan", world.address(container)) for container in ("A.a", "B.b")), True)
+
+
+def test_the_mtu_that_attach_bridge_and_the_doctor_name_lets_a_guest_send_full_frames(world: World) -> None:
+    target = world.address("B.b")
+    world.lab.add_container("A", "guest")
+    ip(
+        world,
+        "A",
+        "link add br1 up type bridge",
+        f"link add tap type veth peer eth0 netns {world.lab.namespace('A', 'guest').path}",
+        "link set tap master br1 up",
+    )
+    ip(world, "A.guest", "addr add 10.47.0.78/12 dev eth0", "link set eth0 up")
+    warning = world.try_to("A", "weave", "attach-bridge", "br1").stderr
+    (advice,) = re.findall(r"set MTU \d+ in every guest, and run 'ip link set br1 mtu \d+'", warning)
+    assert advice in world.try_to("A", "weave", "doctor").stdout
+    eventually_equal(lambda: reaches(world, "A.guest", target), True)
+    assert not reaches(world, "A.guest", "-Mdo", "-s1472", target)
+
+    mtu = advice.split()[2]
+    ip(world, "A.guest", f"link set eth0 mtu {mtu}")
+    ip(world, "A", f"link set br1 mtu {mtu}")
+    eventually_equal(lambda: reaches(world, "A.guest", "-Mdo", f"-s{int(mtu) - 28}", target), True)
+    assert world.try_to("A", "weave", "attach-bridge", "br1").stderr == ""
+    assert "br1" not in world.try_to("A", "weave", "doctor").stdout
