@@ -8,13 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.examples import Example, output_matches
+from tests.docs.examples import Example, examples, output_matches
 from tests.docs.machines import Shell
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
-REVERSE_PROXY = DOCS / "how-to" / "reverse-proxy.md"
-"""`test_reverse_proxy.py` runs this page, with the real programs."""
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="hosts are namespaces, which need root"),
     pytest.mark.skipif(shutil.which("dockerd") is None, reason="dockerd is not installed: no example is run"),
@@ -25,8 +23,17 @@ pytestmark = [
 def run_example(example: Example, shells: dict[str, Shell], page: Path) -> None:
     for location, text in example.setup:
         shells[location].run(text)
+    text = example.text
+    if example.fails:
+        *first, last = text.splitlines()
+        text = "\n".join((*first, f"if {last}\nthen echo 'expected a failure'; false; fi"))
     for location in example.locations:
-        output = shells[location].run(example.text)
+        output = shells[location].run_on_terminal(text) if example.on_terminal else shells[location].run(text)
     if example.expected_output is not None:
-        where = f"{page.name}, line {example.line}"
-        assert output_matches(output, example.expected_output), f"{where}:\n{example.text}\nprints\n{output}"
+        message = f"{page.name}, line {example.line}:\n{example.text}\nprints\n{output}"
+        assert output_matches(output, example.expected_output, example.varying), message
+
+
+def run_page(page: Path, shells: dict[str, Shell]) -> None:
+    for example in examples(page.read_text("utf-8"), "host1"):
+        run_example(example, shells, page)

@@ -2,7 +2,7 @@
 
     ```sh                        commands for the default location: a fresh host1, or the checkout for a tutorial
     ```sh host1 host2            commands for each of these hosts
-    ```text                      the expected output of the preceding commands on the last host; `…` matches anything
+    ```text                      the expected output of the preceding commands on the last host
     ```toml NAME host1           a file with that name, written on these hosts
 
 `tests/sim/test_tutorial.py` runs the Python blocks. The rendered page shows neither the words after the language, nor
@@ -10,6 +10,9 @@ these comments above a block:
 
     <!-- not run: REASON -->     skips the block
     <!-- first: COMMANDS -->     setup commands that run before the block; `first on host2:` selects the host
+    <!-- terminal -->            runs the commands on a terminal, in a subshell
+    <!-- fails -->               the block's last command must fail
+    <!-- varies: REGEX -->       above expected output: what the expression matches may differ, in addition to `VARYING`
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ import re
 from dataclasses import dataclass, replace
 
 FENCE = re.compile(r"^( *)```(.*?)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
-COMMENT = re.compile(r"<!-- (not run|first)(?: on ([\w ]+))?: (.*?)\s*-->\s*\Z", re.DOTALL)
+COMMENT = re.compile(r"<!-- (not run|first|terminal|fails|varies)(?: on ([\w ]+))?(?:: (.*?))?\s*-->\s*\Z", re.DOTALL)
 INDENTED = re.compile(r"(?:\A|\n)\n {4,}\S")
 # Output that differs between machines and between runs.
 VARYING = (
@@ -26,7 +29,6 @@ VARYING = (
     (re.compile(r"\b[0-9a-f]{12}\b"), "ID"),
     (re.compile(r"\b\d{4}[-/]\d\d[-/]\d\d[ T]\d\d:\d\d:\d\d(\.\d+)?"), "TIME"),
     (re.compile(r"\b\d+(\.\d+)?( ?)ms\b"), "N ms"),
-    (re.compile(r"[ \t]+"), " "),
 )
 
 
@@ -44,6 +46,10 @@ class Example:
     """Setup commands to run beforehand, as pairs of location and commands."""
     expected_output: str | None = None
     """The expected output at the last location; None if the page shows none."""
+    varying: tuple[str, ...] = ()
+    """Regular expressions for the parts of the output that differ between runs."""
+    on_terminal: bool = False
+    fails: bool = False
 
 
 def examples(page: str, default_location: str) -> list[Example]:
@@ -60,17 +66,19 @@ def examples(page: str, default_location: str) -> list[Example]:
         text = re.sub(f"^{block[1]}", "", block[3], flags=re.MULTILINE)
         between, end = page[end : block.start()], block.end()
         comments = _comments(between)
-        if any(kind == "not run" for kind, _, _ in comments):
+        kinds = [kind for kind, _, _ in comments]
+        if "not run" in kinds:
             continue
-        setup = tuple((location or default_location, commands) for _, location, commands in comments)
+        setup = tuple((where or default_location, commands) for kind, where, commands in comments if kind == "first")
         if language == "sh":
-            blocks.append(Example(line, tuple(args) or (default_location,), text, setup=setup))
+            example = Example(line, tuple(args) or (default_location,), text, setup=setup)
+            blocks.append(replace(example, on_terminal="terminal" in kinds, fails="fails" in kinds))
         elif language == "text" and is_python:
             continue
         elif language == "text":
             if not blocks or blocks[-1].expected_output is not None:
                 raise ValueError(f"line {line}: there is no command that prints this")
-            blocks[-1] = _with_output(blocks[-1], text)
+            blocks[-1] = replace(blocks[-1], expected_output=text, varying=varying_of(between))
         elif args:
             script = f"cat > {args[0]} <<'END'\n{text}END\n"
             blocks.append(Example(line, tuple(args[1:]) or (default_location,), script, setup=setup))
@@ -82,10 +90,14 @@ def examples(page: str, default_location: str) -> list[Example]:
     return blocks
 
 
-def output_matches(actual: str, expected: str) -> bool:
-    """Return whether the output matches what the page shows, ignoring times, IDs and anything that `…` stands for."""
-    pattern = ".*".join(re.escape(part) for part in _normalize(expected).split("…"))
-    return re.fullmatch(pattern, _normalize(actual), re.DOTALL) is not None
+def output_matches(actual: str, expected: str, varying: tuple[str, ...] = ()) -> bool:
+    """Return whether the output is what the page shows, apart from times, IDs and the matches of `varying`."""
+    return _normalize(actual, varying) == _normalize(expected, varying)
+
+
+def varying_of(before: str) -> tuple[str, ...]:
+    """Return the expressions of the `varies` comments at the end of the text before a block."""
+    return tuple(text for kind, _, text in _comments(before) if kind == "varies")
 
 
 def _comments(between: str) -> list[tuple[str, str, str]]:
@@ -96,18 +108,15 @@ def _comments(between: str) -> list[tuple[str, str, str]]:
         start = between.rindex("<!-- ", 0, comment.end())
         comment = COMMENT.search(between, start)
         assert comment is not None
-        comments.insert(0, (comment[1], comment[2] or "", comment[3]))
+        comments.insert(0, (comment[1], comment[2] or "", comment[3] or ""))
         between = between[:start]
     return comments
 
 
-def _with_output(example: Example, expected_output: str) -> Example:
-    return replace(example, expected_output=expected_output)
-
-
-def _normalize(text: str) -> str:
-    lines = [line.strip() for line in text.strip().splitlines()]
-    text = "\n".join(line for line in lines if line)
+def _normalize(text: str, varying: tuple[str, ...]) -> str:
+    text = "\n".join(" ".join(line.split()) for line in text.splitlines() if line.strip())
+    for expression in varying:
+        text = re.sub(expression, "", text, flags=re.MULTILINE)
     for pattern, placeholder in VARYING:
         text = pattern.sub(placeholder, text)
-    return text
+    return text.strip()

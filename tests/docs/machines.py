@@ -7,6 +7,7 @@ busybox, so no registry is needed.
 
 from __future__ import annotations
 
+import shlex
 import subprocess
 import sys
 import threading
@@ -147,6 +148,10 @@ class Shell:
     def __exit__(self, *_: object) -> None:
         self._process.kill()
         self._process.wait()
+
+    def run_on_terminal(self, text: str) -> str:
+        """Run commands in a subshell that has a terminal, and return their output."""
+        return self.run(f"script --quiet --return --command {shlex.quote(f'set -e; {text}')} /dev/null")
 
     def run(self, text: str, *, is_strict: bool = True) -> str:
         """Run commands and return their output. With `is_strict`, a failing command raises AssertionError."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -13,12 +12,14 @@ from pathlib import Path
 import pytest
 
 from adapters.command.launch.token import decode
-from tests.docs.example_runner import DOCS, REVERSE_PROXY, ROOT, run_example
+from tests.docs.example_runner import DOCS, ROOT, run_example
 from tests.docs.example_runner import pytestmark as pytestmark
 from tests.docs.examples import Example, examples
 from tests.docs.machines import HOSTS, Machines, Shell
 
-PAGES = (ROOT / "README.md", *sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
+PAGES = (*sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
+WITH_OWN_TESTS = ("multicast.md", "reverse-proxy.md")
+"""Like README, these pages need further programs, and have test files of their own."""
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
 PRIVATE = ("unshare", "--mount", "sh", "-c", "mount -t tmpfs tmpfs /run; mkdir -p /run/netns; exec bash")
@@ -38,7 +39,8 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
 def _in_order() -> list[Path]:
     """Return all pages, those that need Docker last: agents start sooner on hosts without it."""
     return sorted(
-        (page for page in PAGES if page != REVERSE_PROXY), key=lambda page: "docker " in page.read_text("utf-8")
+        (page for page in PAGES if page.name not in WITH_OWN_TESTS),
+        key=lambda page: "docker " in page.read_text("utf-8"),
     )
 
 
@@ -73,11 +75,11 @@ def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machin
         for host in HOSTS[:2]:
             machines.need_docker(host)
             stack.callback(machines.refresh, host)
-        join, start, _ = re.findall(r"^  (\w.*)", _run_on_tty(host1, "weave launch --secure"), re.MULTILINE)
-        assert re.search("It is (connected to host1|not connected yet)", _run_on_tty(host2, join))
-        _run_on_tty(host1, start)
+        join, start, _ = re.findall(r"^  (\w.*)", host1.run_on_terminal("weave launch --secure"), re.MULTILINE)
+        assert re.search("It is (connected to host1|not connected yet)", host2.run_on_terminal(join))
+        host1.run_on_terminal(start)
         host2.run("settled")
-        assert "1 packets received" in _run_on_tty(host2, "docker $(weave config) run --rm alpine ping -c1 web")
+        assert "1 packets received" in host2.run_on_terminal("docker $(weave config) run --rm alpine ping -c1 web")
 
         agent = host2.run("read pid _ </run/weave/weave.pid; cat /proc/$pid/cmdline /proc/$pid/environ")
         assert not [secret for secret in (join.split()[-1], decode(join.split()[-1])[0]) if secret in agent]
@@ -92,24 +94,19 @@ def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machin
 
 def _check_messages(host1: Shell, host2: Shell, join: str) -> None:
     """Check that commands print more on a terminal than in a script."""
-    assert _run_on_tty(host1, "weave ps") == host1.run("weave ps") + "  web"
+    assert host1.run_on_terminal("weave ps") == host1.run("weave ps") + "  web"
     policy = "{kind: NetworkPolicy, apiVersion: networking.k8s.io/v1, metadata: {name: a}, spec: {podSelector: {}}}"
     assert host1.run(f"echo '{policy}' >a.yaml; weave policy apply a.yaml 2>/dev/null") == ""
     assert re.fullmatch(
-        r"WARNING: .* web on host1 .*\s+enforced on \d of 2 hosts.*", _run_on_tty(host1, "weave policy apply a.yaml")
+        r"WARNING: .* web on host1 .*\s+enforced on \d of 2 hosts.*", host1.run_on_terminal("weave policy apply a.yaml")
     )
-    assert "eval $(weave env --restore)" in _run_on_tty(host1, "weave stop")
+    assert "eval $(weave env --restore)" in host1.run_on_terminal("weave stop")
     assert "host1 (not connected" in host2.run("weave ls")
     assert host1.run("weave launch --secure 2>/dev/null") == join, "the password is kept"
     assert host2.run("weave stop") == ""
     assert host2.run("weave launch host1 2>/dev/null").isdigit()
-    assert "eval $(weave env --restore)" in _run_on_tty(host1, "weave reset --force")
+    assert "eval $(weave env --restore)" in host1.run_on_terminal("weave reset --force")
     host1.run("test ! -e /var/lib/weave/token")
-
-
-def _run_on_tty(shell: Shell, line: str) -> str:
-    """Run a line on a terminal."""
-    return shell.run(f"script --quiet --return --command {shlex.quote(line)} /dev/null")
 
 
 def _set_up_podman_5(machines: Machines, host: str, shell: Shell, stack: ExitStack) -> None:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 
-from tests.docs.examples import examples, output_matches
+from tests.docs.example_runner import DOCS, ROOT
+from tests.docs.examples import FENCE, examples, output_matches
 
 PAGE = """
 # A page
@@ -17,8 +21,9 @@ weave attach shop
 
 It prints the address:
 
+<!-- varies: \\d+$ -->
 ```text
-10.…
+10.32.0.1
 ```
 
 <!-- not run: it takes
@@ -29,6 +34,8 @@ weave upgrade
 
 1. A step:
 
+   <!-- fails -->
+   <!-- terminal -->
    ```sh host2 host3
    weave stop
    ```
@@ -41,7 +48,8 @@ weave upgrade
 
 def test_block_annotations_set_hosts_setup_commands_and_expected_output() -> None:
     attach, stop, file = examples(PAGE, "host1")
-    assert (attach.locations, attach.text, attach.expected_output) == (("host1",), "weave attach shop\n", "10.…\n")
+    assert (attach.locations, attach.text, attach.expected_output) == (("host1",), "weave attach shop\n", "10.32.0.1\n")
+    assert (attach.varying, attach.fails, stop.fails, stop.on_terminal) == ((r"\d+$",), False, True, True)
     assert attach.setup == (("host1", "ip netns add shop"), ("host2", "weave launch host1"))
     assert (stop.locations, stop.text, stop.expected_output) == (("host2", "host3"), "weave stop\n", None)
     assert file.locations == ("host3",)
@@ -61,9 +69,18 @@ def test_block_that_is_neither_runnable_nor_marked_is_rejected(block: str, probl
         examples(f"# A page\n\n{block}", "host1")
 
 
-def test_output_comparison_ignores_only_times_ids_and_ellipses() -> None:
-    expected = "64 bytes from 10.32.0.1: time=0.1 ms\n7a:9f:e4:2b:00:01(host1)  …  mtu=1376\n"
-    actual = "64 bytes from 10.32.0.1: time=22 ms\n\n02:00:00:00:00:07(host1) established mtu=1376\n"
-    assert output_matches(actual, expected)
-    assert not output_matches(actual.replace("1376", "1276"), expected)
-    assert not output_matches(f"{actual}one more line\n", expected)
+def test_output_comparison_ignores_only_times_ids_and_what_is_marked_as_varying() -> None:
+    expected = "64 bytes from 10.32.0.1: time=0.1 ms\n7a:9f:e4:2b:00:01(host1)  fastdp  mtu=1376\n"
+    actual = "64 bytes from 10.32.0.1: time=22 ms\n\n02:00:00:00:00:07(host1) sleeve mtu=1376\n"
+    varying = ("fastdp|sleeve",)
+    assert output_matches(actual, expected, varying)
+    assert not output_matches(actual, expected)
+    assert not output_matches(actual.replace("1376", "1276"), expected, varying)
+    assert not output_matches(f"{actual}one more line\n", expected, varying)
+
+
+@pytest.mark.parametrize("page", [ROOT / "README.md", *sorted(DOCS.glob("*/*.md"))], ids=lambda page: page.stem)
+def test_no_block_shows_a_wildcard_or_hides_a_failure(page: Path) -> None:
+    """An ellipsis after a comma is the syntax for a list."""
+    blocks = FENCE.findall(page.read_text("utf-8"))
+    assert [text for _, _, text in blocks if re.search(r"(?<!,)…|\|\| true", text)] == []

@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-import io
 import json
 import os
-import re
-import subprocess
-import tarfile
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from tests.docs.example_runner import REVERSE_PROXY, run_example
+from tests.docs import proxy_images
+from tests.docs.example_runner import DOCS, run_page
 from tests.docs.example_runner import pytestmark as pytestmark
-from tests.docs.examples import examples
 from tests.docs.machines import Machines, Shell
-from tests.support import conda_forge
 from tests.support.busybox import busybox_image
-from tests.support.download_cache import UnavailableError
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -51,10 +44,7 @@ class Hosts(NamedTuple):
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     """Two hosts on which all commands of the page have run. Docker has created the socket's directory first."""
-    try:
-        programs = conda_forge.programs("reverse-proxies", ("traefik=3", "prometheus=2"))
-    except UnavailableError as error:
-        pytest.skip(f"TRAEFIK AND PROMETHEUS ARE NOT TESTED: {error}")
+    programs = proxy_images.programs()
     machines = Machines(tmp_path_factory.mktemp("machines"), f"wnr{os.getpid()}")
     with ExitStack() as stack:
         stack.callback(machines.end)
@@ -63,25 +53,11 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         for host in shells:
             machines.need_docker(host)
             machines.add_image(host, "shop", busybox_image(), "EXPOSE 80", f"CMD {json.dumps(['sh', '-c', SHOP])}")
-        machines.add_image("host1", "traefik", _image_of(programs / "traefik"), 'ENTRYPOINT ["/program"]')
-        prometheus = ["/program", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/dev/shm"]
-        image = _image_of(programs / "prometheus")
-        machines.add_image("host1", "prom/prometheus", image, "USER 65534:65534", f"CMD {json.dumps(prometheus)}")
+        proxy_images.add_traefik(machines, "host1", programs)
+        proxy_images.add_prometheus(machines, "host1", programs)
         shells["host1"].run("docker run -d --name early -v /run/weave-discovery:/discovery:ro alpine sleep 3600")
-        for example in examples(REVERSE_PROXY.read_text("utf-8"), "host1"):
-            run_example(example, shells, REVERSE_PROXY)
+        run_page(DOCS / "how-to" / "reverse-proxy.md", shells)
         yield Hosts(machines, *shells.values())
-
-
-def _image_of(program: Path) -> bytes:
-    """Return an image with a program, and this machine's dynamic loader and C library."""
-    linked = subprocess.run(("ldd", "/bin/sh", program), capture_output=True, text=True, check=False).stdout
-    with io.BytesIO() as file:
-        with tarfile.open(fileobj=file, mode="w", dereference=True) as tar:
-            tar.add(program, "program")
-            for library in sorted(set(re.findall(r"(/\S+) \(0x", linked))):
-                tar.add(library)
-        return file.getvalue()
 
 
 def wait_for_replicas(hosts: Hosts, route: str, *names: str) -> None:

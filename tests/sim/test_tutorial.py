@@ -12,14 +12,10 @@ import pytest
 
 from sim.run import play
 from sim.scenario_file import load
+from tests.docs.examples import output_matches, varying_of
 
 TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorial"
-BLOCK = re.compile(r"```python\n(.*?)```\n(?:\n```text\n(.*?)```\n)?", re.DOTALL)
-
-
-def pattern(text: str) -> str:
-    """Return the regular expression for a block's expected output, in which `…` matches anything."""
-    return ".*".join(re.escape(part) for part in text.strip().split("…"))
+BLOCK = re.compile(r"```python\n(.*?)```\n(?:\n((?:<!--[^\n]*\n)*)```text\n(.*?)```\n)?", re.DOTALL)
 
 
 def test_every_tutorial_code_block_prints_the_documented_output(
@@ -30,13 +26,16 @@ def test_every_tutorial_code_block_prints_the_documented_output(
     blocks = BLOCK.findall(text)
     assert len(blocks) == text.count("```python")
     scope: dict[str, object] = {}
-    for code, expected in blocks:
+    for code, comments, expected in blocks:
         printed = io.StringIO()
         with redirect_stdout(printed):
             exec(compile(code, "simulator.md", "exec"), scope)
-        assert re.fullmatch(pattern(expected), printed.getvalue().strip(), re.DOTALL), (
+        assert output_matches(printed.getvalue(), expected, varying_of(comments)), (
             f"{code}\nprints\n{printed.getvalue()}"
         )
+    assert len(scope["long"].steps) > 20
+    assert len(scope["small"].scenario.steps) <= 6
+    assert scope["small"].violation.startswith("I3:")
     for name in ("partition.html", "nobody-is-asked.html"):
         assert (tmp_path / name).read_text("utf-8").startswith("<!DOCTYPE html>")
 
