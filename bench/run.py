@@ -1,9 +1,9 @@
 """`make bench`: runs the benchmark suite, prints the results as tables, and saves them as JSON in `bench/results`.
 
-The suite compares weavenet with other overlay networks, and measures the agent, network policy, CNI, DNS, the web UI
-and the control plane. Absolute numbers depend mostly on the machine, so the networks are measured in interleaved rounds
-and compared by the median of their per-round ratios. Targets are printed next to the results, but a missed target does
-not fail the run.
+The suite compares weavenet with other overlay networks, and measures the agent, network policy, CNI, DNS, multicast,
+the web UI and the control plane. Absolute numbers depend mostly on the machine, so the networks are measured in
+interleaved rounds and compared by the median of their per-round ratios. Targets are printed next to the results, but a
+missed target does not fail the run.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from bench.discovery import discovery_figures
 from bench.docker_dns import docker_dns_figures
 from bench.figures import Figures, cpu_seconds, inside, resident_mb, with_filters, without_coalescing, without_filters
 from bench.kernel_encryption import kernel_encryption
+from bench.multicast import multicast_figures
 from bench.names import names_figures
 from bench.networks import Network, compile_c, networks
 from bench.page import page_figures
@@ -77,6 +78,8 @@ def main() -> int:
     agent.update(docker_dns_figures())
     print("Discovery socket", flush=True)
     agent.update(discovery_figures())
+    print("Multicast", flush=True)
+    agent.update(multicast_figures())
     print("Web UI", flush=True)
     agent.update(page_figures())
     print("Control plane", flush=True)

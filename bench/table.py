@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from bench.cni import cni_lines
 from bench.discovery import discovery_line
 from bench.docker_dns import docker_dns_lines
+from bench.multicast import multicast_lines
 from bench.names import names_lines
 from bench.networks import IN_USER_SPACE
 from bench.page import page_line
@@ -60,6 +61,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         *names_lines(agent),
         *docker_dns_lines(agent),
         discovery_line(agent),
+        *multicast_lines(agent),
         *policies_lines(agent),
         page_line(agent),
     ]

@@ -32,6 +32,7 @@ APPLICATIONS = (
     *("base-passwd", "busybox-static", "coreutils", "dash", "libc-bin"),
     *("nginx", "postgresql-15", "python3-psycopg2", "python3-redis", "redis-server"),
 )
+MULTICAST_TOOLS = ("avahi-daemon", "base-passwd", "coreutils", "cyclonedds-tools", "dash", "libc-bin", "libnss-mdns")
 KUBERNETES_TOOLS = ("kubernetes-client", "containernetworking-plugins", "conntrack")
 
 
@@ -81,6 +82,11 @@ def applications() -> Path:
     (directory / "tmp").mkdir(exist_ok=True)
     (directory / "tmp").chmod(0o1777)
     return directory
+
+
+def multicast_tools() -> Path:
+    """Return a root directory with Cyclone DDS and Avahi. Raises: UnavailableError."""
+    return _unpacked("bookworm", "multicast", MULTICAST_TOOLS, with_dependencies=True)
 
 
 def prometheus() -> Path:
