@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.effects import Dial
-from core.events import Connect, Forget, UnderlayChanged
+from core.events import Connect, Forget, Received, UnderlayChanged
 from core.facts.types import ForgottenRecord
 from core.health.diagnostic import INFO, WARNING
 from core.health.problems import Problem
@@ -129,6 +129,7 @@ def test_separate_network_at_a_peers_address_stays_separate_and_is_dialled_once_
     network.world.hosts[STRANGER].given_keys = (password,)
     network.wait(60_000)
     assert len(dials(network, FAR, ANN)) == 1
+    assert network.events(STRANGER, Received) == []
     assert status_of(network, STRANGER).mesh.connections == ()
     assert status_of(network, FAR).mesh.terminations == 0
     assert reports(network, FAR) == []
