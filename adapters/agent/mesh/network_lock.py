@@ -10,6 +10,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -94,15 +95,11 @@ class NetworkLock(AgentPart):
         return routes_for(
             Audience.ROOT,
             [
-                ("PUT", "/lock", lambda _: self._execute(LockNetwork())),
-                ("DELETE", "/lock", lambda _: self._execute(UnlockNetwork())),
-                ("GET", "/invitations", lambda _: self._execute(ListInvitations())),
+                ("PUT", "/lock", partial(self._without_parameters, LockNetwork())),
+                ("DELETE", "/lock", partial(self._without_parameters, UnlockNetwork())),
+                ("GET", "/invitations", partial(self._without_parameters, ListInvitations())),
                 ("PUT", "/invitations/{id}", self._invite),
-                (
-                    "DELETE",
-                    "/invitations/{id}",
-                    lambda request: self._execute(CancelInvitation(request.match_info["id"])),
-                ),
+                ("DELETE", "/invitations/{id}", self._cancel),
                 ("POST", "/revocations", self._revoke),
             ],
         )
@@ -128,6 +125,12 @@ class NetworkLock(AgentPart):
             self._error = f"{text}; if this host also loses its journal, it forgets the latest locks and revocations"
         else:
             self._unsaved, self._error = None, ""
+
+    async def _without_parameters(self, command: LockCommand, _request: web.Request) -> web.Response:
+        return await self._execute(command)
+
+    async def _cancel(self, request: web.Request) -> web.Response:
+        return await self._execute(CancelInvitation(request.match_info["id"]))
 
     async def _invite(self, request: web.Request) -> web.Response:
         form, invitation = await parameters(request), request.match_info["id"]

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from inspect import iscoroutinefunction
 from pathlib import Path
 
 import pytest
 
 from adapters.agent.lifecycle.startup import Start
 from adapters.agent.mesh.network_lock import NetworkLock, load_identity
-from adapters.agent.part import StartError
+from adapters.agent.part import Audience, StartError
 from adapters.agent.requests import Requests
 from adapters.shared import host_keys, saved_config
 from adapters.shared.join_token import Invitation, encode
@@ -96,3 +97,8 @@ def test_the_unit_gets_its_invitation_from_the_defaults_file(
     start = host.start_unit()
     assert (start.invitation, start.settings.config.targets) == (INVITATION, ("host1",))
     assert not any("weave2" in arg or "-fd" in arg for arg in start.args)
+
+
+def test_all_routes_require_root_and_are_coroutine_functions(tmp_path: Path) -> None:
+    routes = list(NetworkLock(tmp_path, Requests(lambda _: None), lambda: True).routes())
+    assert {(route.audience, iscoroutinefunction(route.handler)) for route in routes} == {(Audience.ROOT, True)}
