@@ -154,7 +154,7 @@ def _read_secret(option: str, path: str) -> str:
     # An empty file must not turn encryption off.
     if not text.strip() or "\0" in text:
         raise Failure(f"{option}: {path} is empty, or is not a text file")
-    tokens = [word for word in (word.strip("'") for word in text.split()) if FORM.fullmatch(word)]
+    tokens = [word for word in (word.strip("'\"") for word in text.split()) if FORM.fullmatch(word)]
     if FILE_OPTIONS[option] == OPTION and len(tokens) != 1:
         raise Failure(f"{option}: {path} must contain exactly one complete token")
     return tokens[0] if len(tokens) == 1 and FILE_OPTIONS[option] != PASSWORD else text

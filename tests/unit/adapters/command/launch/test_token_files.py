@@ -26,7 +26,7 @@ def test_a_password_is_read_without_byte_order_mark_and_newlines(tmp_path: Path,
     assert with_file(tmp_path, "--password-file", f"pä ss {end}".encode(encoding)) == ("pä ss ", [])
 
 
-@pytest.mark.parametrize("text", [TOKEN, f" {TOKEN}\r\n", token.join_line(TOKEN, ["--mtu=1300"], {})])
+@pytest.mark.parametrize("text", [TOKEN, f" {TOKEN}\r\n", f'"{TOKEN}"', token.join_line(TOKEN, ["--mtu=1300"], {})])
 def test_a_file_may_hold_a_token_or_a_whole_join_command(tmp_path: Path, text: str) -> None:
     password, args = with_file(tmp_path, "--join-file", text.encode())
     assert (password, token.take_invitation(args)) == ("pä ss", (INVITATION, [token.JOINED, "[fd00::1]:7000"]))
