@@ -47,7 +47,7 @@ def setup(app: Sphinx) -> None:
     def add_menu(app: Sphinx, page: str, source: list[str]) -> None:
         if page == root_doc:
             index = Path(app.srcdir) / f"{INDEX}.md"
-            app.env.record_dependency(str(index))
+            app.env.note_dependency(str(index))
             source[0] += menu(index.read_text("utf-8"))
 
     app.connect("source-read", add_menu)
