@@ -26,7 +26,7 @@ SEG, PACK, FRAG, CONTROL = 1, 2, 3, 4
              (virtio-net, Ethernet, VLAN, IP, TCP or UDP), and a slice of the payload, so it can be delivered alone.
     PACK     Several small frames: `size (2 bytes), frame`, until a size of 0 or the end of the body.
     FRAG     A fragment of a frame, which is delivered only after all fragments have arrived.
-    CONTROL  A message between the sleeve processes of two hosts (`datapath.probes.packet_format`).
+    CONTROL  A message between the sleeve processes of two hosts (`datapath.sleeve.probes.packet_format`).
 """
 KIND_MASK = 7
 """Selects the kind in the first byte."""

@@ -25,7 +25,6 @@ from hashlib import blake2b
 from pathlib import Path
 
 from core.mesh.transports.failure_detection import HEARD_FIRST
-from datapath.probes import packet_format
 from datapath.sleeve.aead import AEGIS
 from datapath.sleeve.control import (
     PACKET_MAX,
@@ -41,6 +40,7 @@ from datapath.sleeve.control import (
 )
 from datapath.sleeve.keys import SECRET_SIZE
 from datapath.sleeve.neighbour import Neighbour, WorkerActions
+from datapath.sleeve.probes import packet_format
 from datapath.sleeve.stall_detection import wait_while_blocked
 
 SYS_PIDFD_SEND_SIGNAL, SYS_PIDFD_OPEN = 424, 434

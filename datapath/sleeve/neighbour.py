@@ -30,13 +30,13 @@ from core.mesh.transports.failure_detection import (
     Liveness,
 )
 from core.mesh.transports.link_meter import LinkMeter, Stamp
-from datapath.probes import packet_format
-from datapath.probes.packet_format import FastProbe
 from datapath.sleeve import aead, frame, keys
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
 from datapath.sleeve.decoder import ReceiveState
 from datapath.sleeve.encoder import CAPACITY_MAX, LENGTH, SendState
 from datapath.sleeve.pmtu import PathMtu
+from datapath.sleeve.probes import packet_format
+from datapath.sleeve.probes.packet_format import FastProbe
 from datapath.sleeve.sockets import Address, Sockets, text_of
 from datapath.sleeve.stream import Stream
 

@@ -14,10 +14,10 @@ import select
 import socket
 from collections.abc import Callable
 
-from datapath.probes import packet_format
 from datapath.sleeve.decoder import Decoder
 from datapath.sleeve.encoder import Encoder
 from datapath.sleeve.neighbour import Neighbour
+from datapath.sleeve.probes import packet_format
 from datapath.sleeve.stream import Stream, StreamProtocolError, connect, greeting, prepare
 
 UNAUTHENTICATED_MAX = 64

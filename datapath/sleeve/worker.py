@@ -21,8 +21,6 @@ import struct
 import time
 from collections.abc import Iterable
 
-from datapath.probes import packet_format
-from datapath.probes.traffic_detection import usage_of
 from datapath.sleeve import handover
 from datapath.sleeve.control import (
     BEAT_MS,
@@ -51,6 +49,8 @@ from datapath.sleeve.frame_sender import FrameSender
 from datapath.sleeve.keys import SECRET_SIZE
 from datapath.sleeve.neighbour import FASTDP, SLEEVE, STREAM, Neighbour
 from datapath.sleeve.ordinary_frames import NativeForwarder, load
+from datapath.sleeve.probes import packet_format
+from datapath.sleeve.probes.traffic_detection import usage_of
 from datapath.sleeve.sockets import Address, count_overruns, open_unconnected, text_of
 from datapath.sleeve.spare_sockets import SpareSockets
 from datapath.sleeve.stream import Stream

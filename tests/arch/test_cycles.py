@@ -30,8 +30,7 @@ def test_there_are_no_import_cycles_between_simulator_subpackages() -> None:
 
 
 def test_there_are_no_import_cycles_between_datapath_subpackages() -> None:
-    """The probes run in the sleeve's process, and count as a part of it."""
-    assert cycle_of(files_below("datapath"), lambda module: subpackage_of(module).replace("probes", "sleeve")) == []
+    assert cycle_of(files_below("datapath"), subpackage_of) == []
 
 
 def test_netlink_is_the_bottom_layer_of_the_datapath() -> None:

@@ -6,7 +6,6 @@ import socket
 from collections.abc import Callable
 from ipaddress import ip_address
 
-from datapath.probes import packet_format
 from datapath.sleeve.control import Message, Path, SetTunnel
 from datapath.sleeve.neighbour import (
     FASTDP,
@@ -14,6 +13,7 @@ from datapath.sleeve.neighbour import (
     STREAM,
     Neighbour,
 )
+from datapath.sleeve.probes import packet_format
 from datapath.sleeve.stream import Stream
 from tests.unit.datapath.sleeve.sleeve_pair import SECRET, SESSION
 

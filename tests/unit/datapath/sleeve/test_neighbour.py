@@ -9,7 +9,6 @@ from ipaddress import ip_address
 import pytest
 
 from core.mesh.transports.failure_detection import SILENT_MS
-from datapath.probes import packet_format
 from datapath.sleeve import aead, frame, keys
 from datapath.sleeve.control import Epochs, Path
 from datapath.sleeve.encoder import CAPACITY_MAX
@@ -21,6 +20,7 @@ from datapath.sleeve.neighbour import (
     STREAM_AGAIN_MS,
     STREAM_LINGER_MS,
 )
+from datapath.sleeve.probes import packet_format
 from datapath.sleeve.sockets import text_of
 from datapath.sleeve.stream import Stream
 from tests.unit.datapath.sleeve import neighbour_pair

@@ -7,10 +7,10 @@ import itertools
 import pytest
 
 from core.health.link_quality import LinkQuality
-from datapath.probes import packet_format
 from datapath.sleeve import neighbour
 from datapath.sleeve.control import ControlError, decode_quality, encode_quality
 from datapath.sleeve.neighbour import FASTDP, SLEEVE, STREAM
+from datapath.sleeve.probes import packet_format
 from tests.unit.datapath.sleeve.neighbour_pair import World
 
 

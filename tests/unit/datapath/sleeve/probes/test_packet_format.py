@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 
-from datapath.probes import packet_format
-from datapath.probes.packet_format import FastProbe
+from datapath.sleeve.probes import packet_format
+from datapath.sleeve.probes.packet_format import FastProbe
 
 KEY = bytes(range(32))
 PROBE = FastProbe(packet_format.HEARS | packet_format.IS_FULL, b"12345678", 1 << 50, 1376)

@@ -12,8 +12,8 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Protocol
 
-from datapath.probes.counters import Counters
 from datapath.sleeve.neighbour import Neighbour
+from datapath.sleeve.probes.counters import Counters
 
 LOOK_MS = 500
 """Time between two checks. The failure of a path that was not in use before is noticed later by this time."""
@@ -30,7 +30,7 @@ more than the traffic that they protect."""
 
 
 class Kernel(Protocol):
-    """The kernel's counters, as `datapath.probes.counters.Counters` reads them."""
+    """The kernel's counters, as `datapath.sleeve.probes.counters.Counters` reads them."""
 
     def sent_packets(self, short_ids: tuple[int, ...]) -> list[int]:
         """Return the packet counter of each short ID. Raises: OSError."""

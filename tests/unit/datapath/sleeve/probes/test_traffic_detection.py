@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from datapath.probes.traffic_detection import BROADCAST, BROADCASTS_MIN, LOOK_MS, STEADY_LOOKS, STEADY_MS, Usage
 from datapath.sleeve.control import SetTunnel
 from datapath.sleeve.neighbour import Neighbour
+from datapath.sleeve.probes.traffic_detection import BROADCAST, BROADCASTS_MIN, LOOK_MS, STEADY_LOOKS, STEADY_MS, Usage
 from tests.unit.datapath.sleeve.sleeve_pair import SECRET
 
 
