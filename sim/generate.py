@@ -10,6 +10,7 @@ import random
 from dataclasses import dataclass, replace
 from itertools import combinations
 
+from core.ordered_set import OrderedSet
 from core.types import SHORT_ID_MAX
 from sim.action import HostIndex
 from sim.scenario import RINGS, HostSpec, Scenario
@@ -332,7 +333,7 @@ def _graph(entropy: random.Random, count: int) -> tuple[Pair, ...]:
 def _add_nats(entropy: random.Random, hosts: tuple[HostSpec, ...], walls: tuple[Pair, ...]) -> tuple[HostSpec, ...]:
     """Put some hosts behind NATs, such that each can still connect to an earlier host."""
     blocked = dict.fromkeys(walls)
-    behind_nat: dict[int, None] = {}
+    behind_nat: OrderedSet[int] = OrderedSet()
     for index in range(1, len(hosts)):
         before = [HostIndex(other) for other in range(index) if (other, index) not in blocked]
         can_dial = any(other not in behind_nat for other in before)
@@ -341,5 +342,5 @@ def _add_nats(entropy: random.Random, hosts: tuple[HostSpec, ...], walls: tuple[
             # All earlier neighbours are behind NATs and none dials this host, so no connection is possible.
             return hosts
         if can_dial and entropy.random() < 0.5:
-            behind_nat[index] = None
+            behind_nat.add(index)
     return tuple(replace(spec, behind_nat=index in behind_nat) for index, spec in enumerate(hosts))

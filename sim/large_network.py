@@ -26,6 +26,7 @@ from core.events import Allocate, CommandReceived, NameAdd
 from core.facts.types import AddressRecord, LinkRecord, NameRecord
 from core.ipam.address_range import universe_of
 from core.mesh.routing.topology import read_graphs
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import Address, address_text
 from crdt.store import Pool
@@ -282,8 +283,8 @@ class LargeNetwork:
     def wait(self, seconds: int) -> None:
         self.world.run(self.world.now_us + seconds * SECOND_US)
 
-    def _addresses(self) -> dict[int, None]:
-        return {record.address: None for _, _, record in self.running[0][1].facts.all(AddressRecord)}
+    def _addresses(self) -> OrderedSet[int]:
+        return OrderedSet(record.address for _, _, record in self.running[0][1].facts.all(AddressRecord))
 
     def _write(self, metrics: GossipMetrics, host: Host) -> None:
         self._write_count += 1

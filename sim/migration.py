@@ -91,7 +91,7 @@ class _Migration:
         if self._random.random() < 0.3:
             cidr = f"{OUTSIDE}.{len(self._free) + 1}/24"
         netns, mac = netns_of(name), f"0a:00:00:00:00:{len(self._free):02x}"
-        host.netns[netns] = None
+        host.netns.add(netns)
         pair = ContainerVeth(name, IFNAME, host_ifname(name, IFNAME), netns, mac, host.config.mtu, is_intact=False)
         host.kernel.leave_behind(
             (pair, ContainerAddress(name, IFNAME, netns, cidr), ContainerLinkUp(name, IFNAME, netns))
@@ -125,7 +125,7 @@ class _Migration:
         host = self._running()
         if host is not None:
             name = f"new{self._world.now_us}"
-            host.netns[netns_of(name)] = None
+            host.netns.add(netns_of(name))
             self._request_attach(host, name)
         return host is not None
 

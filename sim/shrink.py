@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, TypeVar
 
+from core.ordered_set import OrderedSet
 from sim.explore.results import CRASH
 from sim.scenario import EXPECTATION_LABEL, Scenario
 from sim.scenario_file import ScenarioError, check
@@ -104,7 +105,7 @@ class _Search:
     kind: str = ""
     is_consistent: bool = True
     """Whether the original scenario is connected. If so, all candidates must be too."""
-    known: dict[Scenario, None] = field(default_factory=dict)
+    known: OrderedSet[Scenario] = field(default_factory=OrderedSet)
     """Candidates that were run. None runs twice, so one pass cannot undo another."""
 
     def found(self) -> Shrunk:
@@ -149,7 +150,7 @@ class _Search:
         if self.runs >= self.runs_max:
             raise _RunLimitReached
         self.runs += 1
-        self.known[candidate] = None
+        self.known.add(candidate)
         violation = self.fails(candidate)
         if not violation or kind_of(violation) != self.kind:
             return False
@@ -166,13 +167,13 @@ class _Search:
     def _containers(self) -> None:
         """Remove containers, each with all its actions."""
         every = containers_of(self.best)
-        gone: dict[str, None] = {}
+        gone: OrderedSet[str] = OrderedSet()
         size = len(every)
         while size:
             for first in range(0, len(every), size):
                 names = [name for name in every[first : first + size] if name not in gone]
                 if names and self.accepts(without_containers(self.best, names)):
-                    gone.update(dict.fromkeys(names))
+                    gone.add_all(names)
             size //= 2
 
     def _lists(self) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import MISSING, fields, is_dataclass, replace
 from typing import Any, get_args
 
+from core.ordered_set import OrderedSet
 from sim.action import Action, HostIndex, field_types
 from sim.scenario import Scenario
 
@@ -73,24 +74,24 @@ def is_consistent(scenario: Scenario) -> bool:
             if target in links and is_open and not scenario.hosts[target].behind_nat:
                 links[index].append(target)
                 links[target].append(index)
-    reached: dict[HostIndex, None] = {}
+    reached: OrderedSet[HostIndex] = OrderedSet()
     todo = [*members[:1]]
     while todo:
         index = todo.pop()
         if index not in reached:
-            reached[index] = None
+            reached.add(index)
             todo.extend(links[index])
     return len(reached) == len(links)
 
 
 def containers_of(scenario: Scenario) -> tuple[str, ...]:
     """Return the names of all containers in the steps, in order of first appearance."""
-    names: dict[str, None] = {}
+    names: OrderedSet[str] = OrderedSet()
     for step in scenario.steps:
         for _, value in values_of(step.action):
             texts = value if isinstance(value, tuple) else (value,)
             words = [word for text in texts if isinstance(text, str) for word in text.split(" ")]
-            names.update((word, None) for word in words if CONTAINER.fullmatch(word))
+            names.add_all(word for word in words if CONTAINER.fullmatch(word))
     return tuple(names)
 
 

@@ -13,6 +13,7 @@ from typing import Any
 from core.effects import Answer, Ok
 from core.events import Command, CommandReceived
 from core.kernel.plan import EXPOSED
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from sim.action import Action, action_name
 from sim.expected.lock import ExpectedLock
@@ -36,20 +37,20 @@ class Simulation:
         self.scenario = scenario
         self.expected = ExpectedState.of(len(world.hosts))
         self.lock = ExpectedLock()
-        self.leftovers: dict[tuple[int, str], None] = {}
+        self.leftovers: OrderedSet[tuple[int, str]] = OrderedSet()
         """Containers that a much earlier agent left behind and that no host has a record of, by host."""
-        self.moving: dict[str, None] = {}
+        self.moving: OrderedSet[str] = OrderedSet()
         """IP addresses that were moved to already attached containers."""
         self.api_server = ApiServer(world, tuple(host.cluster for host in scenario.hosts)) if scenario.cluster else None
         """None unless the hosts are Kubernetes nodes."""
         self.docker = DockerDaemons(world)
-        self.called_dead: dict[str, None] = {}
+        self.called_dead: OrderedSet[str] = OrderedSet()
         """Peers that operators have removed."""
-        self.abandoned: dict[tuple[int, str], None] = {}
+        self.abandoned: OrderedSet[tuple[int, str]] = OrderedSet()
         """Hosts and identifiers of the allocations on deleted nodes. A machine that returns in time still has them."""
-        self.reinstalled: dict[int, None] = {}
+        self.reinstalled: OrderedSet[int] = OrderedSet()
         """Hosts that were reinstalled."""
-        self.former_names: dict[str, None] = {}
+        self.former_names: OrderedSet[str] = OrderedSet()
         """The previous peer names of reinstalled hosts."""
         self.have_faults_ended = False
         """Whether faults have ended. From then on, a host that goes down is restarted."""

@@ -18,6 +18,7 @@ from adapters.shared.agent_queries import Router, fetch_peers
 from adapters.shared.command_line import is_terminal
 from adapters.shared.container_ids import SHORT_ID_SIZE
 from core.defaults import EXPOSED_HOLDER
+from core.ordered_set import OrderedSet
 
 Hint = Callable[[str], str]
 """Takes the output of the command and returns the hint; empty for none."""
@@ -81,14 +82,14 @@ def _on_forget(args: list[str]) -> Hint:
     return lambda _printed: text if unknown else ""
 
 
-def _peers(router: Router) -> dict[str, None]:
+def _peers(router: Router) -> OrderedSet[str]:
     """Return all names and addresses of this host's targets and peers."""
-    names = dict.fromkeys(map(str, router["Targets"]))
+    names = OrderedSet(map(str, router["Targets"]))
     for connection in router["Connections"]:
         address = str(connection["Address"])
-        names.update(dict.fromkeys((address, address.rpartition(":")[0].strip("[]"))))
+        names.add_all((address, address.rpartition(":")[0].strip("[]")))
     for peer in router["Peers"]:
-        names.update(dict.fromkeys((str(peer["Name"]), str(peer["NickName"]))))
+        names.add_all((str(peer["Name"]), str(peer["NickName"])))
     return names
 
 

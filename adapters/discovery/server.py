@@ -14,6 +14,7 @@ from http import HTTPStatus
 
 from adapters.discovery.api import API_VERSION, EVENTS, Catalogue, Response, error, event, route_of
 from adapters.shared.http_message import HeadError, read_request
+from core.ordered_set import OrderedSet
 
 CONNECTIONS_MAX, STREAMS_MAX = 64, 64
 """The limits of ordinary connections and of event streams. A reverse proxy has one or two of each."""
@@ -24,7 +25,7 @@ BACKLOG_SIZE_MAX = 256 * 1024
 DRAIN_S = 2.0
 """How long connections are still served once a successor has taken over. Traefik drops a route if one request fails."""
 
-Writers = dict[asyncio.StreamWriter, None]
+Writers = OrderedSet[asyncio.StreamWriter]
 
 
 class Server:
@@ -33,9 +34,9 @@ class Server:
     def __init__(self, catalogue: Catalogue) -> None:
         self._catalogue = catalogue
         self._server: asyncio.Server | None = None
-        self._connections: Writers = {}
+        self._connections: Writers = OrderedSet()
         """Least recently used first."""
-        self._streams: Writers = {}
+        self._streams: Writers = OrderedSet()
         self._is_leaving = False
 
     async def start(self, listener: socket.socket) -> None:
@@ -56,7 +57,7 @@ class Server:
         assert self._server is not None, "it was started"
         self._server.close()
         self._is_leaving = True
-        streams, self._streams = self._streams, {}
+        streams, self._streams = self._streams, OrderedSet()
         for writer in streams:
             writer.write(_chunk(b""))
             writer.close()
@@ -75,8 +76,8 @@ class Server:
                 writer.close()
                 await writer.wait_closed()
         finally:
-            self._connections.pop(writer, None)
-            self._streams.pop(writer, None)
+            self._connections.discard(writer)
+            self._streams.discard(writer)
             writer.transport.abort()
 
     async def _serve_request(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
@@ -88,11 +89,11 @@ class Server:
             writer.write(_encoded(error(400, f"invalid request: {why}"), keeps_open=False))
             return False
         path = route_of(request.path)
-        self._connections.pop(writer, None)
+        self._connections.discard(writer)
         if path == EVENTS and request.method == "GET":
             await self._stream_events(reader, writer)
             return False
-        self._connections[writer] = None
+        self._connections.add(writer)
         keeps_open = request.head.keeps_open and not request.length and not self._is_leaving
         response = self._catalogue.respond(request.method, path, request.query)
         writer.write(_encoded(response, keeps_open=keeps_open, has_body=request.method != "HEAD"))
@@ -115,9 +116,9 @@ class Server:
 def _admit(writers: Writers, writer: asyncio.StreamWriter, count_max: int) -> None:
     if len(writers) >= count_max:
         oldest = next(iter(writers))
-        del writers[oldest]
+        writers.remove(oldest)
         oldest.transport.abort()
-    writers[writer] = None
+    writers.add(writer)
 
 
 def _encoded(response: Response, *, keeps_open: bool, has_body: bool = True) -> bytes:

@@ -23,6 +23,7 @@ from adapters.dns_server.answers import Table
 from adapters.dns_server.members import LOCAL, Member, Membership, preferred
 from adapters.dns_server.wire import reverse_name
 from adapters.shared.dns.relay import RelayClient
+from core.ordered_set import OrderedSet
 from core.types import address_of
 
 
@@ -140,8 +141,8 @@ def _by_readiness(members: Sequence[Member], addresses: Sequence[bytes]) -> Sequ
     return members if is_starting else preferred(members)
 
 
-def _own_names(container: Querier) -> dict[bytes, None]:
-    return dict.fromkeys((container.name, *map(reverse_name, container.addresses))) if container.name else {}
+def _own_names(container: Querier) -> OrderedSet[bytes]:
+    return OrderedSet((container.name, *map(reverse_name, container.addresses))) if container.name else OrderedSet()
 
 
 def _encoded(name: str) -> bytes:

@@ -20,6 +20,7 @@ from adapters.dns_server.upstream_sockets import ContainerSockets
 from adapters.shared.dns.relay import RelayClient
 from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS
 from core.defaults import DNS_PORT
+from core.ordered_set import OrderedSet
 
 DRAIN_MS = 2 * FALLBACK_TIMEOUT_MS
 """How long a replaced or removed relay may take to finish its queries."""
@@ -72,7 +73,7 @@ class Relays:
         self._now_ms = now_ms
         self._by_key: dict[str, RelaySockets] = {}
         self._queriers: dict[str, Querier] = {}
-        self._active: dict[RelaySockets, None] = {}
+        self._active: OrderedSet[RelaySockets] = OrderedSet()
         """The relays that have exchanges or held queries, or that drain."""
         self._closer = ThreadPoolExecutor(1)
         self.by_descriptor: dict[int, RelaySockets] = {}
@@ -113,7 +114,7 @@ class Relays:
 
     def record_activity(self, relay: RelaySockets) -> None:
         """Record that a relay has something that can time out."""
-        self._active[relay] = None
+        self._active.add(relay)
 
     def expire(self) -> None:
         """Handle timeouts, and close the relays that have drained."""
@@ -123,7 +124,7 @@ class Relays:
             if relay.close_at_ms and (not relay.is_busy or self._now_ms() >= relay.close_at_ms):
                 self._close(relay)
             elif not relay.is_busy and not relay.upstream.has_exchanges:
-                del self._active[relay]
+                self._active.remove(relay)
 
     def close(self) -> None:
         """Close all relays, because this process exits."""
@@ -132,7 +133,7 @@ class Relays:
         self._closer.shutdown()
 
     def _close(self, relay: RelaySockets) -> None:
-        self._active.pop(relay, None)
+        self._active.discard(relay)
         relay.servers = ()
         for fd in relay.descriptors:
             del self.by_descriptor[fd]

@@ -25,6 +25,7 @@ from typing import Protocol
 from adapters.dns_server.upstream_query import Exchange, Target
 from adapters.dns_server.upstream_sockets import HostSockets
 from adapters.dns_server.wire import NOTIMP, NXDOMAIN, RCODE_MASK, REFUSED, SERVFAIL, TRUNCATED, failure, question_of
+from core.ordered_set import OrderedSet
 
 IN_FLIGHT_MAX = 1_024
 """Maximum concurrent upstream exchanges. At the limit, the oldest is aborted."""
@@ -97,7 +98,7 @@ class Upstream:
         self._timeout_ms = timeout_ms
         self._now_ms = now_ms
         self._health = Silence()
-        self._pending: dict[_Query, None] = {}
+        self._pending: OrderedSet[_Query] = OrderedSet()
         self._same_questions: dict[bytes, int] = {}
         self._exchanges: OrderedDict[Exchange, _Query] = OrderedDict()
         """Oldest first.
@@ -127,7 +128,7 @@ class Upstream:
                 (ranks[target], target) for target in self._health.ordered(ranks, now_ms)[:SERVERS_PER_QUERY_MAX]
             ]
         query = _Query(message, question, client, targets, now_ms)
-        self._pending[query] = None
+        self._pending.add(query)
         self._advance(query, now_ms)
 
     def handle(self, fd: int, events: int) -> bool:
@@ -215,7 +216,7 @@ class Upstream:
             query.next_ms = now_ms
 
     def _finish(self, query: _Query) -> None:
-        del self._pending[query]
+        self._pending.remove(query)
         self._same_questions[query.question] -= 1
         if not self._same_questions[query.question]:
             del self._same_questions[query.question]

@@ -36,6 +36,7 @@ from adapters.shared.jobs import JobFailures, keep_running
 from adapters.shared.log import ChildLog
 from adapters.shared.options.docker_plugin import LOCAL, PluginOptions, from_text
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 
 SET_UP_S = 10.0
 """How long agent startup waits for Docker to create the default network."""
@@ -192,13 +193,13 @@ class Plugin:
 
     async def _find_peers(self, agent: Agent, docker: Docker) -> None:
         """Instruct the agent to connect to each swarm node, once per node."""
-        known: dict[str, None] = {}
+        known: OrderedSet[str] = OrderedSet()
         while True:
             try:
                 for peer in await docker.swarm_peers():
                     if peer not in known:
                         await agent.connect(peer)
-                        known[peer] = None
+                        known.add(peer)
                         _write_log(LogLevel.INFO, f"connecting to swarm node {peer}")
             except RequestError as error:
                 _write_log(LogLevel.DEBUG, f"cannot list the swarm's nodes yet: {error}")

@@ -29,6 +29,7 @@ from adapters.shared.docker.events import EventWatcher
 from adapters.shared.http_client import RequestError
 from core.containers.docker_leftovers import YOUNG_S, DockerResources, find_leftovers
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 
 START_S = 1.0
 """How long DNS registration may delay a container's start."""
@@ -195,18 +196,18 @@ class Watch(EventWatcher):
             asyncio.get_running_loop().call_later(YOUNG_S, self.free_later)
 
 
-def in_use_on(networks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, None], dict[str, None]]:
+def in_use_on(networks: Iterable[Mapping[str, Any]]) -> tuple[OrderedSet[str], OrderedSet[str]]:
     """Return the IP addresses and the endpoint IDs that are in use on Docker's networks."""
-    addresses: dict[str, None] = {}
-    endpoints: dict[str, None] = {}
+    addresses: OrderedSet[str] = OrderedSet()
+    endpoints: OrderedSet[str] = OrderedSet()
     for network in networks:
         for config in (network.get("IPAM") or {}).get("Config") or ():
-            addresses[str(config.get("Gateway") or "").partition("/")[0]] = None
+            addresses.add(str(config.get("Gateway") or "").partition("/")[0])
             for reserved in (config.get("AuxiliaryAddresses") or {}).values():
-                addresses[str(reserved).partition("/")[0]] = None
+                addresses.add(str(reserved).partition("/")[0])
         for item in (network.get("Containers") or {}).values():
-            endpoints[str(item.get("EndpointID"))] = None
-            addresses[str(item.get("IPv4Address") or "").partition("/")[0]] = None
+            endpoints.add(str(item.get("EndpointID")))
+            addresses.add(str(item.get("IPv4Address") or "").partition("/")[0])
     return addresses, endpoints
 
 

@@ -22,6 +22,7 @@ from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.client import Docker, DockerError
 from core.defaults import DOCKER_NETWORK
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 
 MULTICAST = "works.weave.multicast"
 """The network option that adds a multicast route to containers."""
@@ -51,7 +52,7 @@ class Networks:
     def __init__(self, path: Path | None, log: WriteLog, *, relay_on_default: bool = True) -> None:
         """Load the state file, if there is one. `log` logs a message, given its level and text."""
         self._relay_on_default = relay_on_default
-        self._without_relay: dict[str, None] = {}
+        self._without_relay: OrderedSet[str] = OrderedSet()
         self._names: dict[str, str] = {}
         """The names of Docker's networks, by ID. They are saved because the API is down while the daemon starts."""
         self.docker_directory = DOCKER_DIRECTORY
@@ -70,7 +71,7 @@ class Networks:
             self._multicast = {str(network): bool(is_on) for network, is_on in state["multicast"].items()}
             self._to_be_freed = {str(resource): float(at_s) for resource, at_s in state["owed"].items()}
             self._routed = dict(state.get("routed", {}))
-            self._without_relay = dict.fromkeys(state.get("without_relay", ()))
+            self._without_relay = OrderedSet(state.get("without_relay", ()))
             self._names = dict(state.get("names", {}))
             self.docker_directory = str(state.get("directory", DOCKER_DIRECTORY))
         except FileNotFoundError:
@@ -84,14 +85,14 @@ class Networks:
         if len(self._multicast) >= NETWORKS_MAX and network not in self._multicast:
             raise PluginError(f"reached the limit of {NETWORKS_MAX} networks: remove some with 'docker network rm'")
         if not relay:
-            self._without_relay[network] = None
+            self._without_relay.add(network)
         if self._multicast.get(network) != multicast or not relay:
             self._multicast[network] = multicast
             self._save()
 
     def remove(self, network: str) -> None:
         """Delete a network, if it is stored. Raises: PluginError."""
-        self._without_relay.pop(network, None)
+        self._without_relay.discard(network)
         if self._multicast.pop(network, None) is not None:
             self._save()
 
@@ -106,16 +107,16 @@ class Networks:
         )
         return network in self._multicast and not is_disabled
 
-    def names_with_relay(self) -> dict[str, None]:
+    def names_with_relay(self) -> OrderedSet[str]:
         """Return the names and IDs of those networks. Docker's descriptions of containers may use either."""
         networks = [network for network in self._multicast if self.has_relay(network)]
-        return dict.fromkeys((*networks, *(self._names[network] for network in networks if network in self._names)))
+        return OrderedSet((*networks, *(self._names[network] for network in networks if network in self._names)))
 
     def set_descriptions(self, networks: Sequence[Mapping[str, Any]]) -> None:
         """Store what Docker reports about all networks. An earlier version may have dropped it from the state file."""
         names = {str(network.get("Id")): str(network.get("Name")) for network in networks}
         disabled = [str(item.get("Id")) for item in networks if str((item.get("Options") or {}).get(DNS)) in FALSE]
-        without_relay = {**self._without_relay, **dict.fromkeys(filter(self._multicast.__contains__, disabled))}
+        without_relay = OrderedSet((*self._without_relay, *filter(self._multicast.__contains__, disabled)))
         if (names, without_relay) != (self._names, self._without_relay):
             self._names, self._without_relay = names, without_relay
             self._save_if_possible()

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from adapters.shared.dns.relay import RelayClient
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.dns_names import SERVICE
+from core.ordered_set import OrderedSet
 
 PROJECT = "com.docker.compose.project"
 WITHOUT_NAMES = ("bridge", "host", "none")
@@ -88,13 +89,13 @@ def client_for(
     container's addresses that its description does not have yet.
     """
     shared = [network for network in container.endpoints if network in relayed]
-    private: dict[str, dict[str, None]] = {}
+    private: dict[str, OrderedSet[str]] = {}
     for network, endpoint in container.endpoints.items():
         members = index.get(network, {})
         for target, alias in endpoint.links:
             # Compose links a service under its own name, which keeps resolving to all replicas.
             if target in members and alias not in (target, members[target].service):
-                private.setdefault(alias, {}).update(dict.fromkeys(members[target].endpoints[network].addresses))
+                private.setdefault(alias, OrderedSet()).add_all(members[target].endpoints[network].addresses)
         if network in relayed or network in WITHOUT_NAMES:
             continue
         for other in members.values():
@@ -102,7 +103,7 @@ def client_for(
             spanning = [name for ours in shared if ours in other.endpoints for name in other.endpoints[ours].names]
             for name in other.endpoints[network].names:
                 if name not in spanning or name == other.name:
-                    private.setdefault(name, {}).update(dict.fromkeys(other.endpoints[network].addresses))
+                    private.setdefault(name, OrderedSet()).add_all(other.endpoints[network].addresses)
     cidrs = dict.fromkeys(filter(None, (*(container.endpoints[network].cidr for network in shared), *joining)))
     names = {name: tuple(addresses) for name, addresses in private.items()}
     return RelayClient(tuple(cidrs), container.name, container.project, names)

@@ -32,6 +32,7 @@ from adapters.shared.jobs import keep_running
 from adapters.shared.log import ChildLog
 from adapters.shared.options.docker_proxy import ProxyOptions, from_text
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 
 CLIENTS_MAX = 4096
 """Maximum concurrent clients, each with two sockets and no buffer. The agent has raised RLIMIT_NOFILE for them."""
@@ -51,7 +52,7 @@ class Proxy:
     def __init__(self, options: ProxyOptions) -> None:
         """Load the TLS certificates. Raises: ProxyError."""
         self._options = options
-        self._clients: dict[asyncio.Task[None], None] = {}
+        self._clients: OrderedSet[asyncio.Task[None]] = OrderedSet()
         self._leaving = asyncio.Event()
         self._context, self._context_to_daemon = tls_contexts(options)
 
@@ -114,7 +115,7 @@ class Proxy:
                 connection.close()
                 continue
             task = asyncio.ensure_future(self._serve(connection, intercept))
-            self._clients[task] = None
+            self._clients.add(task)
             task.add_done_callback(lambda done: self._clients.pop(done, None))
 
     async def _serve(self, connection: socket.socket, intercept: Interceptor) -> None:

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 
 RETRY_MIN_S, RETRY_MAX_S = 1.0, 30.0
 """The bounds of the exponential backoff."""
@@ -100,7 +101,7 @@ class JobFailures:
         self._log = log
         self._on_change = on_change
         self._failing: dict[str, _Failure] = {}
-        self._logged: dict[object, None] = {}
+        self._logged: OrderedSet[object] = OrderedSet()
 
     def alarm(self) -> str:
         """Return one line about all jobs that are failing; empty if there are none."""
@@ -144,9 +145,9 @@ class JobFailures:
         key = (name, type(error), place[-1:])
         if key in self._logged:
             return False
-        self._logged[key] = None
+        self._logged.add(key)
         if len(self._logged) > TRACEBACKS_MAX:
-            del self._logged[next(iter(self._logged))]
+            self._logged.remove(next(iter(self._logged)))
         return True
 
 

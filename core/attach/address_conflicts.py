@@ -21,6 +21,7 @@ from core.facts.keys import attachment_key, read_attachment_key, read_turn_key, 
 from core.facts.types import AttachmentRecord, TurnRecord, gone, put
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 from core.types import Address, PeerName, address_text
 
 TIMER = "contests/ask"
@@ -51,17 +52,17 @@ class AddressConflicts(Component):
         self._changed_keys = context.facts.watch_keys((AttachmentRecord, TurnRecord))
         self._addresses_of: dict[tuple[PeerName, str], tuple[Address, ...]] = {}
         """By peer and key of the attachment."""
-        self._holders: dict[Address, dict[PeerName, dict[str, None]]] = {}
+        self._holders: dict[Address, dict[PeerName, OrderedSet[str]]] = {}
         """The peers that have assigned each address, with the keys of their attachments."""
         self._winners: dict[Address, PeerName] = {}
         """The peer that holds each address that a local container has lost."""
-        self._waiting: dict[Address, None] = {}
+        self._waiting: OrderedSet[Address] = OrderedSet()
         """Addresses that our containers wait for; they are probed."""
-        self._waiting_since_restart: dict[Address, None] = {}
+        self._waiting_since_restart: OrderedSet[Address] = OrderedSet()
         """Addresses that were already awaited before the agent restarted. They are probed after `RESUMED_MS`."""
         self._probed: tuple[Address, ...] = ()
         """The addresses of the current probe."""
-        self._taken_over: dict[Address, None] = {}
+        self._taken_over: OrderedSet[Address] = OrderedSet()
         """Addresses taken over since the last probe started. A late response reverses the takeover."""
 
     def facts_changed(self) -> None:
@@ -69,7 +70,7 @@ class AddressConflicts(Component):
         address."""
         if not self._changed_keys:
             return
-        touched: dict[Address, None] = {}
+        touched: OrderedSet[Address] = OrderedSet()
         had_several = False
         for peer, keys in self._changed_keys.items():
             for key in keys:
@@ -77,10 +78,10 @@ class AddressConflicts(Component):
                     record = self._context.facts.get(peer, key, AttachmentRecord)
                     addresses = dict.fromkeys(cidr.address for cidr in cidrs_of(record))
                     concerned = (*addresses, *self._addresses_of.get((peer, key), ()))
-                    touched.update(dict.fromkeys(concerned))
+                    touched.add_all(concerned)
                     had_several = had_several or any(len(self._local_addresses(address)) > 1 for address in concerned)
                     self._update_holder((peer, key), tuple(addresses))
-            touched.update((address, None) for address in map(read_turn_key, keys) if address is not None)
+            touched.add_all(address for address in map(read_turn_key, keys) if address is not None)
         self._changed_keys.clear()
         changes = [address for address in touched if self._has_changed(address)]
         # If several local containers want one address, its holder may have changed.
@@ -126,13 +127,13 @@ class AddressConflicts(Component):
             others = self._others(address)
             if address in self._waiting and address not in answered and others:
                 self._context.mark("contests.silent-holder")
-                del self._waiting[address]
-                self._taken_over[address] = None
+                self._waiting.remove(address)
+                self._taken_over.add(address)
                 self._write(address, _winning_turn(others))
         self._probed = ()
         for address in answered:
             if address in self._taken_over and self._others(address):
-                del self._taken_over[address]
+                self._taken_over.remove(address)
                 self._defer(address)
 
     def timer(self, name: str) -> None:
@@ -141,7 +142,7 @@ class AddressConflicts(Component):
             self._waiting.update(self._waiting_since_restart)
             self._waiting_since_restart.clear()
         self._taken_over.clear()
-        self._waiting = {address: None for address in self._waiting if address in self._winners}
+        self._waiting = OrderedSet(address for address in self._waiting if address in self._winners)
         self._probe()
 
     def release(self, addresses: Iterable[Address]) -> None:
@@ -149,13 +150,13 @@ class AddressConflicts(Component):
         for address in addresses:
             if len(self._local_addresses(address)) > 1:
                 continue
-            self._waiting.pop(address, None)
+            self._waiting.discard(address)
             key = turn_key(address)
             if self._context.facts.get(self._context.me, key, TurnRecord) is not None:
                 self._context.write(gone(key, TurnRecord))
 
     def _defer(self, address: Address, holder: str = "") -> None:
-        self._waiting[address] = None
+        self._waiting.add(address)
         self._write(address, min(0, *self._others(address).values()) - 1, holder)
 
     def _probe(self) -> None:
@@ -203,13 +204,13 @@ class AddressConflicts(Component):
         peer, key = peer_and_key
         for address in self._addresses_of.pop(peer_and_key, ()):
             holders = self._holders[address]
-            del holders[peer][key]
+            holders[peer].remove(key)
             if not holders[peer]:
                 del holders[peer]
             if not holders:
                 del self._holders[address]
         for address in addresses:
-            self._holders.setdefault(address, {}).setdefault(peer, {})[key] = None
+            self._holders.setdefault(address, {}).setdefault(peer, OrderedSet()).add(key)
         if addresses:
             self._addresses_of[peer_and_key] = addresses
 
@@ -228,7 +229,7 @@ class AddressConflicts(Component):
         self._winners[address] = winner
         if is_waiting and address not in self._waiting and address not in self._waiting_since_restart:
             # A previous run of this agent assigned it and was still waiting for it.
-            self._waiting_since_restart[address] = None
+            self._waiting_since_restart.add(address)
             self._context.timer(RESUME, RESUMED_MS)
         if not was_lost:
             self._context.mark("contests.lost")

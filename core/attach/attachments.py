@@ -50,6 +50,7 @@ from core.kernel.objects import LibnetworkVeth
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
 from core.kernel.scope import EVERYTHING
+from core.ordered_set import OrderedSet
 from core.persistence.saved_container_settings import KeptForRestart
 from core.policy.workloads import Workloads
 from core.types import Address, Cidr, RequestId, cidr_of
@@ -461,13 +462,13 @@ class Attachments(Component):
 
     def _register_names(self, container: str) -> None:
         """Remove the DNS names of detaching addresses first, so that clients are not sent to a dead address."""
-        leaving, left = dict[Address, None](), dict[Address, None]()
+        leaving, left = OrderedSet[Address](), OrderedSet[Address]()
         for name, ifname, record in self._interfaces.every():
             if name == container:
                 removal = self._detaching.get((name, ifname))
                 for text in record.addresses:
                     is_leaving = removal is not None and text in removal.addresses
-                    (leaving if is_leaving else left)[cidr_of(text).address] = None
+                    (leaving if is_leaving else left).add(cidr_of(text).address)
         addresses = tuple(address for address in leaving if address not in left)
         self._names.detached(container, addresses, is_last=not left)
 

@@ -18,6 +18,7 @@ from core.facts.types import AddressRecord, AttachmentRecord, ClosedRecord, Seed
 from core.ipam.address_range import Universe
 from core.kernel.plan import EXPOSED
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
 from core.types import NOBODY, Cidr, cidr_of
 
@@ -37,7 +38,7 @@ class ChangedRange(Component):
     def __init__(self, context: Context) -> None:
         self._context = context
         self._seen_version: int | None = None
-        self._requested: dict[Cidr, None] = {}
+        self._requested: OrderedSet[Cidr] = OrderedSet()
 
     def facts_changed(self) -> None:
         """Check the bridge's addresses whenever an attachment of this host has changed."""
@@ -48,7 +49,7 @@ class ChangedRange(Component):
         self._seen_version = version
         for old, new in tuple(self._outdated(universe)):
             if old not in self._requested and not self._is_needed(old, new):
-                self._requested[old] = None
+                self._requested.add(old)
                 self._replace(old, new, universe)
 
     def _outdated(self, universe: Universe) -> Iterator[tuple[Cidr, Cidr | None]]:

@@ -34,6 +34,7 @@ from core.kernel.objects import (
     VxlanPort,
 )
 from core.kernel.plan import AttachmentId, attachment_of
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 T = TypeVar("T")
@@ -111,11 +112,11 @@ class GratuitousArp(Component):
         self._next_repetition_ms = 0
         """The earliest time for the next of these rounds."""
         self._is_round_due = False
-        self._due: dict[AttachmentId, None] = {}
+        self._due: OrderedSet[AttachmentId] = OrderedSet()
         """Attachments to announce as soon as the limit of a burst allows."""
         self._next_burst_ms = 0
         """The earliest time for the next burst."""
-        self._uncertain: dict[ContainerAddress | ContainerLinkUp, None] = {}
+        self._uncertain: OrderedSet[ContainerAddress | ContainerLinkUp] = OrderedSet()
         """Objects whose operation has failed, and may have taken effect all the same."""
         self._repeat_at_ms: dict[AttachmentId, list[int]] = {}
         """The remaining times of each announcement's backoff, ascending."""
@@ -131,15 +132,15 @@ class GratuitousArp(Component):
                 done.append(op.object)
             elif op.verb is not Verb.REMOVE and isinstance(op.object, ContainerAddress | ContainerLinkUp):
                 # A failed operation may have taken effect all the same.
-                self._uncertain[op.object] = None
+                self._uncertain.add(op.object)
         announced = {attachment_of(item): None for item in done if isinstance(item, ANNOUNCED_BY_DRIVER)}
-        added: dict[AttachmentId, dict[str, None]] = {}
+        added: dict[AttachmentId, OrderedSet[str]] = {}
         for item in done:
             attachment = attachment_of(item)
             if attachment is not None and attachment in announced:
                 self._arrived(attachment)
             elif attachment is not None and isinstance(item, ContainerAddress):
-                added.setdefault(attachment, {})[item.cidr] = None
+                added.setdefault(attachment, OrderedSet()).add(item.cidr)
         for attachment, cidrs in added.items():
             record = self._interfaces.kernel_state(attachment)
             if record is not None:
@@ -166,7 +167,7 @@ class GratuitousArp(Component):
                 continue
             addresses = record.addresses if isinstance(item, ContainerLinkUp) else (item.cidr,)
             if all(text in record.addresses for text in addresses):
-                del self._uncertain[item]
+                self._uncertain.remove(item)
                 self._arrived(attachment)
                 self._announce(attachment, replace(record, addresses=addresses))
 
@@ -178,9 +179,10 @@ class GratuitousArp(Component):
 
     def left(self, attachment: AttachmentId) -> None:
         """Forget an interface that is gone."""
-        self._uncertain = {item: None for item in self._uncertain if (item.container, item.ifname) != attachment}
-        for attachments in (self._missed_by, self._new_until_ms, self._due, self._repeat_at_ms):
+        self._uncertain = OrderedSet(item for item in self._uncertain if (item.container, item.ifname) != attachment)
+        for attachments in (self._missed_by, self._new_until_ms, self._repeat_at_ms):
             attachments.pop(attachment, None)
+        self._due.discard(attachment)
 
     def facts_changed(self) -> None:
         """Schedule announcement rounds for peers that have become reachable, and for link changes."""
@@ -218,7 +220,7 @@ class GratuitousArp(Component):
         now_ms = self._context.at.mono_ms
         for attachment, times_ms in tuple(self._repeat_at_ms.items()):
             if times_ms[0] <= now_ms:
-                self._due[attachment] = None
+                self._due.add(attachment)
                 times_ms[:] = [at_ms for at_ms in times_ms if now_ms < at_ms]
             if not times_ms:
                 del self._repeat_at_ms[attachment]
@@ -268,7 +270,7 @@ class GratuitousArp(Component):
         self._repeat_missed(is_large=pause_ms > 0)
         if self._rounds and now_ms >= self._next_repetition_ms:
             self._rounds, self._next_repetition_ms = self._rounds - 1, now_ms + pause_ms
-            self._due.update((key, None) for key, until_ms in self._new_until_ms.items() if now_ms < until_ms)
+            self._due.add_all(key for key, until_ms in self._new_until_ms.items() if now_ms < until_ms)
         if pause_ms <= 0:
             self._start_backoff(self._due, BACKOFF_MS)
         finished = frozenset(peer for peer, rounds in self._rounds_left_of.items() if rounds == 1)
@@ -286,7 +288,7 @@ class GratuitousArp(Component):
             if not peers.isdisjoint(self._rounds_left_of) and (
                 not is_large or context.me in peers or self._may_be_mistaken(attachment)
             ):
-                self._due[attachment] = None
+                self._due.add(attachment)
                 until_ms = max(self._new_until_ms.get(attachment, 0), context.at.mono_ms + PATH_MS)
                 _store_newest(self._new_until_ms, attachment, until_ms)
 
@@ -306,7 +308,7 @@ class GratuitousArp(Component):
         if self._due and now_ms >= self._next_burst_ms:
             self._next_burst_ms = now_ms + BURST_MS
             for attachment in tuple(self._due)[:BURST_MAX]:
-                del self._due[attachment]
+                self._due.remove(attachment)
                 record = self._interfaces.kernel_state(attachment)
                 if record is not None:
                     self._announce(attachment, record)

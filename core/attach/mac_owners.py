@@ -20,6 +20,7 @@ from core.facts.types import AttachmentRecord, PeerRecord
 from core.kernel.anti_spoofing import ReservedMacs
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}")
@@ -49,17 +50,17 @@ class MacOwners(Component):
 
     def facts_changed(self) -> None:
         """Process changed attachments and peers, and trigger reconciliation."""
-        touched: dict[str, None] = {}
+        touched: OrderedSet[str] = OrderedSet()
         for owner in ((peer, key) for peer, keys in self._changed_keys.items() for key in keys):
             before, now = self._mac_of.get(owner, ""), self._read(*owner)
             if before and before != now:
                 del self._mac_of[owner]
                 self._groups[before[-2:]].remove(before)
-                touched[before[-2:]] = None
+                touched.add(before[-2:])
             if now and before != now:
                 self._mac_of[owner] = now
                 self._groups.setdefault(now[-2:], []).append(now)
-                touched[now[-2:]] = None
+                touched.add(now[-2:])
         is_ours = self._context.me in self._changed_keys
         self._changed_keys.clear()
         for octet in touched:

@@ -33,6 +33,7 @@ from core.kernel.objects import ContainerAddress, ContainerRoute, ContainerVeth,
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.scope import EVERYTHING
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
 from core.types import Cidr, cidr_of
 
@@ -100,7 +101,7 @@ class Orphans(Component):
         self._is_imported = context.config.seed.is_imported
         self._orphans: dict[AttachmentId, Orphan] | None = None if context.config.datapath else {}
         """Orphans that are not on disk as attachments yet; None before the first dump."""
-        self._ended_containers: dict[str, None] = {}
+        self._ended_containers: OrderedSet[str] = OrderedSet()
         """Containers that have ended before the first dump."""
         context.has_claimed = not context.config.datapath
 
@@ -144,7 +145,7 @@ class Orphans(Component):
         """Forget the orphans of a container that has exited, so that they are not adopted."""
         container = event.container
         if self._orphans is None:
-            self._ended_containers[container] = None
+            self._ended_containers.add(container)
             return
         for attachment in [attachment for attachment in self._orphans if attachment[0] == container]:
             del self._orphans[attachment]

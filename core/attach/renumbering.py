@@ -34,6 +34,7 @@ from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.unreachable_peers import HELD_LINKS_MS
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
 from core.types import NOBODY, Address, Cidr, PeerName, address_text
 
@@ -55,7 +56,7 @@ class Renumbering(Component):
         self._remote_leases: RemoteLeases | None = None
         self._has_provisional = True
         self._origin_of_leases: tuple[object, ...] = ()
-        self._requested: dict[Address, None] = {}
+        self._requested: OrderedSet[Address] = OrderedSet()
         """Addresses for which a replacement is pending, or was refused."""
         self._first_seen: dict[PeerName, tuple[int, Position]] = {}
         """Reachable hosts that use one of our provisional addresses: since when, and how far they were known then."""
@@ -88,7 +89,7 @@ class Renumbering(Component):
                 if self._interfaces.is_complete(attachment, record):
                     self._attachments.detach(DetachRequested(NOBODY, *attachment, (str(old),)))
         elif (rival := self._rival(old.address)) is not None and self._interfaces_with(ident, old):
-            self._requested[old.address] = None
+            self._requested.add(old.address)
             self._allocator.wait_for_replacement(f"renumber/{old}", ident, old, self._done(ident, old, rival), why)
 
     def _rival(self, address: Address) -> PeerName | None:
@@ -140,7 +141,7 @@ class Renumbering(Component):
             if isinstance(result, str):
                 self._context.log(LogLevel.WARNING, f"{what} and cannot be replaced: {result}; restart the container")
                 return
-            del self._requested[old.address]
+            self._requested.remove(old.address)
             carriers = self._interfaces_with(ident, old)
             if not carriers or self._rival(old.address) is None:
                 self._allocator.release(ident, result)

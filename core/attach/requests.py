@@ -20,6 +20,7 @@ from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
 from core.ipam.address_range import IPAM_DISABLED, subnets_of, unusable_address_reason
 from core.kernel.plan import EXPOSED, AttachmentId
+from core.ordered_set import OrderedSet
 from core.types import CONTAINER_SIZE_MAX, MAC, NOBODY, Cidr, RequestId, Subnet, cidr_of, is_v4, subnet_of
 
 IFNAME_SIZE_MAX = 15
@@ -160,21 +161,21 @@ def parse_addresses(config: Config, texts: tuple[str, ...]) -> tuple[tuple[Subne
 
     No arguments means `net:default`. Raises: ValueError, with a message for the user.
     """
-    subnets: dict[Subnet, None] = {}
-    cidrs: dict[Cidr, None] = {}
+    subnets: OrderedSet[Subnet] = OrderedSet()
+    cidrs: OrderedSet[Cidr] = OrderedSet()
     for text in texts or ("net:default",):
         if text.startswith("net:"):
             if config.universe is None:
                 raise ValueError(IPAM_DISABLED)
             rest = text.removeprefix("net:")
-            subnets.update(dict.fromkeys(config.subnets if rest == "default" else subnets_of(rest)))
+            subnets.add_all(config.subnets if rest == "default" else subnets_of(rest))
         else:
             if "/" not in text:
                 raise ValueError(f"{text} has no prefix length; use CIDR notation, such as 10.2.1.5/24")
             cidr = cidr_of(text.removeprefix("ip:"))
             if unusable_address_reason(cidr.address):
                 raise ValueError(f"{cidr}: {unusable_address_reason(cidr.address)}")
-            cidrs[cidr] = None
+            cidrs.add(cidr)
     return tuple(subnets), tuple(cidrs)
 
 

@@ -22,6 +22,7 @@ from core.defaults import IFNAME
 from core.events import ContainerInspected, ContainerMissing, ContainersListed
 from core.facts.keys import attachment_key, container_key, inventory_key, read_attachment_key, read_container_key
 from core.facts.types import AttachmentRecord, ContainerRecord, InventoryRecord, gone, put
+from core.ordered_set import OrderedSet
 from crdt.fact import FACT_BODY_SIZE_MAX, STREAM_FACTS_MAX, STREAM_SIZE_MAX, size_of
 
 TIMER = "containers/"
@@ -53,8 +54,8 @@ class Inventory(Component):
         self._containers: dict[str, _Container] = {}
         self._owners: dict[str, str] = {}
         """The container of each holder."""
-        self._changed: dict[str, None] = {}
-        self._left_out: dict[str, None] = {}
+        self._changed: OrderedSet[str] = OrderedSet()
+        self._left_out: OrderedSet[str] = OrderedSet()
         """The containers whose state or labels wait for room in the stream."""
         self._left_out_at_size = 0
         """The free bytes of the stream when a container was last left out."""
@@ -77,7 +78,7 @@ class Inventory(Component):
         hold_ms = container.damping.report(description.state, self._context.at.mono_ms)
         if hold_ms is not None:
             self._context.timer(TIMER + description.id, hold_ms)
-        self._changed[description.id] = None
+        self._changed.add(description.id)
 
     def missing(self, event: ContainerMissing) -> None:
         """Delete the facts of a container that was removed."""
@@ -101,7 +102,7 @@ class Inventory(Component):
         ident = name.removeprefix(TIMER)
         if ident in self._containers:
             self._containers[ident].damping.hold_ended()
-            self._changed[ident] = None
+            self._changed.add(ident)
 
     def facts_changed(self) -> None:
         """Publish the containers whose descriptions or attachments have changed."""
@@ -109,12 +110,12 @@ class Inventory(Component):
         for key in self._changed_keys.get(context.me, ()):
             ident = read_container_key(key) or self._owners.get(read_attachment_key(key)[0], "")
             if ident:
-                self._changed[ident] = None
+                self._changed.add(ident)
         if self._left_out and context.size_left > max(RESERVED_SIZE, self._left_out_at_size):
             self._changed.update(self._left_out)
         if context.size_left < EVICT_BELOW_SIZE:
             self._make_room()
-        changed, self._changed = self._changed, {}
+        changed, self._changed = self._changed, OrderedSet()
         for ident in changed:
             self._publish(ident)
         if changed:
@@ -148,7 +149,7 @@ class Inventory(Component):
 
     def _write(self, ident: str, before: ContainerRecord | None, record: ContainerRecord | None) -> None:
         context, key = self._context, container_key(ident)
-        self._left_out.pop(ident, None)
+        self._left_out.discard(ident)
         if record is not None and record.sharing == NO_ROOM:
             self._retry_later(ident)
         if record is None:
@@ -170,7 +171,7 @@ class Inventory(Component):
                 return
             missing -= size
             shared_labels.withdraw(context, ident)
-            self._changed[ident] = None
+            self._changed.add(ident)
         for key, record in sorted(
             context.facts.of(context.me, ContainerRecord), key=lambda item: bool(item[1].holders)
         ):
@@ -211,7 +212,7 @@ class Inventory(Component):
         if ident in self._containers:
             self._watch(ident, ())
             del self._containers[ident]
-        self._left_out.pop(ident, None)
+        self._left_out.discard(ident)
         self._delete(ident)
 
     def _delete(self, ident: str) -> None:

@@ -21,6 +21,7 @@ from core.events import ListingRequested
 from core.facts.keys import labels_key, read_labels_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import ContainerRecord, LabelsRecord
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 TIMER = "listing"
@@ -48,7 +49,7 @@ class Listing(Component):
         self._context = context
         self._zone = zone
         self._index: ContainerIndex | None = None
-        self._label_keys: dict[PeerName, dict[str, None]] = {}
+        self._label_keys: dict[PeerName, OrderedSet[str]] = {}
         self._entries: dict[PeerName, dict[str, ListedContainer]] = {}
         """The containers of all hosts, present or not."""
         self._pushed: dict[PeerName, dict[str, ListedContainer]] | None = None
@@ -88,7 +89,7 @@ class Listing(Component):
         if is_first or updated or removed:
             self._context.emit(ListContainers(tuple(updated), tuple(removed)))
 
-    def _read_changes(self, index: ContainerIndex) -> dict[PeerName, None]:
+    def _read_changes(self, index: ContainerIndex) -> OrderedSet[PeerName]:
         """Update the entries from changed facts; return the hosts that they belong to."""
         changed = {(peer, ident): None for peer, ident, _ in index.refresh()}
         changed.update(((peer, read_labels_key(key)), None) for peer, keys in self._label_keys.items() for key in keys)
@@ -102,7 +103,7 @@ class Listing(Component):
                 entries[ident] = entry
             if not entries:
                 del self._entries[peer]
-        return dict.fromkeys(peer for peer, _ in changed)
+        return OrderedSet(peer for peer, _ in changed)
 
     def _entry(self, peer: PeerName, ident: str, record: ContainerRecord | None) -> ListedContainer | None:
         if record is None or not record.addresses or record.state == STOPPED:

@@ -9,6 +9,7 @@ from core.context import Context
 from core.defaults import COPIED_RECORDS
 from core.dns.fqdn import key_of
 from core.dns.records import KINDS, Record, Selection, record_of
+from core.ordered_set import OrderedSet
 
 
 class LocalNames:
@@ -18,8 +19,8 @@ class LocalNames:
         self._context = context
         self._changed_keys = context.facts.watch_keys(KINDS)
         self._records: dict[str, Record] = {}
-        self._by_container: dict[str, dict[str, None]] = {}
-        self._by_name: dict[str, dict[str, None]] = {}
+        self._by_container: dict[str, OrderedSet[str]] = {}
+        self._by_name: dict[str, OrderedSet[str]] = {}
 
     @property
     def count(self) -> int:
@@ -34,11 +35,11 @@ class LocalNames:
         """
         self.refresh()
         if selection.container:
-            keys = self._by_container.get(selection.container, {})
+            keys = self._by_container.get(selection.container, OrderedSet())
         elif selection.name:
-            keys = self._by_name.get(selection.name, {})
+            keys = self._by_name.get(selection.name, OrderedSet())
         else:
-            keys = dict.fromkeys(self._records)
+            keys = OrderedSet(self._records)
         return tuple((key, self._records[key]) for key in sorted(keys) if selection.has(self._records[key]))
 
     def refresh(self) -> None:
@@ -51,12 +52,12 @@ class LocalNames:
                 _drop(self._by_name, key_of(old.name), key)
             if record is not None:
                 self._records[key] = record
-                self._by_container.setdefault(record.container, {})[key] = None
-                self._by_name.setdefault(key_of(record.name), {})[key] = None
+                self._by_container.setdefault(record.container, OrderedSet()).add(key)
+                self._by_name.setdefault(key_of(record.name), OrderedSet()).add(key)
         self._changed_keys.clear()
 
 
-def _drop(index: dict[str, dict[str, None]], value: str, key: str) -> None:
-    del index[value][key]
+def _drop(index: dict[str, OrderedSet[str]], value: str, key: str) -> None:
+    index[value].remove(key)
     if not index[value]:
         del index[value]

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from core.context import Context
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 TIMER = "names/"
@@ -35,7 +36,7 @@ class ReachabilityHold:
         self._context = context
         self._reached: frozenset[PeerName] = frozenset()
         self._connected: frozenset[PeerName] = frozenset()
-        self._held: dict[PeerName, None] = {}
+        self._held: OrderedSet[PeerName] = OrderedSet()
         self._start_ends_ms: int | None = None
         """On the monotonic clock. None before the first peer is connected, and 0 once frames have reached a peer."""
 
@@ -64,7 +65,7 @@ class ReachabilityHold:
         for peer in sorted(now - before):
             if peer in self._held:
                 self._context.mark("names.back-in-time")
-                del self._held[peer]
+                self._held.remove(peer)
                 self._context.timer(TIMER + peer, None)
         self._reached, self._connected = now, connected
         return returned
@@ -77,7 +78,7 @@ class ReachabilityHold:
         return returned
 
     def _hold(self, peer: PeerName) -> None:
-        self._held[peer] = None
+        self._held.add(peer)
         self._context.timer(TIMER + peer, HOLD_DOWN_MS)
 
     def timer(self, name: str) -> PeerName | None:
@@ -89,5 +90,5 @@ class ReachabilityHold:
             self._hold(peer)
             return None
         self._context.mark("names.withheld")
-        del self._held[peer]
+        self._held.remove(peer)
         return peer

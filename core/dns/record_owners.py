@@ -18,6 +18,7 @@ from core.facts.causes import Cause
 from core.facts.keys import read_workload_key, workload_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import ContainerRecord, LinkRecord, NameRecord, RetiredRecord, WorkloadRecord
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 PROJECT_LABEL = "com.docker.compose.project="
@@ -42,7 +43,7 @@ class RecordOwners:
         self._linkers = context.facts.watch(LinkRecord)
         self._reserved: dict[str, dict[tuple[PeerName, str], str]] = {}
         """For each name, the projects of the containers that reserve it."""
-        self._removed: dict[PeerName, None] = removed_peers(context)
+        self._removed: OrderedSet[PeerName] = removed_peers(context)
 
     def refresh(self, records: Mapping[PeerName, Mapping[str, Record]]) -> list[str]:
         """Process changed facts; return the names whose answers may have changed. `records` are those of all hosts."""

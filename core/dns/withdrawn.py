@@ -12,6 +12,7 @@ Tombstones are kept in memory only, so a crash loses them. That is safe for both
 from __future__ import annotations
 
 from core.dns.records import Record, Selection
+from core.ordered_set import OrderedSet
 
 SELECTIONS_MAX = 1_024
 """The newest ones are kept. Few removals come between a start and the first neighbour's facts."""
@@ -21,8 +22,8 @@ class Withdrawn:
     """The selections that were removed."""
 
     def __init__(self) -> None:
-        self._latest: dict[Selection, None] = {}
-        self._by_container: dict[str, dict[Selection, None]] = {}
+        self._latest: OrderedSet[Selection] = OrderedSet()
+        self._by_container: dict[str, OrderedSet[Selection]] = {}
 
     def add(self, selection: Selection) -> None:
         """Remember a selection, and forget the oldest one if there are too many."""
@@ -30,13 +31,13 @@ class Withdrawn:
             return
         if len(self._latest) >= SELECTIONS_MAX:
             oldest = next(iter(self._latest))
-            del self._latest[oldest]
+            self._latest.remove(oldest)
             others = self._by_container[oldest.container]
-            del others[oldest]
+            others.remove(oldest)
             if not others:
                 del self._by_container[oldest.container]
-        self._latest[selection] = None
-        self._by_container.setdefault(selection.container, {})[selection] = None
+        self._latest.add(selection)
+        self._by_container.setdefault(selection.container, OrderedSet()).add(selection)
 
     def has(self, record: Record) -> bool:
         """Return whether a fact of a previous incarnation was removed."""

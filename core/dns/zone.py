@@ -29,6 +29,7 @@ from core.effects import ServeNames
 from core.events import DnsServerStarted
 from core.facts.causes import Mark
 from core.facts.types import LinkRecord, MigrationRecord, NameRecord, PortRecord, TextRecord
+from core.ordered_set import OrderedSet
 from core.types import V4_MAPPED, Address, PeerName
 
 ANSWERS_MAX = 1_024
@@ -49,7 +50,7 @@ class Zone(Component):
         self._by_peer: dict[PeerName, dict[str, Record]] = {}
         self._by_name: dict[str, dict[tuple[PeerName, str], Record]] = {}
         self._served: dict[str, NameAnswers] = {}
-        self._changed: dict[str, None] = {}
+        self._changed: OrderedSet[str] = OrderedSet()
         self._described: dict[str, tuple[NameStatus, ...]] = {}
         """The status of names that have not changed since the last request. Monitoring polls every few seconds."""
         self.reached: Collection[PeerName] = ()
@@ -92,7 +93,7 @@ class Zone(Component):
         for peer, keys in self._changed_keys.items():
             self._read(peer, keys)
         self._changed_keys.clear()
-        self._changed.update(dict.fromkeys(self._owners.refresh(self._by_peer)))
+        self._changed.add_all(self._owners.refresh(self._by_peer))
         self._send_changes()
 
     def timer(self, name: str) -> None:
@@ -144,7 +145,7 @@ class Zone(Component):
                 records[key] = record
                 name = _name_of(record)
                 self._by_name.setdefault(name, {})[peer, key] = record
-                self._changed[name] = None
+                self._changed.add(name)
         if not records:
             del self._by_peer[peer]
 
@@ -154,11 +155,11 @@ class Zone(Component):
         del entries[peer, key]
         if not entries:
             del self._by_name[name]
-        self._changed[name] = None
+        self._changed.add(name)
 
     def _mark_changed(self, peer: PeerName) -> None:
         for record in self._by_peer.get(peer, {}).values():
-            self._changed[_name_of(record)] = None
+            self._changed.add(_name_of(record))
 
     def _send_changes(self) -> None:
         updates = []

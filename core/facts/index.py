@@ -16,6 +16,7 @@ from core.facts.keys import peer_key
 from core.facts.parsed_stream import Kind, ParsedStream
 from core.facts.purge_list import is_archive
 from core.facts.types import NAMES, NOBODY, Body, PeerRecord, RingClaim, parse
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 from crdt.fact import Change, Fact, Origin
 from crdt.stream import Stream
@@ -50,8 +51,8 @@ class FactIndex:
         self._writer_counts: dict[Kind, int] = {}
         self._versions: dict[Kind, int] = dict.fromkeys(NAMES, 0)
         self._own_versions: dict[Kind, int] = dict.fromkeys(NAMES, 0)
-        self._watchers: dict[Kind, list[dict[PeerName, None]]] = {}
-        self._key_watchers: list[tuple[tuple[Kind, ...], dict[PeerName, dict[str, None]]]] = []
+        self._watchers: dict[Kind, list[OrderedSet[PeerName]]] = {}
+        self._key_watchers: list[tuple[tuple[Kind, ...], dict[PeerName, OrderedSet[str]]]] = []
         self._claim_seqs: dict[PeerName, dict[int, dict[str, int]]] = {}
         self._fences: Mapping[PeerName, Mapping[int, int]] = {}
         self.revision = 0
@@ -103,10 +104,10 @@ class FactIndex:
         self._count(change.lost, -1)
         self._notify(peer, change.touched)
         if self._key_watchers and change.touched:
-            keys = dict.fromkeys((*removed, *(fact.key for fact in changed)))
+            keys = OrderedSet((*removed, *(fact.key for fact in changed)))
             for kinds, changes in self._key_watchers:
                 if any(kind in kinds for kind in change.touched):
-                    changes.setdefault(peer, {}).update(keys)
+                    changes.setdefault(peer, OrderedSet()).update(keys)
 
     def preview(self, change: Change) -> None:
         """Apply a change to this host's own stream before it has a sequence number."""
@@ -165,21 +166,21 @@ class FactIndex:
         """Return a value that changes whenever this host's own facts of this kind change."""
         return self._own_versions[kind]
 
-    def watch(self, kind: type[Body]) -> dict[PeerName, None]:
+    def watch(self, kind: type[Body]) -> OrderedSet[PeerName]:
         """Return a dict that collects the peers whose facts of a kind change. The caller must clear it often."""
-        changed_peers: dict[PeerName, None] = {}
+        changed_peers: OrderedSet[PeerName] = OrderedSet()
         self._watchers.setdefault(kind, []).append(changed_peers)
         return changed_peers
 
-    def watch_keys(self, kinds: tuple[type[Body], ...]) -> dict[PeerName, dict[str, None]]:
+    def watch_keys(self, kinds: tuple[type[Body], ...]) -> dict[PeerName, OrderedSet[str]]:
         """Return a dict that collects, by peer, the keys under which facts of some kinds change.
 
         It starts with all such keys, and the caller must clear it often. If other kinds change at the same time, their
         keys are in it, too. The cost is that of the changes.
         """
-        changes: dict[PeerName, dict[str, None]] = {}
+        changes: dict[PeerName, OrderedSet[str]] = {}
         for peer, parsed in self._parsed.items():
-            keys = dict.fromkeys(key for kind in kinds for key in parsed.keys(kind))
+            keys = OrderedSet(key for kind in kinds for key in parsed.keys(kind))
             if keys:
                 changes[peer] = keys
         self._key_watchers.append((kinds, changes))
@@ -302,9 +303,9 @@ class FactIndex:
             self._count(parsed.kinds(), -1)
             self._notify(peer, parsed.kinds())
             for kinds, changes in self._key_watchers:
-                keys = dict.fromkeys(key for kind in kinds for key in parsed.keys(kind))
+                keys = OrderedSet(key for kind in kinds for key in parsed.keys(kind))
                 if keys:
-                    changes.setdefault(peer, {}).update(keys)
+                    changes.setdefault(peer, OrderedSet()).update(keys)
 
     def _notify(self, peer: PeerName, kinds: Iterable[Kind]) -> None:
         versions, watchers, is_ours = self._versions, self._watchers, peer == self._me.peer
@@ -314,4 +315,4 @@ class FactIndex:
                 self._own_versions[kind] += 1
             if kind in watchers:
                 for changed_peers in watchers[kind]:
-                    changed_peers[peer] = None
+                    changed_peers.add(peer)

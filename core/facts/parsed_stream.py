@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple, TypeVar, cast
 
 from core.facts.types import KINDS, Body, parse
+from core.ordered_set import OrderedSet
 from crdt.fact import Fact
 from crdt.stream import Stream
 
@@ -79,15 +80,15 @@ class ParsedStream:
 
     def touched(self, changed: tuple[Fact, ...], removed: tuple[str, ...]) -> tuple[Kind, ...]:
         """Return the kinds of which a change writes, replaces or removes facts."""
-        kinds: dict[Kind, None] = {}
+        kinds: OrderedSet[Kind] = OrderedSet()
         for fact in changed:
             if fact.body is not None and fact.kind in KINDS:
-                kinds[KINDS[fact.kind]] = None
+                kinds.add(KINDS[fact.kind])
             for kind, facts in self._facts.items():
                 if fact.key in facts:
-                    kinds[kind] = None
+                    kinds.add(kind)
         for key in removed:
-            kinds.update((kind, None) for kind, facts in self._facts.items() if key in facts)
+            kinds.add_all(kind for kind, facts in self._facts.items() if key in facts)
         return tuple(kinds)
 
     def changed_copy(self, changed: tuple[Fact, ...], removed: tuple[str, ...]) -> ParsedStream:

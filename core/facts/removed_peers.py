@@ -11,6 +11,7 @@ from core.context import Context
 from core.facts.keys import read_retired_key, retired_key
 from core.facts.purge_list import Position as Position
 from core.facts.types import RetiredRecord, SeedAccepted, put
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 from crdt.fact import Change, Origin
 
@@ -30,19 +31,19 @@ def position(context: Context, peer: PeerName) -> Position:
     return (incarnation, 0 if head is None else head.seq)
 
 
-def removed_peers(context: Context) -> dict[PeerName, None]:
+def removed_peers(context: Context) -> OrderedSet[PeerName]:
     """Return the peers that were removed and have written nothing since; the addresses they used are free.
 
     A peer that has written more than its remover knew is alive, or was at the removal, so it counts like any other.
     Purged peers are left out, because they have no facts (`Context.is_purged`), unless this host is one.
     """
-    removed: dict[PeerName, None] = {}
+    removed: OrderedSet[PeerName] = OrderedSet()
     if context.purged and context.purged.covers(context.me, position(context, context.me)):
-        removed[context.me] = None
+        removed.add(context.me)
     for _, key, record in context.facts.all(RetiredRecord):
         peer = read_retired_key(key)
         if position(context, peer) <= (record.incarnation, record.seq):
-            removed[peer] = None
+            removed.add(peer)
     return removed
 
 

@@ -29,6 +29,7 @@ from core.ipam.ring.bootstrap import Bootstrap
 from core.ipam.ring.owned_ranges import Space
 from core.ipam.ring.ring import RingView
 from core.mesh.ephemeral_peers import is_ephemeral
+from core.ordered_set import OrderedSet
 from core.types import Address, Cidr, PeerName, address_text, utc_text
 
 ALL_LOST = "all IP ranges owned by unreachable peers - use 'rmpeer' if they are dead"
@@ -350,7 +351,7 @@ def _conflicts(
             f"{loser}"
         )
         lines.append(((conflict.lo, conflict.hi), f"{line} that use it"))
-    users: dict[int, dict[tuple[PeerName, str], None]] = {}
+    users: dict[int, OrderedSet[tuple[PeerName, str]]] = {}
     counts = Counter(record.address for _, _, record in context.facts.all(AddressRecord))
     # A reinstalled host reuses addresses of its former self. If the other host does return, one of them is replaced.
     provisional = {
@@ -359,7 +360,7 @@ def _conflicts(
     for peer, key, record in context.facts.all(AddressRecord):
         is_superseded = record.address in provisional and not context.network.reachable(peer)
         if counts[record.address] > 1 and peer not in dead and not is_superseded:
-            users.setdefault(record.address, {})[peer, read_address_key(key)[0]] = None
+            users.setdefault(record.address, OrderedSet()).add((peer, read_address_key(key)[0]))
     for address in sorted(users):
         if len(users[address]) > 1:
             text = address_text(Address(address))

@@ -64,6 +64,7 @@ from core.kernel.plan import (
 from core.kernel.policy_objects import EgressFirewall, PolicyChange, PolicyPort
 from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, POLICY_SCOPE, Part
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 
 RUN_TIMER = "reconcile"
 DUMP_TIMER = "reconcile/dump"
@@ -146,7 +147,7 @@ class Reconciler(Component):
         self._to_look_at = NOTHING
         """The scope to dump as soon as nothing is in flight."""
         self._is_run_wanted = False
-        self._stale: dict[AttachmentId, None] = {}
+        self._stale: OrderedSet[AttachmentId] = OrderedSet()
         """Attachments whose desired state may differ from the kernel."""
         self._is_all_stale = True
         self.knows_policy = False
@@ -232,7 +233,7 @@ class Reconciler(Component):
         """
         if not self._context.config.datapath:
             return
-        self._stale.update(dict.fromkeys(owners))
+        self._stale.add_all(owners)
         self._is_all_stale = self._is_all_stale or not owners
         if is_awaited:
             self._is_run_wanted = True
@@ -370,7 +371,7 @@ class Reconciler(Component):
         }
         ready = self._ready(ops)
         self._is_run_wanted = len(ready) > OPS_MAX
-        self._stale.update((owner_of(op.object), None) for op in ready[OPS_MAX:])
+        self._stale.add_all(owner_of(op.object) for op in ready[OPS_MAX:])
         self._uncertain.update((op.object.key, owner_of(op.object)) for op in ready[:OPS_MAX])
         return ready[:OPS_MAX]
 
@@ -379,7 +380,7 @@ class Reconciler(Component):
         now = self._context.at.mono_ms
         due = (owner_of(failure.op.object) for failure in self._failures.values() if failure.due_ms <= now)
         owners = None if self._is_all_stale or is_other else tuple(dict.fromkeys((*self._stale, *due)))
-        self._stale, self._is_all_stale = {}, False
+        self._stale, self._is_all_stale = OrderedSet(), False
         return owners
 
     def _ready(self, ops: tuple[Op, ...]) -> tuple[Op, ...]:

@@ -30,6 +30,7 @@ from core.ipam.ring.bootstrap import NAMES_MAX
 from core.log_level import LogLevel
 from core.membership.migration import progress, unclaimed
 from core.mesh.mesh import Mesh
+from core.ordered_set import OrderedSet
 from core.types import CLUSTER, IPV4, PeerName, address_of, family_of
 
 TIMER = "cluster/nodes"
@@ -86,7 +87,7 @@ class ClusterNodes(Component):
         self._lost_ms: dict[PeerName, int] = {}
         """Deleted nodes out of reach, and since when they are, on the monotonic clock."""
         self._address_alarms: tuple[str, ...] = ()
-        self._named: dict[PeerName, None] = {}
+        self._named: OrderedSet[PeerName] = OrderedSet()
         """Deleted nodes whose removal this host has begun."""
         self._logged: tuple[str, ...] = ()
         """The alarms at the last look."""
@@ -134,7 +135,7 @@ class ClusterNodes(Component):
         self._address_alarms = tuple(self._shared_addresses(event))[:SHOWN_MAX]
         self._publish(event)
         others = (node for node in event.nodes if node.name != event.node)
-        self._mesh.dialler.follow({target: None for node in others if (target := self._target(node))})
+        self._mesh.dialler.follow(OrderedSet(target for node in others if (target := self._target(node))))
         self._check_deleted(event)
         if event.is_fresh and self.wants_list:
             self._take_over()
@@ -243,7 +244,7 @@ class ClusterNodes(Component):
         now_ms = self._context.at.mono_ms
         deleted = self._deleted(event)
         self._allocator.spare([peer for peer in self._named if peer not in deleted], "may have rejoined the cluster")
-        self._named = {peer: None for peer in self._named if peer in deleted}
+        self._named = OrderedSet(peer for peer in self._named if peer in deleted)
         lost = [peer for peer in deleted if not self._mesh.reachable(peer)]
         new = [peer for peer in lost if peer not in self._lost_ms]
         if new:
@@ -324,5 +325,5 @@ class ClusterNodes(Component):
         self.wants_list = False
         self._retry_at_ms = context.at.mono_ms + self._retry_ms
         self._retry_ms = min(self._retry_ms * 2, RETRY_MAX_MS)
-        self._named.update(dict.fromkeys(due))
+        self._named.add_all(due)
         self._allocator.take_over(CLUSTER, due, force=False)

@@ -64,7 +64,7 @@ class Purge(Component):
         self._check_ms = min(CHECK_MS, context.config.purge_ms // 4)
         self._is_checking = False
         self._changed = (context.facts.watch(PeerRecord), context.facts.watch(HomeRecord))
-        self._changed[0].update(dict.fromkeys(context.facts.peers()))
+        self._changed[0].add_all(context.facts.peers())
         self._silent: dict[PeerName, tuple[Position, int]] = {}
         """Departed peers: their last position, and since when it is known, on the monotonic clock."""
         self._own_entry: Position | None = None

@@ -42,6 +42,7 @@ from core.mesh.routing.topology import TIMER as ROUTES
 from core.mesh.routing.topology import Topology
 from core.mesh.status import MeshStatus
 from core.mesh.transports.transport_selection import TransportSelection
+from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import previous_incarnations
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import LinkId, PeerName
@@ -236,7 +237,7 @@ class Mesh(Component):
                 if isinstance(body, LinkRecord) and body.established:
                     self._earlier_transports[read_link_key(fact.key)] = body.transport
                 bodies.append(body)
-        named = dict.fromkeys(targets_in(bodies))
+        named = OrderedSet(targets_in(bodies))
         if named and self._context.config.resume and self._context.room:
             self.dialler.add_named(named, replace=False)
         for peer, link in tuple(self.sessions.links.items()):

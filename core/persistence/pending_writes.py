@@ -16,6 +16,7 @@ from core.context import Context
 from core.effects import Answer, Effect, Persist, Refusal
 from core.events import Persisted, PersistFailed
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 from core.types import Ticket
 from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, Change, Delta, Origin, size_of
 from crdt.store import Joined, Stale
@@ -57,8 +58,8 @@ class PendingWrites(Component):
         """Our stream with all numbered facts, whether or not they are durable."""
         self._in_flight: dict[Ticket, Commit] = {}
         self._last_ticket = 0
-        self._unsaved: dict[Origin, None] = {}
-        self._undropped: dict[Origin, None] = {}
+        self._unsaved: OrderedSet[Origin] = OrderedSet()
+        self._undropped: OrderedSet[Origin] = OrderedSet()
         self._retry: Ticket | None = None
         self._waiting: deque[tuple[int, Effect]] = deque()
         self._merged = 0
@@ -91,8 +92,8 @@ class PendingWrites(Component):
     def failed(self, event: PersistFailed) -> None:
         """Keep a commit that failed, and try again later."""
         commit = self._in_flight.pop(event.ticket)
-        self._unsaved.update((delta.origin, None) for delta in commit.foreign)
-        self._undropped.update((origin, None) for origin in commit.dropped)
+        self._unsaved.add_all(delta.origin for delta in commit.foreign)
+        self._undropped.add_all(origin for origin in commit.dropped)
         if not self._context.journal_error:
             self._context.mark("commits.disk-refused")
             text = f"cannot save: {event.reason}; changes are not sent to peers until the journal recovers"
@@ -124,8 +125,8 @@ class PendingWrites(Component):
         context = self._context
         if context.journal_error:
             # Received facts are already in the store, and are saved from there on the next retry.
-            self._unsaved.update((delta.origin, None) for delta in context.learnt)
-            self._undropped.update((origin, None) for origin in context.dropped)
+            self._unsaved.add_all(delta.origin for delta in context.learnt)
+            self._undropped.add_all(origin for origin in context.dropped)
             context.learnt, context.dropped = [], []
         elif len(self._in_flight) >= COMMITS_MAX:
             context.mark("commits.gathered")

@@ -19,6 +19,7 @@ from core.context import Context
 from core.facts.keys import attachment_key, kept_key, read_attachment_key
 from core.facts.types import AttachmentRecord, Body, KeptRecord, NameRecord, gone, parse, put
 from core.kernel.plan import AttachmentId
+from core.ordered_set import OrderedSet
 from core.types import MAC, Address, Cidr, cidr_of
 
 DOCKER_ID = re.compile("[0-9a-f]{64}")
@@ -180,12 +181,12 @@ class KeptForRestart:
 
     def _missing(self, container: str, netns: str, interface: AttachmentRecord) -> Iterator[str]:
         universe = self._context.config.universe
-        present, taken = dict[str, None](), dict[Address, None]()
+        present, taken = OrderedSet[str](), OrderedSet[Address]()
         for key, record in self._context.facts.of(self._context.me, AttachmentRecord):
             if read_attachment_key(key)[0] != container:
-                taken.update(dict.fromkeys(cidr_of(text).address for text in record.addresses))
+                taken.add_all(cidr_of(text).address for text in record.addresses)
             elif record.netns == netns:
-                present.update(dict.fromkeys(record.addresses))
+                present.add_all(record.addresses)
         for text in interface.addresses:
             address = cidr_of(text).address
             is_managed = universe is not None and address in universe

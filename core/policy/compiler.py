@@ -28,6 +28,7 @@ from core.kernel.policy_objects import (
     PolicyRule,
     SetId,
 )
+from core.ordered_set import OrderedSet
 from core.policy import verdicts as rules_of
 from core.policy.digest import Numbers, digest, peer_digest
 from core.policy.equivalence_classes import Classes, Workload, WorkloadId, only_value
@@ -59,7 +60,7 @@ class RuleSet:
     own_ports: tuple[NamedPort, ...]
     """The container's named ports to which ingress rules refer."""
     index: RuleIndex
-    users: dict[WorkloadId, None] = field(default_factory=dict)
+    users: OrderedSet[WorkloadId] = field(default_factory=OrderedSet)
     rules: dict[ClassId, tuple[PolicyRule, ...]] = field(default_factory=dict)
     known: dict[PeerIdentity, tuple[Verdict, ...]] = field(default_factory=dict)
     """A cache of verdicts, keyed by the part of a peer's identity that this set distinguishes."""
@@ -84,7 +85,7 @@ class Tables:
         self.sets: dict[SetId, RuleSet] = {}
         self.entries: dict[Key, PolicyEntry] = {}
         """What the kernel should hold. The caller must not change it."""
-        self.moved: dict[WorkloadId, None] = {}
+        self.moved: OrderedSet[WorkloadId] = OrderedSet()
         """Containers of this host whose sets or addresses have changed. The caller clears it."""
         self._network = network
         self._by_namespace: dict[str, dict[Hashable, int]] = {}
@@ -99,13 +100,13 @@ class Tables:
         self._class_users: dict[ClassId, int] = {}
         self._classes_of: dict[WorkloadId, dict[Address, ClassId]] = {}
         self._local: dict[WorkloadId, Sets] = {}
-        self._stale_local: dict[WorkloadId, None] = {}
-        self._held: dict[SetId, None] = {}
+        self._stale_local: OrderedSet[WorkloadId] = OrderedSet()
+        self._held: OrderedSet[SetId] = OrderedSet()
         self._changed: dict[Key, PolicyEntry | None] = {}
         """Entries since the last change was taken, as they were before."""
         self._leftover_rules: dict[Key, PolicyRule] = {}
         """Rules of a previous agent that interfaces may still need."""
-        self._holders: dict[Address, dict[WorkloadId, None]] = {}
+        self._holders: dict[Address, OrderedSet[WorkloadId]] = {}
         self._turns: dict[tuple[str, Address], tuple[int, str]] = {}
 
     # Inputs.
@@ -124,23 +125,23 @@ class Tables:
     def set_namespace(self, namespace: str, labels: dict[str, str], cluster: str = "") -> None:
         """Set the labels that a cluster gives to a namespace, or users if it is none."""
         self.classes.set_namespace(namespace, labels, cluster)
-        self._stale_local.update(dict.fromkeys(self._local))
+        self._stale_local.add_all(self._local)
 
     def set_workload(self, workload_id: WorkloadId, workload: Workload | None, *, is_local: bool = False) -> None:
         """Add, change or remove a container of any host."""
         before = self.classes.workloads.get(workload_id)
         self.classes.set_workload(workload_id, workload)
         for address in before.addresses if before else ():
-            self._holders[address].pop(workload_id, None)
+            self._holders[address].discard(workload_id)
         for address in workload.addresses if workload else ():
-            self._holders.setdefault(address, {})[workload_id] = None
+            self._holders.setdefault(address, OrderedSet()).add(workload_id)
         for address in before.addresses if before else ():
             self._write_address(address)
         if is_local:
-            self.moved[workload_id] = None
+            self.moved.add(workload_id)
         if is_local and workload is not None:
             self._local.setdefault(workload_id, Sets())
-            self._stale_local[workload_id] = None
+            self._stale_local.add(workload_id)
         elif workload_id in self._local:
             self._use(workload_id, Sets())
             del self._local[workload_id]
@@ -151,13 +152,13 @@ class Tables:
         self._turns.pop((peer, address), None)
         if turn is not None:
             self._turns[peer, address] = turn
-        self.moved.update((holder, None) for holder in self._holders.get(address, ()) if holder in self._local)
+        self.moved.add_all(holder for holder in self._holders.get(address, ()) if holder in self._local)
         self._write_address(address)
 
     def hold(self, sets: Iterable[SetId]) -> None:
         """Keep these sets, because interfaces in the kernel still have them, and release all others."""
         in_kernel = dict.fromkeys(sets)
-        before, self._held = self._held, {set_id: None for set_id in in_kernel if set_id in self.sets}
+        before, self._held = self._held, OrderedSet(set_id for set_id in in_kernel if set_id in self.sets)
         for set_id in before:
             if set_id not in self._held:
                 self._drop_unused(set_id)
@@ -183,7 +184,7 @@ class Tables:
 
     def refresh(self) -> None:
         """Recompile whatever the changes so far affect."""
-        stale, self._stale_local = self._stale_local, {}
+        stale, self._stale_local = self._stale_local, OrderedSet()
         for workload_id in stale:
             if workload_id in self._local:
                 self._use(workload_id, self._sets_for(self.classes.workloads[workload_id]))
@@ -290,7 +291,7 @@ class Tables:
             if not self._port_names[name]:
                 del self._port_names[name]
         if names:
-            self.classes.use_port_names(dict.fromkeys(self._port_names))
+            self.classes.use_port_names(OrderedSet(self._port_names))
 
     def _record_selected(self, policy: Policy) -> None:
         """Note the containers of this host that a policy selects."""
@@ -300,7 +301,7 @@ class Tables:
                 continue
             namespace_labels = self.classes.labels_of(workload.namespace, workload.cluster)
             if policy.subject.selects(namespace_labels, dict(workload.labels)):
-                self._stale_local[workload_id] = None
+                self._stale_local.add(workload_id)
 
     # Sets.
 
@@ -335,13 +336,13 @@ class Tables:
         if before == sets:
             return
         self._local[workload_id] = sets
-        self.moved[workload_id] = None
+        self.moved.add(workload_id)
         for new in (sets.into, sets.out_of):
             if new != NO_SET:
-                self.sets[new].users[workload_id] = None
+                self.sets[new].users.add(workload_id)
         for old in (before.into, before.out_of):
             if old != NO_SET and old not in (sets.into, sets.out_of):
-                self.sets[old].users.pop(workload_id, None)
+                self.sets[old].users.discard(workload_id)
                 self._drop_unused(old)
 
     def _drop_unused(self, set_id: SetId) -> None:

@@ -13,6 +13,7 @@ from core.facts.keys import ATTACHMENT_PREFIX, node_key, read_attachment_key, re
 from core.facts.types import AttachmentRecord, NodeRecord, TurnRecord, UnderlayRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.mesh.transports.underlay_and_mtu import addresses_of
+from core.ordered_set import OrderedSet
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.model import PROTOCOLS
@@ -39,10 +40,10 @@ class Containers:
 
     def refresh(self) -> None:
         """Process changed facts."""
-        facts, changed = self._context.facts, dict[WorkloadId, None]()
+        facts, changed = self._context.facts, OrderedSet[WorkloadId]()
         for peer, keys in self._changed_keys.items():
             attached = facts.of(peer, AttachmentRecord) if node_key() in keys else ()
-            changed.update(((peer, read_attachment_key(key)[0]), None) for key, _ in attached)
+            changed.add_all((peer, read_attachment_key(key)[0]) for key, _ in attached)
             for key in keys:
                 if (address := read_turn_key(key)) is not None:
                     turn = facts.get(peer, key, TurnRecord)
@@ -61,7 +62,7 @@ class Containers:
                     if record is not None:
                         interfaces[key] = record
                 if container:
-                    changed[peer, container] = None
+                    changed.add((peer, container))
         self._changed_keys.clear()
         for workload_id in changed:
             self._tables.set_workload(

@@ -135,7 +135,7 @@ class Enforcement(Component):
         if any(key.endswith("/") for key, _ in changed):
             # A namespace may have granted or revoked forwarding.
             workloads = self.tables.classes.workloads
-            self.tables.moved.update((key, None) for key in self.tables.local() if requests_forwarding(workloads[key]))
+            self.tables.moved.add_all(key for key in self.tables.local() if requests_forwarding(workloads[key]))
         self._refresh(is_all=was_active != self.is_active)
 
     def applied(self, objects: Iterable[KernelObject]) -> Iterator[KernelObject]:

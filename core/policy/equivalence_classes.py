@@ -12,6 +12,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from core.ordered_set import OrderedSet
 from core.policy.digest import peer_digest
 from core.policy.model import CLUSTER_LABEL, MATCH_ALL, NAMESPACE_LABEL, Block, Operator, Peer, Selector, Workloads
 from core.policy.verdicts import UNKNOWN, NamedPort, PeerIdentity, SomeHost
@@ -50,8 +51,8 @@ class _Group:
     def __init__(self, key: GroupKey) -> None:
         self.key = key
         self.labels = dict(key[1])
-        self.members: dict[WorkloadId, None] = {}
-        self.matched: dict[int, None] = {}
+        self.members: OrderedSet[WorkloadId] = OrderedSet()
+        self.matched: OrderedSet[int] = OrderedSet()
         """Digests of the selectors that mean them."""
 
 
@@ -67,9 +68,9 @@ class Classes:
         self.workloads: dict[WorkloadId, Workload] = {}
         self.namespaces: dict[str, dict[str, dict[str, str]]] = {}
         """Labels of the namespaces that have any, by name and by cluster; see `labels_of`."""
-        self.stale: dict[WorkloadId, None] = {}
+        self.stale: OrderedSet[WorkloadId] = OrderedSet()
         """Containers whose class may have changed. The caller clears it."""
-        self.stale_blocks: dict[Subnet, None] = {}
+        self.stale_blocks: OrderedSet[Subnet] = OrderedSet()
         """Blocks whose class may have changed, or that are no longer needed. The caller clears it."""
         self._groups: dict[GroupKey, _Group] = {}
         self._groups_by_namespace: dict[str | None, dict[GroupKey, _Group]] = {}
@@ -78,7 +79,7 @@ class Classes:
         """Those that can mean one namespace only; under the empty name, those that can mean any."""
         self._blocks = _Blocks()
         self._addresses: list[tuple[Address, WorkloadId]] = []
-        self._port_names: dict[str, None] = {}
+        self._port_names: OrderedSet[str] = OrderedSet()
         self._edges: dict[Subnet, int] = {}
         """Blocks of rules and their exceptions, and how many speak of each."""
         self._sorted_edges: list[Subnet] = []
@@ -91,7 +92,7 @@ class Classes:
         before = self.workloads.get(workload_id)
         if before == workload:
             return
-        self.stale[workload_id] = None
+        self.stale.add(workload_id)
         if before is not None:
             self._leave_group(workload_id, before)
             for address in (*before.addresses, *before.underlay):
@@ -104,7 +105,7 @@ class Classes:
             insort(self._addresses, (address, workload_id))
         key = _group_of(workload)
         group = self._groups.get(key) or self._new_group(key)
-        group.members[workload_id] = None
+        group.members.add(workload_id)
 
     def labels_of(self, namespace: str, cluster: str = "") -> dict[str, str]:
         """Return a namespace's labels as seen by a cluster's containers, including the name and cluster labels.
@@ -165,7 +166,7 @@ class Classes:
         self._selectors_by_namespace.setdefault(only_value(peer.namespaces, NAMESPACE_LABEL) or "", {})[number] = peer
         for group in self._candidates(peer):
             if group.key[0] is not None and peer.selects(self.labels_of(group.key[0], group.key[2]), group.labels):
-                group.matched[number] = None
+                group.matched.add(number)
                 self.stale.update(group.members)
 
     def remove_peer(self, peer: Peer) -> None:
@@ -185,7 +186,7 @@ class Classes:
             if group.matched.pop(number, self) is None:
                 self.stale.update(group.members)
 
-    def use_port_names(self, names: dict[str, None]) -> None:
+    def use_port_names(self, names: OrderedSet[str]) -> None:
         """Set the port names to which egress rules refer. O(containers) if they have changed."""
         if names == self._port_names:
             return
@@ -193,14 +194,14 @@ class Classes:
         self._port_names = names
         for workload_id, workload in self.workloads.items():
             if any(port[0] in changed for port in workload.ports):
-                self.stale[workload_id] = None
+                self.stale.add(workload_id)
 
     # Blocks.
 
     def set_network(self, network: tuple[Subnet, ...]) -> None:
         """Set the allocation range, in which every address is assumed to belong to a container, known or not."""
         if network != self._network:
-            self.stale_blocks.update(dict.fromkeys((*network, *self._network, *self._edges)))
+            self.stale_blocks.add_all((*network, *self._network, *self._edges))
             self._network = network
 
     def class_of_block(self, block: Subnet) -> PeerIdentity | None:
@@ -219,14 +220,14 @@ class Classes:
         """Mark the containers and CIDRs within a block as stale."""
         lo, hi = block.cidr.lo, block.cidr.hi
         first, last = bisect_left(self._addresses, (lo, ("", ""))), bisect_right(self._addresses, (hi, ("", "")))
-        self.stale.update((workload_id, None) for _, workload_id in self._addresses[first:last])
+        self.stale.add_all(workload_id for _, workload_id in self._addresses[first:last])
         # Two CIDRs are either disjoint or nested, so the nested ones form a contiguous run in this order.
         after: tuple[int, int] = (hi, -IPV6_END)
         start = bisect_left(self._sorted_edges, _order(block.cidr), key=_order)
         end = bisect_left(self._sorted_edges, after, key=_order)
-        self.stale_blocks.update(dict.fromkeys(self._sorted_edges[start:end]))
-        self.stale_blocks.update((edge, None) for edge in self._network if lo <= edge.lo and edge.hi <= hi)
-        self.stale_blocks.update(dict.fromkeys(_edges_of(block)))
+        self.stale_blocks.add_all(self._sorted_edges[start:end])
+        self.stale_blocks.add_all(edge for edge in self._network if lo <= edge.lo and edge.hi <= hi)
+        self.stale_blocks.add_all(_edges_of(block))
 
     def _new_group(self, key: GroupKey) -> _Group:
         group = self._groups[key] = _Group(key)
@@ -239,7 +240,7 @@ class Classes:
     def _leave_group(self, workload_id: WorkloadId, workload: Workload) -> None:
         key = _group_of(workload)
         group = self._groups[key]
-        del group.members[workload_id]
+        group.members.remove(workload_id)
         if group.members:
             return
         del self._groups[key]
@@ -249,18 +250,18 @@ class Classes:
             if not self._groups_by_label[label]:
                 del self._groups_by_label[label]
 
-    def _matched(self, group: _Group) -> dict[int, None]:
+    def _matched(self, group: _Group) -> OrderedSet[int]:
         namespace = group.key[0]
         if namespace is None:
-            return {}
+            return OrderedSet()
         namespace_labels = self.labels_of(namespace, group.key[2])
         near, far = (self._selectors_by_namespace.get(name, {}) for name in (namespace, ""))
-        return {
-            number: None
+        return OrderedSet(
+            number
             for selectors in (near, far)
             for number, peer in selectors.items()
             if peer.selects(namespace_labels, group.labels)
-        }
+        )
 
     def _candidates(self, peer: Workloads) -> Iterable[_Group]:
         """Return the groups that a selector can match, using the most selective index."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.kernel.policy_objects import ANY_PROTOCOL, PORT_BITS, EgressRule, EgressRules, SetId
+from core.ordered_set import OrderedSet
 from core.policy.compiler import UNKNOWN_IDENTITY, Tables
 from core.policy.model import Block
 from core.policy.verdicts import Verdict
@@ -21,12 +22,12 @@ EVERYWHERE = ("0.0.0.0/0", "::/0")
 def outside_rules(tables: Tables, set_id: SetId) -> EgressRules:
     """Return the nftables rules for an egress set."""
     rule_set = tables.sets[set_id]
-    blocks: dict[Subnet, None] = {}
+    blocks: OrderedSet[Subnet] = OrderedSet()
     for policy in rule_set.policies:
         for rule in policy.egress or ():
             for peer in rule.peers or ():
                 if isinstance(peer, Block):
-                    blocks.update(dict.fromkeys((peer.cidr, *peer.excepts)))
+                    blocks.add_all((peer.cidr, *peer.excepts))
     rules: list[EgressRule] = []
     for block in sorted(blocks, key=lambda block: (-block.prefix, block.lo)):
         identity = tables.classes.class_of_block(block) or UNKNOWN_IDENTITY

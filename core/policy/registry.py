@@ -17,6 +17,7 @@ from core.events import PoliciesListed, PolicyRemove, PolicySet
 from core.facts.keys import node_key, policy_key
 from core.facts.types import NodeRecord, PolicyRecord, gone, put
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 from core.policy.digest import digest
 from core.policy.model import Policy, policy_within
 from core.policy.parse_network_policy import (
@@ -81,9 +82,9 @@ class PolicyRegistry:
         """With whole documents."""
         self._listed: dict[str, PolicyRecord] | None = None
         """What the API server has; None where there is none, or before it has answered."""
-        self._stale: dict[str, None] = {}
-        self._changed: dict[PolicyId, None] = {}
-        self._to_copy: dict[str, None] = {}
+        self._stale: OrderedSet[str] = OrderedSet()
+        self._changed: OrderedSet[PolicyId] = OrderedSet()
+        self._to_copy: OrderedSet[str] = OrderedSet()
         self._clusters_of: dict[str, tuple[str, ...]] = {}
         """By key, the second parts of the identities under which it is in `known`."""
         self._counts: dict[int, int] = {}
@@ -99,14 +100,14 @@ class PolicyRegistry:
     def take_changed(self) -> tuple[PolicyId, ...]:
         """Process changed facts, and return all that has changed since the last call."""
         self._refresh()
-        changed, self._changed = tuple(self._changed), {}
+        changed, self._changed = tuple(self._changed), OrderedSet()
         return changed
 
     def _refresh(self) -> None:
         cluster = self._cluster_of(self._context.me)
         if cluster != self._cluster:
             self._cluster = cluster
-            self._stale.update(dict.fromkeys((*self._records, *(self._listed or ()))))
+            self._stale.add_all((*self._records, *(self._listed or ())))
         for peer, keys in self._changed_keys.items():
             for key in keys:
                 record = self._context.facts.get(peer, key, PolicyRecord)
@@ -117,15 +118,15 @@ class PolicyRegistry:
                     self._records.setdefault(key, {})[peer] = unpacked(record)
                 else:
                     self._forget(peer, key)
-                self._stale[key] = None
+                self._stale.add(key)
         self._changed_keys.clear()
-        stale, self._stale = self._stale, {}
+        stale, self._stale = self._stale, OrderedSet()
         for key in stale:
             changed = self._update(key)
-            self._changed.update(dict.fromkeys(changed))
+            self._changed.add_all(changed)
             self.revision += len(changed)
             if self._is_copied(key):
-                self._to_copy.pop(key, None)
+                self._to_copy.discard(key)
 
     def _cluster_of(self, peer: PeerName) -> str:
         node = self._context.facts.get(peer, node_key(), NodeRecord)
@@ -266,7 +267,7 @@ class PolicyRegistry:
 
     def copy_listed(self) -> None:
         """Copy the API server's policies into facts. Only one node per cluster does this."""
-        keys, self._to_copy = self._to_copy, {}
+        keys, self._to_copy = self._to_copy, OrderedSet()
         for key in keys:
             if self._is_copied(key):
                 continue

@@ -9,6 +9,7 @@ from core.context import Context
 from core.facts.keys import workload_key
 from core.facts.types import EnforcedRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED
+from core.ordered_set import OrderedSet
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import WorkloadId
 from core.policy.model import Action, Policy, Tier
@@ -64,10 +65,10 @@ class PolicyStatus:
 
 def describe(context: Context, registry: PolicyRegistry, tables: Tables, problem: str) -> PolicyStatus:
     """Return the status of all policies."""
-    users: dict[tuple[str, str], dict[WorkloadId, None]] = {}
+    users: dict[tuple[str, str], OrderedSet[WorkloadId]] = {}
     for rule_set in tables.sets.values():
         for policy in rule_set.policies:
-            users.setdefault((policy.cluster, policy.title), {}).update(rule_set.users)
+            users.setdefault((policy.cluster, policy.title), OrderedSet()).update(rule_set.users)
     count = len(tables.classes.workloads) * len(tables.policies)
     clusters = dict.fromkeys(known.record.cluster for known in registry.known.values() if known.record.cluster)
     policies = [

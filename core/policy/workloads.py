@@ -18,6 +18,7 @@ from core.events import ContainerGone, SetWorkload
 from core.facts.index import FactIndex
 from core.facts.keys import read_attachment_key, read_workload_key, workload_key
 from core.facts.types import AttachmentRecord, WorkloadRecord, gone, put
+from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
 from core.types import CONTAINER_SIZE_MAX, PeerName, RequestId
 from crdt.fact import FACT_BODY_SIZE_MAX, STREAM_SIZE_MAX
@@ -46,9 +47,9 @@ class Workloads(Component):
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._gone: dict[str, None] = {}
+        self._gone: OrderedSet[str] = OrderedSet()
         """The most recently exited containers."""
-        self._fresh: dict[str, None] | None = {}
+        self._fresh: OrderedSet[str] | None = OrderedSet()
         """The containers published in this run, or None once stale facts have been cleaned up."""
 
     def publish(self, request: RequestId, command: SetWorkload) -> None:
@@ -69,9 +70,9 @@ class Workloads(Component):
         context = self._context
         record = _record(command, context.at.wall_ms)
         for container in self._containers_of(command):
-            self._gone.pop(container, None)
+            self._gone.discard(container)
             if self._fresh is not None:
-                self._fresh[container] = None
+                self._fresh.add(container)
             before = workload_of(context.facts, context.me, container)
             if before is None or replace(before, at_ms=record.at_ms) != record:
                 parts = {_part_key(container, number): part for number, part in enumerate(_parts(record))}
@@ -82,15 +83,15 @@ class Workloads(Component):
     def withdraw(self, container: str) -> None:
         """Delete the workload facts of a container whose attachment failed."""
         if self._fresh is not None:
-            self._fresh.pop(container, None)
+            self._fresh.discard(container)
         self._delete(container)
 
     def container_gone(self, event: ContainerGone) -> None:
         """Delete the workload facts of a container that has exited."""
         container = event.container
-        self._gone[container] = None
+        self._gone.add(container)
         if len(self._gone) > GONE_MAX:
-            del self._gone[next(iter(self._gone))]
+            self._gone.remove(next(iter(self._gone)))
         self._delete(container)
 
     def has_gone(self, key: str) -> bool:

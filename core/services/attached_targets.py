@@ -13,6 +13,7 @@ from core.dns.records import EXPORTED
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, NameRecord, ServiceRecord
 from core.ipam.peer_names import PeerLabels
+from core.ordered_set import OrderedSet
 from core.services.local_endpoints import name_key_of
 from core.services.target import target_of
 from core.types import Address, PeerName, address_text
@@ -27,23 +28,23 @@ class AttachedTargets:
 
     def hosts_of(self, service: ServiceRecord) -> str:
         """Return the nicknames of the hosts with a container that a target selects; empty if there are none."""
-        peers: dict[PeerName, None] = {}
+        peers: OrderedSet[PeerName] = OrderedSet()
         for target in map(target_of, service.targets):
             if target.address is not None:
-                peers |= self._peers.get(address_text(target.address), {})
+                peers.add_all(self._peers.get(address_text(target.address), ()))
             else:
                 name = name_key_of(target.host, self._context.config.domain)
-                peers |= self._peers.get(target.host) or self._peers.get(name, {})
+                peers.add_all(self._peers.get(target.host) or self._peers.get(name) or ())
         return self._labels.listed(sorted(peers)) if peers else ""
 
     @cached_property
-    def _peers(self) -> dict[str, dict[PeerName, None]]:
+    def _peers(self) -> dict[str, OrderedSet[PeerName]]:
         """The hosts that have a container, by its identity, each of its addresses and each of its names."""
-        peers: dict[str, dict[PeerName, None]] = {}
+        peers: dict[str, OrderedSet[PeerName]] = {}
         for peer, key, attachment in self._context.facts.all(AttachmentRecord):
             for text in (read_attachment_key(key)[0], *(cidr.partition("/")[0] for cidr in attachment.addresses)):
-                peers.setdefault(text, {})[peer] = None
+                peers.setdefault(text, OrderedSet()).add(peer)
         for peer, _, name in self._context.facts.all(NameRecord):
             if name.container != EXPORTED and peer in peers.get(address_text(Address(name.address)), {}):
-                peers.setdefault(key_of(name.name), {})[peer] = None
+                peers.setdefault(key_of(name.name), OrderedSet()).add(peer)
         return peers

@@ -16,6 +16,7 @@ from core.events import ServiceBind, ServiceRemove, ServiceSet
 from core.facts.keys import peer_key, read_link_key, service_key
 from core.facts.types import LinkRecord, PeerRecord, ServiceRecord, gone, put
 from core.formats.numbers import whole_number
+from core.ordered_set import OrderedSet
 from core.services.health_checks import NONE, TCP
 from core.services.name_conflicts import conflicting_names
 from core.services.registry import EXPORT, IMPORT, PROTOCOLS, REMOVED, TARGETS_MAX, ServiceRegistry
@@ -145,14 +146,14 @@ class Commands:
         """Return the peers that have these names; an empty tuple stands for all hosts."""
         if ALL in texts:
             return ()
-        facts, peers = self._context.facts, dict[str, None]()
+        facts, peers = self._context.facts, OrderedSet[str]()
         names = {peer: facts.get(peer, peer_key(), PeerRecord) for peer in facts.peers()}
         for text in texts or (self._context.me,):
             matches = [peer for peer, record in names.items() if text in (peer, record.nickname if record else "")]
             if len(matches) != 1:
                 what = "several hosts are" if matches else "no host is"
                 raise Problem(f"{what} named {text[:64]!r}; see 'weave status peers', and use the peer name")
-            peers[matches[0]] = None
+            peers.add(matches[0])
         if len(peers) > HOSTS_MAX:
             raise Problem(f"too many hosts: {len(peers)} (limit {HOSTS_MAX}); use 'all'")
         return tuple(sorted(peers))
@@ -219,17 +220,17 @@ class _ServiceGraph:
 
     def of(self, service: ServiceRecord) -> list[str]:
         """Return the sorted names of the services that a service forwards to."""
-        successors: dict[str, None] = {}
+        successors: OrderedSet[str] = OrderedSet()
         for target in map(target_of, service.targets):
             if service.kind == EXPORT:
                 other = self._services.get(target.host.partition(".")[0].lower())
                 if other is not None and other.kind == IMPORT and other.port == target.port:
-                    successors[other.name] = None
+                    successors.add(other.name)
                 continue
             peer = self._peers_by_address.get(target.host)
             if peer is not None:
                 exports = self._exports.get((service.protocol, target.port), ())
-                successors.update((other.name, None) for other in exports if not other.hosts or peer in other.hosts)
+                successors.add_all(other.name for other in exports if not other.hosts or peer in other.hosts)
         return sorted(successors)
 
 

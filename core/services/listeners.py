@@ -14,6 +14,7 @@ from core.containers.description import READY
 from core.containers.index import ready_or_all
 from core.facts.types import EndpointRecord, ServiceRecord
 from core.kernel.nat_objects import Listener
+from core.ordered_set import OrderedSet
 from core.services.local_endpoints import LocalEndpoints
 from core.services.registry import IMPORT, Endpoints, ServiceRegistry
 from core.types import Address, Cidr, PeerName, address_text, is_v4
@@ -25,7 +26,7 @@ TARGETS_MAX = 16
 PRIVILEGED_END = 1024
 """The end of the privileged ports. A host program on such a port takes precedence over a service, because it may be the
 SSH server."""
-Addresses = dict[tuple[str, int], None]
+Addresses = OrderedSet[tuple[str, int]]
 """A set of addresses with ports."""
 
 
@@ -174,15 +175,15 @@ def _import_targets(
             if candidate.target not in targets:
                 continue
             here, result = address_text(candidate.cidr.address), local_endpoints.result_of(candidate.check)
-            addresses = resolved.setdefault(here, {})
+            addresses = resolved.setdefault(here, OrderedSet())
             if result is None:
                 before = host.in_kernel.get((service.protocol, here, service.port))
-                addresses.update(dict.fromkeys(before.targets if before else ()))
+                addresses.add_all(before.targets if before else ())
                 continue
             for address in result.addresses:
                 endpoint = (address, candidate.check.port)
                 if (":" in address) == (":" in here) and endpoint != (here, service.port):
-                    addresses[endpoint] = None
+                    addresses.add(endpoint)
         if any(resolved.values()):
             return {here: tuple(sorted(addresses)) for here, addresses in resolved.items()}
     return {}

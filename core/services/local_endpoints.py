@@ -23,6 +23,7 @@ from core.facts.causes import Cause, Reason
 from core.facts.keys import endpoint_key, name_key, port_key, read_attachment_key
 from core.facts.types import AttachmentRecord, EndpointRecord, NameRecord, PortRecord, ServiceRecord, gone, put
 from core.kernel.plan import EXPOSED
+from core.ordered_set import OrderedSet
 from core.services.health_checks import Check, CheckResult
 from core.services.registry import IMPORT, ServiceRegistry
 from core.services.target import TARGETS_READ_MAX, Target, target_of
@@ -158,10 +159,10 @@ class _LocalAddresses:
     def __init__(self, context: Context) -> None:
         facts, self._domain = context.facts, context.config.domain
         self._cidrs: dict[Address, Cidr] = {}
-        self._containers: dict[str, dict[Cidr, None]] = {}
-        self._names: dict[str, dict[Address, None]] = {}
+        self._containers: dict[str, OrderedSet[Cidr]] = {}
+        self._names: dict[str, OrderedSet[Address]] = {}
         wanted: dict[Cidr, list[str]] = {}
-        lost: dict[tuple[str, Address], None] = {}
+        lost: OrderedSet[tuple[str, Address]] = OrderedSet()
         for key, record in facts.of(context.me, AttachmentRecord):
             for cidr in map(cidr_of, record.addresses):
                 wanted.setdefault(cidr, []).append(key)
@@ -170,15 +171,15 @@ class _LocalAddresses:
             # If several local containers want an address, only one holds it.
             holder, _ = read_attachment_key(holder_of(context, cidr.address, keys))
             for container in (read_attachment_key(key)[0] for key in keys):
-                addresses = self._containers.setdefault(container, {})
+                addresses = self._containers.setdefault(container, OrderedSet())
                 if container == holder:
-                    addresses[cidr] = None
+                    addresses.add(cidr)
                 else:
-                    lost[container, cidr.address] = None
+                    lost.add((container, cidr.address))
         for _, name in facts.of(context.me, NameRecord):
             # The name of a service itself must not keep the service alive.
             if name.container != EXPORTED and (name.container, Address(name.address)) not in lost:
-                self._names.setdefault(key_of(name.name), {})[Address(name.address)] = None
+                self._names.setdefault(key_of(name.name), OrderedSet()).add(Address(name.address))
         self.host_cidrs: tuple[Cidr, ...] = _first_of_each_family(self._containers.get(EXPOSED[0], {}))
         """The host's addresses on which imports are served, one per family."""
 
@@ -189,7 +190,7 @@ class _LocalAddresses:
             return (self._cidrs[address],) if address in self._cidrs else ()
         if target.host in self._containers:
             return tuple(self._containers[target.host])
-        addresses = self._names.get(name_key_of(target.host, self._domain), {})
+        addresses = self._names.get(name_key_of(target.host, self._domain), ())
         return tuple(self._cidrs[address] for address in addresses if address in self._cidrs)
 
 

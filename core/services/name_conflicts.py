@@ -16,6 +16,7 @@ from core.dns.records import EXPORTED, IMPORTED
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key, service_key
 from core.facts.types import NameRecord, PeerRecord, ServiceRecord
+from core.ordered_set import OrderedSet
 from core.services.registry import EXPORT, REMOVED, is_valid_service, targets_of
 from core.types import PeerName
 
@@ -31,13 +32,13 @@ def conflicting_names(context: Context, services: Iterable[ServiceRecord]) -> di
     domain = context.config.domain
     by_name = {key_of(f"{service.name}.{domain}"): service for service in services}
     conflicts: dict[str, str] = {}
-    is_served: dict[str, None] = {}
+    is_served: OrderedSet[str] = OrderedSet()
     for peer, _, name in context.facts.all(NameRecord) if by_name else ():
         service = by_name.get(key_of(name.name))
         if service is None or name.container in (EXPORTED, IMPORTED):
             continue
         if _forwards_to(service, name):
-            is_served[service.name] = None
+            is_served.add(service.name)
         conflicts.setdefault(service.name, f"{_shown(name)} on {_host(context.facts, peer)}")
     return {service: what for service, what in conflicts.items() if service not in is_served}
 

@@ -11,6 +11,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
 from core.health.diagnostic import WARNING, Finding
+from core.ordered_set import OrderedSet
 from core.policy.bypass import REMEDY, networks_text, selected_with_bypass
 from core.policy.compiler import Tables
 from core.types import PeerName
@@ -21,10 +22,10 @@ NAMES_MAX = 10
 
 def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[Finding]:
     """Yield the Compose services with a named volume that run on several reachable hosts. O(containers)."""
-    hosts: dict[tuple[str, str], dict[PeerName, None]] = {}
+    hosts: dict[tuple[str, str], OrderedSet[PeerName]] = {}
     for peer, _, record in all_containers(facts):
         if record.has_volume and record.service and record.state != STOPPED and peer in reached:
-            hosts.setdefault((record.project, record.service), {})[peer] = None
+            hosts.setdefault((record.project, record.service), OrderedSet()).add(peer)
     for (project, service), peers in sorted(hosts.items()):
         if len(peers) > 1:
             result = (

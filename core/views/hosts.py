@@ -9,6 +9,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import read_attachment_key, read_retired_key
 from core.facts.types import AttachmentRecord, RetiredRecord
 from core.health.link_quality import LinkQuality
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 from core.views.membership import admitter_of, is_locked, members_by_peer
 from core.views.status import Status
@@ -74,11 +75,11 @@ def _quality(quality: LinkQuality) -> Item:
 
 def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
     container_names = ContainerNames(status, facts)
-    in_dns: dict[tuple[PeerName, str], dict[str, None]] = {}
+    in_dns: dict[tuple[PeerName, str], OrderedSet[str]] = {}
     for entry in status.names:
         # A hostname that Docker generated says nothing about its container.
         if not HASH.fullmatch(entry.name.partition(".")[0]):
-            in_dns.setdefault((entry.peer, entry.container), {})[entry.name.removesuffix(".")] = None
+            in_dns.setdefault((entry.peer, entry.container), OrderedSet()).add(entry.name.removesuffix("."))
     addresses: dict[tuple[PeerName, str], list[str]] = {}
     for peer, key, record in facts.all(AttachmentRecord):
         addresses.setdefault((peer, read_attachment_key(key)[0]), []).extend(record.addresses)

@@ -11,6 +11,7 @@ import struct
 from collections.abc import Iterable, Mapping
 
 from core.kernel.anti_spoofing import ReservedMacs
+from core.ordered_set import OrderedSet
 from datapath.bpf import syscall
 
 TAKEN, OWN = NAMES = ("taken_macs", "own_macs")
@@ -25,9 +26,9 @@ class MacMaps:
     def __init__(self, maps: Mapping[str, int], taken: Iterable[bytes]) -> None:
         """`taken` are the keys left by a previous agent."""
         self._maps = maps
-        self._groups: dict[str, dict[str, None]] = {}
+        self._groups: dict[str, OrderedSet[str]] = {}
         for mac in (key[:6].hex(":") for key in taken):
-            self._groups.setdefault(mac[-2:], {})[mac] = None
+            self._groups.setdefault(mac[-2:], OrderedSet()).add(mac)
 
     def taken(self) -> list[ReservedMacs]:
         """Return the reserved MAC addresses, grouped by last octet."""
@@ -35,14 +36,14 @@ class MacMaps:
 
     def set_reserved(self, last_octet: str, macs: Iterable[str]) -> bool:
         """Set the reserved addresses that end with one octet; return whether anything changed."""
-        group, desired = self._groups.setdefault(last_octet, {}), dict.fromkeys(macs)
+        group, desired = self._groups.setdefault(last_octet, OrderedSet()), OrderedSet(macs)
         is_changed = group != desired
         for mac in [mac for mac in group if mac not in desired]:
             syscall.map_delete(self._maps[TAKEN], _packed(mac))
-            del group[mac]
+            group.remove(mac)
         for mac in [mac for mac in desired if mac not in group]:
             syscall.map_update(self._maps[TAKEN], _packed(mac), bytes(4))
-            group[mac] = None
+            group.add(mac)
         return is_changed
 
     def set_own(self, ifindex: int, mac: str) -> None:

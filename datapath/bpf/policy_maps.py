@@ -29,6 +29,7 @@ from core.kernel.policy_objects import (
     PolicyRule,
     SetId,
 )
+from core.ordered_set import OrderedSet
 from datapath.bpf import syscall
 
 NAMES = ("home", "flows", "doors", "tags", "forwarders", "owners", "classes", "blocks", "rules", "refusals")
@@ -75,7 +76,7 @@ class PolicyMaps:
         """The tag of each interface that has policies, by ifindex."""
         self._addresses: dict[bytes, int] = {}
         """The ifindex that each address belongs to."""
-        self._egress_interfaces: dict[int, None] = {}
+        self._egress_interfaces: OrderedSet[int] = OrderedSet()
         """The interfaces with an egress policy."""
         self.had_senders = True
         """Whether any interface may have had, or was about to get, an egress policy since this was last set to
@@ -83,7 +84,7 @@ class PolicyMaps:
         for key, value in self._items("doors", KEY.size, DOOR_SIZE):
             ifindex, _, out_of, self._tags[KEY.unpack(key)[0]] = SIDE.unpack_from(value)
             if out_of:
-                self._egress_interfaces[ifindex] = None
+                self._egress_interfaces.add(ifindex)
         for key, value in self._items("owners", ADDRESS_SIZE, SIDE.size):
             self._addresses[key] = SIDE.unpack(value)[0]
 
@@ -124,7 +125,7 @@ class PolicyMaps:
             syscall.map_delete(self._maps["forwarders"], KEY.pack(ifindex))
         self._update("doors", KEY.pack(ifindex), side + ipv4 + ipv6)
         self._tags[ifindex] = tag
-        self._egress_interfaces.pop(ifindex, None)
+        self._egress_interfaces.discard(ifindex)
         if policy.out_of != NO_SET:
             self._egress_interfaces[ifindex], self.had_senders = None, True
         self._forget_addresses(ifindex, keys)
@@ -133,7 +134,7 @@ class PolicyMaps:
     def remove_port(self, ifindex: int) -> bool:
         """Remove the policies of an interface; return whether it had any."""
         tag = self._tags.pop(ifindex, None)
-        self._egress_interfaces.pop(ifindex, None)
+        self._egress_interfaces.discard(ifindex)
         if tag is None:
             return False
         syscall.map_delete(self._maps["doors"], KEY.pack(ifindex))

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from core.ordered_set import OrderedSet
 from datapath.bpf import syscall, tc_filters
 from datapath.firewall import conntrack, overlay_firewall
 from datapath.firewall.nftables_cache import NftablesCache
@@ -71,7 +72,7 @@ class DirectNeighbours:
         self._load_receiver = load_receiver
         self._links: dict[int, int] = {}
         """By index of the device."""
-        self._pending: dict[str, None] = {}
+        self._pending: OrderedSet[str] = OrderedSet()
         self._port = 0
         """UDP port of the overlay; 0 while all neighbours use the VXLAN device."""
         self._is_stopped = syscall.is_release_before(os.uname().release, SENDS_SINCE)
@@ -103,7 +104,7 @@ class DirectNeighbours:
     def record(self, address: str, *, is_reached: bool) -> None:
         """Record whether a neighbour uses VXLAN. Raises: OSError."""
         if is_reached:
-            self._pending[address] = None
+            self._pending.add(address)
         else:
             self.remove(address)
 
@@ -121,7 +122,7 @@ class DirectNeighbours:
 
     def remove(self, address: str) -> None:
         """Disable the bypass for a neighbour. Raises: OSError."""
-        self._pending.pop(address, None)
+        self._pending.discard(address)
         if ":" not in address:
             syscall.map_delete(self._maps["direct"], _key(address))
 

@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from core.kernel.nat_objects import Listener
+from core.ordered_set import OrderedSet
 
 FAMILY = "inet"
 PROTOCOLS = {"tcp": 6, "udp": 17, "sctp": 132}
@@ -70,14 +71,14 @@ class DnatMaps:
 
     def listeners(self, elements: Elements) -> tuple[Listener, ...]:
         """Return the sorted listeners that these elements describe; the inverse of `elements`."""
-        backends: dict[tuple[str, str, int], dict[tuple[str, int], None]] = {}
+        backends: dict[tuple[str, str, int], OrderedSet[tuple[str, int]]] = {}
         for (_, key), value in elements.items():
             if value:
                 parts = key.split(" . ")
                 *address, protocol, port = parts[:-1] if self.slots else parts
                 backend, _, backend_port = value.partition(" . ")
                 listener_key = (PROTOCOL_NAMES[int(protocol)], "".join(address), int(port))
-                backends.setdefault(listener_key, {})[backend, int(backend_port)] = None
+                backends.setdefault(listener_key, OrderedSet()).add((backend, int(backend_port)))
         return tuple(
             Listener(*listener_key, tuple(sorted(targets))) for listener_key, targets in sorted(backends.items())
         )

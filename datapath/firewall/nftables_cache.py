@@ -24,6 +24,7 @@ from pyroute2.netlink.nfnetlink.nftsocket import (
     nft_gen_msg,
 )
 
+from core.ordered_set import OrderedSet
 from datapath.firewall.iptables_accept import CHAIN, PROGRAMS, chains, has_legacy
 from datapath.firewall.nftables_netlink import NFT_TABLE, NFTABLES, transaction
 from datapath.netlink import client, iproute
@@ -107,14 +108,14 @@ class NftablesCache:
         self._forget(self._read_changed_tables())
         self._generation = now
 
-    def _forget(self, changed: dict[str, None] | None) -> None:
+    def _forget(self, changed: OrderedSet[str] | None) -> None:
         for tables in tuple(self._known):
             if changed is None or any(table in changed for table in tables):
                 del self._known[tables]
 
-    def _read_changed_tables(self) -> dict[str, None] | None:
+    def _read_changed_tables(self) -> OrderedSet[str] | None:
         """Return the tables with notifications since the last call; None for all, if some notifications were lost."""
-        tables: dict[str, None] = {}
+        tables: OrderedSet[str] = OrderedSet()
         is_all = True
         while True:
             try:
@@ -124,7 +125,7 @@ class NftablesCache:
             except OSError:
                 is_all = False
                 continue
-            tables.update((_cached_table(kind, body), None) for kind, body in messages(data))
+            tables.add_all(_cached_table(kind, body) for kind, body in messages(data))
 
     def _read_generation(self) -> int | None:
         """Return the current generation; None when the kernel has no nftables. Raises: OSError."""

@@ -18,6 +18,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from core.kernel.nat_objects import Listener
+from core.ordered_set import OrderedSet
 from datapath.firewall import conntrack
 from datapath.firewall.conntrack import AddressPort
 
@@ -35,7 +36,7 @@ class StaleUdpFlows:
         self._lock = threading.Lock()
         self._backends: Backends = {}
         """Empty at first, so a new agent checks all its ports: the previous one may have been killed too early."""
-        self._pending: dict[AddressPort, None] = {}
+        self._pending: OrderedSet[AddressPort] = OrderedSet()
         """The listeners that have changed since the current pass began."""
         self._is_running = False
         self._alarm = ""
@@ -53,7 +54,7 @@ class StaleUdpFlows:
         before, after = _backends(old), _backends(new)
         with self._lock:
             for earlier in (before, self._backends):
-                self._pending.update((key, None) for key in earlier | after if earlier.get(key) != after.get(key))
+                self._pending.add_all(key for key in earlier | after if earlier.get(key) != after.get(key))
             self._backends = after
             if self._pending and not self._is_running:
                 try:
@@ -63,7 +64,7 @@ class StaleUdpFlows:
                 self._is_running = True
 
     def _run(self) -> None:
-        retry_s, failed = RETRY_MIN_S, dict[AddressPort, None]()
+        retry_s, failed = RETRY_MIN_S, OrderedSet[AddressPort]()
         while changed := self._take_pending(failed):
             ports = dict.fromkeys(port for _, port in changed)
             try:
@@ -79,18 +80,18 @@ class StaleUdpFlows:
                 # This sleeps, but wakes up when the process exits.
                 threading.main_thread().join(retry_s)
                 retry_s = min(2 * retry_s, RETRY_MAX_S)
-                failed = changed if threading.main_thread().is_alive() else {}
+                failed = changed if threading.main_thread().is_alive() else OrderedSet()
             else:
-                self._alarm, retry_s, failed = "", RETRY_MIN_S, {}
+                self._alarm, retry_s, failed = "", RETRY_MIN_S, OrderedSet()
 
-    def _take_pending(self, failed: dict[AddressPort, None]) -> dict[AddressPort, None]:
+    def _take_pending(self, failed: OrderedSet[AddressPort]) -> OrderedSet[AddressPort]:
         """Return the listeners for the next pass. If there are none, the thread must exit."""
         with self._lock:
-            changed, self._pending = failed | self._pending, {}
+            changed, self._pending = OrderedSet((*failed, *self._pending)), OrderedSet()
             self._is_running = bool(changed)
         return changed
 
-    def _is_stale(self, changed: dict[AddressPort, None], destination: AddressPort, backend: AddressPort) -> bool:
+    def _is_stale(self, changed: OrderedSet[AddressPort], destination: AddressPort, backend: AddressPort) -> bool:
         """Judge a flow by the latest listeners, because they may change again during a pass."""
         backends, wildcard = self._backends, ("", destination[1])
         is_affected = destination in changed or wildcard in changed

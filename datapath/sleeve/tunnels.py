@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.ordered_set import OrderedSet
 from datapath.sleeve.control import Path
 from datapath.sleeve.encoder import SendState
 from datapath.sleeve.neighbour import SLEEVE, STREAM, Neighbour
@@ -47,7 +48,7 @@ class Tunnels:
         self._previous: dict[str, Neighbour] = {}
         self._until_ms: dict[Neighbour, int] = {}
         self._confirmed_ms: dict[Neighbour, int] = {}
-        self._working: dict[tuple[str, str], None] = {}
+        self._working: OrderedSet[tuple[str, str]] = OrderedSet()
 
     def __iter__(self) -> Iterator[Neighbour]:
         """Yield all tunnels."""
@@ -88,9 +89,9 @@ class Tunnels:
     def record_path(self, path: Path) -> None:
         """Record the state of a transport that a neighbour reports."""
         if path.is_up:
-            self._working[path.session, path.transport] = None
+            self._working.add((path.session, path.transport))
         else:
-            self._working.pop((path.session, path.transport), None)
+            self._working.discard((path.session, path.transport))
 
     def add(self, tunnel: Neighbour, secret: bytearray, now_ms: int) -> tuple[Neighbour, ...]:
         """Add a new tunnel to a neighbour; return the old ones that are no longer needed.
@@ -145,7 +146,7 @@ class Tunnels:
         if self.by_receiver.get(receiver) is tunnel:
             del self.by_receiver[receiver], self.by_tag[tunnel.in_tag]
         for transport in (SLEEVE, STREAM):
-            self._working.pop((tunnel.wanted.session, transport), None)
+            self._working.discard((tunnel.wanted.session, transport))
         self._until_ms.pop(tunnel, None)
         self._confirmed_ms.pop(tunnel, None)
         secret = self.secrets.pop(tunnel)

@@ -18,6 +18,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import read_address_key, read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord, parse
 from core.kernel.objects import ContainerAddress
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import Address, address_text
 from crdt.fact import Origin
@@ -35,7 +36,7 @@ class ForeignAddressChecks:
     """Checks that hosts do not allocate addresses that foreign machines use."""
 
     def __init__(self) -> None:
-        self._decided: dict[tuple[Origin, int], None] = {}
+        self._decided: OrderedSet[tuple[Origin, int]] = OrderedSet()
 
     def applied(self, host: Host, facts: FactIndex, effects: Sequence[Effect], now_us: int) -> None:
         """Check the leases that a host is about to write. `facts` are those of the observer. Raises: Violation.
@@ -48,7 +49,7 @@ class ForeignAddressChecks:
                     record = None if fact.body is None else parse(fact.kind, fact.body)
                     if not isinstance(record, AddressRecord) or (delta.origin, fact.seq) in self._decided:
                         continue
-                    self._decided[delta.origin, fact.seq] = None
+                    self._decided.add((delta.origin, fact.seq))
                     is_new = facts.get(host.config.peer, fact.key, AddressRecord) is None
                     since_us = host.kernel.strangers.get(Address(record.address))
                     is_new = is_new and not any(mark in record.why.marks for mark in AGAIN)
@@ -61,9 +62,9 @@ class ForeignAddressChecks:
 def leaked_addresses(simulation: Simulation, host: Host, replica: Replica) -> list[str]:
     """Describe the addresses that a host holds for interfaces that no longer exist."""
     me, facts = host.config.peer, replica.facts
-    carried: dict[tuple[str, str], None] = {}
+    carried: OrderedSet[tuple[str, str]] = OrderedSet()
     for key, attachment in facts.of(me, AttachmentRecord):
-        carried.update(dict.fromkeys((read_attachment_key(key)[0], text) for text in attachment.addresses))
+        carried.add_all((read_attachment_key(key)[0], text) for text in attachment.addresses)
     busy = [pending.user for pending in simulation.expected.pending[host.index].values()]
     leaks = []
     for key, record in facts.of(me, AddressRecord):
@@ -80,10 +81,10 @@ def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterato
     IPAM does not manage such addresses, so nothing prevents duplicates while hosts are unaware of each other.
     `core.attach.address_conflicts` decides which container keeps the address.
     """
-    assigned: dict[str, None] = {}
+    assigned: OrderedSet[str] = OrderedSet()
     for host in members:
         for user in expected.users[host.index].values():
-            assigned.update(dict.fromkeys(text for text in user.addresses if not is_managed(host, text)))
+            assigned.add_all(text for text in user.addresses if not is_managed(host, text))
     for address in assigned:
         holders = [
             (host, item)

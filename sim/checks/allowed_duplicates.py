@@ -16,6 +16,7 @@ from core.facts.keys import read_retired_key, retired_key
 from core.facts.types import AddressRecord, RetiredRecord, RingClaim, parse
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import ContainerAddress, Verb
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import Address, PeerName, address_text
 from crdt.fact import Origin
@@ -51,8 +52,8 @@ class AllowedDuplicates:
         self._published: Removals = {}
         self._seen: Removals = {}
         """The latest removals, including those whose records were deleted after a purge."""
-        self._voters: dict[tuple[PeerName, str], dict[PeerName, None]] = {}
-        self._decided: dict[tuple[PeerName, str], tuple[RetiredRecord, dict[PeerName, None]]] = {}
+        self._voters: dict[tuple[PeerName, str], OrderedSet[PeerName]] = {}
+        self._decided: dict[tuple[PeerName, str], tuple[RetiredRecord, OrderedSet[PeerName]]] = {}
         self._written: dict[tuple[PeerName, str], tuple[Origin, int]] = {}
 
     def record_removals(self) -> None:
@@ -69,14 +70,14 @@ class AllowedDuplicates:
             if not self._concerning(host, fresh):
                 continue
             for user in self._expected.users[host.index].values():
-                self._expected.allowed_duplicates.update(dict.fromkeys(user.addresses))
+                self._expected.allowed_duplicates.add_all(user.addresses)
             if isinstance(host.replica, Replica):
                 # Include allocations that are decided, but not yet durable or reported.
                 for _, lease in host.replica.facts.of(host.config.peer, AddressRecord):
                     self._allow(lease.address, lease.address + 1)
             for item in host.kernel.observe():
                 if isinstance(item, ContainerAddress):
-                    self._expected.allowed_duplicates[item.cidr.partition("/")[0]] = None
+                    self._expected.allowed_duplicates.add(item.cidr.partition("/")[0])
 
     def record_decisions(self, host: Host, effects: Sequence[Effect]) -> None:
         """Record which hosts a removal skips, and what a host allocates before it can know of its own removal."""
@@ -98,7 +99,7 @@ class AllowedDuplicates:
         is_unaware = bool(own or configured_ips) and self.is_unaware(host)
         if is_unaware:
             # The kernel operation runs later, when the host may already know of the removal.
-            self._expected.allowed_duplicates.update(dict.fromkeys(configured_ips))
+            self._expected.allowed_duplicates.add_all(configured_ips)
         for origin, fact in own:
             body = None if fact.body is None else parse(fact.kind, fact.body)
             fact_id = (host.config.peer, fact.key)
@@ -135,7 +136,7 @@ class AllowedDuplicates:
         return False
 
     def _allow(self, lo: int, hi: int) -> None:
-        self._expected.allowed_duplicates.update((address_text(Address(address)), None) for address in range(lo, hi))
+        self._expected.allowed_duplicates.add_all(address_text(Address(address)) for address in range(lo, hi))
 
     def is_unaware(self, host: Host) -> bool:
         """Return whether a host was removed or skipped by a removal, and cannot know that yet."""
@@ -152,10 +153,10 @@ class AllowedDuplicates:
         decided = self._decided.get(fact_id)
         return decided is not None and decided[0] == record and has_received(replica, *self._written[fact_id])
 
-    def _voters_of(self, taker: PeerName) -> dict[PeerName, None]:
+    def _voters_of(self, taker: PeerName) -> OrderedSet[PeerName]:
         """Return a remover's voters. All other hosts are skipped, including those that do not exist yet."""
         replicas = [host.replica for host in self._world.hosts if host.config.peer == taker]
-        return dict.fromkeys(peer for replica in replicas if isinstance(replica, Replica) for peer in replica.voters())
+        return OrderedSet(peer for replica in replicas if isinstance(replica, Replica) for peer in replica.voters())
 
     def _concerning(self, host: Host, removals: Removals) -> Removals:
         """Return the removals that may have taken addresses from a host."""

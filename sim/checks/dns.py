@@ -15,6 +15,7 @@ from core.dns.reachability_hold import HOLD_DOWN_MS
 from core.dns.records import EXPORTED, IMPORTED
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, LinkRecord, NameRecord, PortRecord, TextRecord
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import Address, PeerName, address_text
 from sim.expected.state import Violation
@@ -32,7 +33,7 @@ SLACK_MS = 1_000
 class SeenPeers:
     """The peers that an agent has seen since it started."""
 
-    links: dict[PeerName, None]
+    links: OrderedSet[PeerName]
     """Peers whose links have changed since the last check."""
     data_plane: Collection[PeerName] = ()
     """Peers that are reachable on the data plane."""

@@ -154,7 +154,7 @@ class Checks:
         if isinstance(item, ContainerAddress) and not is_managed(host, ip):
             return
         if self._duplicates.is_unaware(host):
-            self._expected.allowed_duplicates[ip] = None
+            self._expected.allowed_duplicates.add(ip)
         if ip in self._expected.allowed_duplicates:
             return
         for other in self._world.hosts:

@@ -15,6 +15,7 @@ from core.effects import Effect, Send
 from core.facts.keys import ACCESS_PREFIX, access_key, admission_key
 from core.facts.types import AccessRecord, AdmissionRecord, HostKeyRecord, parse
 from core.membership.lock.saved_state import CANCELLED, REVOKED, locks_in
+from core.ordered_set import OrderedSet
 from core.protocol.credentials import Credentials
 from core.protocol.messages import Buckets, Deltas, Digest, Have, Need
 from core.replica import Replica
@@ -34,7 +35,7 @@ class LockChecks:
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self._expected = simulation.lock
-        self._redeemed: dict[tuple[str, int], None] = {}
+        self._redeemed: OrderedSet[tuple[str, int]] = OrderedSet()
         self._routed_us: dict[tuple[int, str], int] = {}
 
     def saved(self, host: Host, deltas: Iterable[Delta]) -> None:
@@ -44,9 +45,9 @@ class LockChecks:
         for fact in (fact for delta in deltas for fact in delta.facts if fact.body is not None):
             body = parse(fact.kind, fact.body or b"")
             if fact.key.startswith(ACCESS_PREFIX):
-                self._expected.entries.setdefault(host.index, {})[fact.key] = None
+                self._expected.entries.setdefault(host.index, OrderedSet()).add(fact.key)
             elif isinstance(body, AdmissionRecord) and body.invitation:
-                self._expected.admitted[body.key] = None
+                self._expected.admitted.add(body.key)
                 issued = self._expected.invitations[body.invitation]
                 issued.used_by = issued.used_by or body.key
                 if issued.used_by != body.key and not issued.is_reusable:
@@ -59,7 +60,7 @@ class LockChecks:
         for _, admission in host.replica.facts.of(host.config.peer, AdmissionRecord):
             name = (admission_key(admission.key, admission.invitation), admission.at_ms)
             if admission.invitation and name not in self._redeemed:
-                self._redeemed[name] = None
+                self._redeemed.add(name)
                 if why := self._why_invalid(host, admission):
                     raise Violation(f"I23: {host.name} admitted {admission.key} with {admission.invitation}, {why}")
         for effect in effects:
@@ -89,7 +90,10 @@ class LockChecks:
             yield from (f"I23: {host.name} lacks {key}" for key in entries if key not in published)
 
     def _why_invalid(self, host: Host, admission: AdmissionRecord) -> str:
-        issued, entries = self._expected.invitations[admission.invitation], self._expected.entries.get(host.index, {})
+        issued, entries = (
+            self._expected.invitations[admission.invitation],
+            self._expected.entries.get(host.index, OrderedSet()),
+        )
         if admission.at_ms >= issued.expires_ms:
             return "which has expired"
         if access_key(CANCELLED, admission.invitation) in entries or access_key(REVOKED, issued.issuer_key) in entries:
@@ -97,7 +101,7 @@ class LockChecks:
         return "" if issued.is_reusable or issued.issuer == host.index else "which is single-use and not its own"
 
     def _why_excluded(self, host: Host, replica: Replica, key: str) -> str:
-        entries, config = self._expected.entries.get(host.index, {}), host.config
+        entries, config = self._expected.entries.get(host.index, OrderedSet()), host.config
         if access_key(REVOKED, key) in entries:
             return "which it knows to be revoked"
         if key == config.issuer:

@@ -13,6 +13,7 @@ from core.effects import Effect, Persist
 from core.facts.keys import read_retired_key, ring_prefix
 from core.facts.types import KINDS, PolicyRecord, RetiredRecord, RingClaim, SeedAccepted, ServiceRecord, parse
 from core.membership.inheritance import facts_of
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import Address, PeerName
 from crdt.fact import Fact, Origin
@@ -50,7 +51,7 @@ class PurgeChecks:
         """Yield what hosts still hold of departed ones."""
         if not self._simulation.scenario.is_ageing:
             return
-        members = {host.config.peer: None for host, _ in replicas}
+        members = OrderedSet(host.config.peer for host, _ in replicas)
         for host, replica in replicas:
             if remains := next(_remains(replica, members), ""):
                 yield f"I22: {host.name} {remains}"
@@ -74,7 +75,7 @@ def _is_lost(replica: Replica, fact: Fact) -> bool:
     return False
 
 
-def _remains(replica: Replica, members: dict[PeerName, None]) -> Iterator[str]:
+def _remains(replica: Replica, members: OrderedSet[PeerName]) -> Iterator[str]:
     facts, ring = replica.facts, replica.allocator.ring
     for peer in facts.peers():
         # Only a version that knows all kinds in a stream may purge it.

@@ -12,6 +12,7 @@ from __future__ import annotations
 from core.facts.index import FactIndex
 from core.facts.types import NAMES, AddressRecord
 from core.ipam.allocation.pending_allocations import PENDING_MAX
+from core.ordered_set import OrderedSet
 from core.persistence.pending_writes import COMMITS_MAX
 from core.replica import Replica
 from core.types import PeerName
@@ -84,13 +85,13 @@ class RelayedFacts:
     """
 
     def __init__(self) -> None:
-        self._ahead: dict[int, None] = {}
+        self._ahead: OrderedSet[int] = OrderedSet()
         self._facts: dict[tuple[Origin, str], Fact] = {}
 
     def observe(self, host: Host, delta: Delta) -> None:
         """Record a host's durable facts. This costs nothing unless the host has run a later version."""
         if host.release != TODAY:
-            self._ahead[host.index] = None
+            self._ahead.add(host.index)
         if host.index not in self._ahead:
             return
         if delta.since == 0:

@@ -15,6 +15,7 @@ from core.facts.index import FactIndex
 from core.facts.types import NOBODY
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring.ring import Ring, RingView, rank_of
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import Address, Subnet, address_text
 from sim.expected.state import Violation
@@ -30,7 +31,7 @@ class RingChecks:
         self._simulation = simulation
         self._facts = facts
         self._known: dict[str, Ring] = {}
-        self._members: dict[str, dict[str, None]] = {}
+        self._members: dict[str, OrderedSet[str]] = {}
         self._are_several = "two-rings" in simulation.scenario.allow
 
     def of(self, host: Host) -> RingView | None:
@@ -43,7 +44,7 @@ class RingChecks:
         """Record the host as a member of its current ring."""
         ring = ring_of(host) if self._are_several else None
         if ring is not None:
-            self._members.setdefault(ring.ring_id, {})[host.config.peer] = None
+            self._members.setdefault(ring.ring_id, OrderedSet()).add(host.config.peer)
 
     def check(self) -> None:
         """Check that each ring covers its universe, and that no range was donated across rings. Raises: Violation."""
@@ -108,7 +109,7 @@ class RingChecks:
                     yield f"{host.name} has not claimed the range that {writer} donated, {where}"
 
     def _check_owners_are_members(self, ring: Ring) -> None:
-        members = self._members.get(ring.ring_id, {})
+        members = self._members.get(ring.ring_id, OrderedSet())
         for run in ring.view().runs:
             # An untouched part of the initial division may belong to a host that never joined this ring.
             if run.rank[:2] != (0, 0) and run.owner != NOBODY and run.owner not in members:

@@ -14,6 +14,7 @@ from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, NameRecord
 from core.kernel.nat_objects import Services
 from core.kernel.objects import ContainerAddress
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.services.listeners import TARGETS_MAX
 from core.types import Address, address_text
@@ -22,7 +23,7 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import TOGETHER
 
-Targets = dict[tuple[str, int], None]
+Targets = OrderedSet[tuple[str, int]]
 
 
 def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
@@ -39,7 +40,7 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
             for holder, target in _healthy_endpoints(host, replica, promised.container)
         ]
         is_any_ready = any(ready for _, ready in healthy)
-        expected = dict.fromkeys(target for target, ready in healthy if ready or not is_any_ready)
+        expected = OrderedSet(target for target, ready in healthy if ready or not is_any_ready)
         for host, replica in replicas:
             service = next((item for item in replica.services.describe() if item.name == f"s{number}"), None)
             targets = _installed_targets(host, services.port_of(number))
@@ -51,7 +52,7 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
                 yield f"{host.name} does not know service s{number}"
                 continue
             if service.hosts and host.config.peer not in service.hosts:
-                expected_here: Targets = {}
+                expected_here: Targets = OrderedSet()
             elif not expected:
                 # Endpoints on hosts that stay down may still be tried when there are no others.
                 continue
@@ -93,9 +94,9 @@ def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator
 
 
 def _installed_targets(host: Host, port: int) -> Targets:
-    targets: Targets = {}
+    targets: Targets = OrderedSet()
     for item in host.kernel.observe():
         for listener in item.listeners if isinstance(item, Services) else ():
             if listener.port == port:
-                targets.update(dict.fromkeys(listener.targets))
+                targets.add_all(listener.targets)
     return targets

@@ -8,6 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
+from core.ordered_set import OrderedSet
+
 
 class NameProgress(Enum):
     """The known state of a name."""
@@ -37,13 +39,13 @@ class ExpectedNames:
 
     def __init__(self, host_count: int) -> None:
         self._names: tuple[dict[str, Added], ...] = tuple({} for _ in range(host_count))
-        self._used: dict[str, None] = {}
+        self._used: OrderedSet[str] = OrderedSet()
 
     def add(self, host: int, name: str, container: str, answers: tuple[tuple[str, str], ...]) -> bool:
         """Record a request to add a name. Return False if the name was used before."""
         if name in self._used:
             return False
-        self._used[name] = None
+        self._used.add(name)
         self._names[host][name] = Added(container, answers)
         return True
 

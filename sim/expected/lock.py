@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from core.ordered_set import OrderedSet
 from sim.action import HostIndex
 
 
@@ -26,7 +27,7 @@ class ExpectedLock:
 
     invitations: dict[str, IssuedInvitation] = field(default_factory=dict)
     """By ID."""
-    admitted: dict[str, None] = field(default_factory=dict)
+    admitted: OrderedSet[str] = field(default_factory=OrderedSet)
     """The host keys that `weave lock` may have admitted, and those whose admission has reached a disk."""
-    entries: dict[int, dict[str, None]] = field(default_factory=dict)
+    entries: dict[int, OrderedSet[str]] = field(default_factory=dict)
     """By host: the keys of the entries of the access list that have ever reached its disk."""

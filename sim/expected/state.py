@@ -11,6 +11,7 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from core.effects import Answer, Ok
+from core.ordered_set import OrderedSet
 from core.types import RequestId, cidr_of
 from sim.expected.dns_records import ExpectedNames
 from sim.expected.pods import ExpectedPods
@@ -78,7 +79,7 @@ class ExpectedState:
     """Number of successful requests, by kind."""
     shared: dict[str, tuple[Holder, ...]] = field(default_factory=dict)
     """Addresses that are in use twice, because one of the allocating hosts could not know."""
-    allowed_duplicates: dict[str, None] = field(default_factory=dict)
+    allowed_duplicates: OrderedSet[str] = field(default_factory=OrderedSet)
     """Addresses that may be allocated twice. See `sim.checks.allowed_duplicates`."""
     names: ExpectedNames = field(default_factory=lambda: ExpectedNames(0))
     """DNS names that were added and removed manually."""
@@ -141,7 +142,7 @@ class ExpectedState:
             return pending, ()
         addresses = (pending.address,) if pending.address else returned
         if is_unaware:
-            self.allowed_duplicates.update(dict.fromkeys(addresses))
+            self.allowed_duplicates.add_all(addresses)
         for address in addresses:
             self._allocate(address, Holder(host, user.name, ring))
         user.addresses = tuple(dict.fromkeys((*user.addresses, *addresses)))

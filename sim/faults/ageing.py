@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from core.events import RemovePeers
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults import policies, services
@@ -62,7 +63,7 @@ class ReplaceMachine(HostAction):
         for name in tuple(simulation.expected.users[host.index]):
             simulation.expected.release_all(host.index, name)
         if is_new:
-            simulation.former_names[host.config.peer] = None
+            simulation.former_names.add(host.config.peer)
             host.config, host.disk = replace(host.config, peer=peer), Disk(peer)
         else:
             host.disk.wipe()
@@ -84,7 +85,7 @@ class RemoveDead(HostAction):
         host = simulation.world.hosts[self.host]
         alive = {other.config.peer: None for other in simulation.world.hosts if not other.is_powered_off}
         voters = host.replica.voters() if isinstance(host.replica, Replica) else ()
-        dead: dict[str, None] = dict.fromkeys(peer for peer in voters if peer not in alive)
+        dead: OrderedSet[str] = OrderedSet(peer for peer in voters if peer not in alive)
         for other in simulation.world.hosts:
             for name in tuple(simulation.expected.users[other.index]) if other.config.peer in dead else ():
                 simulation.expected.release_all(other.index, name)

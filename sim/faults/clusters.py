@@ -56,7 +56,7 @@ class DeleteNode(HostAction):
         for name, user in tuple(simulation.expected.users[host.index].items()):
             simulation.expected.release_all(host.index, name)
             if not user.is_attached:
-                simulation.abandoned[host.index, name] = None
+                simulation.abandoned.add((host.index, name))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:

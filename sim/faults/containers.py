@@ -48,7 +48,7 @@ class Attach(HostAction):
             host, name, is_attached=True
         ):
             return False
-        host.netns[netns_of(name)] = None
+        host.netns.add(netns_of(name))
         addresses = (self.address,) if self.address else ()
         workload = None
         if self.label:
@@ -111,7 +111,7 @@ class Move(HostAction):
                 return False
             if (other, item.container) == (host, name):
                 return False
-        simulation.moving[ip] = None
+        simulation.moving.add(ip)
         for other, item in holders:
             assert isinstance(item, ContainerAddress), "checked above"
             request = simulation.new_request(other, item.container, "move-out")

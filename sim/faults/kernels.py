@@ -187,9 +187,9 @@ class LeaveStaleObjects(HostAction):
         is_taken = (host.index, name) in simulation.leftovers or name in simulation.expected.users[host.index]
         if host.replica is not None or host.is_powered_off or is_taken or not host.config.datapath:
             return False
-        simulation.leftovers[host.index, name] = None
+        simulation.leftovers.add((host.index, name))
         netns, number = netns_of(name), ShortId(self.number)
-        host.netns[netns] = None
+        host.netns.add(netns)
         pair = ContainerVeth(name, "ethwe", host_ifname(name, "ethwe"), netns, "02:77:00:00:00:01", host.config.mtu)
         host.kernel.leave_behind(
             (

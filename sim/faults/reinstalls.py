@@ -45,9 +45,9 @@ class Reinstall(HostAction):
         simulation.expected.names.forget(host.index)
         for name in tuple(simulation.expected.users[host.index]):
             simulation.expected.release_all(host.index, name)
-        simulation.reinstalled[host.index] = None
+        simulation.reinstalled.add(host.index)
         if self.renamed and host.config.peer == peer_name(host.index):
-            simulation.former_names[host.config.peer] = None
+            simulation.former_names.add(host.config.peer)
             host.config = replace(host.config, peer=peer_name(SECOND_NAMES + host.index))
             host.disk = Disk(host.config.peer)
         else:

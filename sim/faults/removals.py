@@ -78,7 +78,7 @@ class RemovePeers(HostAction):
                 # The operator asserts that none of the host's addresses is in use any more.
                 for name in tuple(simulation.expected.users[victim.index]):
                     simulation.expected.release_all(victim.index, name)
-        simulation.called_dead.update(dict.fromkeys(victim.config.peer for victim in victims))
+        simulation.called_dead.add_all(victim.config.peer for victim in victims)
         names = tuple(_name_on(host, victim) for victim in victims)
         simulation.command(host, "", "remove", RemoveCommand(names, self.force))
         return True

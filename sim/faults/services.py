@@ -108,9 +108,9 @@ class SetEndpointHealth(HostAction):
         if self.is_sick == (self.container in host.sick) or self.container not in simulation.expected.users[host.index]:
             return False
         if self.is_sick:
-            host.sick[self.container] = None
+            host.sick.add(self.container)
         else:
-            del host.sick[self.container]
+            host.sick.remove(self.container)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:

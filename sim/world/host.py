@@ -18,6 +18,7 @@ from core.events import Event
 from core.facts.index import FactIndex
 from core.kernel.objects import Op, OpResult
 from core.mesh.connections.passwords import Keys
+from core.ordered_set import OrderedSet
 from core.protocol.credentials import Credentials
 from core.protocol.messages import Message
 from core.types import Instant, LinkId, RequestId, address_of
@@ -125,13 +126,13 @@ class Host:
     """What the other end of each connection has proved in the handshake, if both have host keys."""
     timers: dict[str, int] = field(default_factory=dict)
     """Armed timers, each with a serial number that distinguishes it from earlier timers of that name."""
-    netns: dict[str, None] = field(default_factory=dict)
+    netns: OrderedSet[str] = field(default_factory=OrderedSet)
     """The existing network namespaces."""
     served: dict[str, NameAnswers] = field(default_factory=dict)
     """The records of its DNS server, by name."""
     is_serving: bool = False
     """Whether the DNS server has received a full set of records. Until then, it ignores updates."""
-    sick: dict[str, None] = field(default_factory=dict)
+    sick: OrderedSet[str] = field(default_factory=OrderedSet)
     """Containers whose programs do not respond."""
     is_write_due: bool = False
     """Whether a delayed write of unsynced commits is scheduled."""

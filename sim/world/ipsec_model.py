@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer
+from core.ordered_set import OrderedSet
 
 CLEAR = "clear"
 """The form of an unencrypted packet."""
@@ -56,7 +57,7 @@ def _secret(key: EspAssociation) -> tuple[str, int, bool]:
 def vxlan_rules_of(objects: Iterable[KernelObject]) -> VxlanRules:
     """Extract the VXLAN rules from a kernel's objects."""
     has_guard = False
-    trusted: dict[str, None] = {}
+    trusted: OrderedSet[str] = OrderedSet()
     seals: dict[str, int] = {}
     keys: dict[tuple[bool, str, int], EspAssociation] = {}
     for item in objects:
@@ -64,7 +65,7 @@ def vxlan_rules_of(objects: Iterable[KernelObject]) -> VxlanRules:
             case OverlayFirewall():
                 has_guard = True
             case PlaintextPeer(address):
-                trusted[address] = None
+                trusted.add(address)
             case EspPolicy(address, _, spi):
                 seals[address] = spi
             case EspAssociation(address, is_inbound, spi):

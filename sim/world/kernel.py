@@ -46,6 +46,7 @@ from core.kernel.policy_objects import PolicyChange, PolicyEntry, PolicyPort, Po
 from core.kernel.reconciler import KnownObjects
 from core.kernel.scope import EVERYTHING, Part
 from core.kernel.subnets import FREE, IsolatedSubnet
+from core.ordered_set import OrderedSet
 from core.types import Address, PeerName
 from sim.world.ipsec_model import VxlanRules, vxlan_rules_of
 from sim.world.packets import Branch, EndpointId, Exit, PacketTrace, Place, Plug, Tables
@@ -77,11 +78,11 @@ class FakeKernel:
         """The network policy maps."""
         self._objects: dict[Key, KernelObject] = {}
         self._former: dict[PeerName, Tunnel] = {}
-        self.answered: dict[str, None] = {}
+        self.answered: OrderedSet[str] = OrderedSet()
         """Sessions whose tunnel the peer has also configured. Only these replace a former tunnel."""
         self._interfaces: dict[Key, int] = {}
-        self._without_program: dict[Key, None] = {}
-        self._off_bridge: dict[Key, None] = {}
+        self._without_program: OrderedSet[Key] = OrderedSet()
+        self._off_bridge: OrderedSet[Key] = OrderedSet()
         self._last_interface = 0
         self._tables: Tables | None = None
         self._vxlan_rules: VxlanRules | None = None
@@ -277,8 +278,8 @@ class FakeKernel:
         return Done()
 
     def _ensure_pair(self, item: ContainerVeth, present: KernelObject | None) -> None:
-        self._without_program.pop(item.key, None)
-        self._off_bridge.pop(item.key, None)
+        self._without_program.discard(item.key)
+        self._off_bridge.discard(item.key)
         if isinstance(present, ContainerVeth) and (present.netns, present.mac) == (item.netns, item.mac):
             return
         if present is not None:
@@ -302,8 +303,8 @@ class FakeKernel:
         if isinstance(present, Tunnel):
             self._former.pop(present.peer, None)
         self._interfaces.pop(key, None)
-        self._without_program.pop(key, None)
-        self._off_bridge.pop(key, None)
+        self._without_program.discard(key)
+        self._off_bridge.discard(key)
         for other in removed_together_with(present, tuple(self._objects.values())):
             del self._objects[other.key]
         if isinstance(present, Tap):
@@ -337,9 +338,9 @@ class FakeKernel:
             for other in self._objects.values()
         )
 
-    def _degrade(self, pair: ContainerVeth, lack: dict[Key, None]) -> None:
+    def _degrade(self, pair: ContainerVeth, lack: OrderedSet[Key]) -> None:
         if pair.key in self._objects:
-            lack[pair.key] = None
+            lack.add(pair.key)
             self._objects[pair.key] = replace(pair, is_intact=False)
 
     def _missing(self, item: KernelObject) -> str:

@@ -20,6 +20,7 @@ from enum import Enum
 from hashlib import blake2b
 from typing import Any, Protocol
 
+from core.ordered_set import OrderedSet
 from core.protocol.messages import Message
 from core.types import LinkId
 from sim.world.lans import Lans
@@ -142,10 +143,10 @@ class Network:
         self._seed = seed
         self._links: dict[tuple[int, int], Link] = {}
         self._loss_percent = 0
-        self._walls: dict[tuple[int, int], None] = {}
-        self._cuts: dict[tuple[int, int], None] = {}
-        self._blocks: dict[tuple[int, int, str], None] = {}
-        self._permanent_blocks: dict[tuple[int, int, str], None] = {}
+        self._walls: OrderedSet[tuple[int, int]] = OrderedSet()
+        self._cuts: OrderedSet[tuple[int, int]] = OrderedSet()
+        self._blocks: OrderedSet[tuple[int, int, str]] = OrderedSet()
+        self._permanent_blocks: OrderedSet[tuple[int, int, str]] = OrderedSet()
         self._nats: dict[int, Nat] = {}
         self.lans = Lans()
         self._connections: dict[tuple[int, LinkId], Connection] = {}
@@ -208,19 +209,19 @@ class Network:
 
     def wall(self, source: int, target: int) -> None:
         """Permanently remove the path from one host to another."""
-        self._walls[source, target] = None
+        self._walls.add((source, target))
 
     def block_always(self, source: int, target: int, transport: str) -> None:
         """Permanently block a transport from one host to another."""
-        self._permanent_blocks[source, target, transport] = None
+        self._permanent_blocks.add((source, target, transport))
 
     def block(self, source: int, target: int, transport: str) -> None:
         """Block a transport from one host to another. Control connections are unaffected."""
-        self._blocks[source, target, transport] = None
+        self._blocks.add((source, target, transport))
 
     def unblock(self, source: int, target: int, transport: str) -> None:
         """Undo `block`."""
-        self._blocks.pop((source, target, transport), None)
+        self._blocks.discard((source, target, transport))
 
     def put_behind_nat(self, host: int) -> None:
         """Put a host behind a NAT."""
@@ -232,7 +233,7 @@ class Network:
 
     def cut(self, source: int, target: int) -> None:
         """Drop all traffic from one host to another."""
-        self._cuts[source, target] = None
+        self._cuts.add((source, target))
 
     def heal(self) -> None:
         """Heal all partitions. Queued data arrives with the next retransmission."""

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from zlib import crc32
 
 from core.kernel.plan import EXPOSED
+from core.ordered_set import OrderedSet
 from core.types import Address, cidr_of
 from sim.world.host import Host
 from sim.world.kernel import FakeKernel
@@ -35,7 +36,7 @@ class Traffic:
     ) -> None:
         self._hosts = hosts
         self.neighbours = NeighbourCaches(hosts, self.send, clock)
-        self.talked: dict[int, dict[int, None]] = {}
+        self.talked: dict[int, OrderedSet[int]] = {}
         """Per host, the short ids to which it has sent frames since its agent last polled."""
         self.announcements: dict[str, tuple[int, PacketTrace]] = {}
         """Per IP address, when its latest announcement was sent, and what became of it."""
@@ -79,7 +80,7 @@ class Traffic:
         source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
         entry = host.kernel.macs.get(target)
         if arp is None and entry is not None and entry.peer in tables[host.index].hops:
-            self.talked.setdefault(host.index, {})[entry.peer] = None
+            self.talked.setdefault(host.index, OrderedSet()).add(entry.peer)
         trace = send(tables, host.index, ifindex, Frame(source, target, arp), self._wires, self._tunnels.sleeve)
         for other in self._hosts:
             other.kernel.learn(other.index, trace)

@@ -132,7 +132,7 @@ class Tunnels:
                 target = self._by_address[tunnel.address].index
                 far = held[target].get(tunnel.session)
                 if far is not None:
-                    host.kernel.answered[tunnel.session] = None
+                    host.kernel.answered.add(tunnel.session)
                 if host.index in self._stalls:
                     watches = ((host.index, tunnel.session, transport) for transport in TRANSPORTS)
                     seen.update((watch, self._states[watch]) for watch in watches if watch in self._states)

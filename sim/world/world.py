@@ -276,7 +276,7 @@ class World:
 
     def end_netns(self, host: Host, container: str) -> None:
         """Destroy a container's network namespace, and the kernel objects in it."""
-        host.netns.pop(netns_of(container), None)
+        host.netns.discard(netns_of(container))
         for item in host.kernel.observe():
             if isinstance(item, ContainerVeth) and item.container == container:
                 host.kernel.lose(item)

@@ -28,6 +28,7 @@ from core.containers.description import ListedContainer
 from core.effects import Effect, ListContainers
 from core.events import ListingRequested
 from core.log_level import WriteLog
+from core.ordered_set import OrderedSet
 
 ORPHAN_TIMEOUT_S = 86_400.0
 """How long the process serves its last list without an agent: as long as the DNS server does."""
@@ -55,7 +56,7 @@ class DiscoverySocket(DockerProcess):
         self._report = report
         self._containers: dict[str, ListedContainer] | None = None
         """None until the list is complete."""
-        self._unsent: dict[str, None] = {}
+        self._unsent: OrderedSet[str] = OrderedSet()
         self._has_changed = asyncio.Event()
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
@@ -110,7 +111,7 @@ class DiscoverySocket(DockerProcess):
         for ident in effect.removed:
             containers.pop(ident, None)
         containers.update((container.id, container) for container in effect.updated)
-        self._unsent.update(dict.fromkeys((*effect.removed, *(container.id for container in effect.updated))))
+        self._unsent.add_all((*effect.removed, *(container.id for container in effect.updated)))
         self._has_changed.set()
 
     async def _follow(self, connection: socket.socket) -> str:
@@ -129,7 +130,7 @@ class DiscoverySocket(DockerProcess):
             while True:
                 self._has_changed.clear()
                 if (containers := self._containers) is not None:
-                    idents, self._unsent = containers if is_full_sync else self._unsent, {}
+                    idents, self._unsent = containers if is_full_sync else self._unsent, OrderedSet()
                     updated = [_row(containers[ident]) for ident in idents if ident in containers]
                     line = json.dumps([is_full_sync, updated, [ident for ident in idents if ident not in containers]])
                     await asyncio.get_running_loop().sock_sendall(connection, f"{line}\n".encode())

@@ -36,6 +36,7 @@ from adapters.shared.docker.sandbox import is_namespace
 from adapters.shared.options.settings import Settings
 from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 
 T = TypeVar("T")
 FILE = "dns-relays.json"
@@ -84,7 +85,7 @@ class Relays(AgentPart):
         self._own_addresses: Callable[[], Collection[str]] = tuple
         self._turns = KeyedLocks()
         self._threads = ThreadPoolExecutor(THREADS_MAX, "dns-relay")
-        self._waits: dict[asyncio.Task[None], None] = {}
+        self._waits: OrderedSet[asyncio.Task[None]] = OrderedSet()
         self._has_changed = asyncio.Event()
 
     def routes(self) -> Iterable[Route]:
@@ -116,7 +117,7 @@ class Relays(AgentPart):
             await self._update(key)
         else:
             task = asyncio.create_task(self._update(key))
-            self._waits[task] = None
+            self._waits.add(task)
             task.add_done_callback(self._waits.pop)
         return entry.problem
 

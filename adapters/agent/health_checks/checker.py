@@ -29,6 +29,7 @@ from adapters.shared.host_network import listening_on
 from adapters.shared.jobs import keep_running, report_failure
 from core.effects import CheckEndpoints, Effect
 from core.events import EndpointsChecked
+from core.ordered_set import OrderedSet
 from core.services.health_checks import NONE, TCP, Check, CheckResult
 
 T = TypeVar("T")
@@ -105,7 +106,7 @@ class Checker(AgentPart):
         self._tcp_checks = TcpChecks(self._pace.timeout_s)
         self._endpoints: dict[Check, _EndpointState] = {}
         self._due: list[tuple[float, Check]] = []
-        self._changed: dict[Check, None] = {}
+        self._changed: OrderedSet[Check] = OrderedSet()
         self._ports: tuple[tuple[str, int], ...] = ()
         self._ports_s = 0.0
         self._ports_in_use: tuple[tuple[str, int], ...] | None = None
@@ -191,7 +192,7 @@ class Checker(AgentPart):
                 address: endpoint.addresses.get(address) or HealthState() for address in resolved.addresses
             }
             endpoint.why = resolved.why
-            self._changed[endpoint.check] = None
+            self._changed.add(endpoint.check)
 
     def _check_addresses(self, endpoint: _EndpointState) -> None:
         """Start a check of each address, unless one is running there."""
@@ -214,7 +215,7 @@ class Checker(AgentPart):
     def _on_result(self, endpoint: _EndpointState, state: HealthState, why: str) -> None:
         state.is_busy = False
         state.record_result(why)
-        self._changed[endpoint.check] = None
+        self._changed.add(endpoint.check)
         if why and state.contradictions:
             self._schedule(endpoint, self._asyncio.time() + self._pace.again_s)
 

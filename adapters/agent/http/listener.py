@@ -23,6 +23,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from adapters.agent.part import Handler, Row, StartError
+from core.ordered_set import OrderedSet
 
 BODY_SIZE_MAX = 256 * 1024
 """The maximum size of a request body in bytes, unless its route allows more."""
@@ -101,7 +102,7 @@ class HttpListener:
         self._connections_max = connections_max
         self._clock_s = clock_s
         self._idle: dict[asyncio.BaseProtocol, _IdleTimer] = {}
-        self._busy: dict[asyncio.BaseProtocol, None] = {}
+        self._busy: OrderedSet[asyncio.BaseProtocol] = OrderedSet()
         self._large_responses = 0
         self._server: asyncio.Server | None = None
         self._idle_task: asyncio.Task[None] | None = None
@@ -179,7 +180,7 @@ class HttpListener:
         """Handle a request. Its connection does not count as idle meanwhile."""
         protocol = request.protocol
         self._idle.pop(protocol, None)
-        self._busy[protocol] = None
+        self._busy.add(protocol)
         try:
             response = await handler(request)
             body = response.body if isinstance(response, web.Response) else None
@@ -189,7 +190,7 @@ class HttpListener:
         except web.HTTPRequestEntityTooLarge as error:
             raise _TooLarge(BODY_SIZE_MAX) from error
         finally:
-            del self._busy[protocol]
+            self._busy.remove(protocol)
             self._mark_idle(protocol, IDLE_S)
 
     async def _send_large(self, request: web.Request, original: web.StreamResponse, body: bytes) -> web.StreamResponse:

@@ -41,6 +41,7 @@ from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
 from core.events import Command, Event, NodesListed, SetWorkload
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 from core.policy.workloads import workloads_of
 from core.replica import Replica
 from core.types import PeerName
@@ -121,7 +122,7 @@ class NodeAgent(AgentPart):
     def __init__(self, access: ApiAccess, options: KubernetesOptions, agent: AgentInterface, log: WriteLog) -> None:
         """`log` logs a message, given its level and text."""
         self.access = access
-        self.with_host_port: dict[str, None] = {}
+        self.with_host_port: OrderedSet[str] = OrderedSet()
         """The local pods that request a `hostPort`, as `namespace/name`."""
         self._client = ApiClient(access)
         self._node = node = options.node
@@ -311,14 +312,14 @@ class NodeAgent(AgentPart):
 
     def _pods_listed(self, items: Sequence[Json], _version: int) -> None:
         self._pods = {pod.uid: pod for pod in without_uid_conflicts(items, self._published())}
-        self.with_host_port = {_title(item): None for item in items if has_host_port(item)}
+        self.with_host_port = OrderedSet(_title(item) for item in items if has_host_port(item))
         for pod in self._pods.values():
             self._publish(pod)
 
     def _pod_changed(self, kind: str, item: Json, _version: int) -> None:
-        self.with_host_port.pop(_title(item), None)
+        self.with_host_port.discard(_title(item))
         if kind != "DELETED" and has_host_port(item):
-            self.with_host_port[_title(item)] = None
+            self.with_host_port.add(_title(item))
         pod = pod_of(item)
         if pod is None or self._owner_of(pod) is not None:
             return

@@ -19,6 +19,7 @@ from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni import install
 from adapters.agent.runtimes.cni.install import NETWORK, OTHER_PLUGINS, PLUGIN, InstallError
 from adapters.shared.options.settings import runtime_directory
+from core.ordered_set import OrderedSet
 
 HOST = "/host"
 """The manifest mounts the node's `/usr` below this."""
@@ -41,7 +42,7 @@ class NodePlugins(AgentPart):
         self._is_pod = os.path.isdir(f"{HOST}/usr")
         self._networks = Path(install.NETWORKS)
         self._runtime: Runtime | None = None
-        self._installed: dict[Path, None] = {}
+        self._installed: OrderedSet[Path] = OrderedSet()
         self._written_for: object = None
         """The configuration and the plugins at the last update."""
         self._problem = self._port_problem = self._version_problem = ""
@@ -98,7 +99,7 @@ class NodePlugins(AgentPart):
             if directory not in self._installed or not os.path.exists(directory / PLUGIN):
                 try:
                     install.install_plugin(directory)
-                    self._installed[directory] = None
+                    self._installed.add(directory)
                 except InstallError as error:
                     yield str(error)
 

@@ -30,6 +30,7 @@ from core.errors import PeerFault
 from core.events import DialFailed, Event, LinkDown, LinkUp, ProtocolViolated, Received
 from core.health.problems import Problem, socket_problem
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 from core.protocol.messages import Message
 from core.protocol.wire import encode
 from core.types import HostPort, LinkId, host_port_of
@@ -111,11 +112,11 @@ class Transport(AgentPart):
         self._host = host
         self._port = port
         self._connections: dict[LinkId, _Connection] = {}
-        self._unverified: dict[LinkId, None] = {}
+        self._unverified: OrderedSet[LinkId] = OrderedSet()
         self._dials: dict[str, asyncio.Task[None]] = {}
         self._handshakes: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
-        self._tasks: dict[asyncio.Task[None], None] = {}
-        self._closing: dict[asyncio.Task[None], None] = {}
+        self._tasks: OrderedSet[asyncio.Task[None]] = OrderedSet()
+        self._closing: OrderedSet[asyncio.Task[None]] = OrderedSet()
         self._last_link = 0
         self._server: asyncio.Server | None = None
         self._encoded: tuple[Message, bytes] | None = None
@@ -294,7 +295,7 @@ class Transport(AgentPart):
             reader, writer, _channel(agreed, is_dialler=is_dialler), session
         )
         if not is_dialler:
-            self._unverified[link] = None
+            self._unverified.add(link)
         self._report(
             LinkUp(
                 link,
@@ -328,7 +329,7 @@ class Transport(AgentPart):
                 return
             try:
                 for message in frames.feed(data):
-                    self._unverified.pop(link, None)
+                    self._unverified.discard(link)
                     self._report(Received(link, message))
                     if link not in self._connections:
                         return
@@ -345,17 +346,17 @@ class Transport(AgentPart):
             self._report(LinkDown(link, reason, code))
 
     def _remove(self, link: LinkId) -> _Connection | None:
-        self._unverified.pop(link, None)
+        self._unverified.discard(link)
         connection = self._connections.pop(link, None)
         if connection is not None:
             self._keyring.discard(connection.session)
             asyncio.get_running_loop().call_later(GRACE_S + 1, self._keyring.prune)
         return connection
 
-    def _spawn(self, work: Coroutine[None, None, None], tasks: dict[asyncio.Task[None], None]) -> asyncio.Task[None]:
+    def _spawn(self, work: Coroutine[None, None, None], tasks: OrderedSet[asyncio.Task[None]]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(work)
         # The event loop keeps only weak references to tasks.
-        tasks[task] = None
+        tasks.add(task)
         task.add_done_callback(partial(self._on_task_end, tasks))
         return task
 
@@ -363,8 +364,8 @@ class Transport(AgentPart):
         if self._dials.get(target) is task:
             del self._dials[target]
 
-    def _on_task_end(self, tasks: dict[asyncio.Task[None], None], task: asyncio.Task[None]) -> None:
-        tasks.pop(task, None)
+    def _on_task_end(self, tasks: OrderedSet[asyncio.Task[None]], task: asyncio.Task[None]) -> None:
+        tasks.discard(task)
         if not task.cancelled() and task.exception() is not None:
             # This is a bug. The exception handler of the event loop ends the agent.
             asyncio.get_running_loop().call_exception_handler({"message": "link failed", "exception": task.exception()})

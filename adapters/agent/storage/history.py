@@ -18,6 +18,7 @@ import msgpack
 
 from adapters.agent.storage.sqlite_tables import ignore_strict, typed
 from core.effects import Persist
+from core.ordered_set import OrderedSet
 from crdt.fact import Delta, Origin
 
 APPLICATION_ID = 0x57454148
@@ -138,7 +139,7 @@ class History:
         assert database is not None, "the database must be open"
         number, size, rows = self._number, 0, []
         updated: Heads = {}
-        deleted: dict[Origin, None] = {}
+        deleted: OrderedSet[Origin] = OrderedSet()
         for at_ms, deltas, dropped in entries:
             number += 1
             body = encode_entry(deltas, dropped)
@@ -148,7 +149,7 @@ class History:
                 updated[delta.origin] = (delta.head.seq, delta.head.fingerprint)
             for origin in dropped:
                 updated.pop(origin, None)
-                deleted[origin] = None
+                deleted.add(origin)
         database.execute("BEGIN IMMEDIATE")
         database.executemany("INSERT INTO entries VALUES (?, ?, ?)", rows)
         database.execute(

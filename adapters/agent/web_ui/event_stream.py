@@ -21,6 +21,7 @@ from typing import Protocol
 
 from adapters.shared.clock import now
 from adapters.shared.jobs import keep_running
+from core.ordered_set import OrderedSet
 from core.views.topology_map.event_log import describe_changes
 from core.views.topology_map.snapshot import Picture, Section, differences
 
@@ -110,7 +111,7 @@ class EventStream:
         self._source = source
         self._clock_s = clock_s
         self._spent_s = spent_s
-        self._clients: dict[Client, None] = {}
+        self._clients: OrderedSet[Client] = OrderedSet()
         self._topology: Picture = {}
         self._revision: object = None
         self._seq = 0
@@ -139,7 +140,7 @@ class EventStream:
                 asyncio.create_task(keep_running("updating the web UI's link quality", self._poll_quality)),
             ]
         client = Client(self._snapshot_event)
-        self._clients[client] = None
+        self._clients.add(client)
         return client
 
     def now(self) -> bytes:
@@ -151,7 +152,7 @@ class EventStream:
 
     def leave(self, client: Client) -> None:
         """Remove a client."""
-        self._clients.pop(client, None)
+        self._clients.discard(client)
         if not self._clients:
             self.close()
 

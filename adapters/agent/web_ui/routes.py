@@ -19,6 +19,7 @@ from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.web_ui.event_stream import CLIENTS_MAX, Client, EventStream, within
 from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.shared.clock import now
+from core.ordered_set import OrderedSet
 
 HEARTBEAT_S = 15.0
 """The keep-alive interval of an idle event stream, which lets the server detect a disconnected browser."""
@@ -51,7 +52,7 @@ class WebUiRoutes(AgentPart):
         self._run_query = run_query
         self._files = files()
         self._open_lookups = 0
-        self._streams: dict[asyncio.Task[object], None] = {}
+        self._streams: OrderedSet[asyncio.Task[object]] = OrderedSet()
 
     def routes(self) -> Iterable[Route]:
         """Return the web UI's routes."""
@@ -105,11 +106,11 @@ class WebUiRoutes(AgentPart):
             return web.Response(status=503, text=f"too many web UI clients (limit {CLIENTS_MAX}); close one\n")
         task = asyncio.current_task()
         assert task is not None, "handlers run in tasks"
-        self._streams[task] = None
+        self._streams.add(task)
         try:
             return await self._stream(request, client)
         finally:
-            del self._streams[task]
+            self._streams.remove(task)
             self._event_stream.leave(client)
 
     async def _stream(self, request: web.Request, client: Client) -> web.StreamResponse:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from core.defaults import DNS_PORT
 from core.formats.text_encoding import text_of
+from core.ordered_set import OrderedSet
 
 CHECK_MS = 1_000
 """How often the file is checked for changes."""
@@ -77,12 +78,12 @@ def servers_of(content: bytes) -> tuple[tuple[str, int], ...]:
     except UnicodeDecodeError:
         # Comments may contain any bytes.
         text = content.decode("ascii", "replace")
-    servers: dict[tuple[str, int], None] = {}
+    servers: OrderedSet[tuple[str, int]] = OrderedSet()
     for line in text.splitlines():
         match = _NAMESERVER.match(line)
         if match:
             try:
-                servers[_server(match[1])] = None
+                servers.add(_server(match[1]))
             except (ValueError, OSError):
                 continue
     return tuple(servers)[:SERVERS_MAX]

@@ -20,6 +20,7 @@ from adapters.shared.docker.daemon_wait import DaemonWait
 from adapters.shared.http_client import NOT_FOUND, RequestError
 from adapters.shared.jobs import keep_running, report_failure
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 
 RECONNECT_S = 1.0
 """The delay between attempts while the agent is down; it usually restarts within moments."""
@@ -45,7 +46,7 @@ class EventWatcher:
         self._log = log
         self._pending: dict[tuple[Work, str], asyncio.Event] = {}
         """The jobs that are running or awaiting a retry. A job's event is set if it must run again."""
-        self._tasks: dict[asyncio.Task[None], None] = {}
+        self._tasks: OrderedSet[asyncio.Task[None]] = OrderedSet()
 
     async def look(self) -> None:
         """Start a full resync. Raises: RequestError."""
@@ -106,7 +107,7 @@ class EventWatcher:
         pending = self._pending[job, container] = asyncio.Event()
         pending.set()
         task = asyncio.ensure_future(self._repeat(job, container, pending))
-        self._tasks[task] = None
+        self._tasks.add(task)
         task.add_done_callback(lambda done: self._tasks.pop(done, None))
 
     async def settle(self) -> None:

@@ -57,6 +57,7 @@ from core.ipam.ring.space_grants import SpaceGrants
 from core.ipam.ring.space_requests import SpaceRequests, WantedRange
 from core.ipam.status import IpamStatus, describe
 from core.mesh.ephemeral_peers import is_ephemeral
+from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, Cidr, PeerName, RequestId, Subnet
@@ -109,9 +110,9 @@ class Allocator(Component):
         self.bootstrap = None if self._universe is None else Bootstrap(context, self._universe)
         """The agreement how the range is first divided; None if this host allocates no addresses."""
         self._parts: RingParts | None = None
-        self._early_requests: dict[tuple[PeerName, SpaceAsk], None] = {}
+        self._early_requests: OrderedSet[tuple[PeerName, SpaceAsk]] = OrderedSet()
         self._pending: dict[str, PendingAllocation] = {}
-        self._prime_requests: dict[RequestId, None] = {}
+        self._prime_requests: OrderedSet[RequestId] = OrderedSet()
         self._delayed_release = DelayedRelease(context, self.leases)
         self._duplicates = DuplicateAddressDetection(context, self.leases)
         self._timeouts = AllocationTimeouts(context)
@@ -131,7 +132,7 @@ class Allocator(Component):
         if self.bootstrap is None:
             self._context.answer(request)
             return
-        self._prime_requests[request] = None
+        self._prime_requests.add(request)
         self.bootstrap.need()
         self._serve_pending()
         self._timeouts.arm(self._prime_requests)
@@ -191,7 +192,7 @@ class Allocator(Component):
 
     def cancelled(self, event: RequestCancelled) -> None:
         """Drop a request whose client has disconnected."""
-        self._prime_requests.pop(event.request, None)
+        self._prime_requests.discard(event.request)
         if self._parts is not None:
             self._parts.decommission.cancel(event.request)
             self._parts.takeover.cancel(event.request)
@@ -351,7 +352,7 @@ class Allocator(Component):
         if parts is None or is_unknown:
             # A new peer requests space immediately. Dropping the request would cost it a timeout.
             if isinstance(body, SpaceAsk) and len(self._early_requests) < EARLY_REQUESTS_MAX:
-                self._early_requests[source, body] = None
+                self._early_requests.add((source, body))
             return
         if isinstance(body, SpaceRefused):
             parts.space_requests.refused(source, body)
@@ -388,7 +389,7 @@ class Allocator(Component):
         parts = self._ready()
         if parts is None:
             return
-        early_requests, self._early_requests = self._early_requests, {}
+        early_requests, self._early_requests = self._early_requests, OrderedSet()
         if early_requests:
             # Serve our own containers first, so that none of their addresses is granted to others.
             self._serve_pending()
@@ -513,10 +514,10 @@ class Allocator(Component):
         if self._context.config.seed.inherited:
             # Inherited ranges are ours before the first request is looked at.
             self._update_claims(parts)
-        ranges: dict[WantedRange, None] = {}
+        ranges: OrderedSet[WantedRange] = OrderedSet()
         done: list[tuple[PendingAllocation, tuple[Cidr, ...] | str]] = []
         # A container whose present addresses are still being claimed must not get others meanwhile.
-        unsettled: dict[str, None] = {}
+        unsettled: OrderedSet[str] = OrderedSet()
         shortages: Shortages = {}
         for allocation in tuple(self._pending.values()):
             is_behind_claim = allocation.ident in unsettled and not allocation.is_in_use
@@ -533,9 +534,9 @@ class Allocator(Component):
             refusal = self._duplicates.refusal(allocation.key)
             result = AllocationFailed(refusal) if refusal else parts.finder.look(allocation, shortages)
             if isinstance(result, SpaceNeeded):
-                ranges.update(dict.fromkeys(result.ranges))
+                ranges.add_all(result.ranges)
                 if allocation.is_in_use:
-                    unsettled[allocation.ident] = None
+                    unsettled.add(allocation.ident)
                 continue
             shortages.clear()
             if isinstance(result, AddressesFound) and not allocation.is_in_use:

@@ -18,6 +18,7 @@ from core.facts.keys import read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
 from core.ipam.allocation.leases import Leases
 from core.ipam.ring.owned_ranges import Space
+from core.ordered_set import OrderedSet
 from core.persistence.saved_container_settings import DOCKER_ID
 from core.types import Address, Cidr
 
@@ -51,7 +52,7 @@ class DelayedRelease:
         self._awaiting_docker: dict[str, int] = {}
         """Containers that had addresses when Docker stopped responding, and until when they keep them (monotonic
         ms)."""
-        self._returned: dict[str, None] = {}
+        self._returned: OrderedSet[str] = OrderedSet()
         self.found = 0
         """Count of addresses that were left behind when the agent started."""
         self.freed = 0
@@ -100,7 +101,7 @@ class DelayedRelease:
         if ident not in self._ended:
             return
         self._context.mark("ipam.container-back-in-time")
-        self._returned[ident] = None
+        self._returned.add(ident)
         if space is not None:
             self.check_returned(space)
 
@@ -154,7 +155,7 @@ class DelayedRelease:
 
     def left_behind_by(self, ident: str) -> tuple[Cidr, ...]:
         """Return the addresses that a container left behind. O(interfaces)."""
-        used = _addresses_on_interfaces(self._context).get(ident, {})
+        used = _addresses_on_interfaces(self._context).get(ident, OrderedSet())
         return tuple(
             cidr for cidr in self._leases.of(ident) if str(cidr) not in used and self._is_left_behind(ident, cidr)
         )
@@ -179,11 +180,11 @@ def unattached(context: Context, leases: Leases) -> Iterator[tuple[str, tuple[Ci
             yield ident, idle
 
 
-def _addresses_on_interfaces(context: Context) -> dict[str, dict[str, None]]:
+def _addresses_on_interfaces(context: Context) -> dict[str, OrderedSet[str]]:
     """Return the addresses on interfaces, by container of this host."""
-    used: dict[str, dict[str, None]] = {}
+    used: dict[str, OrderedSet[str]] = {}
     for key, record in context.facts.of(context.me, AttachmentRecord):
-        used.setdefault(read_attachment_key(key)[0], {}).update(dict.fromkeys(record.addresses))
+        used.setdefault(read_attachment_key(key)[0], OrderedSet()).add_all(record.addresses)
     return used
 
 

@@ -28,6 +28,7 @@ from core.ipam.allocation.pending_reasons import Obstacle
 from core.ipam.peer_names import PeerLabels
 from core.kernel.objects import ContainerVeth
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 from core.types import Address, address_text
 
 TIMER = "ipam/squatter"
@@ -56,7 +57,7 @@ class _Probe:
     """0 when it has been answered."""
     addresses: tuple[Address, ...]
     """Reserved until then."""
-    clear: dict[Address, None]
+    clear: OrderedSet[Address]
     """Addresses for which no device has answered."""
     refusal: str = ""
     """Why the request must be refused, for people; empty while it need not."""
@@ -101,7 +102,7 @@ class DuplicateAddressDetection:
             for cidr in candidates.cidrs
             if universe is not None and cidr.address in universe and self._leases.at(cidr.address) is None
         ]
-        probe = self._probes.get(key) or _Probe(0, (), {})
+        probe = self._probes.get(key) or _Probe(0, (), OrderedSet())
         unprobed = tuple(address for address in fresh if address not in probe.clear)[:PROBED_MAX]
         if not unprobed:
             return candidates
@@ -131,7 +132,7 @@ class DuplicateAddressDetection:
             answers = {address: mac for address, mac in answers.items() if not self._is_own(allocation.ident, mac)}
             self._leases.unreserve(probe.addresses)
             probe.number = 0
-            probe.clear.update((address, None) for address in probe.addresses if address not in answers)
+            probe.clear.add_all(address for address in probe.addresses if address not in answers)
             if allocation.is_claim and answers:
                 self._context.mark("probes.claim-refused")
                 address = next(iter(answers))

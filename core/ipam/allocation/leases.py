@@ -18,6 +18,7 @@ from core.facts.keys import address_key, read_address_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import AddressRecord, EphemeralRecord, gone, put
 from core.mesh.ephemeral_peers import is_ephemeral
+from core.ordered_set import OrderedSet
 from core.types import Address, Cidr, PeerName
 
 IDENT_SIZE_MAX = 200
@@ -38,8 +39,8 @@ class Leases:
         self._by_address: dict[Address, str] = {}
         self._sorted: list[Address] = []
         self._is_disputed = False
-        self._changed: dict[Address, None] | None = None
-        self._reserved: dict[Address, None] = {}
+        self._changed: OrderedSet[Address] | None = None
+        self._reserved: OrderedSet[Address] = OrderedSet()
         self.named: list[Address] = []
         """Addresses that existing containers request at startup, ascending. They are allocated to others last."""
 
@@ -64,13 +65,13 @@ class Leases:
     def reserve(self, addresses: Iterable[Address]) -> None:
         """Keep addresses for a request that may get them in a moment. Only in memory."""
         for address in addresses:
-            self._reserved[address] = None
+            self._reserved.add(address)
             self._record_change(address)
 
     def unreserve(self, addresses: Iterable[Address]) -> None:
         """End the reservation of addresses."""
         for address in addresses:
-            self._reserved.pop(address, None)
+            self._reserved.discard(address)
             self._record_change(address)
 
     def is_reserved(self, address: Address) -> bool:
@@ -86,7 +87,7 @@ class Leases:
     def changed_addresses(self) -> tuple[Address, ...] | None:
         """Return the addresses leased, released or reserved since the last call; None if any may have changed."""
         self._load()
-        changed, self._changed = self._changed, {}
+        changed, self._changed = self._changed, OrderedSet()
         return None if changed is None else tuple(changed)
 
     def items(self) -> tuple[tuple[Address, str], ...]:
@@ -139,7 +140,7 @@ class Leases:
 
     def _record_change(self, address: Address) -> None:
         if self._changed is not None:
-            self._changed[address] = None
+            self._changed.add(address)
 
     def _load(self) -> None:
         """Read our facts again, unless they are as we last read or wrote them."""
@@ -186,13 +187,13 @@ class RemoteLeases:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._changed_peers = context.facts.watch(AddressRecord)
-        self._by_peer: dict[PeerName, dict[RemoteLease, None]] = {}
+        self._by_peer: dict[PeerName, OrderedSet[RemoteLease]] = {}
         self._sorted: list[RemoteLease] = []
         self._version = 0
-        self._removed: tuple[int, dict[PeerName, None]] = (-1, {})
+        self._removed: tuple[int, OrderedSet[PeerName]] = (-1, OrderedSet())
         """The removed peers at a revision of the facts."""
         for peer in context.facts.peers():
-            self._changed_peers[peer] = None
+            self._changed_peers.add(peer)
 
     @property
     def version(self) -> int:
@@ -225,9 +226,9 @@ class RemoteLeases:
             return
         facts, leases = self._context.facts, self._sorted
         for peer in self._changed_peers:
-            old = self._by_peer.pop(peer, {})
+            old = self._by_peer.pop(peer, OrderedSet())
             records = () if peer == self._context.me else facts.of(peer, AddressRecord)
-            new = dict.fromkeys((Address(record.address), peer) for _, record in records)
+            new = OrderedSet((Address(record.address), peer) for _, record in records)
             for lease in old:
                 if lease not in new:
                     del leases[bisect_left(leases, lease)]

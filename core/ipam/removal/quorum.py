@@ -18,6 +18,7 @@ from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.removed_peers import removed_peers
 from core.facts.types import NOBODY, RingClaim, SeedAccepted
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 TARGETS_MAX = 512
@@ -27,12 +28,12 @@ TARGETS_MAX = 512
 def required_voters(context: Context, targets: Iterable[str]) -> tuple[PeerName, ...]:
     """Return the peers that must answer before `targets` may be removed, ascending; the remover is one of them."""
     facts = context.facts
-    known: dict[str, None] = dict.fromkeys(facts.peers())
+    known: OrderedSet[str] = OrderedSet(facts.peers())
     for _, _, claim in facts.all(RingClaim):
-        known[claim.owner] = None
+        known.add(claim.owner)
     for names in dict.fromkeys(vote.value for _, _, vote in facts.all(SeedAccepted)):
-        known.update(dict.fromkeys(names))
-    absent = {**dict.fromkeys(targets), **removed_peers(context), NOBODY: None, WEAVE_NET: None}
+        known.add_all(names)
+    absent = {*targets, *removed_peers(context), NOBODY, WEAVE_NET}
     return tuple(PeerName(peer) for peer in sorted(known) if peer not in absent and not context.is_purged(peer))
 
 

@@ -29,6 +29,7 @@ from core.ipam.ring.owned_ranges import Space
 from core.ipam.ring.ring import Ring
 from core.log_level import LogLevel
 from core.mesh.ephemeral_peers import is_ephemeral
+from core.ordered_set import OrderedSet
 from core.types import PeerName, RequestId
 
 IN_PROGRESS = "another removal is in progress on this host: 'weave status ipam' shows what it is waiting for"
@@ -92,7 +93,7 @@ class Takeover:
         self._seen: tuple[object, ...] = ()
         self._waiting: dict[RequestId, tuple[tuple[str, ...], bool]] = {}
         """Names, and whether it is forced, of each removal that waits for its turn."""
-        self._automatic_targets: dict[PeerName, None] = {}
+        self._automatic_targets: OrderedSet[PeerName] = OrderedSet()
         """The ephemeral targets that the operator did not name."""
         self._due: Mapping[PeerName, Position] = {}
         """The ephemeral peers whose timeout is over, with how far their facts were known all that time."""
@@ -126,7 +127,7 @@ class Takeover:
             self._context.refuse(request, obstacle)
             return
         self._request, self._names, self._results, self._is_late = request, peers, {}, False
-        self._automatic_targets = {peer: None for peer in self._automatic_targets if peer not in peers}
+        self._automatic_targets = OrderedSet(peer for peer in self._automatic_targets if peer not in peers)
         earlier = {} if record is None else attempts_of(record)
         self._snapshot_targets(peers)
         targets = tuple(sorted({**earlier, **peers}))
@@ -151,7 +152,7 @@ class Takeover:
         new = [peer for peer in lost if peer not in attempts and (peer in due or peer in missing)]
         if new := new[: max(0, min(TARGETS_MAX, context.room // REMOVAL_SIZE) - len(attempts))]:
             self._snapshot_targets(new)
-            self._automatic_targets.update(dict.fromkeys(new))
+            self._automatic_targets.add_all(new)
             attempts = {peer: attempts.get(peer) or self._new_attempt() for peer in sorted((*attempts, *new))}
             since_ms = context.at.wall_ms if record is None else record.since_ms
             self._publish(TakeoverRecord(tuple(attempts), 0, "", False, since_ms, tuple(attempts.values())))
@@ -403,7 +404,7 @@ class Takeover:
     def _drop_targets(self, record: TakeoverRecord, targets: Collection[str]) -> None:
         """End the takeover, unless it has other targets and no time limit."""
         rest = {target: attempt for target, attempt in attempts_of(record).items() if target not in targets}
-        self._automatic_targets = {peer: None for peer in self._automatic_targets if peer in rest}
+        self._automatic_targets = OrderedSet(peer for peer in self._automatic_targets if peer in rest)
         if rest:
             self._publish(replace(record, targets=tuple(rest), attempts=tuple(rest.values())))
             return

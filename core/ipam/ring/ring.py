@@ -19,6 +19,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import ring_prefix
 from core.facts.types import NOBODY, RingClaim
 from core.ipam.address_range import Universe
+from core.ordered_set import OrderedSet
 from core.types import ADDRESS_END, Address, PeerName
 from crdt.intervals import IntervalMap
 from crdt.layers import Layer, Layers
@@ -200,7 +201,7 @@ class RingView:
             if claim.owner == NOBODY:
                 continue
             groups.setdefault((claim.generation, claim.epoch), []).append(claim)
-        conflicts: dict[Conflict, None] = {}
+        conflicts: OrderedSet[Conflict] = OrderedSet()
         for level in sorted(groups):
             active: list[RingClaim] = []
             for claim in sorted(groups[level], key=_claim_order):
@@ -211,13 +212,13 @@ class RingView:
                 active.append(claim)
         return tuple(conflicts)
 
-    def _unresolved(self, level: tuple[int, int], one: RingClaim, other: RingClaim) -> dict[Conflict, None]:
+    def _unresolved(self, level: tuple[int, int], one: RingClaim, other: RingClaim) -> OrderedSet[Conflict]:
         """Return the parts of a conflict that no higher claim has settled."""
         first, second = sorted((PeerName(one.owner), PeerName(other.owner)))
-        parts: dict[Conflict, None] = {}
+        parts: OrderedSet[Conflict] = OrderedSet()
         for lo, hi, rank in self._layers.between(max(one.lo, other.lo), min(one.hi, other.hi)):
             if rank[:2] == level:
-                parts[Conflict(Address(lo), Address(hi), level[0], level[1], (first, second))] = None
+                parts.add(Conflict(Address(lo), Address(hi), level[0], level[1], (first, second)))
         return parts
 
 

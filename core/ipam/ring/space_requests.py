@@ -24,6 +24,7 @@ from core.facts.types import NOBODY, LinkRecord
 from core.ipam.removal.takeover_votes import takeovers
 from core.ipam.ring.ring import Ring, rank_of
 from core.ipam.ring.ring_membership import RingMembership
+from core.ordered_set import OrderedSet
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, PeerName
 
@@ -64,7 +65,7 @@ class _Request:
     key: WantedRange
     tried: dict[PeerName, Outcome] = field(default_factory=dict)
     """Outcome by owner, in this round."""
-    slow: dict[PeerName, None] = field(default_factory=dict)
+    slow: OrderedSet[PeerName] = field(default_factory=OrderedSet)
     """Owners that have not responded within `PROMPT_MS`."""
     has_short_timeout: bool = False
     """The donor has only `PROMPT_MS` to respond."""
@@ -145,7 +146,7 @@ class SpaceRequests:
                 request.tried.clear()
                 request.rounds += 1
             elif request.has_short_timeout:
-                request.slow[request.donor] = None
+                request.slow.add(request.donor)
             else:
                 self._context.mark("ipam.owner-silent")
                 request.tried[request.donor] = Outcome.SILENT

@@ -25,6 +25,7 @@ from core.membership.lock.saved_state import REVOKED
 from core.membership.lock.status import MembershipStatus, MemberStatus
 from core.mesh.connections.session import Session, SessionState
 from core.mesh.mesh import Mesh
+from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
 from core.protocol.messages import Hello
 from core.types import LinkId
@@ -64,7 +65,7 @@ class Admission(Component):
         self._list: AccessList | None = None
         """None as long as the network has never been locked and this host has no invitation."""
         self._seen: tuple[object, ...] = ()
-        self._waiting: dict[LinkId, None] = {}
+        self._waiting: OrderedSet[LinkId] = OrderedSet()
         self._unsaved: dict[str, str] = {}
         """The keys of the facts of admissions that may not be on disk yet, by host key."""
         self._is_cleaning = False
@@ -75,7 +76,7 @@ class Admission(Component):
 
     def link_up(self, event: LinkUp) -> None:
         """Admit a new connection, or let it wait."""
-        self._waiting[event.link] = None
+        self._waiting.add(event.link)
         self._review_waiting(event.link)
         if event.link in self._waiting:
             self._context.timer(f"{WAIT}{event.link}", WAIT_MS)
@@ -142,7 +143,7 @@ class Admission(Component):
             else:
                 session.rejection = _for_this_host(rejection)
                 return
-        self._waiting.pop(link, None)
+        self._waiting.discard(link)
 
     def _check(self, session: Session) -> Rejection | None:
         """Return why a peer is not admitted; None if it is. A valid invitation is redeemed."""

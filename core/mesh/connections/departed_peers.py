@@ -16,6 +16,7 @@ from core.facts.keys import home_key, peer_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import HomeRecord, PeerRecord
 from core.mesh.transports.underlay_and_mtu import addresses_of
+from core.ordered_set import OrderedSet
 from core.types import HostPort, PeerName, address_text
 
 
@@ -46,7 +47,7 @@ class DepartedPeers:
         return ""
 
     @cached_property
-    def _removed(self) -> dict[PeerName, None]:
+    def _removed(self) -> OrderedSet[PeerName]:
         return removed_peers(self._context)
 
     @cached_property

@@ -49,6 +49,7 @@ from core.mesh.connections.session import Closed, limit_of
 from core.mesh.connections.sessions import HOLD, Sessions
 from core.mesh.connections.shared_subnets import dialable_targets
 from core.mesh.routing.topology import read_graphs, separated_peers
+from core.ordered_set import OrderedSet
 from core.types import HostPort, LinkId, PeerName, RequestId, host_port_of
 
 RETRY = "mesh/retry"
@@ -170,7 +171,7 @@ class Dialler(Component):
         context = self._context
         is_resuming = context.config.resume and context.store.seq(context.facts.me) > 0
         self.add_named(
-            dict.fromkeys(named_targets(context.facts) if is_resuming else context.config.targets), replace=True
+            OrderedSet(named_targets(context.facts) if is_resuming else context.config.targets), replace=True
         )
         self._release_separated()
 
@@ -186,7 +187,7 @@ class Dialler(Component):
         if why:
             context.refuse(request, why)
             return
-        self.add_named(dict.fromkeys(command.peers), replace=command.replace)
+        self.add_named(OrderedSet(command.peers), replace=command.replace)
         context.answer(request)
 
     def forget(self, request: RequestId, command: Forget) -> None:
@@ -195,7 +196,7 @@ class Dialler(Component):
         self._release_separated()
         self._context.answer(request)
 
-    def add_named(self, targets: dict[str, None], *, replace: bool) -> None:
+    def add_named(self, targets: OrderedSet[str], *, replace: bool) -> None:
         """Add targets that the operator names; with `replace`, remove the others."""
         context = self._context
         if replace:
@@ -234,7 +235,7 @@ class Dialler(Component):
         for change in changes_to_name(self._context.facts, tuple(dict.fromkeys(targets))):
             self._context.write(change)
 
-    def follow(self, targets: dict[str, None]) -> None:
+    def follow(self, targets: OrderedSet[str]) -> None:
         """Dial the nodes that the API server lists, and no longer those that it listed before."""
         self._awaits_nodes = False
         for target in targets:
@@ -315,7 +316,7 @@ class Dialler(Component):
     def _addresses_by_links(self) -> dict[str, PeerName]:
         """Return the addresses in the links of other hosts, each with the peer that is there."""
         context, separated = self._context, self.separated()
-        seen: dict[PeerName, dict[str, None]] = {}
+        seen: dict[PeerName, OrderedSet[str]] = {}
         for peer, record in self._reported_links():
             known = context.facts.get(peer, peer_key(), PeerRecord)
             if known is None or not 0 < known.port < 65536 or peer in separated or peer == context.me:
@@ -323,7 +324,7 @@ class Dialler(Component):
             host, _, _ = record.address.rpartition(":")
             # An address with an IPv6 zone is of use only to the host that reports it.
             if host and "%" not in host:
-                seen.setdefault(peer, {})[f"{host}:{known.port}"] = None
+                seen.setdefault(peer, OrderedSet()).add(f"{host}:{known.port}")
         wanted: dict[str, PeerName] = {}
         for peer, targets in seen.items():
             wanted |= dict.fromkeys(sorted(targets, key=_is_ipv6)[:ADDRESSES_PER_PEER_MAX], peer)

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from core.context import Context
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 BUSY_MS = 6_000
@@ -27,7 +28,7 @@ class DirectPaths:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._sent_ms: dict[PeerName, int] = {}
-        self._wanted: dict[PeerName, None] = {}
+        self._wanted: OrderedSet[PeerName] = OrderedSet()
         self._paused_until_ms: dict[PeerName, int] = {}
 
     def traffic_seen(self, peers: Iterable[PeerName]) -> None:
@@ -36,7 +37,7 @@ class DirectPaths:
         for peer in peers:
             is_busy = peer in self._sent_ms and now_ms - self._sent_ms[peer] <= BUSY_MS
             if is_busy and now_ms >= self._paused_until_ms.get(peer, now_ms):
-                self._wanted[peer] = None
+                self._wanted.add(peer)
             self._sent_ms[peer] = now_ms
 
     def wanted(self, count_max: int) -> list[PeerName]:
@@ -44,11 +45,11 @@ class DirectPaths:
         now_ms = self._context.at.mono_ms
         self._sent_ms = {peer: at_ms for peer, at_ms in self._sent_ms.items() if now_ms - at_ms < IDLE_MS}
         self._paused_until_ms = {peer: at_ms for peer, at_ms in self._paused_until_ms.items() if now_ms < at_ms}
-        self._wanted = {peer: None for peer in self._wanted if peer in self._sent_ms}
+        self._wanted = OrderedSet(peer for peer in self._wanted if peer in self._sent_ms)
         return sorted(self._wanted, key=lambda peer: max(BUSY_MS, now_ms - self._sent_ms[peer]))[:count_max]
 
     def give_up(self, peer: PeerName) -> None:
         """Keep routing a peer's traffic over the graph for a while, because it does not respond or is at its connection
         limit."""
-        self._wanted.pop(peer, None)
+        self._wanted.discard(peer)
         self._paused_until_ms[peer] = self._context.at.mono_ms + IDLE_MS

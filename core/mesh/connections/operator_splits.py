@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from core.facts.index import FactIndex
 from core.facts.keys import read_forgotten_key, read_link_key
 from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, TargetRecord
+from core.ordered_set import OrderedSet
 from core.types import PeerName, host_port_of
 
 Pair = tuple[PeerName, PeerName]
@@ -24,7 +25,7 @@ def separated_neighbours(facts: FactIndex, me: PeerName) -> list[PeerName]:
     Hosts that are configured to connect to each other, directly or transitively, form a group. Two groups are separated
     if a host in one has forgotten a host in the other.
     """
-    forgotten = {(writer, read_forgotten_key(key)): None for writer, key, _ in facts.all(ForgottenRecord)}
+    forgotten = OrderedSet((writer, read_forgotten_key(key)) for writer, key, _ in facts.all(ForgottenRecord))
     if not forgotten:
         return []
     leaders: dict[PeerName, PeerName] = {}
@@ -42,19 +43,19 @@ def separated_neighbours(facts: FactIndex, me: PeerName) -> list[PeerName]:
     return [peer for peer in linked if (group(me), group(peer)) in apart or (group(peer), group(me)) in apart]
 
 
-def _naming(facts: FactIndex, forgotten: dict[Pair, None]) -> Iterator[Pair]:
+def _naming(facts: FactIndex, forgotten: OrderedSet[Pair]) -> Iterator[Pair]:
     """Yield each host with the peers that its targets may resolve to."""
-    peers_at: dict[str, dict[PeerName, None]] = {}
+    peers_at: dict[str, OrderedSet[PeerName]] = {}
     for peer, _, record in facts.all(PeerRecord):
-        peers_at.setdefault(record.nickname, {})[peer] = None
+        peers_at.setdefault(record.nickname, OrderedSet()).add(peer)
     for _, key, link in facts.all(LinkRecord):
-        peers_at.setdefault(link.address.rpartition(":")[0].strip("[]"), {})[read_link_key(key)] = None
-    uncertain: dict[PeerName, None] = {}
+        peers_at.setdefault(link.address.rpartition(":")[0].strip("[]"), OrderedSet()).add(read_link_key(key))
+    uncertain: OrderedSet[PeerName] = OrderedSet()
     for writer, _, target in facts.all(TargetRecord):
         try:
             yield from ((writer, peer) for peer in peers_at[host_port_of(target.name).host])
         except (KeyError, ValueError):
-            uncertain[writer] = None
+            uncertain.add(writer)
     # A DNS name may resolve to any neighbour.
     for writer in uncertain:
         pairs = ((writer, read_link_key(key)) for key, _ in facts.of(writer, LinkRecord))

@@ -22,6 +22,7 @@ from core.mesh.connections.session import Closed, Session, SessionState, limit_o
 from core.mesh.connections.sessions import Sessions
 from core.mesh.routing.short_ids import ShortIds
 from core.mesh.routing.topology import Topology
+from core.ordered_set import OrderedSet
 from core.protocol.messages import LINK, NOTHING, PATH, Heartbeat
 from core.types import LinkId, PeerName
 
@@ -85,15 +86,15 @@ class SparseGraph(Component):
         self._framed: frozenset[PeerName] = frozenset()
         """The peers that frames reach."""
         self._cut_off_since_ms: dict[PeerName, int] = {}
-        self._missed: dict[PeerName, None] = {}
+        self._missed: OrderedSet[PeerName] = OrderedSet()
         """The unreachable peers that are neighbours on the circles, or former neighbours."""
-        self._former: dict[PeerName, None] = {}
+        self._former: OrderedSet[PeerName] = OrderedSet()
         self._turn: list[PeerName] = []
         self._next_turn_ms = 0
         self._detours: dict[PeerName, bool] = {}
         self._dialled_since_ms: dict[PeerName, int] = {}
-        self._chosen: dict[PeerName, None] = {}
-        self._paths: dict[PeerName, None] = {}
+        self._chosen: OrderedSet[PeerName] = OrderedSet()
+        self._paths: OrderedSet[PeerName] = OrderedSet()
         self._has_enough = False
         self._spare: list[PeerName] = []
         """Peers whose links neither end needs."""
@@ -176,7 +177,7 @@ class SparseGraph(Component):
         now_ms, before = self._context.at.mono_ms, self._cut_off_since_ms
         cut_off = {peer: before.get(peer, now_ms) for peer in linked if peer not in self._framed}
         self._cut_off_since_ms = cut_off
-        self._missed = {peer: None for peer in (*(walk[0] for walk in around), *self._former) if peer in cut_off}
+        self._missed = OrderedSet(peer for peer in (*(walk[0] for walk in around), *self._former) if peer in cut_off)
         self._turn = [peer for peer in self._turn if peer in cut_off]
         self._detours = {}
 
@@ -184,10 +185,10 @@ class SparseGraph(Component):
         """Choose the neighbours, update the needs of all sessions, and notify the dialler."""
         now_ms, published = self._context.at.mono_ms, self._links.published()
         self._context.timer(TIMER, REVIEW_MS)
-        self._chosen = {}
+        self._chosen = OrderedSet()
         for candidates in self._candidates:
             for peer in candidates:
-                self._chosen[peer] = None
+                self._chosen.add(peer)
                 if not self._has_failed(peer):
                     break
         established_count = sum(peer in published and published[peer].established for peer in self._chosen)
@@ -195,7 +196,7 @@ class SparseGraph(Component):
         room = max(0, limit_of(self._context.config) - len(published) - 2 * self._circles)
         for peer in filter(self._has_failed, self._paths):
             self._direct_paths.give_up(peer)
-        self._paths = dict.fromkeys(self._direct_paths.wanted(room))
+        self._paths = OrderedSet(self._direct_paths.wanted(room))
         self._dialled_since_ms = {
             peer: self._dialled_since_ms.get(peer, now_ms)
             for peer in (*self._chosen, *self._paths)
@@ -221,7 +222,7 @@ class SparseGraph(Component):
     def _record_former(self, published: Iterable[PeerName]) -> None:
         """Remember the latest neighbours, because this host may be the only one that can connect to them."""
         latest = dict.fromkeys((*published, *self._missed, *self._former))
-        self._former = dict.fromkeys(islice(latest, FORMER_MAX))
+        self._former = OrderedSet(islice(latest, FORMER_MAX))
 
     def _in_turn(self, cut_off: list[PeerName]) -> list[PeerName]:
         """Return a sample of the unreachable peers, sized so that about a dozen hosts dial each."""

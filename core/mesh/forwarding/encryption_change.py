@@ -23,6 +23,7 @@ from core.kernel.reconciler import Reconciler
 from core.mesh.forwarding.forwarding_state import Overlay
 from core.mesh.mesh import Mesh
 from core.mesh.transports.allowed_transports import LinkPolicy
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 TIMER = "mesh/encryption-change"
@@ -111,12 +112,12 @@ class EncryptionChange(Component):
             else:
                 self._transports.end_change(peer)
 
-    def _former_paths(self) -> dict[str, None]:
+    def _former_paths(self) -> OrderedSet[str]:
         """Return the addresses to which the kernel still sends VXLAN over the previous agent's direct paths."""
         known = {underlay.host: None for underlay in self._overlay.neighbour_addresses().values()}
         observed = self._reconciler.observed_of(EXPOSED) if self._transports.own_links.is_sparse else ()
         hops = (item for item in observed if isinstance(item, NextHop) and item.by == FASTDP)
-        return {hop.address: None for hop in hops if hop.address not in known}
+        return OrderedSet(hop.address for hop in hops if hop.address not in known)
 
     def _protection(self) -> dict[str, EspPolicy | PlaintextPeer]:
         """Return the object that governs VXLAN for each address. An IPsec policy overrides a plaintext exception."""

@@ -40,6 +40,7 @@ from core.mesh.routing.stalled_neighbours import is_silent
 from core.mesh.routing.topology import Topology, reports_failure
 from core.mesh.routing.topology_throttle import Throttle
 from core.mesh.transports.own_links import TINY_MAX
+from core.ordered_set import OrderedSet
 from core.protocol.messages import Buckets, Deltas, Digest, Have, Message, Need
 from core.protocol.wire import HEADS_MAX
 from core.types import LinkId, PeerName
@@ -95,9 +96,9 @@ class Gossip(Component):
         self._pending = PendingRequests()
         self._own_links_version = 0
         self._is_retry_armed = False
-        self._comparing: dict[LinkId, None] = {}
+        self._comparing: OrderedSet[LinkId] = OrderedSet()
         self._to_catch_up: dict[LinkId, dict[Origin, int]] = {}
-        self._alarms: dict[str, None] = {}
+        self._alarms: OrderedSet[str] = OrderedSet()
         self.has_caught_up = False
         """Whether this host has everything that one neighbour had when their session came up."""
         self.rolled_back_to: int | None = None
@@ -122,7 +123,7 @@ class Gossip(Component):
     def session_down(self, link: LinkId, _closed: Closed) -> None:
         """Remove a neighbour, and redirect its outstanding requests to others."""
         self._neighbours.pop(link, None)
-        self._comparing.pop(link, None)
+        self._comparing.discard(link)
         self._to_catch_up.pop(link, None)
         lost = self._pending.lost(link, self._context.at.mono_ms)
         if lost:
@@ -197,7 +198,7 @@ class Gossip(Component):
                 if not answer_wanted:
                     # This is the response to this host's buckets. A `Have` with everything that this host lacks follows
                     # at once.
-                    self._comparing[link] = None
+                    self._comparing.add(link)
             case Have(heads):
                 self._heads_received(link, heads)
             case Need(known):
@@ -333,7 +334,7 @@ class Gossip(Component):
         now, me = self._context.at.mono_ms, self._context.me
         store, to_announce, to_relay = self._context.store, self._to_announce, self._to_relay
         if link in self._comparing:
-            del self._comparing[link]
+            self._comparing.remove(link)
             if not self.has_caught_up:
                 self._to_catch_up[link] = {}
         to_catch_up = self._to_catch_up.get(link)
@@ -475,7 +476,7 @@ class Gossip(Component):
 
     def _alarm(self, text: str) -> None:
         if text not in self._alarms and len(self._alarms) < ALARMS_MAX:
-            self._alarms[text] = None
+            self._alarms.add(text)
             self._context.log(LogLevel.ERROR, text)
 
 

@@ -26,7 +26,7 @@ class ShortIds:
         self._seen: tuple[int, ...] | None = None
         self._by_peer: dict[PeerName, ShortId] = {}
         self._changes = context.facts.watch(ShortIdRecord)
-        self._changes[context.me] = None
+        self._changes.add(context.me)
         self._own_id: ShortId | None = None
         self._in_kernel: int | None = None
 

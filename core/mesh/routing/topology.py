@@ -49,7 +49,7 @@ class Topology:
         """By peer: the other ends of the links that it reports as silent."""
         self.fallback: Fallback | None = None
         """The routes over silent links. A new object after each change."""
-        self._relinked.update(dict.fromkeys(context.facts.peers()))
+        self._relinked.add_all(context.facts.peers())
         self._graph = Graph.of((context.me,), ())
         self._session_graph = self._graph
         self._reported = (self._graph, self._session_graph)

@@ -19,6 +19,7 @@ from core.facts.removed_peers import removed_peers
 from core.facts.types import NAMES, Body, parse
 from core.health.link_quality import LinkQuality
 from core.ipam.peer_names import PeerLabels
+from core.ordered_set import OrderedSet
 from core.types import Address, PeerName, address_text, utc_text
 from core.views.past_status import Past
 from core.views.why.history import HistoryFact
@@ -89,7 +90,7 @@ class Evidence:
         self._read: dict[str, list[ParsedFact[Any]]] = {}
 
     @cached_property
-    def dead(self) -> dict[PeerName, None]:
+    def dead(self) -> OrderedSet[PeerName]:
         """Peers that were removed and have written nothing since."""
         return removed_peers(self.past.context)
 

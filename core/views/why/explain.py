@@ -27,6 +27,7 @@ from core.facts.keys import (
     service_key,
 )
 from core.facts.types import AddressRecord, AttachmentRecord, PeerRecord, WorkloadRecord
+from core.ordered_set import OrderedSet
 from core.policy.workloads import title_of
 from core.types import Address, PeerName, address_of, address_text, cidr_of
 from core.views.past_status import Past
@@ -84,18 +85,18 @@ class _Meaning:
 def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
     """Return texts to search the history for: facts whose keys contain one of them may matter to the explanation."""
     meaning = _meaning(what, Evidence(past, (), ""))
-    terms: dict[str, None] = {}
+    terms: OrderedSet[str] = OrderedSet()
     if meaning.address is not None:
-        terms.update(dict.fromkeys((f"/{meaning.address:x}", *_OF_ADDRESSES)))
+        terms.add_all((f"/{meaning.address:x}", *_OF_ADDRESSES))
     if meaning.peers:
-        terms.update(dict.fromkeys(_OF_PEERS))
+        terms.add_all(_OF_PEERS)
     for container in meaning.containers:
-        terms.update(dict.fromkeys((f"/{container}/", *_OF_RANGES)))
+        terms.add_all((f"/{container}/", *_OF_RANGES))
     if meaning.service:
-        terms[service_key(meaning.service)] = None
+        terms.add(service_key(meaning.service))
     if not meaning.peers and meaning.address is None:
-        terms[f"/{absolute(what, past.context.config.domain)}/"] = None
-        terms[f"/{what}/"] = None
+        terms.add(f"/{absolute(what, past.context.config.domain)}/")
+        terms.add(f"/{what}/")
     return tuple(terms)
 
 
@@ -183,16 +184,16 @@ def _containers(what: str, evidence: Evidence) -> tuple[str, ...]:
 
 def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, ...]]:
     steps: list[Step] = []
-    hosts: dict[str, None] = {}
-    addresses: dict[Address, None] = {}
+    hosts: OrderedSet[str] = OrderedSet()
+    addresses: OrderedSet[Address] = OrderedSet()
     for fact in evidence.live(AttachmentRecord):
         container, ifname = read_attachment_key(fact.key)
         if container == ident:
-            hosts[evidence.of(fact.peer)] = None
+            hosts.add(evidence.of(fact.peer))
             shown = " ".join(fact.body.addresses)
             text = f"{evidence.of(fact.peer)} attached it with {ifname} {shown} ({fact.body.why})"
             steps.append(Step(text, fact.body.at_ms, fact.cited, is_main=True))
-            addresses.update(dict.fromkeys(filter(None, map(_address, fact.body.addresses))))
+            addresses.add_all(filter(None, map(_address, fact.body.addresses)))
     for pod in evidence.live(WorkloadRecord):
         if read_workload_key(pod.key) == ident:
             labels = f", with {', '.join(pod.body.labels)}" if pod.body.labels else ""
@@ -200,8 +201,8 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
     steps += docker_steps(evidence, ident)
     for lease in evidence.live(AddressRecord):
         if read_address_key(lease.key)[0] == ident:
-            hosts[evidence.of(lease.peer)] = None
-            addresses[Address(lease.body.address)] = None
+            hosts.add(evidence.of(lease.peer))
+            addresses.add(Address(lease.body.address))
     is_here = bool(hosts)
     deletions = [] if is_here else list(evidence.deletions(lambda key: _ident_in(key) == ident))
     for deletion in deletions:

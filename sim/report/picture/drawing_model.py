@@ -12,6 +12,7 @@ from enum import Enum
 
 from core.effects import Refusal
 from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
 from sim.action import ActionCategory
 from sim.report.describe import Describer
 from sim.report.grouping import BURST_US, Batch, MessageGroup, batches, flights
@@ -148,11 +149,11 @@ def _seen(groups: Iterable[MessageGroup], begin_us: int, end_us: int) -> list[Me
 
 def _flags(log: RunLog, describer: Describer) -> Iterator[Flag]:
     names = log.names
-    captioned: dict[tuple[int, int, ActionCategory], None] = {}
+    captioned: OrderedSet[tuple[int, int, ActionCategory]] = OrderedSet()
     for item in log.all(Performed):
         caption, host, tone = item.action.caption(names), item.action.place, item.action.tone
         lane = NETWORK if host is None else host
-        captioned[item.at_us, lane, tone] = None
+        captioned.add((item.at_us, lane, tone))
         where = "" if host is None else f"{names[host]}: "
         yield Flag(item.at_us, lane, caption, tone.value, (f"{where}{caption}",))
     for ended in log.all(Ended):
@@ -223,10 +224,10 @@ def _isolated(pairs: tuple[tuple[int, int], ...], names: tuple[str, ...]) -> dic
     """
     if not pairs:
         return {}
-    lost: dict[int, dict[int, None]] = {}
+    lost: dict[int, OrderedSet[int]] = {}
     for source, target in pairs:
-        lost.setdefault(source, {})[target] = None
-        lost.setdefault(target, {})[source] = None
+        lost.setdefault(source, OrderedSet()).add(target)
+        lost.setdefault(target, OrderedSet()).add(source)
     isolated = {host: None for host, others in lost.items() if 2 * len(others) > len(names) - 1}
     for source, target in pairs:
         if source not in isolated and target not in isolated:

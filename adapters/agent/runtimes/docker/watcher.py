@@ -26,6 +26,7 @@ from adapters.shared.options.settings import Settings
 from core.defaults import DOCKER_NETWORK
 from core.events import ContainerInspected, ContainerMissing, ContainersListed, Event
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 
 BUILTIN_NETWORKS = ("bridge", "host", "none")
 Report = Callable[[Event], None]
@@ -92,7 +93,7 @@ class ContainerWatcher(EventWatcher):
         super().__init__(docker, lambda _level, text: log(LogLevel.DEBUG, text))
         self._describer = describer
         self._report = report
-        self._signals: dict[str, dict[int, None]] = {}
+        self._signals: dict[str, OrderedSet[int]] = {}
         """The signals that Docker has sent to each container since it started."""
         self._networks: dict[str, Network] = {}
         self._networks_lock = asyncio.Lock()
@@ -114,7 +115,7 @@ class ContainerWatcher(EventWatcher):
             if event.action in ("create", "destroy"):
                 self._networks.clear()
         elif event.action == "kill" and number.isdecimal():
-            self._signals.setdefault(container, {})[int(number)] = None
+            self._signals.setdefault(container, OrderedSet()).add(int(number))
         elif event.action in ("start", "die", "destroy"):
             self._signals.pop(container, None)
         if container:

@@ -21,6 +21,7 @@ from adapters.shared.docker.dns_names import dns_names
 from core.attach.interface_settings import NUMBER_MAX
 from core.config import Config
 from core.ipam.address_range import unusable_subnet_reason
+from core.ordered_set import OrderedSet
 from core.types import Subnet, address_of, address_text, is_v4, subnet_of
 
 MTU, NO_DEFAULT_ROUTE, DNS, RUNTIME = "mtu", "no_default_route", "dns", "weaveRuntimeDir"
@@ -145,7 +146,7 @@ def _addresses(
     container_options: Json, subnets: Sequence[Subnet], default_subnets: Sequence[Subnet]
 ) -> tuple[str, ...]:
     """Return a container's static addresses, and a request for one address in each subnet where it has none."""
-    candidates, static = subnets or default_subnets, dict[str, None]()
+    candidates, static = subnets or default_subnets, OrderedSet[str]()
     remaining = dict.fromkeys(candidates)
     for text in _list(container_options, "static_ips"):
         try:
@@ -159,7 +160,7 @@ def _addresses(
                 f"{', '.join(map(str, candidates)) or 'none'}"
             )
         remaining.pop(subnet, None)
-        static[f"{address_text(address)}/{subnet.prefix}"] = None
+        static.add(f"{address_text(address)}/{subnet.prefix}")
     if not subnets and not static:
         return ()
     return (*static, *(f"net:{subnet}" for subnet in remaining))
