@@ -1,9 +1,10 @@
-"""Ages two real agents with attach and detach cycles, and compares their cost at the start and at the end.
+"""Ages two real agents with attach and detach cycles, and compares their cost with that of two young ones.
 
     python -m bench.ageing_agents [CYCLES]    # as root; the default is 20,000
 
 Each cycle adds and deletes a container with a new ID through the CNI plugin, on the two hosts in turn. The figures at
-the end must be within 20 % of those after the first 1,000 cycles. The history is exempt: it has its own limit.
+the end must be within 20 % of those of a second network after 1,000 cycles. The last cycles of the two networks are
+interleaved, so that both are timed under the same load. The history is exempt: it has its own limit.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ import statistics
 import subprocess
 import sys
 import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from adapters.agent.runtimes.cni.install import BINARY_DIRECTORY, PLUGIN
@@ -27,7 +30,7 @@ from bench.start_up import memory_mb
 
 CYCLES, FIRST_CYCLES = 20_000, 1_000
 TIMED_CYCLES = 250
-"""Each time is the median of this many cycles before each measurement."""
+"""Each time is the median of this many final cycles."""
 REST_S = 35
 """Longer than addresses are reserved for exited containers, and than their announcements are repeated."""
 GROWTH_MAX = 1.2
@@ -35,7 +38,7 @@ HISTORY = "history, kB"
 HOSTS = ("A", "B")
 LAB = """
 [lab]
-name = "age{pid}"
+name = "{name}"
 [[host]]
 name = "A"
 [[host]]
@@ -52,16 +55,26 @@ name = "c"
 """
 
 
-def age(lab: Lab, cycles: range) -> dict[str, float]:
-    """Run some cycles, and return the figures of both hosts together."""
-    attach_ms, detach_ms = [], []
-    for number in cycles:
-        host, container = HOSTS[number % len(HOSTS)], f"{number:064x}"
-        attach_ms.append(_cni_ms(lab, host, "ADD", container))
-        detach_ms.append(_cni_ms(lab, host, "DEL", container))
-        if (number + 1) % FIRST_CYCLES == 0:
-            print(f"{number + 1} cycles", file=sys.stderr)
-    time.sleep(REST_S)
+def cycle(lab: Lab, number: int) -> tuple[float, float]:
+    """Attach and detach one container; return both times in milliseconds."""
+    host, container = HOSTS[number % len(HOSTS)], f"{number:064x}"
+    if (number + 1) % FIRST_CYCLES == 0:
+        print(f"{lab.file.name}: {number + 1} cycles", file=sys.stderr)
+    return _cni_ms(lab, host, "ADD", container), _cni_ms(lab, host, "DEL", container)
+
+
+@contextmanager
+def aged_lab(name: str, cycles: int) -> Iterator[Lab]:
+    """Start two hosts, and run some cycles."""
+    text = LAB.format(name=f"{name}{os.getpid()}")
+    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+        for number in range(cycles):
+            cycle(lab, number)
+        yield lab
+
+
+def figures_of(lab: Lab, times_ms: Sequence[tuple[float, float]]) -> dict[str, float]:
+    """Return the figures of both hosts together."""
     pids = list(lab_kernel.processes([lab.namespace(host) for host in HOSTS]))
     directories = [Path(lab.environment(host)["WEAVE_DATA_DIR"]) for host in HOSTS]
 
@@ -73,8 +86,8 @@ def age(lab: Lab, cycles: range) -> dict[str, float]:
         "file descriptors": sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in pids),
         "journal, kB": size_kb(JOURNAL_FILE),
         HISTORY: size_kb(HISTORY_FILE),
-        "attach time, ms": statistics.median(attach_ms[-TIMED_CYCLES:]),
-        "detach time, ms": statistics.median(detach_ms[-TIMED_CYCLES:]),
+        "attach time, ms": statistics.median(attach for attach, _ in times_ms),
+        "detach time, ms": statistics.median(detach for _, detach in times_ms),
     }
 
 
@@ -99,9 +112,11 @@ def main(arguments: list[str]) -> int:
     """Run the benchmark and print the figures. Return 1 if one has grown too much."""
     cycles = int(arguments[0]) if arguments else CYCLES
     first = min(FIRST_CYCLES, cycles // 2)
-    text = LAB.format(pid=os.getpid())
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
-        start, end = age(lab, range(first)), age(lab, range(first, cycles))
+    timed = min(TIMED_CYCLES, first)
+    with aged_lab("old", cycles - timed) as old, aged_lab("young", first - timed) as young:
+        rounds = [(cycle(young, first - left), cycle(old, cycles - left)) for left in range(timed, 0, -1)]
+        time.sleep(REST_S)
+        start, end = map(figures_of, (young, old), zip(*rounds, strict=True))
     print(f"{'after cycles':20}{first:12}{cycles:12}")
     for name, before in start.items():
         print(f"{name:20}{before:12.1f}{end[name]:12.1f}{end[name] / before - 1:+10.0%}")
