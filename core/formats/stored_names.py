@@ -38,7 +38,12 @@ _STORED_NAMES = {
     "Unchanged": "AlreadySo",
     "UnderlayChanged": "UnderlaySeen",
 }
-_STORED_FIELDS = {"has_exited": "is_over", "is_full_sync": "is_whole", "is_intact": "is_whole"}
+_STORED_FIELDS = {
+    "dns_server_addresses": "name_server_addresses",
+    "has_exited": "is_over",
+    "is_full_sync": "is_whole",
+    "is_intact": "is_whole",
+}
 
 
 def stored_name(kind: type) -> str:

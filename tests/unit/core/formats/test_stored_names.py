@@ -1,0 +1,34 @@
+"""Checks that every class, field and enum value in the recordings of a release can still be read."""
+
+from __future__ import annotations
+
+from dataclasses import fields, is_dataclass
+from enum import Enum
+from pathlib import Path
+from typing import get_args, get_type_hints
+
+from core.effects import Effect
+from core.formats.recording import Record
+from core.formats.stored_names import stored_field, stored_name
+
+
+def stored_names() -> set[str]:
+    names, seen, pending = set(), set(), [Record, Effect]
+    while pending:
+        kind = pending.pop()
+        pending += get_args(kind)
+        if not isinstance(kind, type) or kind in seen:
+            continue
+        seen.add(kind)
+        if issubclass(kind, Enum):
+            names |= {f"{stored_name(kind)} = {member.value}" for member in kind}
+        elif is_dataclass(kind) or hasattr(kind, "_fields"):
+            own = [field.name for field in fields(kind)] if is_dataclass(kind) else kind._fields
+            names |= {stored_name(kind), *(f"{stored_name(kind)} {stored_field(name)}" for name in own)}
+            pending += map(get_type_hints(kind).get, own)
+    return names
+
+
+def test_no_stored_name_of_a_release_was_renamed_or_removed() -> None:
+    released = Path(__file__).with_name("stored_names-0.7.1.txt").read_text("utf-8").splitlines()
+    assert set(released) - stored_names() == set()
