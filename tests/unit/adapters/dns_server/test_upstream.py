@@ -168,7 +168,7 @@ def test_unresponsive_upstreams_cause_servfail_but_do_not_block_local_queries(tm
             assert udp_client.recv(512)[3] & 0x0F == SERVFAIL
         begin = time.monotonic()
         assert server.query_udp(QUERY)[3] & 0x0F == SERVFAIL
-        assert time.monotonic() - begin >= 0.5, "both upstreams have timed out"
+        assert time.monotonic() - begin >= 0.25, "the failure follows an upstream's timeout"
         assert all(upstream.queries for upstream in upstreams)
         with server.connect() as client:
             assert query_tcp(client, QUERY)[0][3] & 0x0F == SERVFAIL

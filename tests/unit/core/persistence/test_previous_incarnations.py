@@ -5,11 +5,14 @@ from __future__ import annotations
 from core.dns.registry import ATTACH
 from core.facts import keys
 from core.facts.types import (
+    AccessRecord,
+    AdmissionRecord,
     AttachmentRecord,
     Body,
     ClosedRecord,
     FenceRecord,
     InterfaceRecord,
+    InvitationRecord,
     KeptRecord,
     NameRecord,
     PolicyRecord,
@@ -47,6 +50,9 @@ FACTS: dict[str, Body] = {
     keys.workload_key("c1"): WorkloadRecord("default", "web-0", "u1", ("app=web",), ("http=80/tcp",), 0),
     keys.interface_key("c1", "eth0"): InterfaceRecord("pods", ("0.0.0.0/0 10.32.0.1",), 1300, ()),
     keys.policy_key("default", "closed"): PolicyRecord(2, "{}", "anna", 0),
+    keys.access_key("lock", "a" * 32): AccessRecord(),
+    keys.admission_key("b" * 32, "c" * 32): AdmissionRecord("b" * 32, PEER, "two", "c" * 32, "d" * 32, "one", 0),
+    keys.invitation_key("c" * 32): InvitationRecord("c" * 32, "d" * 32, False, 1),
 }
 
 

@@ -21,13 +21,15 @@ UNLISTED = (
     "--without-dns --plugin-socket --plugin-mesh-socket"
 )
 """Options that version 0.6.0 accepts, although its help omits them."""
+NEVER_SAVED = {"join-file", "password-file", "old-password-file"}
+"""The command reads these files, and the agent refuses the options."""
 
 
 def test_every_option_that_version_0_6_0_lacks_is_listed(tmp_path: Path) -> None:
     old = subprocess.check_output((released_weave(VERSION_0_6_0, tmp_path), "launch", "--help"), text=True)
     current, released = (set(re.findall(r"--([a-z][a-z-]*)", text)) for text in (help_text(), old + UNLISTED))
     assert {
-        name: f"--{name}" in value_options() for name in current - released
+        name: f"--{name}" in value_options() for name in current - released - NEVER_SAVED
     }.items() <= newer_options.TAKES_VALUE.items()
     assert not released & newer_options.TAKES_VALUE.keys()
 
