@@ -134,7 +134,9 @@ class NewestDocker(Docker):
         listing = subprocess.run((*content, "ls"), capture_output=True, text=True, check=True).stdout
         layers = [line.split()[0] for line in listing.splitlines() if "containerd.io/uncompressed=" in line]
         subprocess.run((*content, "rm", *layers), capture_output=True, check=True)
-        assert self("image", "inspect", "-f", "{{json .Config.Cmd}}", SLEEPER) == "null"
+        # Docker 29 shows the command of such an image.
+        if int(self("version", "--format={{.Server.Version}}").partition(".")[0]) < 29:
+            assert self("image", "inspect", "-f", "{{json .Config.Cmd}}", SLEEPER) == "null"
 
     def reaches(self, service: str, name: str) -> bool:
         """Return whether a service's container can ping a name."""

@@ -73,7 +73,7 @@ def test_docker_error_messages_are_preserved_through_the_proxy(docker: Proxied) 
     assert missing.returncode == 1
     assert missing.stderr == 'exec: "no-such-program": executable file not found in $PATH\n'
     assert "No such container: nobody" in docker.try_to("start", "nobody").stderr
-    assert "No command specified" in docker.try_to("run", "--net=none", IMAGE).stderr
+    assert "no command specified" in docker.try_to("run", "--net=none", IMAGE).stderr.lower()
     created = docker.try_to("create", "--pull=never", "weavenet-test/nothing:9", "true").stderr
     assert "No such image: weavenet-test/nothing:9" in created
 
@@ -157,6 +157,7 @@ def test_container_started_while_the_agent_is_stopped_waits_for_the_launch(docke
 
 
 def test_legacy_start_request_with_a_host_config_attaches_the_container(docker: Proxied) -> None:
+    docker.skip_without_api((1, 20))
     docker("create", "--net=none", "--name", "old", IMAGE, "sleep", "1000")
     body = json.dumps({"NetworkMode": "none"}).encode()
     head = f"POST /v1.20/containers/old/start HTTP/1.1\r\nHost: d\r\nContent-Length: {len(body)}\r\n"

@@ -169,7 +169,7 @@ def receive_at_least(client: socket.socket, buffer: bytes, size: int) -> bytes:
 def test_http_1_0_attach_receives_the_stream_after_the_headers(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", "sleep 1; echo out")
     with docker.open_connection() as client:
-        client.sendall(b"POST /v1.20/containers/job/attach?stream=1&stdout=1 HTTP/1.0\r\nHost: d\r\n\r\n")
+        client.sendall(b"POST /containers/job/attach?stream=1&stdout=1 HTTP/1.0\r\nHost: d\r\n\r\n")
         response = b"".join(iter(lambda: client.recv(4096), b""))
     assert b"\r\n\r\n\x01\x00\x00\x00\x00\x00\x00\x04out\n" in response
 

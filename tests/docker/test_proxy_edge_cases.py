@@ -33,6 +33,7 @@ def test_host_and_container_network_modes_are_not_attached(docker: Proxied) -> N
 
 
 def test_legacy_start_request_with_host_networking_does_not_wait_for_ethwe(docker: Proxied) -> None:
+    docker.skip_without_api((1, 20))
     docker("create", "--net=none", "--name", "old", IMAGE, "sleep", "1000")
     body = json.dumps({"NetworkMode": "host"}).encode()
     assert request(docker, "POST", "/v1.20/containers/old/start", body)[0] == 204

@@ -46,6 +46,12 @@ class Docker:
         assert result.returncode == 0, result.stderr
         return result.stdout.strip()
 
+    def skip_without_api(self, version: tuple[int, int]) -> None:
+        """Skip the test if the daemon no longer serves an old version of the API."""
+        oldest = self("version", "--format={{.Server.MinAPIVersion}}")
+        if tuple(map(int, oldest.split("."))) > version:
+            pytest.skip(f"this Docker serves only API {oldest} and later")
+
     def weave(self, *args: str) -> subprocess.CompletedProcess[str]:
         environment = {**self.lab.environment(self.host), "DOCKER_HOST": self.socket}
         command = self.lab.command(self.host, "weave", *args)
