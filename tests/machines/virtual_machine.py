@@ -38,7 +38,14 @@ CONSOLES = {AMD64: "ttyS0", ARM64: "ttyAMA0"}
 GATEWAY = "192.0.2.254"
 """The bridge. It is the guests' default route and DNS server, and neither forwards nor resolves."""
 MACHINES_MAX = 9
-KERNEL_OPTIONS = "root=/dev/vda ro quiet net.ifnames=0 mitigations=off"
+KERNEL_OPTIONS = (
+    *("root=/dev/vda", "ro", "quiet", "net.ifnames=0", "mitigations=off"),
+    # On a busy machine, udev and the journal exceed systemd's time limits, and the guest would have no network.
+    *(f"systemd.default_timeout_start_sec={EMULATION_TIMEOUT_S:.0f}", "systemd.service_watchdogs=no"),
+    *("modules_load=virtio_net", "systemd.mask=ifupdown-pre.service", "systemd.getty_auto=no"),
+    # The packages have already built the caches that systemd would rebuild at the first boot.
+    "systemd.condition-needs-update=no",
+)
 SSH_OPTIONS = (
     *("BatchMode=yes", "IdentitiesOnly=yes", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null"),
     *("LogLevel=ERROR", "ConnectTimeout=60", "ServerAliveInterval=15", "ServerAliveCountMax=12"),
@@ -152,7 +159,7 @@ class VirtualMachine:
     def power_on(self) -> None:
         """Start QEMU without waiting for the boot, so that several machines can boot at once."""
         architecture = self._image.architecture
-        kernel_options = f"{KERNEL_OPTIONS} console={CONSOLES[architecture]}"
+        kernel_options = " ".join((*KERNEL_OPTIONS, f"console={CONSOLES[architecture]}"))
         # fmt: off
         qemu = (
             *QEMU[architecture], "-smp", "1", "-m", "2G",
@@ -174,7 +181,7 @@ class VirtualMachine:
             raise AssertionError(f"{self.name} did not boot: {error}\n{console[-4000:]}") from None
         # A login takes seconds under emulation, so commands share one connection.
         self._ssh_master = self._start(*self._ssh(options=("-M", "-N")))
-        # The state may be `degraded`: on a busy machine, units such as the serial getty time out.
+        # The state may be `degraded`: on a busy machine, units with time limits of their own fail.
         self.try_run("systemctl is-system-running --wait")
 
     def reboot(self) -> None:

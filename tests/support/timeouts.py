@@ -14,5 +14,5 @@ SLOW_TIMEOUT_S = 120.0
 """For hosts that run several daemons, such as Kubernetes nodes."""
 BOOT_TIMEOUT_S = 300.0
 """For hosts that boot systemd or another kernel."""
-EMULATION_TIMEOUT_S = 900.0
+EMULATION_TIMEOUT_S = 1_800.0
 """For whole machines under QEMU without hardware virtualization."""
