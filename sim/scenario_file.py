@@ -174,5 +174,5 @@ def _read_step(value: object, path: str) -> Step:
         raise ScenarioError(f"field '{path}.at_ms': expected a non-negative integer, found {at_ms}")
     kind = ACTIONS.get(name) if isinstance(name, str) else None
     if kind is None:
-        raise ScenarioError(f"field '{path}.do': expected one of {', '.join(ACTIONS)}, found {shown(name)}")
+        raise ScenarioError(f"field '{path}.do': expected one of {', '.join(sorted(ACTIONS))}, found {shown(name)}")
     return Step(at_ms, _read(kind, arguments, path))

@@ -83,6 +83,9 @@ class Invite(HostAction):
         simulation.lock.invitations[name] = issued
         return simulation.operate(host, events.CreateInvitation(name, self.reusable, self.lifetime_ms))
 
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"issue {'reusable ' if self.reusable else ''}invitation {self.invitation}"
+
 
 @dataclass(frozen=True, slots=True)
 class CancelInvitation(HostAction):
