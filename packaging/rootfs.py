@@ -157,7 +157,7 @@ def pack(tree: Path, file: Path) -> None:
 
 
 def try_out(tree: Path, architecture: Architecture) -> None:
-    """Check that the agent's modules and nft can run in a scratch copy of the tree. Raises: CalledProcessError."""
+    """Check that the agent's modules and nft can be loaded in a scratch copy of the tree. Raises: CalledProcessError."""
     enter = ("unshare", "--map-root-user", "--root", str(tree))
     if not architecture.is_native:
         emulator = f"qemu-{architecture.machine}-static"
@@ -168,7 +168,10 @@ def try_out(tree: Path, architecture: Architecture) -> None:
     code = "import " + ", ".join(MODULES)
     environment = {"PATH": "/usr/sbin:/usr/bin", "PYTHONDONTWRITEBYTECODE": "1"}
     subprocess.run((*enter, "/usr/bin/python3", "-P", "-c", code), check=True, env=environment)
-    subprocess.run((*enter, "/usr/sbin/nft", "--version"), check=True, env=environment, stdout=subprocess.DEVNULL)
+    # Even `nft --version` opens a netfilter socket, which QEMU does not emulate.
+    (loader,) = tree.glob("lib/*-linux-gnu/ld-linux*")
+    load_nft = (f"/{loader.relative_to(tree)}", "--list", "/usr/sbin/nft")
+    subprocess.run((*enter, *load_nft), check=True, env=environment, stdout=subprocess.DEVNULL)
 
 
 def _normalised(member: tarfile.TarInfo) -> tarfile.TarInfo:
