@@ -157,7 +157,7 @@ def pack(tree: Path, file: Path) -> None:
 
 
 def try_out(tree: Path, architecture: Architecture) -> None:
-    """Check that the agent's modules and nft can be loaded in a scratch copy of the tree. Raises: CalledProcessError."""
+    """Check that the agent's modules and nft load in a scratch copy of the tree. Raises: CalledProcessError."""
     enter = ("unshare", "--map-root-user", "--root", str(tree))
     if not architecture.is_native:
         emulator = f"qemu-{architecture.machine}-static"
