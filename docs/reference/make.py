@@ -66,7 +66,7 @@ def cli() -> str:
     """Return `cli.md`."""
     from adapters.command.help_texts import GROUPS, PLACEHOLDERS
 
-    lines = ["# Command line", "", "| Group | Commands |", "|---|---|"]
+    lines = ["# The weave command line", "", "| Group | Commands |", "|---|---|"]
     for title, group in GROUPS.items():
         lines.append(f"| {title} | {', '.join(f'[`{verb}`](#weave-{verb})' for verb in group)} |")
     lines += ["", f"Exit status: {EXIT_STATUS}", "", WITHOUT_ROOT, "", "| Variable | Meaning |", "|---|---|"]
