@@ -1,4 +1,4 @@
-"""Tests the summary of `weave doctor`, and its check of the CNI configurations on a Kubernetes node."""
+"""Tests the check of the CNI configurations on a Kubernetes node by `weave doctor`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.doctor.host_checks import check_pod_network
-from adapters.agent.subcommands.doctor import summary
-from core.health.diagnostic import ERROR, OK, WARNING, Finding
+from core.health.diagnostic import ERROR, OK, WARNING
 
 
 @pytest.mark.parametrize(
@@ -28,16 +27,3 @@ def test_cni_config_check_reports_missing_shadowed_and_additional_configs(
     finding = check_pod_network(tmp_path)
     assert finding.verdict == verdict
     assert expected in finding.result
-
-
-def test_summary_lists_errors_first_truncates_warnings_and_counts_passed_checks() -> None:
-    warnings = [Finding(WARNING, "peers", f"h{number}\nis away") for number in range(12)]
-    findings = [
-        Finding(OK, "kernel", "6.1"),
-        *warnings,
-        Finding(ERROR, "disk", "full", "make room"),
-        Finding(OK, "MTU", "1"),
-    ]
-    lines = summary(findings).splitlines()
-    assert lines[:3] == ["wrong  disk: full", "       → make room", "look   peers: h0 is away"]
-    assert lines[12:] == ["look   peers: 2 more; use --json to list all", "2 checks are ok"]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -11,7 +10,6 @@ from aiohttp import web
 
 from adapters.agent.http import listener as limits
 from adapters.agent.http.listener import LARGE_SIZE, HttpListener
-from adapters.agent.http.request_scheduling import REST, Shared
 
 MAX = 20
 Connect = Callable[[str], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
@@ -131,25 +129,6 @@ def test_large_response_gets_503_while_too_many_are_unread(monkeypatch: pytest.M
         assert await reader.readexactly(LARGE_SIZE * 40) == b"x" * LARGE_SIZE * 40
 
     with_listener(scenario)
-
-
-def test_concurrent_requests_share_one_read_and_reads_are_rate_limited() -> None:
-    readings: list[int] = []
-
-    async def read() -> int:
-        readings.append(len(readings))
-        # Simulate the time that the status of a large network takes.
-        time.sleep(0.01)
-        return readings[-1]
-
-    async def run() -> None:
-        shared = Shared(read)
-        assert await asyncio.gather(*[shared.get() for _ in range(100)]) == [0] * 100
-        begin_s = time.monotonic()
-        assert await shared.get() == 1, "a read from before the request is not reused"
-        assert time.monotonic() - begin_s > 0.01 * REST * 0.9
-
-    asyncio.run(run())
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Tests the agent's HTTP API: its listeners, access control, request validation and readiness reporting."""
+"""Tests the agent's HTTP server: its listeners and their access control."""
 
 from __future__ import annotations
 
@@ -11,49 +11,7 @@ import aiohttp
 import pytest
 
 from adapters.agent.http.listener import ControlError
-from core.events import CommandReceived, Connect
-from core.types import RequestId
 from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
-
-
-def test_status_and_readyz_return_503_until_the_agent_is_ready(tmp_path: Path) -> None:
-    async def scenario(backend: FakeBackend, get: Get) -> None:
-        socket_path = str(tmp_path / "control.sock")
-        status, text = await get(socket_path, "GET /status")
-        assert (status, "Service: proxy" in text) == (503, True)
-        assert (await get(socket_path, "GET /holders"))[0] == 200, "the proxy requests this during startup"
-        assert await get(socket_path, "GET /report?format={{.Ready}}") == (200, "false")
-        assert await get(socket_path, "GET /readyz") == (503, "not ready yet\n")
-        await backend.all_have_started()
-        assert await get(socket_path, "GET /readyz") == (200, "ok\n")
-        assert await get(socket_path, "GET /status") == (200, text)
-        assert await get(socket_path, "GET /report?format={{.Ready}}+{{.Proxy.Addresses}}") == (
-            200,
-            "true [unix:///p.sock]",
-        )
-
-    with_server(tmp_path, ("--proxy=true", "-H", "unix:///p.sock"), scenario)
-
-
-def test_claim_of_a_network_broadcast_or_loopback_address_returns_400(tmp_path: Path) -> None:
-    async def scenario(_backend: FakeBackend, get: Get) -> None:
-        socket_path = str(tmp_path / "control.sock")
-        for cidr in ("10.2.1.0/24", "10.2.1.255/24", "127.0.0.1/8"):
-            status, text = await get(socket_path, f"PUT /ip/script/{cidr}")
-            assert (status, text.startswith(f"Unable to claim: {cidr} is ")) == (400, True)
-        for cidr in ("10.2.1.5/24", "10.2.1.0/32", "nonsense/24"):
-            assert await get(socket_path, f"PUT /ip/script/{cidr}") == (204, ""), "the allocator decides"
-
-    assert len(with_server(tmp_path, (), scenario)) == 3
-
-
-def test_delete_name_returns_a_remark_only_if_requested(tmp_path: Path) -> None:
-    async def scenario(_backend: FakeBackend, get: Get) -> None:
-        socket_path = str(tmp_path / "control.sock")
-        assert await get(socket_path, "DELETE /name/web") == (204, "")
-        assert await get(socket_path, "DELETE /name/web?remark=true") == (200, "done")
-
-    with_server(tmp_path, (), scenario)
 
 
 def test_http_addr_unix_socket_serves_the_full_api_with_mode_0600(tmp_path: Path) -> None:
@@ -91,17 +49,6 @@ def test_stale_control_socket_is_replaced(tmp_path: Path) -> None:
         assert (await get(str(tmp_path / "control.sock"), "GET /domain")) == (200, "weave.local.")
 
     with_server(tmp_path, (), scenario)
-
-
-def test_connect_rejects_an_invalid_hostname_and_dials_the_other_peers(tmp_path: Path) -> None:
-    name = "x" * 64
-
-    async def scenario(_backend: FakeBackend, get: Get) -> None:
-        status, text = await get(str(tmp_path / "control.sock"), f"POST /connect?peer={name}&peer=127.0.0.1")
-        assert (status, text) == (400, f'cannot find peer "{name}": not a valid host name\n')
-
-    (event,) = with_server(tmp_path, (), scenario)
-    assert event == CommandReceived(RequestId(1), Connect(("127.0.0.1",), replace=False))
 
 
 @pytest.mark.parametrize("option", ["--http-addr", "--status-addr", "--metrics-addr"])

@@ -14,19 +14,17 @@ from adapters.agent.http.service_text import services_text
 from adapters.agent.part import Entry
 from core.config import SeedMode
 from core.effects import Answer, Ok
-from core.events import Allocate, Claim, Command, CommandReceived, Connect, DialFailed, Prime
+from core.events import Allocate, Claim, Command, CommandReceived, Prime
 from core.facts.keys import endpoint_key, peer_key
 from core.facts.types import EndpointRecord, PeerRecord, put
 from core.health.drop_counters import Counters
-from core.health.problems import Problem
 from core.ipam.address_range import universe_of
 from core.ipam.status import PendingStatus
-from core.mesh.status import OURSELF, ConnectionStatus
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Instant, RequestId, address_of
 from core.version import VERSION
-from core.views.status import Status
 from crdt.fact import Origin
+from tests.unit.adapters.agent.http.sample_hosts import snapshot
 from tests.unit.core.busy_host import BusyHost
 from tests.unit.core.playbook import HIGH, ME, Playbook, config, of
 
@@ -53,16 +51,6 @@ STATUS = f"""\
             TTL: 1
         Entries: 0
 """
-
-
-def snapshot() -> Status:
-    playbook = Playbook()
-    playbook.start()
-    playbook.session(1, HIGH)
-    playbook.happens(CommandReceived(RequestId(1), Connect(("10.0.0.7",), replace=False)))
-    playbook.happens(DialFailed("10.0.0.7", "dial tcp 10.0.0.7: no route to host"))
-    playbook.happens(CommandReceived(RequestId(2), Allocate("c1", "")))
-    return playbook.replica.describe(Instant(playbook.now_ms, 1_700_000_000_000))
 
 
 def test_status_text_matches_the_format_that_scripts_parse() -> None:
@@ -125,38 +113,6 @@ def test_report_has_the_fields_that_templates_reference() -> None:
     assert document["IPAM"]["Entries"][0]["Token"] == "10.32.0.0"
     assert document["DNS"]["Domain"] == "weave.local."
     assert "Proxy" not in document, "disabled components are omitted"
-
-
-def test_metrics_keep_the_names_and_format_of_weave_net() -> None:
-    status = snapshot()
-    lines = Metrics().text(status, Counters()).decode().splitlines()
-    assert 'weave_connections{encryption="",state="established",type="fastdp"} 1' in lines
-    assert 'weave_connections{encryption="yes",state="established",type="fastdp"} 0' in lines
-    others = [line for line in lines if line.startswith("weave_connections") and "established" not in line]
-    assert others == [
-        'weave_connections{encryption="",state="failed",type="unknown"} 1',
-        'weave_connections{encryption="yes",state="failed",type="unknown"} 0',
-    ], "the other states have no series"
-    assert not [line for line in lines if line.endswith(".0")], "scripts compare numbers as text"
-    assert 'weave_ips{state="local-used"} 1' in lines
-    assert "weave_max_ips 256" in lines
-    assert "weave_connection_terminations_total 0" in lines
-    assert "weave_ipam_unreachable_count 0" in lines
-
-
-def test_a_host_without_connections_has_series_for_established_ones_only() -> None:
-    status = snapshot()
-    text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=())), Counters()).decode()
-    lines = [line for line in text.splitlines() if line.startswith("weave_connections")]
-    assert ['state="established"' in line and line.endswith(" 0") for line in lines] == [True] * 6
-
-
-def test_connection_to_self_is_not_counted_as_failed_in_metrics() -> None:
-    status = snapshot()
-    own = ConnectionStatus("10.0.0.5:6783", True, "failed", None, "", f"{OURSELF}, will not retry", (), None)
-    own = replace(own, code=Problem.OWN_ADDRESS)
-    text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=(own,))), Counters()).decode()
-    assert 'state="failed"' not in text
 
 
 def test_encryption_and_trusted_subnets_are_shown() -> None:

@@ -11,7 +11,6 @@ import pytest
 from aiohttp import web
 
 from adapters.agent.kubernetes import node_agent, range_division, watcher
-from adapters.agent.kubernetes.api_objects import pod_of
 from adapters.agent.kubernetes.node_agent import AgentInterface, NodeAgent, UnknownPod
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
@@ -20,9 +19,9 @@ from core.log_level import LogLevel
 from core.policy.parse_network_policy import policy_of
 from core.types import RequestId
 from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.agent.kubernetes.sample_pods import NODE, mirror_annotations, pod_named
 from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer, fixed_response
 
-NODE = "dkk2"
 ALL = [(f"dkk{number}", (f"10.98.0.{number}",)) for number in (1, 2, 3)]
 
 
@@ -230,24 +229,6 @@ def test_only_journalled_pods_are_resolved_while_the_api_server_is_down() -> Non
     with_harness(scenario)
 
 
-def annotations(uid: str) -> dict[str, str]:
-    """Return the annotations of a kubelet's mirror pod, which any other pod can forge."""
-    return {"kubernetes.io/config.hash": uid, "kubernetes.io/config.mirror": uid}
-
-
-def pod_named(namespace: str, name: str, uid: str, *, claims: str = "", app: str = "web") -> dict[str, Any]:
-    metadata = {"namespace": namespace, "name": name, "uid": uid, "resourceVersion": "100001", "labels": {"app": app}}
-    return {"metadata": metadata | ({"annotations": annotations(claims)} if claims else {}), "spec": {"nodeName": NODE}}
-
-
-def test_config_hash_annotation_overrides_the_uid_only_for_mirror_pods() -> None:
-    forged = pod_named("evil", "x", "u-x")
-    forged["metadata"]["annotations"] = {"kubernetes.io/config.hash": "u1"}
-    parsed = pod_of(forged)
-    assert parsed is not None
-    assert parsed.uid == "u-x"
-
-
 def test_pod_that_forges_the_uid_of_another_pod_is_ignored() -> None:
     async def scenario(harness: NodeHarness) -> None:
         async def send_pod_event(kind: str, pod: dict[str, Any]) -> None:
@@ -308,7 +289,7 @@ def test_uid_conflict_between_static_pods_is_resolved_by_the_cni_request() -> No
 def test_static_pod_is_published_under_its_kubelet_uid() -> None:
     """While the API server is down, the journal is the only source of the pod's labels."""
     metadata = {"namespace": "default", "name": "web-n2", "uid": "u-of-the-server", "resourceVersion": "100001"}
-    metadata |= {"labels": {"app": "web"}, "annotations": annotations("u-of-kubelet")}
+    metadata |= {"labels": {"app": "web"}, "annotations": mirror_annotations("u-of-kubelet")}
 
     async def scenario(harness: NodeHarness) -> None:
         pod = {"metadata": metadata, "spec": {"nodeName": NODE}}

@@ -5,46 +5,13 @@ Temporary directories stand in for the node's file system and processes.
 
 from __future__ import annotations
 
-import asyncio
 import json
-import os
 from pathlib import Path
 
 import pytest
 
-from adapters.agent.kubernetes import container_runtime, node_plugins
-from adapters.agent.kubernetes.node_plugins import NodePlugins
 from adapters.agent.runtimes.cni import install
-
-SHIM = "shim\0-address\0/run/containerd/containerd.sock"
-CONFIG = "etc/containerd/config.toml"
-CNI = '[plugins."io.containerd.grpc.v1.cri".cni]\n'
-
-
-def write(directory: Path, files: dict[str, str]) -> None:
-    for name, text in files.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(text)
-
-
-@pytest.fixture
-def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return the root directory of a fake node that runs containerd."""
-    node_root = tmp_path / "1/root"
-    (node_root / "usr").mkdir(parents=True)
-    write(tmp_path, {"00/comm": "containerd\n", "00/cmdline": "", "00/ns/net": "", f"{os.getppid()}/cmdline": SHIM})
-    (tmp_path / "self").symlink_to("00")
-    monkeypatch.setattr(container_runtime, "PROCESSES", tmp_path)
-    monkeypatch.setattr(node_plugins, "HOST", str(node_root))
-    monkeypatch.setattr(install, "NETWORKS", str(node_root / "etc/cni/net.d"))
-    return node_root
-
-
-def alarm(root: Path, *with_host_port: str) -> str:
-    env = {"WEAVE_CNI_PLUGIN_DIR": str(root / "opt/cni/bin"), "WEAVE_RUNTIME_DIR": str(root / "run")}
-    plugins = NodePlugins(env, lambda: with_host_port)
-    asyncio.run(plugins.offer())
-    return plugins.alarm()
+from tests.unit.adapters.agent.kubernetes.fake_node import CNI, CONFIG, alarm, write
 
 
 def test_install_creates_no_directories_under_usr(root: Path) -> None:
@@ -67,29 +34,6 @@ def test_plugin_or_config_that_the_runtime_cannot_find_raises_an_alarm(
 ) -> None:
     write(root, files)
     assert message in alarm(root)
-
-
-@pytest.mark.parametrize("text", [f'grpc.address = "/run/other.sock"\n{CNI}bin_dir = "/srv"', "[", "plugins = 5"])
-def test_unrelated_or_invalid_containerd_config_raises_no_alarm(root: Path, text: str) -> None:
-    write(root, {CONFIG: text})
-    assert alarm(root) == ""
-
-
-def test_the_socket_of_containerd_is_found_in_version_4_of_its_configuration(root: Path, tmp_path: Path) -> None:
-    grpc = "version = 4\n[plugins.'io.containerd.server.v1.grpc']\naddress = '/run/k3s/containerd.sock'\n"
-    write(root, {CONFIG: f"{grpc}[plugins.'io.containerd.cri.v1.runtime'.cni]\nbin_dirs = ['/srv']"})
-    assert alarm(root) == "", "the agent's pod belongs to another containerd"
-    write(tmp_path, {f"{os.getppid()}/cmdline": "shim\0-address\0/run/k3s/containerd.sock"})
-    assert "looks for plugins in /srv," in alarm(root)
-
-
-def test_cri_o_plugin_directory_is_used_and_a_portmap_symlink_is_followed(root: Path, tmp_path: Path) -> None:
-    write(tmp_path, {"00/comm": "crio\n", f"{os.getppid()}/cmdline": "conmon"})
-    write(root, {"etc/crio/crio.conf.d/a": 'crio.network.plugin_dirs = ["/usr/libexec/cni"]', "srv/all": ""})
-    (root / "usr/libexec/cni").mkdir(parents=True)
-    assert "hostPort of shop/web does nothing" in alarm(root, "shop/web")
-    (root / "usr/libexec/cni/portmap").symlink_to("/srv/all")
-    assert alarm(root, "shop/web") == ""
 
 
 def chain(root: Path, versions: list[str], **changes: object) -> Path:

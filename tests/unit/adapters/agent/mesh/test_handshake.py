@@ -7,13 +7,10 @@ from dataclasses import dataclass
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from spake2 import SPAKE2_A, SPAKE2_B
 
 from adapters.agent.mesh import handshake as module
 from adapters.agent.mesh.ed25519 import PARAMETERS, is_element
 from adapters.agent.mesh.handshake import (
-    ACCEPTOR,
-    DIALLER,
     HAS_PASSWORD,
     NOT_ACCEPTED,
     ONLY_LOCAL_PASSWORD,
@@ -254,17 +251,6 @@ def test_shares_for_the_same_password_are_distinct_valid_points() -> None:
     shares = [Handshake(is_dialler=True, key=KEY).begin()[PREAMBLE_SIZE:] for _ in range(20)]
     assert len(dict.fromkeys(shares)) == 20
     assert all(is_element(share) for share in shares)
-
-
-def test_fast_group_arithmetic_interoperates_with_the_spake2_package() -> None:
-    fast = SPAKE2_A(KEY, idA=DIALLER, idB=ACCEPTOR, params=PARAMETERS)
-    plain = SPAKE2_B(KEY, idA=DIALLER, idB=ACCEPTOR)
-    share_a, share_b = fast.start(), plain.start()
-    assert fast.finish(share_b) == plain.finish(share_a)
-    backwards = SPAKE2_A(KEY, idA=DIALLER, idB=ACCEPTOR)
-    fast = SPAKE2_B(KEY, idA=DIALLER, idB=ACCEPTOR, params=PARAMETERS)
-    share_a, share_b = backwards.start(), fast.start()
-    assert backwards.finish(share_b) == fast.finish(share_a)
 
 
 def test_secrets_do_not_appear_in_repr_or_str() -> None:

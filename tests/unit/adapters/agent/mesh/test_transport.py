@@ -14,7 +14,6 @@ import pytest
 from adapters.agent.mesh import transport as module
 from adapters.agent.mesh.framing import packed
 from adapters.agent.mesh.transport import Transport, TransportError
-from adapters.shared.peer_address import parse_target
 from core.events import DialFailed, LinkDown, LinkUp, ProtocolViolated, Received
 from core.protocol.messages import Deltas, Have, Heartbeat, Message
 from core.protocol.wire import FRAME_SIZE_MAX, encode
@@ -264,12 +263,6 @@ def test_listen_and_dial_use_ipv4_if_the_kernel_has_no_ipv6(monkeypatch: pytest.
             assert failed.reason == "dial tcp [::1]:9: address family not supported by protocol"
 
     run(test)
-
-
-def test_target_port_defaults_to_6783_or_the_local_port() -> None:
-    assert parse_target("host") == ("host", 6783)
-    assert parse_target("host", 7000) == ("host", 7000), "the default port is our own"
-    assert parse_target("10.0.0.1:99") == ("10.0.0.1", 99)
 
 
 def test_port_in_use_error_includes_advice() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import random
 import sqlite3
 from collections.abc import Callable
@@ -11,60 +10,15 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.storage import history as history_module
-from adapters.agent.storage.history import History
-from adapters.agent.storage.history_reader import HistoryError, learnt, past, timeline
+from adapters.agent.storage.history_reader import HistoryError, past
 from adapters.agent.storage.journal import Journal
 from adapters.agent.storage.sqlite_tables import STRICT_SINCE, with_strict
 from core.effects import Persist
 from core.types import Instant, Ticket
-from crdt.fact import Change, Delta, Origin
+from crdt.fact import Change, Origin
 from crdt.store import Store
+from tests.unit.adapters.agent.storage.histories import MIB, OTHER, Host
 from tests.unit.adapters.agent.storage.journals import ME
-
-OTHER = Origin("7e:00:00:00:00:02", 5)
-MIB = 1024 * 1024
-
-
-class Host:
-    """A store whose every change is committed to a history, at times that the test chooses."""
-
-    def __init__(self, path: Path, size_max: int = MIB) -> None:
-        self.path = path
-        self.size_max = size_max
-        self.store = Store()
-        self.last = 0
-        self.history = self.open(0)
-
-    def streams(self) -> list[Delta]:
-        return [self.store.delta_for(origin, 0) for origin in self.store.origins()]
-
-    def open(self, at_ms: int) -> History:
-        self.history = History(self.path, self.streams, size_max=self.size_max)
-        heads = {delta.origin: (delta.head.seq, delta.head.fingerprint) for delta in self.streams()}
-        self.history.begin(heads, at_ms)
-        return self.history
-
-    def restart(self, at_ms: int) -> None:
-        self.history.close()
-        self.open(at_ms)
-
-    def write_fact(self, at_ms: int, key: str, body: bytes | None = b"body", origin: Origin = OTHER) -> None:
-        self.commit(at_ms, self.store.write(origin, [Change(key, "kind.1", body)]))
-
-    def commit(self, at_ms: int, *deltas: Delta, dropped: tuple[Origin, ...] = ()) -> None:
-        self.last += 1
-        self.history.append([(at_ms, Persist(Ticket(self.last), deltas, dropped, sync=True))])
-
-    def at(self, at_ms: int) -> Store:
-        store = Store()
-        for delta in past(self.path, at_ms).streams:
-            store.join(delta)
-        return store
-
-
-@pytest.fixture
-def host(tmp_path: Path) -> Host:
-    return Host(tmp_path / "history.db")
 
 
 def test_history_reproduces_the_store_at_any_past_time(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -111,26 +65,6 @@ def test_stream_dropped_and_received_again_in_one_batch_is_kept(host: Host) -> N
     assert host.at(30) == host.store
     with sqlite3.connect(host.path) as database:
         assert database.execute("SELECT count(*) FROM segments").fetchone()[0] == 1
-
-
-def test_query_before_the_first_entry_or_without_a_file_fails(host: Host) -> None:
-    host.restart(5)
-    host.write_fact(10, "a")
-    with pytest.raises(HistoryError, match="begins at 1970-01-01 00:00:00"):
-        past(host.path, -1)
-    with pytest.raises(HistoryError, match="there is no history"):
-        past(host.path.with_name("none.db"), 1)
-
-
-def test_backward_clock_step_is_flagged_in_the_result(host: Host) -> None:
-    host.write_fact(1_000, "a")
-    host.write_fact(2_000, "b")
-    host.write_fact(1_500, "c")
-    result = past(host.path, 1_600)
-    assert (result.entry_ms, result.is_stepped) == (1_500, True)
-    assert host.at(1_600) == host.store
-    result = past(host.path, 1_200)
-    assert (result.entry_ms, result.is_stepped) == (1_000, False)
 
 
 def test_journal_restored_from_a_backup_is_reported_as_a_gap(host: Host) -> None:
@@ -207,14 +141,6 @@ def test_corrupt_or_foreign_history_file_is_recreated(host: Host, corrupt: Calla
         past(host.path, 19)
 
 
-def test_modified_entry_is_detected_as_damage(host: Host) -> None:
-    host.write_fact(10, "a", b"harmless")
-    host.history.close()
-    host.path.write_bytes(host.path.read_bytes().replace(b"harmless", b"harmful!"))
-    with pytest.raises(HistoryError, match="damaged"):
-        past(host.path, 10)
-
-
 def test_full_disk_leaves_a_gap_and_recording_resumes(host: Host) -> None:
     host.write_fact(10, "a")
     before = host.store.copy()
@@ -232,21 +158,6 @@ def test_full_disk_leaves_a_gap_and_recording_resumes(host: Host) -> None:
     assert host.at(29) == before
     assert "full" in past(host.path, 29).gap
     assert host.at(30) == host.store
-
-
-def test_key_search_returns_every_past_version_exactly_once(host: Host) -> None:
-    host.write_fact(10, "ip/c1/a200001", b"1")
-    host.restart(15)
-    host.write_fact(20, "ip/c1/a200001", None)
-    host.write_fact(30, "ip/c2/a200001", b"2")
-    host.write_fact(40, "ip/c2/a200002", b"3")
-    versions = learnt(host.path, ["/a200001"])
-    assert [(version.at_ms, version.fact.key, version.fact.body) for version in versions] == [
-        (10, "ip/c1/a200001", b"1"),
-        (20, "ip/c1/a200001", None),
-        (30, "ip/c2/a200001", b"2"),
-    ]
-    assert len(learnt(host.path, ["/a200001"], until=versions[1].number)) == 2
 
 
 def test_journal_commits_are_also_written_to_the_history(tmp_path: Path) -> None:
@@ -270,30 +181,6 @@ def test_unwritable_history_is_reported_without_failing_the_journal(tmp_path: Pa
     journal, _ = Journal.open(tmp_path / "journal.db", ME, post=lambda report: report(), history_size_max=MIB)
     assert journal.history_error.startswith("cannot write the history: ")
     journal.close()
-
-
-@pytest.mark.parametrize("seed", range(8))
-def test_random_bit_flips_raise_only_history_errors(host: Host, seed: int) -> None:
-    rng = random.Random(seed)
-    for number in range(1, 40):
-        host.write_fact(number * 10, f"key-{number % 9}", b"body" * number)
-    host.history.close()
-    intact = host.path.read_bytes()
-    for _ in range(40):
-        content = bytearray(intact)
-        for _ in range(rng.choice((1, 2, 20))):
-            content[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
-        host.path.write_bytes(content)
-        for query in (
-            lambda: past(host.path, 300),
-            lambda: learnt(host.path, ["key"]),
-            lambda: timeline(host.path, 9, 9),
-        ):
-            with contextlib.suppress(HistoryError):
-                query()
-        host.restart(500)
-        host.write_fact(510, "after")
-        host.history.close()
 
 
 def test_a_history_of_strict_tables_is_read_and_continued(tmp_path: Path) -> None:

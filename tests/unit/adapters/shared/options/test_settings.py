@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import socket
 from pathlib import Path
 
 import pytest
 
-from adapters.shared.options.docker_plugin import PluginOptions
-from adapters.shared.options.recording import RecordingOptions
 from adapters.shared.options.settings import parse
-from adapters.shared.options.values import SettingsError, listen_address, peer_name, seed_mode
+from adapters.shared.options.values import SettingsError
 from adapters.shared.peer_name import derived_peer_name
 from core.config import TARGETS_MAX, SeedMode
 from core.ipam.address_range import universe_of
@@ -36,14 +33,6 @@ def test_command_line_options_override_environment_variables() -> None:
     assert parse(NAME, env).config.port == 7000
     settings = parse((*NAME, "--port", "8000", "--mtu", "1450", "--http-addr", ""), env)
     assert (settings.config.port, settings.config.mtu, settings.http) == (8000, 1450, "")
-
-
-def test_recording_is_off_unless_enabled_by_option_or_environment() -> None:
-    assert parse(NAME, {"WEAVE_RECORD": ""}).of(RecordingOptions) is None
-    by_env = parse(NAME, {"WEAVE_RECORD": "/a"}).of(RecordingOptions)
-    assert by_env == RecordingOptions(Path("/a"), 64 * 1024 * 1024)
-    by_option = parse((*NAME, "--record", "/b", "--record-limit", "2"), {"WEAVE_RECORD": "/a"})
-    assert by_option.of(RecordingOptions) == RecordingOptions(Path("/b"), 2 * 1024 * 1024)
 
 
 def test_history_size_defaults_to_64_mib_and_accepts_zero_but_not_negatives() -> None:
@@ -145,20 +134,6 @@ def test_trusted_subnets_are_masked_and_deduplicated() -> None:
     assert parse(args, {}).config.trusted == ("10.0.0.0/8", "192.168.0.0/24", "fd00:1::/48")
 
 
-def test_peer_names_are_parsed_as_full_or_abbreviated_mac_addresses() -> None:
-    assert peer_name("7E:21:4a:70:2f:5") == "7e:21:4a:70:2f:05"
-    assert peer_name("::1") == "00:00:00:00:00:01"
-    assert peer_name("2::1:2") == "02:00:00:00:01:02"
-    for text in ("", "1", "1:2:3:4:5:6:7", "g::1", "::123"):
-        with pytest.raises(SettingsError):
-            peer_name(text)
-
-
-def test_ipalloc_init_parses_a_seed_list_and_a_consensus_count() -> None:
-    assert seed_mode("seed=::1,::2") == SeedMode("seed", (peer_name("::1"), peer_name("::2")))
-    assert seed_mode("consensus=3") == SeedMode("consensus", (), 3)
-
-
 def test_derived_peer_name_is_a_stable_locally_administered_unicast_mac(tmp_path: Path) -> None:
     name = derived_peer_name(tmp_path)
     assert name == derived_peer_name(tmp_path)
@@ -171,60 +146,3 @@ def test_dual_stack_ipalloc_range_may_list_ipv6_first() -> None:
     config = parse((*NAME, *args), {}).config
     assert str(config.universe) == "10.32.0.0/12,fd00:10:32::/64"
     assert [str(subnet) for subnet in config.subnets] == ["10.32.5.0/24", "fd00:10:32::/64"]
-
-
-def test_dns_options_accept_weave_nets_syntax_and_have_its_defaults() -> None:
-    settings = parse(NAME, {})
-    server = settings.dns_server
-    assert (settings.config.dns, settings.config.domain, settings.config.dns_ttl_s) == (True, "weave.local.", 1)
-    assert (server.host, server.port, server.timeout_ms, server.resolv_conf) == ("", 53, 5_000, "/etc/resolv.conf")
-    args = ("--dns-domain", "Foo.bar", "--dns-ttl", "30", "--dns-listen-address", "10.1.2.3:5300")
-    settings = parse((*NAME, *args, "--dns-fallback-timeout", "1.5s", "--resolv-conf", "/r"), {})
-    server = settings.dns_server
-    assert (settings.config.domain, settings.config.dns_ttl_s) == ("foo.bar.", 30)
-    assert (server.domain, server.ttl_s) == ("foo.bar.", 30)
-    assert (server.host, server.port, server.timeout_ms, server.resolv_conf) == ("10.1.2.3", 5300, 1_500, "/r")
-    assert not parse((*NAME, "--no-dns"), {}).config.dns
-
-
-@pytest.mark.parametrize(
-    ("text", "expected"),
-    [("10.0.0.1", ("10.0.0.1", 53)), ("fd00::1", ("fd00::1", 53)), ("[fd00::1]:5", ("fd00::1", 5))],
-)
-def test_dns_listen_address_may_be_ipv4_or_ipv6_with_an_optional_port(text: str, expected: tuple[str, int]) -> None:
-    assert listen_address(text) == expected
-
-
-@pytest.mark.parametrize(
-    "args",
-    [
-        ("--dns-domain", "a..b"),
-        ("--dns-domain", "x." * 100),
-        ("--dns-ttl", "-1"),
-        ("--dns-listen-address", "host:53"),
-        ("--dns-listen-address", "10.0.0.1:0"),
-        ("--dns-fallback-timeout", "5"),
-        ("--dns-fallback-timeout", "0s"),
-        ("--dns-fallback-timeout", "999999m"),
-    ],
-)
-def test_invalid_dns_option_is_rejected_by_name(args: tuple[str, str]) -> None:
-    with pytest.raises(SettingsError, match=args[0]):
-        parse((*NAME, *args), {})
-
-
-def test_plugin_uses_the_docker_unix_socket_even_if_docker_host_is_tcp(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    docker_host = f"unix://{tmp_path}/docker.sock"
-    monkeypatch.setattr("adapters.shared.options.docker_plugin.DOCKER_ADDRESS", docker_host)
-    env = {"DOCKER_HOST": "tcp://127.0.0.1:2375"}
-    assert parse(NAME, env).of(PluginOptions) is None
-    with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(f"{tmp_path}/docker.sock")
-        settings = parse(NAME, env)
-    plugin = settings.of(PluginOptions)
-    assert plugin is not None
-    assert settings.proxy is not None
-    assert (plugin.docker, settings.proxy.docker) == (docker_host, env["DOCKER_HOST"])
-    assert settings.proxy.listen == ("tcp://127.0.0.1:12375",)

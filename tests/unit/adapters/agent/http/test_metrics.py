@@ -1,0 +1,43 @@
+"""Tests the names and the format of the Prometheus metrics, on which dashboards depend."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from adapters.agent.http.metrics import Metrics
+from core.health.drop_counters import Counters
+from core.health.problems import Problem
+from core.mesh.status import OURSELF, ConnectionStatus
+from tests.unit.adapters.agent.http.sample_hosts import snapshot
+
+
+def test_metrics_keep_the_names_and_format_of_weave_net() -> None:
+    status = snapshot()
+    lines = Metrics().text(status, Counters()).decode().splitlines()
+    assert 'weave_connections{encryption="",state="established",type="fastdp"} 1' in lines
+    assert 'weave_connections{encryption="yes",state="established",type="fastdp"} 0' in lines
+    others = [line for line in lines if line.startswith("weave_connections") and "established" not in line]
+    assert others == [
+        'weave_connections{encryption="",state="failed",type="unknown"} 1',
+        'weave_connections{encryption="yes",state="failed",type="unknown"} 0',
+    ], "the other states have no series"
+    assert not [line for line in lines if line.endswith(".0")], "scripts compare numbers as text"
+    assert 'weave_ips{state="local-used"} 1' in lines
+    assert "weave_max_ips 256" in lines
+    assert "weave_connection_terminations_total 0" in lines
+    assert "weave_ipam_unreachable_count 0" in lines
+
+
+def test_a_host_without_connections_has_series_for_established_ones_only() -> None:
+    status = snapshot()
+    text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=())), Counters()).decode()
+    lines = [line for line in text.splitlines() if line.startswith("weave_connections")]
+    assert ['state="established"' in line and line.endswith(" 0") for line in lines] == [True] * 6
+
+
+def test_connection_to_self_is_not_counted_as_failed_in_metrics() -> None:
+    status = snapshot()
+    own = ConnectionStatus("10.0.0.5:6783", True, "failed", None, "", f"{OURSELF}, will not retry", (), None)
+    own = replace(own, code=Problem.OWN_ADDRESS)
+    text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=(own,))), Counters()).decode()
+    assert 'state="failed"' not in text

@@ -1,0 +1,30 @@
+"""Tests the parsers of the values of launch options."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.shared.options.values import SettingsError, listen_address, peer_name, seed_mode
+from core.config import SeedMode
+
+
+def test_peer_names_are_parsed_as_full_or_abbreviated_mac_addresses() -> None:
+    assert peer_name("7E:21:4a:70:2f:5") == "7e:21:4a:70:2f:05"
+    assert peer_name("::1") == "00:00:00:00:00:01"
+    assert peer_name("2::1:2") == "02:00:00:00:01:02"
+    for text in ("", "1", "1:2:3:4:5:6:7", "g::1", "::123"):
+        with pytest.raises(SettingsError):
+            peer_name(text)
+
+
+def test_ipalloc_init_parses_a_seed_list_and_a_consensus_count() -> None:
+    assert seed_mode("seed=::1,::2") == SeedMode("seed", (peer_name("::1"), peer_name("::2")))
+    assert seed_mode("consensus=3") == SeedMode("consensus", (), 3)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [("10.0.0.1", ("10.0.0.1", 53)), ("fd00::1", ("fd00::1", 53)), ("[fd00::1]:5", ("fd00::1", 5))],
+)
+def test_dns_listen_address_may_be_ipv4_or_ipv6_with_an_optional_port(text: str, expected: tuple[str, int]) -> None:
+    assert listen_address(text) == expected
