@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from core.events import Allocate, CommandReceived, Connect, DialFailed
+from typing import Any
+
+from core.events import Allocate, AttachRequested, CommandReceived, Connect, DialFailed
 from core.types import Instant, RequestId
 from core.views.status import Status
+from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import HIGH, Playbook, config
 
 SMALL_ROUTES = ("/version", "/peers", "/waiting", "/alarms")
@@ -25,3 +28,19 @@ def waiting_for_a_quorum() -> Playbook:
     playbook.start()
     playbook.happens(CommandReceived(RequestId(1), Allocate("web", "")))
     return playbook
+
+
+def host_with_web(netns: str = "/run/netns/web") -> Driven:
+    """Return a host with the container `web`, whose interface `ethwe` has 10.32.0.7/24."""
+    host = Driven(config(datapath=True))
+    attach(host, "web", "ethwe", "10.32.0.7/24", netns=netns, names=("web.weave.local.",))
+    return host
+
+
+def attach(host: Driven, container: str, ifname: str, cidr: str, *, netns: str = "", **fields: Any) -> None:
+    """Attach an interface; `fields` are further ones of `AttachRequested`."""
+    path = netns or f"/run/netns/{container}"
+    reply = host.send_request(
+        lambda request: AttachRequested(request, container, ifname, path, (cidr,), False, **fields)
+    )
+    assert reply.split() == [cidr], reply

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import sys
+import threading
 import time
 
-from adapters.agent.http.request_scheduling import REST, Shared
+import pytest
+
+from adapters.agent.http.request_scheduling import REST, BackgroundWork, Busy, Shared
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
 def test_concurrent_requests_share_one_read_and_reads_are_rate_limited() -> None:
@@ -25,3 +31,39 @@ def test_concurrent_requests_share_one_read_and_reads_are_rate_limited() -> None
         assert time.monotonic() - begin_s > 0.01 * REST * 0.9
 
     asyncio.run(run())
+
+
+def test_cancelled_caller_does_not_cancel_the_computation_of_the_others() -> None:
+    async def test() -> None:
+        has_begun, may_finish = asyncio.Event(), asyncio.Event()
+
+        async def read() -> str:
+            has_begun.set()
+            await may_finish.wait()
+            return "status"
+
+        shared = Shared(read)
+        first, second = (asyncio.create_task(shared.get()) for _ in range(2))
+        await has_begun.wait()
+        first.cancel()
+        may_finish.set()
+        assert await second == "status"
+
+    asyncio.run(test())
+
+
+def test_full_queue_refuses_work_until_a_job_has_finished() -> None:
+    async def test() -> None:
+        may_finish = threading.Event()
+        with contextlib.closing(BackgroundWork("test", waiting_max=1)) as worker:
+            first = asyncio.create_task(worker.run(lambda: may_finish.wait(UNIT_TIMEOUT_S)))
+            await asyncio.sleep(0)
+            with pytest.raises(Busy, match="limit 1"):
+                await worker.run(int)
+            may_finish.set()
+            await first
+            assert await worker.run(sys.getswitchinterval) < interval_s
+
+    interval_s = sys.getswitchinterval()
+    asyncio.run(test())
+    assert sys.getswitchinterval() == interval_s, "the interval is short only during background work"

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 import pytest
 
 from adapters.agent.__main__ import main
+from adapters.agent.lifecycle import startup
+from adapters.agent.lifecycle.startup import Start
+from adapters.shared.agent_process import EXIT_RUNNING, running_pid, write_pid
+from adapters.shared.options.settings import Settings
+from tests.unit.adapters.agent.host_settings import host_settings
 
 
 def test_agent_validates_options_before_checking_for_root(
@@ -17,3 +23,32 @@ def test_agent_validates_options_before_checking_for_root(
     assert "no-such-option" in capsys.readouterr().err
     assert main(["agent"]) == 1
     assert capsys.readouterr() == ("", "weave must be run as 'root' when run locally\n")
+
+
+@pytest.fixture
+def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
+    """The settings with which `weave agent` starts, whatever its arguments."""
+    start = Start(host_settings(tmp_path))
+    monkeypatch.setattr(startup, "resolve", lambda *_, **__: start)
+    monkeypatch.setattr("adapters.agent.subcommands.agent.protect_files", lambda: None)
+    return start.settings
+
+
+def test_second_agent_exits_with_its_own_status_and_leaves_the_pid_file(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("adapters.agent.main.run", lambda *_: pytest.fail("a second agent has started"))
+    write_pid(settings.runtime)
+    assert (main(["agent"]), running_pid(settings.runtime)) == (EXIT_RUNNING, os.getpid())
+
+
+def test_pid_file_exists_while_the_agent_runs_and_is_removed_after_a_crash(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def crash(*_: object) -> int:
+        raise RuntimeError(f"running as {running_pid(settings.runtime)}")
+
+    monkeypatch.setattr("adapters.agent.main.run", crash)
+    with pytest.raises(RuntimeError, match=f"running as {os.getpid()}"):
+        main(["agent"])
+    assert running_pid(settings.runtime) is None

@@ -1,0 +1,46 @@
+"""Tests what `weave doctor` reports about containers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from adapters.agent.doctor.container_checks import container_findings
+from tests.unit.adapters.docker_proxy.proxy_options import OPTIONS
+from tests.unit.adapters.shared.canned_server import canned_server
+
+
+def results(directory: Path, agent: Mapping[str, object], docker: Mapping[str, object]) -> list[str]:
+    control, daemon = directory / "control.sock", directory / "docker.sock"
+    with canned_server(control, agent), canned_server(daemon, docker):
+        return [finding.result for finding in container_findings(control, replace(OPTIONS, docker=f"unix://{daemon}"))]
+
+
+def test_name_of_several_compose_projects_is_reported(tmp_path: Path) -> None:
+    agent = {"/shared-names": {"db.weave.local.": ["blog", "shop"]}, "/ps": ""}
+    assert results(tmp_path, agent, {"/containers/json": []}) == [
+        "db.weave.local resolves to containers of several Compose projects: blog, shop"
+    ]
+
+
+def test_only_containers_that_are_unintentionally_unattached_are_reported(tmp_path: Path) -> None:
+    modes = {"attached": "bridge", "forgotten": "bridge", "monitor": "host"}
+    docker: dict[str, object] = {"/containers/json": [{"Id": name} for name in (*modes, "removed")]}
+    for name, mode in modes.items():
+        docker[f"/containers/{name}/json"] = {
+            "Id": name,
+            "Name": name,
+            "State": {"Pid": 1},
+            "HostConfig": {"NetworkMode": mode},
+        }
+    (result,) = results(tmp_path, {"/ps": "attached 02:00:00:00:00:01 10.32.0.7/12\n"}, docker)
+    assert result.startswith("forgotten is not on the network")
+
+
+@pytest.mark.parametrize("response", [500, "not JSON"])
+def test_failure_of_docker_is_a_finding_and_not_an_exception(tmp_path: Path, response: object) -> None:
+    (result,) = results(tmp_path, {"/ps": ""}, {"/containers/json": response})
+    assert result.startswith("cannot list the containers of Docker")

@@ -1,0 +1,35 @@
+"""Tests the routes for network policies and for the labels that they select."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from core.events import PolicySet, SetWorkload
+from core.policy.registry import POLICIES_MAX
+from tests.unit.adapters.agent.http.route_requests import send
+from tests.unit.adapters.agent.http.sample_hosts import host_with_web
+from tests.unit.adapters.agent.http.served import FakeBackend
+
+
+def test_labels_are_published_only_for_attached_containers(tmp_path: Path) -> None:
+    form = [("container", "gone"), ("container", "web"), ("workload", "api"), ("namespace", "shop"), ("label", "a=b")]
+    outcome = send(tmp_path, "POST /labels", form, playbook=host_with_web().book)
+    assert outcome == (204, "", [SetWorkload("web", "shop", "api", "web", ("a=b",))])
+
+
+def test_policies_up_to_the_limit_are_applied_together_and_more_are_refused(tmp_path: Path) -> None:
+    form = [("author", "anna"), *[("document", "{}")] * POLICIES_MAX]
+    assert send(tmp_path, "POST /policies", form) == (204, "", [PolicySet(("{}",) * POLICIES_MAX, "anna")])
+    status, text, sent = send(tmp_path, "POST /policies", [*form, ("document", "{}")])
+    assert (status, f"limit of {POLICIES_MAX} policies" in text, sent) == (413, True, [])
+
+
+def test_drops_that_cannot_be_read_return_503(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_backend: FakeBackend) -> None:
+        raise OSError("no such map")
+
+    monkeypatch.setattr(FakeBackend, "policy_drops", fail, raising=False)
+    expected = "cannot read the dropped packets from the kernel: no such map\n"
+    assert send(tmp_path, "GET /policies/drops") == (503, expected, [])

@@ -1,0 +1,43 @@
+"""Tests the table of `weave service ls`."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+from adapters.agent.http.service_text import services_json, services_text
+from core.services.status import EndpointStatus, ServiceStatus
+from core.types import address_of
+from tests.unit.adapters.agent.http.sample_hosts import snapshot
+from tests.unit.core.playbook import HIGH, LOW, ME
+
+ENDPOINTS = (
+    EndpointStatus(address_of("10.32.0.7"), 80, ME, ""),
+    EndpointStatus(address_of("fd00::8"), 80, LOW, "refused"),
+)
+WEB = ServiceStatus("web", "export", "tcp", 80, (ME,), (f"{'e3' * 32}:80",), "tcp", ENDPOINTS, "", 7)
+DNS = ServiceStatus("dns", "import", "udp", 53, (), ("ns:53",), "none", (), "cannot resolve ns", 7)
+
+
+def test_endpoints_and_problems_follow_their_service() -> None:
+    assert services_text(replace(snapshot(), services=(DNS, WEB))).splitlines() == [
+        "NAME  KIND    PORT    HOSTS  TARGETS",
+        "dns   import  53/udp  all    ns:53",
+        "  ! cannot resolve ns",
+        "web   export  80/tcp  me     e3e3e3e3e3e3:80",
+        "  10.32.0.7:80 at me: healthy",
+        f"  [fd00::8]:80 at {LOW}: refused",
+    ]
+
+
+def test_name_selects_one_service_and_an_empty_table_has_no_heading() -> None:
+    status = replace(snapshot(), services=(DNS, WEB))
+    assert [service["Name"] for service in json.loads(services_json(status, "dns"))] == ["dns"]
+    assert services_text(status, "mail") == ""
+
+
+def test_host_is_shown_by_its_peer_name_if_its_nickname_is_ambiguous() -> None:
+    status = snapshot()
+    me = status.mesh.peers[0]
+    status = replace(status, services=(WEB,), mesh=replace(status.mesh, peers=(me, replace(me, peer=HIGH))))
+    assert f"10.32.0.7:80 at {ME}: healthy" in services_text(status)

@@ -1,0 +1,62 @@
+"""Tests what an agent saves at its start, and its warning about a lost password."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from adapters.agent.lifecycle.configuration import PASSWORD_LOST, Configuration
+from adapters.agent.lifecycle.startup import Start
+from adapters.shared import saved_config
+from adapters.shared.saved_config import Encryption
+from tests.unit.adapters.agent.host_settings import host_settings
+from tests.unit.adapters.agent.loop_harness import run
+from tests.unit.adapters.agent.running_parts import running
+
+KEY = b"k" * 32
+
+
+def start(directory: Path, *, is_in_sync: Callable[[], bool] = lambda: True, **fields: Any) -> Configuration:
+    return Configuration(
+        Start(host_settings(directory), saved=saved_config.load(directory), **fields), is_in_sync, print
+    )
+
+
+@pytest.fixture(autouse=True)
+def own_runtime_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the agent from recording its data directory in this host's `/var/lib/weave`."""
+    monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
+
+
+@pytest.mark.parametrize("saves_key", [False, True])
+def test_encryption_is_recorded_but_a_supplied_key_is_not(tmp_path: Path, saves_key: bool) -> None:
+    asyncio.run(start(tmp_path, key=KEY, saves_key=saves_key).run())
+    saved = saved_config.load(tmp_path)
+    assert (saved.encryption, saved.key) == (Encryption.EXPECTED, KEY if saves_key else None)
+
+
+def test_lost_password_raises_an_alarm_until_a_second_launch_confirms_it(tmp_path: Path) -> None:
+    asyncio.run(start(tmp_path, key=KEY).run())
+    for is_new_launch, alarm in ((True, PASSWORD_LOST), (False, PASSWORD_LOST), (True, "")):
+        part = start(tmp_path, is_new_launch=is_new_launch)
+        asyncio.run(part.run())
+        assert part.alarm() == alarm
+
+
+@pytest.mark.parametrize("is_in_sync", [False, True])
+def test_peers_of_the_launch_count_as_new_until_the_journal_has_them(tmp_path: Path, is_in_sync: bool) -> None:
+    async def test() -> None:
+        state = SimpleNamespace(is_in_sync=False)
+        part = start(tmp_path, is_in_sync=lambda: state.is_in_sync)
+        async with running(part):
+            assert saved_config.load(tmp_path).has_new_peers
+        state.is_in_sync = is_in_sync
+        await part.close()
+
+    run(test)
+    assert saved_config.load(tmp_path).has_new_peers != is_in_sync

@@ -1,0 +1,21 @@
+"""Tests the route with the findings about Docker containers."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from types import SimpleNamespace
+
+from adapters.agent.runtimes.docker.findings import ContainerFindings
+from core.health.diagnostic import Finding
+from tests.unit.adapters.agent.http.route_requests import call
+from tests.unit.adapters.agent.http.sample_hosts import host_with_web
+
+
+def test_findings_of_the_current_state_are_served_in_the_form_that_clients_parse() -> None:
+    replica = host_with_web().book.replica
+    assert asyncio.run(call(ContainerFindings(replica), "GET /docker/findings")) == (200, "[]")
+    replica.inventory = SimpleNamespace(left_out=("db",))
+    _, text = asyncio.run(call(ContainerFindings(replica), "GET /docker/findings"))
+    (finding,) = (Finding(**item) for item in json.loads(text))
+    assert "no room to publish the state of db" in finding.result

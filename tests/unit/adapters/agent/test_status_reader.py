@@ -1,0 +1,37 @@
+"""Tests that the status combines the state machine with the agent's other components."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+from adapters.agent.part import Alarm
+from adapters.agent.status_reader import StatusReader
+from core.health.link_quality import LinkQuality
+from core.types import PeerName
+from tests.unit.adapters.agent.http.sample_hosts import host_with_web
+from tests.unit.core.playbook import HIGH
+
+
+def test_alarms_of_the_history_and_of_components_are_read_again_each_time() -> None:
+    journal: Any = SimpleNamespace(history_error="")
+    alarms = ["", "the proxy is down"]
+    reader = StatusReader(
+        host_with_web().book.replica, journal, None, [Alarm(lambda: alarms[0]), Alarm(lambda: alarms[1])]
+    )
+    assert reader.read().alarms == ("the proxy is down",)
+    journal.history_error, alarms[:] = "the disk is full", ["no nftables", ""]
+    assert reader.read().alarms == ("the disk is full", "no nftables")
+
+
+def test_snapshot_has_the_link_quality_that_was_measured_for_it() -> None:
+    quality = dict[PeerName, LinkQuality]()
+
+    async def measure() -> None:
+        quality[HIGH] = LinkQuality(round_trip_us=400)
+
+    links: Any = SimpleNamespace(measure=measure, quality=quality.copy, traffic=lambda: {HIGH: (1, 2)})
+    journal: Any = SimpleNamespace(history_error="")
+    status = asyncio.run(StatusReader(host_with_web().book.replica, journal, None, [], links).snapshot()).status
+    assert (status.link_quality, status.traffic) == ({HIGH: LinkQuality(round_trip_us=400)}, {HIGH: (1, 2)})

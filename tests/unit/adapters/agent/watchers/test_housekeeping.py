@@ -1,0 +1,25 @@
+"""Tests the check for containers that have exited unnoticed."""
+
+from __future__ import annotations
+
+import io
+from pathlib import Path
+
+from adapters.agent.watchers.housekeeping import Housekeeping
+from adapters.shared.log import Log
+from core.events import ContainerGone, Event
+from tests.unit.adapters.agent.http.sample_hosts import attach, host_with_web
+from tests.unit.adapters.agent.loop_harness import run
+from tests.unit.adapters.agent.running_parts import running
+
+
+def test_container_is_gone_if_its_path_is_missing_or_no_longer_a_namespace(tmp_path: Path) -> None:
+    async def test() -> None:
+        host, events = host_with_web("/proc/self/ns/net"), list[Event]()
+        (tmp_path / "unmounted").touch()
+        attach(host, "missing", "ethwe", "10.32.0.8/24", netns=str(tmp_path / "missing"))
+        attach(host, "unmounted", "ethwe", "10.32.0.9/24", netns=str(tmp_path / "unmounted"))
+        async with running(Housekeeping(host.book.replica, Log(None, io.StringIO()), events.append)):
+            assert set(events) == {ContainerGone("missing"), ContainerGone("unmounted")}
+
+    run(test)

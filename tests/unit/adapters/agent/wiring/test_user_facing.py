@@ -1,0 +1,30 @@
+"""Tests the rules that hold for the routes of all components together."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from adapters.agent.part import Audience, Route
+from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
+
+
+@pytest.fixture
+def routes(tmp_path: Path) -> list[Route]:
+    routes = list[Route]()
+
+    async def scenario(backend: FakeBackend, _get: Get) -> None:
+        routes.extend(route for part in backend.parts for route in part.routes())
+
+    with_server(tmp_path, (f"--data-dir={tmp_path}", f"--docker-api=unix://{tmp_path}/docker.sock"), scenario)
+    return routes
+
+
+def test_every_route_that_changes_something_requires_root(routes: list[Route]) -> None:
+    assert {route.audience for route in routes if route.method != "GET"} == {Audience.ROOT}
+
+
+def test_no_route_is_served_by_two_components(routes: list[Route]) -> None:
+    names = [route[:2] for route in routes]
+    assert [name for name in names if names.count(name) > 1] == []
