@@ -1,0 +1,38 @@
+"""Tests reading the arguments of `weave launch` as named options."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.shared.launch.arguments import DATA_DIR, RESUME, has_flag, in_effect, options_in, without, words_of
+
+
+@pytest.mark.parametrize(
+    ("args", "expected"),
+    [
+        (["-mtu", "1400", "host1", "--no-dns"], [("--mtu", "1400"), ("--no-dns", "")]),
+        (["--iprange", "10.2.0.0/16"], [("--ipalloc-range", "10.2.0.0/16")]),
+        (["--nickname=a=b", "-H", "unix:///w"], [("--nickname", "a=b"), ("-H", "unix:///w")]),
+        (["--proxy", "--no-dns"], [("--proxy", ""), ("--no-dns", "")]),
+    ],
+)
+def test_options_get_their_usual_name_and_only_their_own_value(
+    args: list[str], expected: list[tuple[str, str]]
+) -> None:
+    assert [(option.name, option.value) for option in options_in(args)] == expected
+
+
+def test_flag_is_not_set_by_false_or_by_the_value_of_another_option() -> None:
+    assert has_flag(["-resume=true"], RESUME)
+    assert not has_flag(["--resume=false"], RESUME)
+    assert not has_flag(["--nickname", "resume"], RESUME)
+
+
+def test_removed_option_takes_its_value_along_and_the_others_keep_their_spelling() -> None:
+    assert without(["--data-dir", "/d", "-mtu", "1400", "--data-dir=/e"], [DATA_DIR]) == ["-mtu", "1400"]
+
+
+def test_variable_applies_unless_an_argument_overrides_it_or_it_is_empty_without_meaning() -> None:
+    variables = {"WEAVE_PORT": "7000", "WEAVE_MTU": "", "WEAVE_HTTP_ADDR": "", "WEAVE_NO_FASTDP": "1"}
+    options = in_effect(["--resume", "--port=8000", "--no-dns=false"], variables)
+    assert words_of(options) == ["--port=8000", "--no-fastdp", "--http-addr="]

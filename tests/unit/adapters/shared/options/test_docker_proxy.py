@@ -1,0 +1,46 @@
+"""Tests the options of the Docker proxy. `test_docker_access.py` tests who may connect to it."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from adapters.shared.options.docker_proxy import ProxyOptions
+from adapters.shared.options.settings import parse
+from adapters.shared.options.values import SettingsError
+
+
+def proxy_of(directory: Path, *args: str) -> ProxyOptions | None:
+    env = {"DOCKER_HOST": f"unix://{directory}/docker.sock", "WEAVE_DATA_DIR": str(directory)}
+    return parse(("--name=::1", *args), env).proxy
+
+
+def test_only_a_socket_counts_as_a_running_daemon(tmp_path: Path) -> None:
+    path = tmp_path / "docker.sock"
+    path.mkdir()
+    assert proxy_of(tmp_path) is None
+    path.rmdir()
+    with socket.create_server(str(path), family=socket.AF_UNIX):
+        assert proxy_of(tmp_path).docker == f"unix://{path}"
+
+
+def test_all_containers_waits_for_docker_and_cannot_do_without_it(tmp_path: Path) -> None:
+    options = proxy_of(tmp_path, "--all-containers", "--proxy=false")
+    assert (options.all_containers, options.listen) == (True, ())
+    with pytest.raises(SettingsError, match="--all-containers requires Docker"):
+        proxy_of(tmp_path, "--all-containers", "--docker-api=")
+
+
+def test_repeated_listen_address_is_opened_once(tmp_path: Path) -> None:
+    assert proxy_of(tmp_path, "-H", "unix:///b", "-H", "unix:///a", "-H", "unix:///b").listen == (
+        "unix:///b",
+        "unix:///a",
+    )
+
+
+@pytest.mark.parametrize("address", ["tcp://127.0.0.1", "tcp://127.0.0.1:65536", "127.0.0.1:12375"])
+def test_tcp_address_needs_its_scheme_and_a_valid_port(tmp_path: Path, address: str) -> None:
+    with pytest.raises(SettingsError, match="neither unix:///PATH nor tcp://HOST:PORT"):
+        proxy_of(tmp_path, "-H", address)

@@ -1,0 +1,69 @@
+"""Tests the checks that keep a migration from cutting off other hosts."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from adapters.shared.command_line import Failure
+from adapters.shared.peer_name import JOURNAL_FILE
+from adapters.shared.saved_config import CONFIG, KEY
+from adapters.shared.weave_net.preflight import check_first_host, gateway_obstacle, set_earlier_trial_aside
+from adapters.shared.weave_net.report import parse_report
+from tests.unit.adapters.shared.weave_net.sample_reports import document
+
+RING = [("10.32.0.0", 256, "a")]
+
+
+@pytest.mark.parametrize(
+    ("links", "message"),
+    [
+        (["a-b"], "no connection to a migration gateway: start one"),
+        (["a-gateway", "b-a"], "b can reach the gateway only through this host"),
+    ],
+)
+def test_host_cannot_migrate_without_a_gateway_or_while_it_relays_to_it(links: list[str], message: str) -> None:
+    with pytest.raises(Failure, match=message):
+        check_first_host(parse_report(document("a", *links)), "start one")
+
+
+def test_first_host_must_accept_connections() -> None:
+    with socket.socket() as first:
+        first.bind(("127.0.0.1", 0))
+        report = parse_report(document("a", "a-gateway", "b-gateway", port=first.getsockname()[1]))
+        with pytest.raises(Failure, match="Connection refused; nothing was changed"):
+            check_first_host(report, "")
+        first.listen()
+        check_first_host(report, "")
+
+
+@pytest.mark.parametrize(
+    ("links", "has_ring", "obstacle"),
+    [
+        (["gateway-a", "a-b"], True, "the gateway has no connection to b"),
+        (["gateway-a", "gateway-b"], False, "the gateway has not received the IPAM ring"),
+        (["gateway-a", "gateway-b"], True, ""),
+    ],
+)
+def test_gateway_needs_the_ring_and_its_own_paths_to_all_hosts(links: list[str], has_ring: bool, obstacle: str) -> None:
+    seen, before = document("gateway", *links, ring=RING if has_ring else ()), document("a", "a-b", ring=RING)
+    assert gateway_obstacle(parse_report(seen), parse_report(before)) == obstacle
+
+
+def test_second_gateway_is_refused() -> None:
+    with pytest.raises(Failure, match="use --first on one host only"):
+        gateway_obstacle(parse_report(document("gateway", "gateway-gateway2")), parse_report(document("a")))
+
+
+def test_state_and_key_of_an_earlier_trial_are_renamed_once(tmp_path: Path) -> None:
+    ours = [JOURNAL_FILE, f"{JOURNAL_FILE}-wal", CONFIG, KEY]
+    for name in (*ours, "weave-netdata.db"):
+        (tmp_path / name).touch()
+    for _ in range(2):
+        set_earlier_trial_aside(tmp_path)
+    assert {file.name for file in tmp_path.iterdir()} == {
+        "weave-netdata.db",
+        *(f"before-import.{name}" for name in ours),
+    }
