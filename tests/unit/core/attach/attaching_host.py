@@ -3,10 +3,19 @@
 from __future__ import annotations
 
 from core.effects import Answer, DumpKernel, Effect, Execute, Ok
-from core.events import AttachRequested, DetachRequested, KernelDumped, OpsDone
+from core.events import (
+    AttachRequested,
+    DetachRequested,
+    KernelDumped,
+    OpsDone,
+)
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord
-from core.kernel.objects import Op
+from core.kernel.objects import (
+    KernelObject,
+    Op,
+)
+from core.kernel.plan import attachment_of
 from core.types import RequestId
 from sim.world.kernel import FakeKernel
 from tests.unit.core.playbook import ME, Playbook, config, of
@@ -58,3 +67,7 @@ class Host:
 
 def replies(host: Host) -> list[str]:
     return [reply.text if isinstance(reply := answer.reply, Ok) else f"no: {reply.why}" for answer in host.answers]
+
+
+def without_endpoints(kernel: FakeKernel) -> tuple[KernelObject, ...]:
+    return tuple(item for item in kernel.observe() if attachment_of(item) is None)

@@ -6,7 +6,16 @@ import random
 from typing import Any
 
 from core.containers.description import READY, Description
-from core.events import AttachRequested, Command, CommandReceived, ContainerInspected, Event, SetWorkload
+from core.effects import Effect, ListContainers
+from core.events import (
+    AttachRequested,
+    Command,
+    CommandReceived,
+    ContainerInspected,
+    Event,
+    ListingRequested,
+    SetWorkload,
+)
 from core.facts.keys import container_key
 from core.facts.types import ContainerRecord
 from core.views.past_status import Past
@@ -45,3 +54,16 @@ class DockerHost(Driven):
         past = Past(self.replica.config, [store.delta_for(item, 0) for item in store.origins()], 0, random.Random(1))
         explanation = explain(what, past, ())
         return "\n".join((explanation.headline, *(step.text for step in explanation.steps)))
+
+
+class ListingHost(DockerHost):
+    def __init__(self) -> None:
+        self.listed: dict[str, dict[str, str]] = {}
+        super().__init__()
+        self.happens(ListingRequested())
+
+    def run_effect(self, effect: Effect) -> None:
+        if isinstance(effect, ListContainers):
+            self.listed = {ident: labels for ident, labels in self.listed.items() if ident not in effect.removed}
+            self.listed |= {item.id: dict(item.labels) for item in effect.updated}
+        super().run_effect(effect)

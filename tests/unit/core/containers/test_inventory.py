@@ -5,17 +5,10 @@ from __future__ import annotations
 import pytest
 
 from core.containers.description import STARTING, STOPPED, UNHEALTHY, Endpoint
-from core.containers.index import ContainerIndex
 from core.events import AttachRequested, Claim, ContainerGone, ContainersListed, NameAdd, NameLookup, SetWorkload
-from core.facts.index import FactIndex
-from core.facts.keys import container_key, inventory_key, peer_key
-from core.facts.types import Body, InventoryRecord, PeerRecord, put
 from core.types import Instant
 from core.views.hosts import hosts
-from crdt.fact import Fact, Origin
 from tests.unit.core.containers.docker_host import DockerHost
-from tests.unit.core.golden.record import CONTAINER
-from tests.unit.core.playbook import LOW, ME
 
 WEB = "web.weave.local."
 
@@ -81,22 +74,6 @@ def test_container_without_a_fact_has_the_project_of_its_policy_labels(host: Doc
     host.attach("a", "web")
     host.command(SetWorkload("a", "shop", "a", "a", ("com.docker.compose.project=shop",)))
     assert [(answer.project, answer.is_ready) for answer in host.replica.zone.answers(WEB).hosts] == [("shop", True)]
-
-
-def test_facts_of_a_downgraded_host_are_ignored() -> None:
-    facts = FactIndex(Origin(ME, 1))
-    index = ContainerIndex(facts)
-
-    def is_known_after(key: str, body: Body) -> bool:
-        change = put(key, body)
-        facts.absorb(Origin(LOW, 1), (Fact(facts.revision + 1, key, change.kind, change.body),))
-        index.refresh()
-        return index.of_holder(LOW, "c7") is not None
-
-    assert not is_known_after(peer_key(), PeerRecord("low", "0.8.0", 6783, 0))
-    assert not is_known_after(container_key("c7"), CONTAINER)
-    assert is_known_after(inventory_key(), InventoryRecord("0.8.0"))
-    assert not is_known_after(peer_key(), PeerRecord("low", "0.7.0", 6783, 0))
 
 
 def test_containers_give_up_their_room_to_names_and_return_when_it_is_free(host: DockerHost) -> None:

@@ -12,7 +12,7 @@ from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.objects import Bridge, ContainerVeth, KernelObject, Op, Refused
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.reconciler import DUMP_TIMER, SWEEP_TIMER, KnownObjects, owner_of
-from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
+from core.kernel.scope import HOST_SCOPE, Part
 from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import config, of
 
@@ -140,16 +140,6 @@ def test_kernel_error_is_not_logged_if_the_container_has_exited(has_exited: bool
     ops: tuple[Op, ...] = of(effects, Execute)[0].ops
     effects = host.book.happens(OpsDone(tuple((op, Refused("no", "none", has_exited=has_exited)) for op in ops)))
     assert any("kernel refused" in str(effect) for effect in effects) is not has_exited
-
-
-def test_dump_scopes_combine_as_a_union() -> None:
-    first, second = Part(("a", "b")), Part(("b", "c"), has_host=True)
-    assert first | second == Part(("a", "b", "c"), has_host=True)
-    assert first | NOTHING == first
-    assert first | EVERYTHING == EVERYTHING | first == EVERYTHING
-    assert not NOTHING
-    assert HOST_SCOPE
-    assert EVERYTHING
 
 
 def test_known_objects_are_found_by_owner(host: RecordingHost) -> None:

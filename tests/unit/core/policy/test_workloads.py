@@ -6,35 +6,17 @@ from dataclasses import replace
 
 import pytest
 
-from core.config import Config
 from core.effects import Answer, Ok, Persist, Refusal
 from core.events import CommandReceived, ContainerGone, SetWorkload
 from core.facts.keys import workload_key
-from core.facts.pod_names import with_pod_names
 from core.facts.types import WorkloadRecord, put
-from core.policy.workloads import TEXT_SIZE_MAX, workload_names, workload_of
+from core.policy.workloads import TEXT_SIZE_MAX, workload_names
 from core.protocol.messages import Deltas, Digest
 from core.types import RequestId
 from crdt.fact import Origin
 from crdt.stream import Stream
 from tests.unit.core.playbook import LOW, ME, Playbook, config, of
-
-POD = SetWorkload("c1", "default", "web-0", "u1", ("tier=front", "app=web"), ("http=80/tcp", "dns=53/udp"))
-
-
-class Host(Playbook):
-    """A host whose commands complete immediately."""
-
-    def __init__(self, host_config: Config | None = None) -> None:
-        super().__init__(host_config)
-        self.start()
-
-    def publish(self, command: SetWorkload) -> Ok | Refusal:
-        (answer,) = of(self.happens(CommandReceived(RequestId(1), command)), Answer)
-        return answer.reply
-
-    def published(self) -> WorkloadRecord | None:
-        return workload_of(self.replica.facts, ME, "c1")
+from tests.unit.core.policy.labelled_host import POD, Host
 
 
 def test_workload_is_published_sorted_and_rewritten_only_on_change() -> None:
@@ -172,9 +154,3 @@ def test_quota_for_large_pods_leaves_room_for_ordinary_pods() -> None:
     assert "left for large pods" in host.publish(replace(large(1_000), container="c2", uid="u2")).why
     for number in range(110):
         assert host.publish(replace(large(10), container=f"d{number}", uid=f"v{number}")) == Ok("")
-
-
-def test_container_ids_in_messages_are_replaced_with_pod_names() -> None:
-    host, pod, other = Host(), "a" * 64, "b" * 64
-    host.publish(replace(POD, container=pod))
-    assert with_pod_names(f"{pod} and {other} wait", host.replica.facts) == f"default/web-0 and {other} wait"

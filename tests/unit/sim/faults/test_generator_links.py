@@ -9,23 +9,16 @@ import pytest
 from sim.actions import (
     Action,
     BlackHole,
-    Block,
     Corrupt,
     Delay,
-    ExpireNatMappings,
     ImpairLink,
     MakeHalfOpen,
-    RestartNat,
     StallLink,
     Throttle,
-    Unblock,
 )
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.injection import GENERATORS, INITIAL_GENERATORS
-from sim.scenario import HostSpec
-from tests.unit.sim.watched import THREE, A, B, SimulatedNetwork, generated_actions
-
-BEHIND_NAT = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A, B), behind_nat=True))
+from tests.unit.sim.watched import THREE, SimulatedNetwork, generated_actions
 
 
 @pytest.mark.parametrize(
@@ -44,17 +37,6 @@ def test_each_link_fault_generator_produces_only_its_own_action(kind: str, actio
     applied = generated_actions(GENERATORS[kind])
     assert len(applied) > 10
     assert {type(item) for item in applied} == {action}
-
-
-def test_firewall_generator_blocks_every_transport_and_also_unblocks() -> None:
-    applied = generated_actions(GENERATORS["firewalls"])
-    assert {type(item) for item in applied} == {Block, Unblock}
-    assert {item.transport for item in applied if isinstance(item, Block)} == {"fastdp", "sleeve", "stream"}
-
-
-def test_nat_faults_are_generated_only_if_a_host_is_behind_a_nat() -> None:
-    assert generated_actions(GENERATORS["nat"]) == []
-    assert {type(item) for item in generated_actions(GENERATORS["nat"], BEHIND_NAT)} == {ExpireNatMappings, RestartNat}
 
 
 @pytest.mark.parametrize("kind", ["noise", "slow-lines", "garbage", "black-holes"])

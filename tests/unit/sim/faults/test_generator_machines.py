@@ -8,13 +8,11 @@ import pytest
 
 from sim.actions import (
     Action,
-    BackUp,
     CrashBetweenEffects,
     CutPower,
     DriftClock,
     FillDisk,
     FreeDiskSpace,
-    IgnoreFsync,
     Kill,
     MountReadOnly,
     MountWritable,
@@ -25,7 +23,6 @@ from sim.actions import (
     StepClock,
     Upgrade,
 )
-from sim.faults.disks import lying_disks
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.injection import GENERATORS, INITIAL_GENERATORS
 from sim.world.names import NEXT, TODAY
@@ -62,10 +59,6 @@ def test_hosts_are_upgraded_and_downgraded() -> None:
     assert releases == {TODAY, NEXT}
 
 
-def test_slow_disk_generator_also_clears_the_fault() -> None:
-    assert any(isinstance(item, SlowDisk) and not item.by_ms for item in generated_actions(GENERATORS["slow-disk"]))
-
-
 def test_generated_pauses_are_both_shorter_and_longer_than_peer_timeouts() -> None:
     lengths = [item.for_ms for item in generated_actions(GENERATORS["pauses"]) if isinstance(item, Pause)]
     assert min(lengths) < 5_000
@@ -82,15 +75,3 @@ def test_each_host_gets_a_different_initial_clock_drift() -> None:
     network = SimulatedNetwork(THREE)
     initial = list(INITIAL_GENERATORS["drift"](GeneratorContext(network.simulation, Schedule(), random.Random(1))))
     assert len({item.ppm for item in initial if isinstance(item, DriftClock)}) == len(THREE)
-
-
-def test_rollback_generator_schedules_backups() -> None:
-    network, schedule = SimulatedNetwork(THREE), Schedule()
-    assert list(INITIAL_GENERATORS["rollbacks"](GeneratorContext(network.simulation, schedule, random.Random(1)))) == []
-    assert any(isinstance(action, BackUp) for action in schedule.take())
-
-
-def test_lying_disk_generator_toggles_fake_fsync_and_cuts_the_power() -> None:
-    applied = generated_actions(lying_disks, allow=("lying-fsync",))
-    assert {type(item) for item in applied} >= {IgnoreFsync, CutPower}
-    assert {item.is_lying for item in applied if isinstance(item, IgnoreFsync)} == {True, False}

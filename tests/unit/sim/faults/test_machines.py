@@ -1,4 +1,4 @@
-"""Tests that simulated agent, machine, disk and clock faults act like real ones, and end with the fault phase."""
+"""Tests that simulated agent, machine and clock faults act like real ones, and end with the fault phase."""
 
 from __future__ import annotations
 
@@ -7,22 +7,18 @@ from dataclasses import replace
 
 import pytest
 
-from core.effects import Answer, Ok
-from core.events import LinkDown, Persisted, PersistFailed, Received, TimerFired
+from core.events import LinkDown, Received, TimerFired
 from sim.actions import (
     Action,
     AllocateAddresses,
     Attach,
     Clone,
     CrashBetweenEffects,
-    CutPower,
     Detach,
     DriftClock,
     HostIndex,
-    IgnoreFsync,
     Kill,
     MountReadOnly,
-    MountWritable,
     Pause,
     SlowDisk,
     Start,
@@ -32,20 +28,10 @@ from sim.actions import (
 from sim.faults.machines import PAUSE_MAX_MS, STEP_MAX_MS
 from sim.run import Run
 from sim.scenario import Scenario, Step
+from tests.unit.sim.faults.responses import responses
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
 
 FINGERPRINT = re.compile(r"(?<=\]|=)[0-9a-f]{8,}")
-
-
-def responses(network: SimulatedNetwork, host: HostIndex) -> list[tuple[int, str]]:
-    """Return the time and text of each response that a host has sent."""
-    return [
-        (at_ms, effect.reply.text if isinstance(effect.reply, Ok) else effect.reply.why)
-        for at_ms, index, _, effects in network.history
-        if index == host
-        for effect in effects
-        if isinstance(effect, Answer)
-    ]
 
 
 def test_paused_agent_receives_its_queued_messages_and_timers_when_it_resumes() -> None:
@@ -92,53 +78,6 @@ def test_overlapping_pauses_end_when_the_longest_one_does() -> None:
     assert not any(index == B for _, index, _, _ in network.history)
     network.wait(200)
     assert any(index == B for _, index, _, _ in network.history)
-
-
-def test_slow_disk_delays_and_batches_responses_without_closing_connections() -> None:
-    network = SimulatedNetwork()
-    network.perform(SlowDisk(A, 4_000))
-    network.clear_history()
-    network.perform(AllocateAddresses(A, ("x", "y", "z")))
-    network.wait(30_000)
-    times = [at_ms for at_ms, _ in responses(network, A)]
-    assert len(times) == 3
-    assert times[-1] > 1_200
-    assert len(set(times)) < 3, "queued commits share a transaction"
-    assert not network.events(A, LinkDown)
-
-
-def test_read_only_disk_fails_commits_and_prevents_agent_startup() -> None:
-    network = SimulatedNetwork()
-    network.perform(MountReadOnly(A), AllocateAddresses(A, ("x",)))
-    network.wait(1_000)
-    assert network.events(A, PersistFailed)[0].reason == "attempt to write a readonly database"
-    assert "readonly" in responses(network, A)[0][1]
-    assert network.perform(Kill(A), Start(A), MountWritable(A), Start(A)) == [True, False, True, True]
-    network.settle()
-
-
-def test_lying_fsync_fault_is_skipped_unless_the_scenario_allows_it() -> None:
-    assert SimulatedNetwork().perform(IgnoreFsync(A, True)) == [False]
-
-
-def test_host_that_lost_writes_to_a_lying_fsync_converges_with_its_peers() -> None:
-    lost = 0
-    for seed in range(8):
-        network = SimulatedNetwork(THREE, seed=str(seed), allow=("lying-fsync",))
-        network.perform(IgnoreFsync(B, True))
-        for number in range(5):
-            network.perform(AllocateAddresses(B, (f"c{number}",)))
-            network.wait(300)
-        before = network.world.hosts[B].disk.synced.copy()
-        assert len(network.events(B, Persisted)) > 5
-        network.perform(CutPower(B))
-        lost += network.world.hosts[B].disk.synced != before
-        network.wait(100)
-        assert network.perform(Start(B)) == [True]
-        network.wait(30_000)
-        network.settle()
-        assert network.are_equal()
-    assert lost > 4
 
 
 def test_scheduled_crash_occurs_after_the_given_number_of_events_and_effects() -> None:

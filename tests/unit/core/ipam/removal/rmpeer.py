@@ -1,9 +1,9 @@
-"""Sends `weave rmpeer` requests to a host of a model cluster."""
+"""Sends `weave rmpeer` requests to the hosts of a small model cluster."""
 
 from __future__ import annotations
 
 from core.events import RemovePeers
-from tests.laws.ipam_cluster import Host
+from tests.laws.ipam_cluster import Cluster, Host
 
 
 def request_removal(host: Host, *names: str, force: bool = False) -> int:
@@ -16,3 +16,9 @@ def remove(host: Host, *names: str, force: bool = False, span_ms: int = 60_000) 
     request = request_removal(host, *names, force=force)
     host.cluster.settle(span_ms)
     return host.reply(request)
+
+
+def three_hosts() -> tuple[Cluster, Host, Host, Host]:
+    cluster = Cluster(3)
+    cluster.settle()
+    return (cluster, *cluster.hosts)

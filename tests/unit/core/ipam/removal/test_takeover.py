@@ -9,19 +9,13 @@ from core.ipam.address_range import hosts_of
 from core.protocol.messages import SpaceAsk
 from core.types import address_of, subnet_of
 from tests.laws.ipam_cluster import Cluster, Host
-from tests.unit.core.ipam.removal.rmpeer import remove, request_removal
+from tests.unit.core.ipam.removal.rmpeer import remove, request_removal, three_hosts
 
 
 def shares(host: Host) -> list[tuple[str, int]]:
     status = host.allocator.describe()
     assert status is not None
     return [(owner.nickname, owner.addresses) for owner in status.owners]
-
-
-def three_hosts() -> tuple[Cluster, Host, Host, Host]:
-    cluster = Cluster(3)
-    cluster.settle()
-    return (cluster, *cluster.hosts)
 
 
 def test_the_ranges_of_a_dead_peer_are_taken_over_and_all_hosts_agree() -> None:
@@ -313,33 +307,6 @@ def test_forced_takeover_reports_its_ten_minute_wait_and_survives_a_restart() ->
     assert record.missing == (h2.name,)
 
 
-def test_all_hosts_report_a_returned_removed_peer_and_its_address_conflicts() -> None:
-    cluster, h1, _, dead = three_hosts()
-    dead.allocate("old")
-    cluster.settle()
-    cluster.partition(dead)
-    remove(h1, "h3")
-    request = dead.allocate("blind")
-    dead.commit()
-    assert dead.reply(request) == "10.32.0.49/26"
-    for index in range(32):
-        h1.allocate(f"fill{index}")
-    cluster.settle()
-    cluster.heal()
-    cluster.settle()
-    for host in cluster.hosts:
-        status = host.allocator.describe()
-        assert status is not None
-        assert status.conflicts == (
-            "10.32.0.48 is used by fill31 on h1 and old on h3 (h1 removed h3 on 1970-01-01 00:00:00): "
-            "restart all but one of them",
-        ), host.name
-        expected = "another host now owns this host's ranges" if host is dead else "and it has come back"
-        (alarm,) = status.alarms
-        assert expected in alarm
-        assert alarm.endswith("its containers still use 2 addresses that other hosts now own, until they exit")
-
-
 def test_restarting_a_container_on_a_removed_peer_resolves_its_address_conflict() -> None:
     cluster, h1, h2, dead = three_hosts()
     dead.allocate("old")
@@ -367,30 +334,3 @@ def conflicts_of(host: Host) -> tuple[str, ...]:
     status = host.allocator.describe()
     assert status is not None
     return status.conflicts
-
-
-def test_takeover_alarm_clears_once_the_returned_peer_is_no_longer_affected() -> None:
-    cluster, h1, _, dead = three_hosts()
-    dead.allocate("old")
-    cluster.settle()
-    cluster.partition(dead)
-    remove(h1, "h3")
-    dead.allocate("sign of life")
-    cluster.heal()
-    cluster.settle()
-    assert [len(alarms_of(host)) for host in cluster] == [1, 1, 1]
-    dead.free("old")
-    dead.free("sign of life")
-    cluster.settle()
-    (alarm,) = alarms_of(dead)
-    assert alarm.endswith("another host now owns this host's ranges; it will request new ranges when it needs them")
-    assert [alarms_of(host) for host in cluster.hosts[:2]] == [(), ()]
-    dead.allocate("new")
-    cluster.settle()
-    assert alarms_of(dead) == ()
-
-
-def alarms_of(host: Host) -> tuple[str, ...]:
-    status = host.allocator.describe()
-    assert status is not None
-    return status.alarms

@@ -21,9 +21,8 @@ from core.protocol.messages import Deltas, Have, Need
 from core.types import HostPort, LinkId, PeerName, RequestId
 from crdt.fact import Change, Origin
 from crdt.store import Store
+from tests.unit.core.mesh.connections.peers import PEER_ADDRESS
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
-
-PEER_ADDRESS = "10.0.0.9"
 
 
 class RemotePeer:
@@ -267,11 +266,3 @@ def test_connect_after_forget_restores_dialling_and_discovery() -> None:
         host.happens(CommandReceived(RequestId(2), Connect((target,), replace=False)))
         host.link_down(1)
         assert dialled_in_an_hour(host) >= {target, "10.0.0.11:6783"}
-
-
-def test_unconnected_target_is_listed_once_with_its_port() -> None:
-    host = Playbook(config(targets=("host9", PEER_ADDRESS, f"{PEER_ADDRESS}:6783", "fd00::9")))
-    host.start()
-    host.happens(DialFailed("host9", "no such host"))
-    listed = [connection.address for connection in host.replica.mesh.describe().connections]
-    assert listed == [f"{PEER_ADDRESS}:6783", "[fd00::9]:6783", "host9:6783"]

@@ -6,17 +6,11 @@ import pytest
 
 from core.effects import Dial, Effect, Hangup, Send, SetTimer
 from core.events import DialFailed, LinkDown, ProtocolViolated
-from core.facts.keys import link_key
-from core.facts.types import LinkRecord
-from core.mesh.connections.duplicate_peers import DISPUTE_MS, RESERVED_MS
 from core.mesh.connections.sessions import CLOSED_SHOWN_MS, HEARTBEAT, HEARTBEAT_MS, QUEUED_MAX
-from core.protocol.messages import Buckets, Digest, Heartbeat, Hello, NameTaken
+from core.protocol.messages import Buckets, Digest, Heartbeat, Hello
 from core.types import LinkId, PeerName
+from tests.unit.core.mesh.connections.peers import link_fact
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
-
-
-def link_fact(host: Playbook, peer: PeerName) -> LinkRecord | None:
-    return host.replica.facts.get(ME, link_key(peer), LinkRecord)
 
 
 def test_hello_is_sent_as_soon_as_a_connection_opens() -> None:
@@ -141,32 +135,6 @@ def test_heartbeat_liveness_request_is_answered_with_its_number() -> None:
     assert sent(host.hears(1, Heartbeat(asks=7)), Heartbeat) == [Heartbeat(answers=7)]
 
 
-def host_with_duplicate_peer() -> Playbook:
-    """Return a host that has rejected a second host with the same peer name as its neighbour."""
-    host = Playbook()
-    host.start()
-    host.session(1, HIGH, uid=1)
-    host.link(2, host="10.0.0.77")
-    host.hears(2, hello(HIGH, uid=2))
-    effects = host.hears(1, Heartbeat(answers=1))
-    assert [hangup.link for hangup in of(effects, Hangup)] == [2]
-    (rejection,) = sent(effects, NameTaken)
-    assert rejection.why == (
-        f"another host with the name {HIGH} is connected from 10.0.0.9: "
-        "give one of them another name: run 'weave set --name' there with an unused one"
-    )
-    return host
-
-
-def test_duplicate_of_a_connected_peer_name_is_rejected_with_the_reason() -> None:
-    host = host_with_duplicate_peer()
-    assert host.replica.mesh.sessions.links[HIGH] == 1
-    assert host.replica.mesh.alarms() == (
-        f"two hosts have the name {HIGH}: the one at 10.0.0.9 keeps it here, n9 at 10.0.0.77 was refused; "
-        "give one of them another name: run 'weave set --name' there with an unused one",
-    )
-
-
 def test_unrelated_heartbeat_reply_does_not_reject_the_new_connection() -> None:
     host = Playbook()
     host.start()
@@ -174,33 +142,6 @@ def test_unrelated_heartbeat_reply_does_not_reject_the_new_connection() -> None:
     host.session(2, HIGH, uid=2)
     assert of(host.hears(1, Heartbeat(answers=9)), Hangup) == []
     assert of(host.hears(1, Heartbeat()), Hangup) == []
-
-
-def test_duplicate_peer_name_is_reserved_temporarily_for_its_first_holder() -> None:
-    host = host_with_duplicate_peer()
-    host.link_down(1)
-    host.advance(RESERVED_MS - 1)
-    assert sent(host.session(3, HIGH, uid=2, host="10.0.0.77"), NameTaken)
-    host.session(4, HIGH, uid=1, host="10.0.0.10")
-    assert host.replica.mesh.sessions.links[HIGH] == 4, "the first holder reconnects from another address"
-    host.link_down(4)
-    host.session(5, HIGH, uid=3, host="10.0.0.10")
-    assert host.replica.mesh.sessions.links[HIGH] == 5, "the first holder has restarted"
-    host.link_down(5)
-    host.advance(RESERVED_MS - 1)
-    assert sent(host.session(6, HIGH, uid=2, host="10.0.0.77"), NameTaken)
-    host.advance(1)
-    host.session(7, HIGH, uid=2, host="10.0.0.77")
-    assert host.replica.mesh.sessions.links[HIGH] == 7, "the reservation has expired"
-
-
-def test_peer_name_conflict_expires_without_further_rejections() -> None:
-    host = host_with_duplicate_peer()
-    host.advance(DISPUTE_MS)
-    host.link_down(1)
-    assert host.replica.mesh.alarms() == ()
-    host.session(2, HIGH, uid=3)
-    assert host.replica.mesh.sessions.links[HIGH] == 2
 
 
 def test_waiting_connection_is_closed_when_its_message_queue_overflows() -> None:
@@ -211,27 +152,6 @@ def test_waiting_connection_is_closed_when_its_message_queue_overflows() -> None
     for _ in range(QUEUED_MAX - 1):
         assert host.hears(2, Digest(0)) == []
     assert [hangup.link for hangup in of(host.hears(2, Digest(0)), Hangup)] == [2]
-
-
-def test_host_rejected_by_all_neighbours_is_out_of_sync_and_raises_an_alarm() -> None:
-    host = Playbook()
-    host.start()
-    host.session(1, HIGH)
-    host.hears(1, Digest(host.replica.store.digest.root))
-    assert host.replica.mesh.in_sync
-    host.link_down(1)
-    host.session(2, HIGH)
-    host.hears(2, NameTaken("another host"))
-    assert not host.replica.mesh.in_sync
-    assert host.replica.mesh.alarms() == (f"{HIGH} rejects this host: another host",)
-    assert link_fact(host, HIGH) is None, "the link is not used for traffic"
-    host.session(3, LOW)
-    assert not host.replica.mesh.in_sync, "a Hello alone does not show that the peer accepts this host"
-    host.hears(3, Digest(0))
-    assert host.replica.mesh.in_sync, "a peer has accepted this host"
-    host.session(4, HIGH)
-    host.hears(4, Digest(0))
-    assert host.replica.mesh.alarms() == ()
 
 
 def test_link_is_held_for_a_minute_after_a_live_session_closes() -> None:
@@ -273,14 +193,6 @@ def test_connection_limit_applies_to_inbound_and_outbound_connections() -> None:
     assert len(of(host.start(), Dial)) == 1
     host.link(1, target="10.0.0.7")
     assert of(host.link(2), Hangup)[0].reason == "Connection limit reached (1)"
-
-
-def test_connections_are_capped_at_the_broadcast_fan_out_of_the_datapath() -> None:
-    host = Playbook(config(connection_limit=0, datapath=True))
-    host.start()
-    hangups = [of(host.link(number), Hangup) for number in range(1, 258)]
-    assert not any(hangups[:256])
-    assert hangups[256][0].reason == "Connection limit reached (256)"
 
 
 def test_dial_backoff_grows_and_resets_when_a_session_is_established() -> None:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from core.health.link_quality import LinkQuality, loss_text, round_trip_text
+from core.health.link_quality import LinkQuality
 from core.mesh.transports import link_meter
 from core.mesh.transports.link_meter import COUNTS, HELD_MAX_US, NUMBERS, LinkMeter, Stamp
 
@@ -124,17 +124,3 @@ def test_any_stamps_give_figures_in_range(stamps: list[Stamp]) -> None:
     quality = meter.quality(len(stamps) * SECOND_US)
     assert (quality.round_trip_us or 0) >= 0
     assert 0 <= (quality.loss or 0) <= 1
-
-
-@pytest.mark.parametrize(
-    ("quality", "texts"),
-    [
-        (None, ("-", "-")),
-        (LinkQuality(20, None), ("0.1 ms", "-")),
-        (LinkQuality(440, 0.0), ("0.4 ms", "0%")),
-        (LinkQuality(9_960, 0.0003), ("10 ms", "0.1%")),
-        (LinkQuality(123_400, 0.123), ("123 ms", "12%")),
-    ],
-)
-def test_figures_are_rounded_for_people(quality: LinkQuality | None, texts: tuple[str, str]) -> None:
-    assert (round_trip_text(quality), loss_text(quality)) == texts

@@ -1,4 +1,4 @@
-"""Tests that the HTML timeline of a simulation is well-formed, self-contained and bounded, with no hidden captions.
+"""Tests that the HTML timeline of a simulation is well-formed, self-contained and bounded.
 
 `tests/sim/test_determinism.py` tests that it is reproducible.
 """
@@ -6,9 +6,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from dataclasses import replace
-from functools import cache
 from pathlib import Path
 from xml.sax.saxutils import escape
 
@@ -16,33 +14,20 @@ import pytest
 
 from sim import cli
 from sim.report.picture import page
-from sim.report.picture.drawing import HOSTS_MAX, STRIPS_MAX, WIDTH, TooManyHostsError, sheet_of, svg_file, title_of
+from sim.report.picture.drawing import STRIPS_MAX, svg_file
 from sim.report.picture.page import SIZE_MAX_BYTES, html_page
 from sim.report.recorder import record_run
-from sim.report.run_log import Performed, RunLog
+from sim.report.run_log import Performed
 from sim.scenario_file import dump
-from tests.unit.sim.report.picture.drawings import SVG, area, captions, leader_lines, root, strips, titles, with_class
-from tests.unit.sim.stories import HOSTS, PARTITIONED, long_log, mixed_faults_log, partition_log
+from tests.unit.sim.report.picture.drawings import root, strips, titles, with_class
+from tests.unit.sim.report.picture.pages import ALL_LOGS, VIOLATION, LogFactory, page_of, with_violation
+from tests.unit.sim.stories import HOSTS, PARTITIONED, long_log, partition_log
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "split.json"
-VIOLATION = "I2: 10.32.0.1 was given to <c2> on host 0; c1 on host 1 has it"
 LONG = 19
 """A run of four minutes with hundreds of steps."""
 SEEDS = (8, 26, LONG)
 """Partitions of five hosts; partitions combined with mid-event crashes and power failures; and a long run."""
-
-
-LogFactory = Callable[[], RunLog]
-ALL_LOGS = pytest.mark.parametrize("make_log", [partition_log, mixed_faults_log, long_log])
-
-
-@cache
-def page_of(make_log: LogFactory) -> str:
-    return html_page(make_log())
-
-
-def with_violation(log: RunLog) -> RunLog:
-    return replace(log, report=replace(log.report, violation=VIOLATION))
 
 
 @ALL_LOGS
@@ -52,39 +37,6 @@ def test_html_timeline_is_well_formed_bounded_and_self_contained(make_log: LogFa
     assert len(text.encode()) < 2_000_000
     assert not re.search(r"<script|<link|<img|@import|url\(|src=|href=", text)
     assert 1 <= len(strips(root(text))) <= STRIPS_MAX
-
-
-@ALL_LOGS
-def test_every_css_class_and_variable_in_the_svg_is_defined(make_log: LogFactory) -> None:
-    text = svg_file(make_log())
-    style = text.partition("<style>")[2].partition("</style>")[0]
-    used = {name for names in re.findall(r'class="([^"]*)"', text) for name in names.split()}
-    assert used <= set(re.findall(r"\.([a-z]+)", style))
-    assert set(re.findall(r"var\((--\w+)\)", style)) <= set(re.findall(r"(--\w+):", style))
-
-
-@ALL_LOGS
-def test_no_caption_covers_another_caption_or_a_leader_line(make_log: LogFactory) -> None:
-    for strip in strips(root(page_of(make_log))):
-        boxes = captions(strip)
-        for index, box in enumerate(boxes):
-            assert box.left >= 0
-            assert box.right <= WIDTH
-            assert not any(box.overlaps(other) for other in boxes[:index])
-        for leader in leader_lines(strip):
-            inside = [caption for caption in boxes if caption.left < leader.left < caption.right]
-            assert not any(
-                caption.overlaps(replace(leader, left=leader.left - 0.1, right=leader.right + 0.1))
-                for caption in inside
-            )
-
-
-@ALL_LOGS
-def test_burst_counts_overlap_neither_captions_nor_each_other(make_log: LogFactory) -> None:
-    for strip in strips(root(page_of(make_log))):
-        counts = [area(rect) for rect in with_class(strip, "rect", "count")]
-        assert not any(count.overlaps(caption) for count in counts for caption in captions(strip))
-        assert not any(box.overlaps(other) for index, box in enumerate(counts) for other in counts[:index])
 
 
 def test_violation_is_described_on_the_page_and_marked_in_the_timeline() -> None:
@@ -108,23 +60,6 @@ def test_passing_run_is_described_on_the_page_and_marked_in_the_timeline() -> No
     assert rule is not None
 
 
-def test_timeline_shows_actions_faults_writes_and_messages() -> None:
-    text = html_page(partition_log())
-    tree = root(text)
-    tooltips = "\n".join(title for strip in strips(tree) for title in titles(strip))
-    assert "ash: attach web" in tooltips
-    assert "split cedar | ash birch" in tooltips
-    assert "cedar partitioned from ash, birch" in tooltips
-    assert "birch: powered off" in tooltips
-    assert "ash allocates 10.32.0.1 to web" in tooltips
-    assert "on disk after" in tooltips
-    assert "+ endpoint web ethwe" in tooltips
-    assert re.search(r"ash → birch at [\d.]+ s: Deltas, arrived after", tooltips)
-    assert re.search(r"sent while the path was down", tooltips)
-    for style in ("down", "cut", "answer", "fsync", "batch", "arrow", "held"):
-        assert f'class="{style}"' in text, style
-
-
 def test_special_characters_in_titles_and_nicknames_are_escaped_or_replaced() -> None:
     text = html_page(partition_log())
     assert f"<h1>{escape(PARTITIONED.title)}</h1>" in text
@@ -133,11 +68,6 @@ def test_special_characters_in_titles_and_nicknames_are_escaped_or_replaced() ->
     )
     assert root(html_page(odd)).find(".//h1").text == "a\ufffdb\ufffdc"  # type: ignore[union-attr]
     assert root(svg_file(odd)) is not None
-
-
-def test_untitled_scenario_is_named_after_its_seed_and_host_count() -> None:
-    assert title_of(mixed_faults_log()) == "Seed 3: five hosts"
-    assert title_of(record_run(replace(PARTITIONED, title="", hosts=HOSTS[:1], steps=()))) == "Seed 3: one host"
 
 
 def test_page_reports_omitted_steps_and_messages() -> None:
@@ -149,14 +79,6 @@ def test_page_reports_omitted_steps_and_messages() -> None:
     assert int(shown[3]) == pytest.approx(len(later), abs=1)
     assert "messages without new facts" in text
     assert "Showing " not in html_page(partition_log())
-
-
-def test_long_run_shows_its_end_if_it_failed_and_its_start_otherwise() -> None:
-    log = with_violation(long_log())
-    sheet = sheet_of(log)
-    assert len(sheet.strips) == STRIPS_MAX
-    assert sheet.strips[-1].axis.end_us == log.end_us
-    assert sheet_of(long_log()).strips[0].axis.begin_us == 0
 
 
 def test_time_range_limits_the_page_to_the_events_within_it() -> None:
@@ -177,22 +99,6 @@ def test_page_over_the_size_limit_shows_fewer_rows(monkeypatch: pytest.MonkeyPat
     less = html_page(long_log())
     assert len(strips(root(less))) == STRIPS_MAX // 2
     assert len(less.encode()) < len(whole.encode())
-
-
-def test_drawing_too_many_hosts_raises_an_error() -> None:
-    log = partition_log()
-    scenario = replace(log.report.scenario, hosts=HOSTS[:1] * (HOSTS_MAX + 1))
-    with pytest.raises(TooManyHostsError, match=f"cannot draw {HOSTS_MAX + 1} hosts, the limit is {HOSTS_MAX}"):
-        html_page(replace(log, report=replace(log.report, scenario=scenario)))
-
-
-def test_svg_file_is_standalone_with_its_own_style_and_background() -> None:
-    tree = root(svg_file(partition_log()))
-    assert tree.tag == f"{SVG}svg"
-    assert "prefers-color-scheme" in tree.findtext(f"{SVG}style", "")
-    assert tree.get("width") == "1280"
-    whole = area(next(with_class(tree, "rect", "paper")))
-    assert whole.bottom == float(tree.get("height", ""))
 
 
 def test_timeline_command_writes_html_svg_or_text_as_requested(

@@ -4,7 +4,17 @@ from __future__ import annotations
 
 import random
 
-from sim.actions import Action, AllocateAddresses, CutPower, Kill, RemovePeers, Split, Start
+from core.events import CommandReceived
+from core.events import RemovePeers as RemoveCommand
+from sim.actions import (
+    Action,
+    AllocateAddresses,
+    CutPower,
+    Kill,
+    RemovePeers,
+    Split,
+    Start,
+)
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.removals import find_donor, interrupt, removals
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
@@ -53,3 +63,12 @@ def test_removal_is_interrupted_only_while_it_is_in_progress() -> None:
         network.perform(Split((B,)), RemovePeers(A, (C,), False))
         kinds.update((type(action), None) for action in interrupt(context_of(network, seed)))
     assert set(kinds) == {Split, Start, Kill, CutPower, RemovePeers}
+
+
+def test_simulated_rmpeer_identifies_hosts_by_nickname() -> None:
+    network = SimulatedNetwork(THREE)
+    network.perform(CutPower(C))
+    network.wait(60_000)
+    assert network.perform(RemovePeers(A, (C,), False)) == [True]
+    commands = [event.command for event in network.events(A, CommandReceived)]
+    assert commands == [RemoveCommand(("c",), False)]

@@ -1,0 +1,107 @@
+"""Tests how a host requests address space from one owner after another."""
+
+from __future__ import annotations
+
+from core.ipam.ring.space_requests import REST_MS, SILENCE_MS
+from core.protocol.messages import SpaceRefused
+from core.types import address_of
+from tests.laws.ipam_cluster import Cluster
+from tests.unit.core.ipam.clusters import fill, pending
+
+
+def test_refused_space_request_is_sent_to_the_next_owner() -> None:
+    cluster = Cluster(3)
+    h1, h2, h3 = cluster.hosts
+    fill(h1, 31)
+    fill(h2, 16)
+    h1.allocate("more")
+    assert [packet.destination for packet in cluster.packets] == [h2.name]
+    cluster.deliver(0)
+    assert cluster.packets[0].body == SpaceRefused(
+        address_of("10.32.0.1"), address_of("10.32.0.63"), "nothing is free here"
+    )
+    cluster.deliver(0)
+    assert [packet.destination for packet in cluster.packets] == [h3.name]
+
+
+def test_timed_out_space_request_is_sent_to_the_next_owner() -> None:
+    cluster = Cluster(3)
+    h1, _, h3 = cluster.hosts
+    fill(h1, 31)
+    h1.allocate("more")
+    cluster.packets.clear()
+    cluster.now_ms += SILENCE_MS
+    h1.fire("ipam/ask")
+    assert [packet.destination for packet in cluster.packets] == [h3.name]
+
+
+def test_unreachable_owners_are_reported_with_advice_and_retried() -> None:
+    cluster = Cluster(3)
+    h1, *_ = cluster.hosts
+    cluster.settle()
+    cluster.partition(h1)
+    fill(h1, 31)
+    request = h1.allocate("more")
+    assert pending(h1) == [
+        "no free address in 10.32.0.0/26: 2 other owners, 2 unreachable (h2, h3); "
+        "wait for them or run 'weave rmpeer h2 h3' "
+        "(this host has seen h2, h3 unreachable for only 2 minutes; do not remove a host that may come back)"
+    ]
+    status = h1.allocator.describe()
+    assert status is not None
+    assert status.state == "all IP ranges owned by unreachable peers - use 'rmpeer' if they are dead"
+    cluster.heal()
+    cluster.now_ms += REST_MS
+    h1.fire("ipam/ask")
+    cluster.settle(1000)
+    assert h1.reply(request) is not None
+
+
+def test_allocation_waits_while_all_owners_are_full_and_resumes_after_a_release() -> None:
+    cluster = Cluster(2)
+    h1, h2 = cluster.hosts
+    fill(h1, 31)
+    fill(h2, 31)
+    cluster.settle()
+    request = h1.allocate("more")
+    cluster.settle(60_000)
+    assert h1.reply(request) is None
+    assert pending(h1)[0].startswith("no free address in 10.32.0.0/26: 1 other owner, none has any")
+    h2.free("fill3")
+    cluster.settle(60_000)
+    assert h1.reply(request) == "10.32.0.35/26"
+
+
+def test_a_claim_in_another_peers_range_moves_that_address_only() -> None:
+    cluster = Cluster(2)
+    h1, h2 = cluster.hosts
+    request = h1.claim("a", "10.32.0.40/26")
+    cluster.settle()
+    assert h1.reply(request) == ""
+    assert (address_of("10.32.0.40"), address_of("10.32.0.41")) in h1.owned_blocks()
+    cluster.check_safety()
+    assert sum(hi - lo for lo, hi in h2.owned_blocks()) == 31
+
+
+def test_claim_of_an_address_in_use_on_another_host_fails_and_names_the_holder() -> None:
+    cluster = Cluster(2)
+    h1, h2 = cluster.hosts
+    h2.claim("b", "10.32.0.40/26")
+    cluster.settle()
+    request = h1.claim("a", "10.32.0.40/26")
+    cluster.settle()
+    assert h1.reply(request) == (
+        "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - address 10.32.0.40 is in use by b"
+    )
+
+
+def test_claim_times_out_if_the_owner_is_unreachable() -> None:
+    cluster = Cluster(2)
+    h1, _ = cluster.hosts
+    cluster.settle()
+    cluster.partition(h1)
+    request = h1.claim("a", "10.32.0.40/26")
+    cluster.settle(REST_MS)
+    assert h1.reply(request) is None
+    cluster.settle(200_000)
+    assert h1.reply(request) == "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - it is not responding"

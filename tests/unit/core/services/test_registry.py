@@ -1,0 +1,44 @@
+"""Tests which definition of a service wins when several hosts have written one."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from core.events import (
+    ServiceRemove,
+)
+from core.facts.keys import service_key
+from core.facts.types import ServiceRecord, put
+from core.protocol.messages import Deltas
+from crdt.fact import Origin
+from crdt.stream import Stream
+from tests.unit.core.playbook import LOW, ME
+from tests.unit.core.services.service_host import Host, delta_of, export
+
+
+def test_the_highest_revision_wins_whichever_host_writes_it() -> None:
+    remote_record = ServiceRecord("web", 5, "export", "tcp", 8080, (), ("app:80",), (), "tcp", 0)
+    host = Host(delta_of(LOW, put(service_key("web"), remote_record)))
+    assert [service.port for service in host.services()] == [8080]
+    assert host.run_command(export("web", "80")) == ""
+    assert [service.port for service in host.services()] == [80]
+    newer = replace(remote_record, revision=7, port=9090)
+    stream = (
+        Stream.empty(Origin(LOW, 1))
+        .append([put(service_key("web"), remote_record)])
+        .append([put(service_key("web"), newer)])
+    )
+    host.book.session(1, LOW)
+    host.process(host.book.hears(1, Deltas((stream.delta(1),))))
+    assert [service.port for service in host.services()] == [9090]
+    assert host.book.replica.facts.of(ME, ServiceRecord) == ()
+
+
+def test_removed_service_is_not_resurrected_by_a_stale_peer() -> None:
+    host = Host()
+    host.run_command(export("web", "80"))
+    host.run_command(ServiceRemove("web"))
+    host.book.session(1, LOW)
+    old = ServiceRecord("web", 1, "export", "tcp", 80, (), ("web:80",), (), "tcp", 0)
+    host.process(host.book.hears(1, Deltas((delta_of(LOW, put(service_key("web"), old)),))))
+    assert host.services() == ()

@@ -1,0 +1,42 @@
+"""Tests how `weave why` explains a service."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from core.facts.keys import endpoint_key, service_key
+from core.facts.types import (
+    EndpointRecord,
+    ServiceRecord,
+)
+from core.types import address_of
+from core.views.why.explain import history_search_terms
+from tests.laws.ipam_cluster import Cluster
+from tests.unit.core.views.why.explanations import MINUTE_MS, lines, past_of, why, write
+
+
+def test_service_is_explained_with_its_author_endpoints_and_former_targets(cluster: Cluster) -> None:
+    h1, h2, h3 = cluster.hosts
+    first = ServiceRecord("web", 1, "export", "tcp", 80, (h2.name,), ("app:80",), (), "tcp", MINUTE_MS)
+    write(h1, service_key("web"), first)
+    address = address_of("10.32.0.7")
+    endpoint = EndpointRecord("web", "shop:80", address, 24, 8080, 3 * MINUTE_MS)
+    write(h3, endpoint_key("web", "shop:80", address, 8080), endpoint)
+    bound = replace(first, revision=2, targets=("shop:80",), former=("app:80",), at_ms=2 * MINUTE_MS)
+    write(h2, service_key("web"), bound)
+    cluster.settle()
+    explanation = why(h1, "Web")
+    assert explanation.kind == "service"
+    assert explanation.headline == (
+        "service web: port 80/tcp on h2 forwards to shop:80 (to app:80 until one of those is healthy); healthy "
+        "endpoints: 1"
+    )
+    assert lines(explanation) == [
+        "h2 defined it (service export)",
+        "  h3 reports 10.32.0.7 port 8080 as a healthy endpoint for shop:80",
+        "  previously, h1 had its port 80/tcp forward to app:80",
+    ]
+    assert service_key("web") in history_search_terms("web", past_of(h1))
+    write(h2, service_key("web"), replace(bound, revision=3, kind="", targets=(), former=()))
+    cluster.settle()
+    assert why(h1, "web").headline == "service web was removed"
