@@ -1,0 +1,43 @@
+"""Tests which Compose projects reserve a DNS name."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from core.context import Context
+from core.dns.record_owners import RecordOwners
+from core.facts.keys import container_key, inventory_key
+from core.facts.removed_peers import retire
+from core.facts.types import InventoryRecord, put
+from tests.unit.core.contexts import context_of, introduce, link_to, publish
+from tests.unit.core.golden.record import CONTAINER
+from tests.unit.core.playbook import LOW, ME
+
+WEB = "web.weave.local."
+
+
+def reserving(*names: str) -> tuple[Context, RecordOwners]:
+    """Return a host that knows of one container of the project `shop`, on an unreachable peer."""
+    context = context_of()
+    owners = RecordOwners(context)
+    introduce(context, LOW)
+    container = replace(CONTAINER, project="shop", reserved=names)
+    publish(context, LOW, put(inventory_key(), InventoryRecord("1")), put(container_key("c7"), container))
+    return context, owners
+
+
+def test_invalid_names_and_names_outside_the_domain_are_not_reserved() -> None:
+    _, owners = reserving("Web.weave.local.", "example.com.", "-.weave.local.")
+    assert owners.refresh({}) == [WEB]
+    assert owners.projects_reserving(WEB) == ("shop",)
+
+
+def test_reservation_ends_when_its_host_is_removed_and_resumes_when_it_returns() -> None:
+    context, owners = reserving(WEB)
+    owners.refresh({})
+    context.write(retire(context, LOW, ()))
+    assert owners.refresh({}) == [WEB]
+    assert owners.projects_reserving(WEB) == ()
+    publish(context, LOW, link_to(ME))
+    assert owners.refresh({}) == [WEB]
+    assert owners.projects_reserving(WEB) == ("shop",)

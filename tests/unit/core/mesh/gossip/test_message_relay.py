@@ -1,0 +1,38 @@
+"""Tests the forwarding of control messages between hosts that are not neighbours."""
+
+from __future__ import annotations
+
+from core.effects import Send
+from core.facts.keys import peer_key
+from core.facts.types import PeerRecord, put
+from core.mesh.routing.topology import TIMER
+from core.protocol.messages import Deltas, Routed, SpaceRefused
+from core.types import Address, LinkId, PeerName
+from crdt.fact import Origin
+from crdt.stream import Stream
+from tests.unit.core.contexts import link_to
+from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, of
+
+BODY = SpaceRefused(Address(0), Address(8), "full")
+
+
+def relay_of(message: Routed) -> list[Send]:
+    """Return what a host with two neighbours forwards when the lower one sends it a message."""
+    host = Playbook()
+    host.start()
+    for number, peer in ((1, LOW), (2, HIGH)):
+        host.session(number, peer)
+        facts = [put(peer_key(), PeerRecord("peer", "1", 6783, 0)), link_to(ME)]
+        host.hears(number, Deltas((Stream.empty(Origin(peer, 1)).append(facts).delta(0),)))
+    host.advance(5_000)
+    host.fire_timer(TIMER)
+    return [send for send in of(host.hears(1, message), Send) if isinstance(send.message, Routed)]
+
+
+def test_message_is_forwarded_with_a_lower_ttl() -> None:
+    assert relay_of(Routed(LOW, HIGH, 1, BODY)) == [Send(LinkId(2), Routed(LOW, HIGH, 0, BODY))]
+
+
+def test_message_is_dropped_when_its_ttl_has_expired_or_there_is_no_route() -> None:
+    assert relay_of(Routed(LOW, HIGH, 0, BODY)) == []
+    assert relay_of(Routed(LOW, PeerName("02:00:00:00:00:0f"), 1, BODY)) == []

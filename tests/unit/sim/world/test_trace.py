@@ -1,0 +1,30 @@
+"""Tests the trace by which two runs are compared."""
+
+from __future__ import annotations
+
+from core.protocol.messages import Deltas
+from crdt.fact import Change, Origin
+from crdt.stream import Stream
+from sim.world.trace import TAIL_LINES, Trace, message_text
+
+
+def trace_of(first_us: int, first_line: str) -> Trace:
+    trace = Trace()
+    trace.add(first_us, "a", first_line)
+    for number in range(TAIL_LINES):
+        trace.add(1_000_000, "a", f"line {number}")
+    return trace
+
+
+def test_hash_covers_the_time_and_text_of_lines_that_are_no_longer_kept() -> None:
+    traces = [trace_of(1, "one"), trace_of(2, "one"), trace_of(1, "two")]
+    assert traces[0].tail == traces[1].tail == traces[2].tail
+    assert len({trace.value for trace in traces}) == 3
+    assert trace_of(1, "one").value == traces[0].value
+
+
+def test_large_message_is_shown_as_a_fingerprint_of_its_content() -> None:
+    streams = (Stream.empty(Origin("a", 1)).append([Change("key", "kind", body * 10_000)]) for body in (b"x", b"y"))
+    one, other = (message_text(Deltas((stream.delta(0),))) for stream in streams)
+    assert one != other
+    assert len(one) < 80
