@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import ast
-import json
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from adapters.command import cli, common
+from adapters.command import cli
 from adapters.command.cli import main
 from adapters.command.help import help_of, overview, usage_of
 from adapters.shared.password import from_pipe
+from tests.unit.adapters.command.no_exec import ExecCalled
 
+pytestmark = pytest.mark.usefixtures("no_agent_or_docker")
 ROOT = Path(__file__).parents[4]
 SLOW = ("aiohttp", "argparse", "asyncio", "sqlite3", "msgpack")
 """Modules that quick commands must not import: each import takes longer than the command itself."""
@@ -37,25 +37,6 @@ QUICK = (
     *("docker-bridge-ip", "bridge-type", "version", "setup-cni x", "run x", "ipam gc"),
 )
 NOT_RUNNING = "weave is not running. Have you launched it?\n"
-
-
-@pytest.fixture(autouse=True)
-def no_agent_or_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
-    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
-    for name in ("WEAVE_HTTP_ADDR", "DOCKER_CLIENT_ARGS", "ORIG_DOCKER_HOST"):
-        monkeypatch.delenv(name, raising=False)
-    monkeypatch.setattr(os, "geteuid", lambda: 0)
-    # A real execve would silently replace the test process.
-    monkeypatch.setattr(os, "execve", exec_program)
-
-
-class ExecCalled(Exception):
-    """Raised instead of an exec; carries the arguments that follow the interpreter's path."""
-
-
-def exec_program(_path: str, args: tuple[str, ...], _env: object) -> None:
-    raise ExecCalled(*args[1:])
 
 
 @pytest.mark.parametrize(
@@ -210,29 +191,6 @@ def test_broken_pipe_and_full_disk_on_stdout_print_no_traceback() -> None:
     assert (result.stdout, result.stderr) == ("1\n0\n", "weave: standard output: no space left\n")
 
 
-def test_empty_container_name_is_rejected(capfd: pytest.CaptureFixture[str]) -> None:
-    """This happens when a script passes an unset variable."""
-    for verb in ("attach", "detach", "dns-add", "dns-remove"):
-        assert main([verb, ""]) == 1
-        assert capfd.readouterr().err.startswith("the container name is empty")
-
-
-def test_number_too_large_for_a_pid_is_treated_as_a_container_id(tmp_path: Path) -> None:
-    process, container = (common.container_of(name, must_exist=False) for name in ("7", "123456789012"))
-    assert (process.name, process.netns) == ("pid-7", "/proc/7/ns/net")
-    assert (container.name, container.netns) == ("123456789012", "")
-    with pytest.raises(common.Failure, match=re.escape(f"connect to Docker at unix://{tmp_path}/docker.sock: no")):
-        common.container_of("123456789012")
-
-
-def test_version_option_prints_the_same_as_the_version_command(capfd: pytest.CaptureFixture[str]) -> None:
-    assert main(["--version"]) == 0
-    out = capfd.readouterr().out
-    assert out.startswith("weave script ")
-    assert main(["version"]) == 0
-    assert capfd.readouterr().out == out
-
-
 def test_control_characters_are_replaced_only_on_a_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -243,40 +201,3 @@ def test_control_characters_are_replaced_only_on_a_terminal(
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     assert main(["report"]) == 0
     assert capsys.readouterr().out == "büro\t?[31mred?\nnext\n"
-
-
-def test_error_messages_replace_container_ids_with_names(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    web, other, endpoint = "a1" * 32, "b2" * 32, "c3" * 32
-    monkeypatch.setattr("adapters.command.container_names.container_names", lambda: {web: "web", endpoint: "db\x1b"})
-
-    def fail(_args: list[str]) -> str:
-        raise common.Failure(f"{web} and endpoint-{endpoint} have what {other} wants")
-
-    monkeypatch.setattr("adapters.command.status.VERBS", {"why": fail})
-    assert main(["why", "x"]) == 1
-    assert capsys.readouterr().err == f"web and db? have what {other[:12]} wants\n"
-
-
-def test_ps_shows_pods_by_name_and_finds_them_by_name_or_id(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    pod, other = "ab" * 32, "cd" * 32
-    text = "weave:expose 02:00:00:00:00:05\n"
-    text += f"{pod} 02:00:00:00:00:01 10.32.0.1/12\n{other} 02:00:00:00:00:02 10.32.0.2/12\n"
-    monkeypatch.setattr("adapters.command.status.request_or_fail", lambda *_: text)
-    monkeypatch.setattr("adapters.command.container_names.workload_names", lambda: {pod: "default/web-0"})
-    outputs = {}
-    for command_line in ("ps", "ps default/web-0", f"ps {pod}", "ps --json"):
-        assert main(command_line.split()) == 0
-        outputs[command_line] = capsys.readouterr().out
-    assert outputs["ps"].splitlines()[1:] == [
-        "default/web-0 02:00:00:00:00:01 10.32.0.1/12",
-        "cdcdcdcdcdcd 02:00:00:00:00:02 10.32.0.2/12",
-    ]
-    assert outputs["ps default/web-0"] == "default/web-0 02:00:00:00:00:01 10.32.0.1/12\n"
-    assert outputs[f"ps {pod}"] == "abababababab 02:00:00:00:00:01 10.32.0.1/12\n"
-    _, first, second = json.loads(outputs["ps --json"])
-    assert (first["Container"], first["Workload"]) == ("abababababab", "default/web-0")
-    assert list(second) == ["Container", "MAC", "Addresses"], "other containers keep the old fields"

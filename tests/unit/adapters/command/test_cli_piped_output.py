@@ -7,25 +7,18 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.unit.adapters.command.served_network import Weave, serving, troubled_host
+from tests.unit.adapters.command.served_network import Weave
 
 TRANSCRIPT = Path(__file__).with_name("piped_output_0_7_0.txt").read_text("utf-8")
 RECORDED = {
     command: (int(status), out)
     for command, out, status in re.findall(r"^\$ weave ([^\n]*)\n(.*?)\[exit status (\d)\]$", TRANSCRIPT, re.M | re.S)
 }
-
-
-@pytest.fixture(scope="module")
-def weave(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Weave]:
-    with serving(troubled_host(), tmp_path_factory.mktemp("host")) as command:
-        yield command
 
 
 def without_advice(text: str) -> str:

@@ -9,9 +9,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command import docker_queries
-from adapters.command.bridge import type_of
 from adapters.command.docker_queries import address, inspect
-from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
 
@@ -87,14 +85,6 @@ def test_error_or_malformed_response_raises_a_docker_error(
         with pytest.raises(error, match=message):
             inspect("web")
         thread.join()
-
-
-def test_bridge_type_is_detected_from_the_interface_list() -> None:
-    head = "Inter-|   Receive\n face |bytes\n    lo: 0 0\n"
-    assert type_of(f"{head} weave: 0\nvxlan-6784: 0\n") == "bridged_fastdp"
-    assert type_of(f"{head} weave: 0\n") == "bridge"
-    with pytest.raises(Failure, match="Weave bridge not found"):
-        type_of(f"{head} weavex: 0\n")
 
 
 def test_network_namespace_owner_is_found_through_container_network_modes(monkeypatch: pytest.MonkeyPatch) -> None:

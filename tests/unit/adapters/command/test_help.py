@@ -1,28 +1,14 @@
-"""Tests that the help texts describe every command and option."""
+"""Tests the overview, the help and the usage that are built from the help texts."""
 
 from __future__ import annotations
 
-import argparse
-import ast
 import re
-from pathlib import Path
 
 import pytest
 
 from adapters.command import cli
-from adapters.command.help import help_of, overview, synopsis_of, usage_of
+from adapters.command.help import overview, usage_of
 from adapters.command.help_texts import COMMANDS
-from adapters.shared.options import settings
-
-ROOT = Path(__file__).parents[4]
-OPTION = re.compile(r"(?<![\w<-])--?[a-z][a-z-]*")
-PARSERS = (
-    *("attach", "dns", "history", "ipam", "ls", "peers", "policy", "services", "status"),
-    "migration/command",
-    "membership",
-    "launch/join_commands",
-)
-"""The modules that parse arguments without argparse, and run no other programs with options."""
 
 
 def test_overview_has_one_line_for_each_command_and_fits_a_terminal() -> None:
@@ -42,26 +28,6 @@ def test_help_of_a_command_has_its_summary_and_ends_with_its_example(
     assert verb in ("lab", "sim") or out.startswith(f"{COMMANDS[verb].summary}.")
     assert out.rstrip().endswith(COMMANDS[verb].example)
     assert f"weave {verb}" in COMMANDS[verb].example
-
-
-@pytest.mark.parametrize("verb", [verb for verb in COMMANDS if verb not in cli.OWN_HELP])
-def test_every_option_in_a_usage_line_is_described(verb: str) -> None:
-    described = OPTION.findall(" ".join(COMMANDS[verb].options))
-    assert set(OPTION.findall(synopsis_of(verb))) == set(described) - {"--verbose"}
-
-
-@pytest.mark.parametrize("module", PARSERS)
-def test_every_option_that_a_command_parses_is_described(module: str) -> None:
-    tree = ast.parse((ROOT / f"adapters/command/{module}.py").read_text())
-    parsed = {node.value for node in ast.walk(tree) if isinstance(node, ast.Constant)}
-    # `history.py` runs `python -m`.
-    described = [*OPTION.findall("".join(map(help_of, COMMANDS))), "-m"]
-    assert [text for text in parsed if isinstance(text, str) and OPTION.fullmatch(text) and text not in described] == []
-
-
-def test_no_launch_option_is_hidden() -> None:
-    actions = settings._parser()._actions
-    assert [action.option_strings for action in actions if action.help in (None, argparse.SUPPRESS)] == []
 
 
 def test_usage_explains_only_its_own_placeholders() -> None:

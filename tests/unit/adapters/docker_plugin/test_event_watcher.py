@@ -9,75 +9,11 @@ from typing import Any
 
 import pytest
 
-from adapters.docker_plugin.event_watcher import YOUNG_S, Watch, in_use_on, names_of
-from adapters.docker_plugin.networks import DefaultNetwork, Networks
+from adapters.docker_plugin.event_watcher import YOUNG_S, in_use_on, names_of
 from adapters.shared.container_ids import ENDPOINT
-from adapters.shared.docker.client import DockerError, DockerEvent, Missing
-from adapters.shared.docker.container import DockerContainer, parse_container
-from core.log_level import LogLevel
-from tests.unit.adapters.docker_plugin.playback import FakeAgent
-
-
-class FakeDaemon:
-    """A fake Docker daemon with networks and containers."""
-
-    def __init__(self) -> None:
-        self.all: dict[str, dict[str, Any]] = {}
-        self.containers: dict[str, dict[str, Any]] = {}
-        self.problem = ""
-        self.reconnected: dict[str, Mapping[str, Any]] = {}
-
-    async def networks(self) -> tuple[Mapping[str, Any], ...]:
-        return tuple(self.all.values())
-
-    async def network(self, name: str) -> Mapping[str, Any] | None:
-        return self.all.get(name)
-
-    async def container(self, name: str) -> DockerContainer:
-        if name not in self.containers:
-            raise Missing(404, name)
-        return parse_container(self.containers[name])
-
-    async def create_network(self, name: str, driver: str, subnet: str, options: Mapping[str, str]) -> None:
-        if self.problem:
-            raise DockerError(500, self.problem)
-        self.all[name] = {"Driver": driver, "IPAM": {"Driver": driver, "Config": [{"Subnet": subnet}]}}
-
-    async def stopped_on(self, name: str) -> tuple[str, ...]:
-        assert name in self.all
-        return tuple(self.containers)
-
-    async def reconnect(self, container: str, _network: str, settings: Mapping[str, Any]) -> None:
-        if self.problem:
-            raise DockerError(500, self.problem)
-        self.reconnected[container] = settings
-
-    async def remove_network(self, name: str) -> None:
-        if self.problem:
-            raise DockerError(403, self.problem)
-        del self.all[name]
-
-
-class WatchHarness:
-    def __init__(self, directory: Path) -> None:
-        self.daemon, self.agent, self.notes = FakeDaemon(), FakeAgent(), list[str]()
-        daemon: Any = self.daemon
-        agent: Any = self.agent
-
-        def write_log(level: LogLevel, text: str) -> None:
-            self.notes.append(text)
-
-        self.networks = Networks(directory / "state.json", write_log)
-        self.default = DefaultNetwork(daemon, write_log, drivers=("weave", "weavemesh"), subnet="10.32.0.0/12")
-        self.watch = Watch(daemon, agent, self.networks, write_log, default=self.default, domain="weave.local.")
-        self.watch._now_s = lambda: self.agent.now_s
-
-    def use(self, endpoint: str, address: str) -> None:
-        self.daemon.all["n"] = {
-            "Driver": "weavenet/net-plugin:latest",
-            "IPAM": {"Config": [{"Gateway": "10.32.0.9", "AuxiliaryAddresses": {"r": "10.32.0.8"}}]},
-            "Containers": {"c": {"EndpointID": endpoint, "IPv4Address": f"{address}/12"}},
-        }
+from adapters.shared.docker.client import DockerEvent
+from adapters.shared.docker.container import parse_container
+from tests.unit.adapters.docker_plugin.watch_harness import WatchHarness
 
 
 def test_sweep_frees_leaked_addresses_and_endpoints_after_a_grace_period(tmp_path: Path) -> None:
@@ -139,24 +75,6 @@ def test_deferred_release_skips_an_address_that_docker_still_uses(tmp_path: Path
     asyncio.run(scenario())
 
 
-def test_default_network_is_created_once_and_a_foreign_one_is_left_alone(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        harness = WatchHarness(tmp_path)
-        await harness.default.create()
-        await harness.default.create()
-        assert harness.daemon.all["weave"]["Driver"] == "weavemesh"
-        assert len(harness.notes) == 1
-        await harness.default.remove()
-        assert not harness.daemon.all
-        harness.daemon.all["weave"] = {"Driver": "bridge", "IPAM": None}
-        await harness.default.create()
-        assert "exists with another driver" in harness.notes[-1]
-        await harness.default.remove()
-        assert harness.daemon.all
-
-    asyncio.run(scenario())
-
-
 def test_removed_default_network_is_recreated_and_stopped_containers_reconnected(tmp_path: Path) -> None:
     async def scenario() -> None:
         harness = WatchHarness(tmp_path)
@@ -173,19 +91,6 @@ def test_removed_default_network_is_recreated_and_stopped_containers_reconnected
         assert harness.daemon.reconnected == {
             "01234": {"IPAMConfig": endpoint_settings["IPAMConfig"], "Aliases": ["api"]}
         }
-
-    asyncio.run(scenario())
-
-
-def test_docker_errors_for_the_default_network_are_logged(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        harness = WatchHarness(tmp_path)
-        harness.daemon.problem = "pool overlaps"
-        await harness.default.create()
-        harness.daemon.all["weave"] = {"Driver": "weavemesh", "IPAM": {}}
-        harness.daemon.problem = "has active endpoints"
-        await harness.default.remove()
-        assert ["pool overlaps" in note or "active endpoints" in note for note in harness.notes] == [True, True]
 
     asyncio.run(scenario())
 

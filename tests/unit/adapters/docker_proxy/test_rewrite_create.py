@@ -250,22 +250,6 @@ def test_arbitrary_json_is_rewritten_to_valid_json_or_rejected(value: object) ->
             continue
 
 
-@pytest.mark.parametrize("text", ["", "[]", "{", '{"a"}', '{"a":}', '{"a":1,}', "{a:1}", '{"a":' + "[" * 100_000])
-def test_body_that_is_not_a_json_object_is_rejected(text: str) -> None:
-    with pytest.raises(DocumentError):
-        JsonEdit(text)
-
-
-def test_json_keys_match_case_insensitively_and_the_last_wins_as_in_go() -> None:
-    document = JsonEdit('{"cmd":["a"],"CMD":["b"],"n":{"x":1}}')
-    assert document.get("Cmd") == ["b"]
-    document.set("Cmd", ["c"])
-    part = document.part("N")
-    part.set("y", 2)
-    document.set("N", part)
-    assert str(document) == '{"cmd":["a"],"CMD":["c"],"n":{"x":1,"y":2}}'
-
-
 def test_proxy_options_are_defaulted_validated_and_serialised() -> None:
     parsed = proxy_options("-H", "tcp://0.0.0.0:12375", "-H", "unix:///x.sock")
     assert from_text(parsed.to_text()) == parsed

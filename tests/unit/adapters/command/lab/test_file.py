@@ -5,37 +5,7 @@ from __future__ import annotations
 import pytest
 
 from adapters.command.lab.file import Container, Host, LabError, Link, load, parse
-from adapters.command.lab.hosts import Lab, peer_name
-from adapters.command.lab.kernel import Namespace, burst_bytes, parse_name
-
-LINE = """
-[lab]
-name = "line"
-launch = ["--no-dns"]
-[[host]]
-name = "A"
-launch = ["--port", "7000"]
-[[host]]
-name = "B"
-peers = []
-[[host]]
-name = "C"
-launch = false
-[[link]]
-a = "A"
-b = "B"
-delay = "10ms"
-rate = "1.5mbit"
-loss = "0.5%"
-[[link]]
-a = "C"
-b = "B"
-[[container]]
-host = "A"
-name = "a1"
-attach = true
-addresses = ["10.2.1.1/24", "net:default"]
-"""
+from tests.unit.adapters.command.lab.line_lab import LINE
 
 
 def test_hosts_links_and_containers_are_parsed() -> None:
@@ -55,26 +25,6 @@ def test_names_option_is_a_boolean_that_defaults_to_false() -> None:
     assert parse(LINE.replace('name = "line"', 'name = "line"\nnames = true')).names
     with pytest.raises(LabError, match="names is 1; it must be true or false"):
         parse(LINE.replace('name = "line"', 'name = "line"\nnames = 1'))
-
-
-def test_a_host_dials_its_peers_on_the_link_between_them() -> None:
-    lab = Lab(parse(LINE))
-    assert lab.address("A", "B") == "198.18.0.1"
-    assert lab.address("B", "A") == "198.18.0.2"
-    assert lab.address("C", "B") == "198.18.0.5"
-    assert lab.launch_command("A")[-4:] == ("--no-dns", "--port", "7000", "198.18.0.2")
-    assert lab.launch_command("B")[-1] == "--no-dns"
-
-
-def test_hosts_without_a_link_have_no_address_for_each_other() -> None:
-    with pytest.raises(LabError, match="no link A – C"):
-        Lab(parse(LINE)).address("A", "C")
-
-
-def test_peer_names_are_stable_unicast_and_differ() -> None:
-    assert peer_name("line", "A") == peer_name("line", "A")
-    assert peer_name("line", "A") != peer_name("line", "B")
-    assert int(peer_name("line", "A")[:2], 16) & 0b11 == 0b10
 
 
 HEAD = '[lab]\nname = "x"\n[[host]]\nname = "A"\n[[host]]\nname = "B"\n'
@@ -117,21 +67,3 @@ def test_invalid_lab_file_error_names_the_cause(text: str, message: str) -> None
 def test_missing_lab_file_error_includes_the_path(tmp_path) -> None:  # type: ignore[no-untyped-def]
     with pytest.raises(LabError, match=r"cannot read .*none\.toml"):
         load(tmp_path / "none.toml")
-
-
-@pytest.mark.parametrize(
-    "namespace",
-    [Namespace("a", "B"), Namespace("a-b", "C"), Namespace("a-b", "C", "web-1"), Namespace("a", "B", "c_1")],
-)
-def test_namespace_name_round_trips_through_the_parser(namespace: Namespace) -> None:
-    assert parse_name(namespace.name) == namespace
-
-
-@pytest.mark.parametrize("name", ["other", "wnlab-", "wnlab-x", "wnlab--x", "wnlab-x-", "wnlab-x-A."])
-def test_namespaces_that_belong_to_no_lab_are_ignored(name: str) -> None:
-    assert parse_name(name) is None
-
-
-def test_a_token_bucket_holds_a_whole_segment_and_a_tick_of_its_rate() -> None:
-    assert burst_bytes("100kbit") == 65_536
-    assert burst_bytes("1gbit") == 1_250_000

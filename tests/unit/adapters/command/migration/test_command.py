@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.common import UsageError
-from adapters.command.migration import command, finish, gateway
+from adapters.command.migration import command, gateway
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import parse
 from adapters.shared.weave_net import firewall
@@ -141,26 +141,6 @@ def test_host_counts_as_unmigrated_until_its_range_is_claimed() -> None:
     assert not conflicting_routers((moved, dead, observer, running), free)
     after_rmpeer = replace(running, ranges=((0, 10), (20, 31)))
     assert conflicting_routers((dead, after_rmpeer), free) == (after_rmpeer,)
-
-
-def test_finishing_needs_each_unreachable_owner_to_be_named() -> None:
-    remaining_peers = [OldPeer("02:01", "a", False, ((0, 1),)), OldPeer("02:02", "b", False, ((1, 2),))]
-    finish.check(remaining_peers, ["a", "02:02"])
-    for dead, message in (([], "--dead a b"), (["a"], "--dead a b"), (["a", "b", "c"], "is called c")):
-        with pytest.raises(Failure, match=message):
-            finish.check(remaining_peers, dead)
-    with pytest.raises(Failure, match="still run Weave Net: a"):
-        finish.check([replace(remaining_peers[0], is_connected=True)], ["a"])
-
-
-def test_the_advised_command_for_lost_hosts_of_both_sides_is_accepted() -> None:
-    left = [OldPeer("02:01", "old", False, ((0, 1),)), OldPeer("02:02", "twin", False, ((1, 2),))]
-    migrated = [OldPeer("02:03", "lost", False), OldPeer("02:04", "twin", True)]
-    with pytest.raises(Failure, match="--dead old 02:02 lost'") as refusal:
-        finish.check(left, ["old"], migrated)
-    finish.check(left, str(refusal.value).rpartition("--dead")[2].rstrip("'").split(), migrated)
-    with pytest.raises(Failure, match="twin is connected"):
-        finish.check(left, ["old", "twin", "lost"], migrated)
 
 
 def test_vanished_dns_records_are_retained_for_a_while_and_deleted_ones_are_not() -> None:

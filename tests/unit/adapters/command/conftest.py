@@ -1,0 +1,48 @@
+"""Fixtures for the tests of the `weave` command."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from adapters.command import policy
+from tests.unit.adapters.command.no_exec import exec_program
+from tests.unit.adapters.command.policy_requests import Requests
+from tests.unit.adapters.command.served_network import (
+    Weave,
+    serving,
+    troubled_host,
+)
+
+
+@pytest.fixture(scope="module")
+def weave(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Weave]:
+    with serving(troubled_host(), tmp_path_factory.mktemp("host")) as command:
+        yield command
+
+
+@pytest.fixture
+def requests(monkeypatch: pytest.MonkeyPatch) -> Requests:
+    recorded: Requests = []
+
+    def send_request(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
+        recorded.append((method, path, form or []))
+        return "done\n"
+
+    monkeypatch.setattr(policy, "request_or_fail", send_request)
+    monkeypatch.setenv("SUDO_USER", "anna")
+    return recorded
+
+
+@pytest.fixture
+def no_agent_or_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
+    for name in ("WEAVE_HTTP_ADDR", "DOCKER_CLIENT_ARGS", "ORIG_DOCKER_HOST"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    # A real execve would silently replace the test process.
+    monkeypatch.setattr(os, "execve", exec_program)
