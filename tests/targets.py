@@ -18,6 +18,9 @@ TARGETS = {
         "tests/sim/test_scenarios.py",
         # The main paths in a real kernel, with real agents, and with Docker.
         "tests/kernel/bpf/test_forwarding.py",
+        "tests/kernel/checks/test_kernel_features.py",
+        "tests/kernel/devices/test_bridge_and_vxlan.py",
+        "tests/kernel/devices/test_container_interfaces.py",
         "tests/kernel/firewall/test_overlay_firewall.py",
         "tests/kernel/test_driver_contract.py",
         "tests/kernel/bpf/test_packets_contract.py",

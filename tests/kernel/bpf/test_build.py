@@ -18,12 +18,3 @@ def test_ebpf_object_matches_a_fresh_build_of_the_source(tmp_path: Path) -> None
     fresh = tmp_path / "fresh.o"
     subprocess.run([str(BUILD), str(fresh)], check=True)
     assert elf.read(fresh) == elf.read()
-
-
-def test_truncated_ebpf_object_is_rejected(tmp_path: Path) -> None:
-    whole = elf.OBJECT.read_bytes()
-    for size in (0, 5, 64, len(whole) // 2, len(whole) - 1):
-        broken = tmp_path / "broken.o"
-        broken.write_bytes(whole[:size])
-        with pytest.raises(elf.InvalidObjectFile):
-            elf.read(broken)

@@ -13,9 +13,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -26,13 +24,10 @@ from core.kernel.objects import (
     DirectedArp,
     Op,
     Refused,
-    RetryLater,
     Verb,
     VxlanPort,
 )
 from core.kernel.plan import creation_order
-from datapath.checks import kernel_features
-from datapath.devices import bridge_and_vxlan
 from datapath.driver import KernelDriver
 from tests.kernel.datapath_world import (
     MTU,
@@ -46,7 +41,6 @@ from tests.kernel.datapath_world import (
     pair,
     sh,
 )
-from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 PROBE = str(Path(__file__).parents[3] / "bench" / "probe.py")
@@ -69,10 +63,6 @@ def host() -> Iterator[Host]:
 
 def ping(source: Namespace, address: str, *options: str) -> str:
     return source.sh("ping", "-c3", "-i0.2", "-W1", "-q", *options, address).stdout
-
-
-def test_running_kernel_has_all_required_features() -> None:
-    assert kernel_features.missing_features() == ()
 
 
 def test_every_container_reaches_every_other(line: tuple[Host, Host, Host]) -> None:
@@ -218,19 +208,6 @@ def test_created_kernel_objects_are_read_back_unchanged(host: Host) -> None:
     assert sorted(host.observe(), key=creation_order) == sorted(wanted, key=creation_order)
 
 
-def test_bridge_skips_duplicate_address_detection_of_its_link_local_address() -> None:
-    """While that address is tentative, the kernel cannot resolve the neighbours to which it forwards IPv6 packets."""
-    host = Host(1)
-    try:
-        # Detection would outlast the test.
-        assert host.sh("sysctl", "-qw", "net.ipv6.conf.default.dad_transmits=1000").returncode == 0
-        host.create(*devices(host.number))
-        show = ("ip", "-6", "addr", "show", "weave", "scope", "link", "-tentative")
-        eventually(lambda: "fe80::" in host.sh(*show).stdout, "a usable link-local address")
-    finally:
-        host.remove()
-
-
 def test_container_is_unreachable_while_its_interface_is_down(line: tuple[Host, Host, Host]) -> None:
     container = line[2].containers[0]
     up = ContainerLinkUp(container.name, "ethwe", container.path)
@@ -238,54 +215,6 @@ def test_container_is_unreachable_while_its_interface_is_down(line: tuple[Host, 
     assert "3 received" not in ping(line[0].containers[0], "10.32.0.3")
     line[2].create(*[item for item in endpoint(container, 3, "10.32.0.3/12") if item.stage == up.stage])
     assert "3 received" in ping(line[0].containers[0], "10.32.0.3")
-
-
-@pytest.mark.parametrize("is_a_file_left", [False, True])
-def test_attach_to_a_missing_namespace_is_refused_with_a_hint(host: Host, tmp_path: Path, is_a_file_left: bool) -> None:
-    host.create(*devices(9))
-    path = tmp_path / "gone"
-    if is_a_file_left:
-        # Docker leaves such a file behind for a while.
-        path.touch()
-    item = ContainerVeth("gone", "ethwe", "vethwepl0000001", str(path), "02:00:00:00:02:01", MTU)
-    result = host.execute(Verb.CREATE, item)
-    assert isinstance(result, Refused)
-    assert "start the container" in result.hint
-
-
-def test_attach_to_the_hosts_own_namespace_is_refused(host: Host) -> None:
-    host.create(*devices(9))
-    item = ContainerVeth("self", "ethwe", "vethwepl0000002", "/proc/thread-self/ns/net", "02:00:00:00:02:02", MTU)
-    result = host.execute(Verb.CREATE, item)
-    assert isinstance(result, Refused)
-    assert "is the host's own network namespace" in result.why
-
-
-def test_non_bridge_device_named_weave_is_left_alone(host: Host) -> None:
-    host.run(lambda: None)
-    assert host.sh("ip", "link", "add", "weave", "type", "veth", "peer", "name", "x").returncode == 0
-    result = host.execute(Verb.CREATE, devices(9)[0])
-    assert isinstance(result, Refused)
-    assert "not a bridge" in result.why
-    assert "veth" in host.sh("ip", "-d", "link", "show", "weave").stdout
-
-
-def test_vxlan_device_creation_is_retried_while_the_bridge_is_missing(host: Host) -> None:
-    assert isinstance(host.execute(Verb.CREATE, devices(9)[1]), RetryLater)
-
-
-def test_vxlan_port_in_use_is_refused_with_a_hint(host: Host) -> None:
-    def occupy() -> socket.socket:
-        taken = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        taken.bind(("0.0.0.0", 6784))
-        return taken
-
-    taken = host.run(occupy)
-    host.create(devices(9)[0])
-    result = host.execute(Verb.CREATE, devices(9)[1])
-    taken.close()
-    assert isinstance(result, Refused)
-    assert "ss -ulnp" in result.hint
 
 
 def test_remove_all_deletes_the_bridge_vxlan_device_and_veths(host: Host) -> None:
@@ -348,18 +277,6 @@ def test_vxlan_from_a_non_neighbour_is_dropped_and_counted() -> None:
     finally:
         for host in (a, b, non_neighbour):
             host.remove()
-
-
-def test_dump_tolerates_a_bridge_that_is_deleted_during_it(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    host.create(*devices(9))
-    observe_port = bridge_and_vxlan.observe_port
-
-    def observe_after_deletion(*arguments: Any) -> VxlanPort | None:
-        host.sh("ip", "link", "del", "weave")
-        return observe_port(*arguments)
-
-    monkeypatch.setattr(bridge_and_vxlan, "observe_port", observe_after_deletion)
-    assert [item for item in host.observe() if isinstance(item, VxlanPort)] == [replace(devices(9)[1], bridge="")]
 
 
 def test_attached_container_is_announced_by_gratuitous_arp(line: tuple[Host, Host, Host]) -> None:

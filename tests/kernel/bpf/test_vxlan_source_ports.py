@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from datapath.checks import diagnostics
-from datapath.firewall import conntrack, retired_tables
+from datapath.firewall import conntrack
 from datapath.netns import run_in
 from tests.kernel.datapath_world import PORT, Host, Namespace, ipv6_underlay, pair
 
@@ -77,10 +77,3 @@ def test_doctor_warns_before_the_conntrack_table_is_full(
     monkeypatch.setattr(conntrack, "COUNT_MAX", tmp_path / "max")
     (finding,) = a.run(lambda: list(diagnostics.conntrack_findings()))
     assert f"of at most {count + 10} entries" in finding.result
-
-
-def test_table_of_version_0_7_0_is_removed(world: World) -> None:
-    a, _, _ = world
-    run(a, "nft", "table inet weave-notrack { chain output { type filter hook output priority -250; notrack; }; }")
-    assert [a.run(retired_tables.check) for _ in range(2)] == ["", ""]
-    assert "weave-notrack" not in a.sh("nft", "list", "tables").stdout

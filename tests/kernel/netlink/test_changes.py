@@ -2,60 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
-import errno
-import functools
-import gc
-import json
 import os
 import re
 import socket
 import subprocess
-import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 import pytest
-from pyroute2 import AsyncIPRoute
-from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupted
 
-from datapath import kernel_errors
 from datapath.bpf import syscall, tc_filters
 from datapath.devices import bandwidth_limits, host_addresses, ipv6
-from datapath.firewall import egress_policy
-from datapath.netlink import changes, client, interfaces, iproute
-from datapath.netns import CLONE_NEWNET, unshare
+from datapath.netlink import changes, interfaces
+from tests.kernel.new_namespace import ETH0, in_new_namespace, run, show
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
-ETH0 = 7
-"""The index of the veth `eth0` that each test starts with."""
-
-
-def in_new_namespace(test: Callable[..., None]) -> Callable[..., None]:
-    """Run a test on a thread in a new network namespace."""
-
-    def enter_and_run(**arguments: object) -> None:
-        unshare(CLONE_NEWNET)
-        run(f"ip link add eth0 index {ETH0} up type veth peer name peer0")
-        run("ip link set peer0 up")
-        test(**arguments)
-
-    @functools.wraps(test)
-    def wrapper(**arguments: object) -> None:
-        with ThreadPoolExecutor(1) as thread:
-            thread.submit(enter_and_run, **arguments).result()
-
-    return wrapper
-
-
-def run(command: str) -> str:
-    return subprocess.run(command.split(), check=True, stdout=subprocess.PIPE, text=True).stdout
-
-
-def show(command: str) -> Any:
-    program, _, arguments = command.partition(" ")
-    return json.loads(run(f"{program} -json -details {arguments}"))
 
 
 @in_new_namespace
@@ -152,17 +111,6 @@ def test_removing_a_tc_filter_keeps_the_others() -> None:
     assert set(re.findall(r"pref (\d+)", run("tc filter show dev eth0 ingress"))) == {"1"}
 
 
-@in_new_namespace
-def test_duplicate_and_outdated_routing_rules_are_replaced() -> None:
-    for device in "", "iif weave":
-        run(f"ip rule add priority 50 fwmark {egress_policy.PENDING}/{egress_policy.PENDING} {device} blackhole")
-    egress_policy.ensure_routing_rule("weave")
-    assert [rule["iif"] for rule in show("ip rule") if rule["priority"] == 50] == ["weave"]
-    assert egress_policy.has_routing_rule()
-    egress_policy.remove_routing_rule()
-    assert not [rule for rule in (*show("ip rule"), *show("ip -6 rule")) if rule["priority"] == 50]
-
-
 @pytest.mark.parametrize(("rate", "burst"), [(8_000_000, 1_000_000), (1_000_000, 2**32 - 1), (10**11, 10**8)])
 @in_new_namespace
 def test_bandwidth_limits_may_exceed_32_bits(rate: int, burst: int) -> None:
@@ -174,73 +122,3 @@ def test_bandwidth_limits_may_exceed_32_bits(rate: int, burst: int) -> None:
     assert "Egress Redirect to device in-eth0" in run("tc filter show dev eth0 ingress")
     bandwidth_limits.set_limits("eth0", ())
     assert {qdisc["kind"] for qdisc in show("tc qdisc")} == {"noqueue"}
-
-
-@in_new_namespace
-def test_errors_have_the_code_and_the_message_of_the_kernel() -> None:
-    with pytest.raises(FileExistsError):
-        changes.add_link("eth0", "bridge")
-    with pytest.raises(OSError, match=r"(?i)mtu greater than") as caught:
-        changes.set_link(ETH0, mtu=1 << 20)
-    assert caught.value.errno == errno.EINVAL
-
-
-@pytest.mark.parametrize(
-    ("error", "number"), [(NetlinkDumpInterrupted(), errno.EAGAIN), (NetlinkDecodeError(ValueError()), errno.EPROTO)]
-)
-@in_new_namespace
-def test_pyroute2_errors_are_mapped_to_operating_errors_with_an_errno(error: Exception, number: int) -> None:
-    async def fail(_: object) -> None:
-        raise error
-
-    with pytest.raises(kernel_errors.OPERATING_ERRORS) as caught:
-        iproute.run(fail)
-    assert kernel_errors.number_of(caught.value) == number
-
-
-@in_new_namespace
-def test_a_missing_response_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client, "TIMEOUT_S", 0)
-    with pytest.raises(BlockingIOError, match="no netlink response"):
-        iproute.run(lambda _: asyncio.Event().wait())
-
-
-@in_new_namespace
-def test_a_change_that_stalls_beyond_the_timeout_is_reported_as_it_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The kernel waits for the RTNL lock inside `send`."""
-    send = AsyncIPRoute.send
-
-    def stalled(*args: object) -> object:
-        time.sleep(2 * client.TIMEOUT_S)
-        return send(*args)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(client, "TIMEOUT_S", 0.1)
-        patch.setattr(AsyncIPRoute, "send", stalled)
-        changes.add_link("br0", "bridge")
-        with pytest.raises(FileExistsError):
-            changes.add_link("br0", "bridge")
-    assert show("ip link show br0")
-
-
-@in_new_namespace
-def test_a_change_inside_an_event_loop_stays_in_the_namespace() -> None:
-    async def change() -> None:
-        changes.add_link("br0", "bridge")
-
-    asyncio.run(change())
-    assert show("ip link show br0")
-
-
-@in_new_namespace
-def test_no_socket_outlives_a_request() -> None:
-    """A leaked socket would keep the namespace of a removed container alive."""
-    gc.disable()
-    try:
-        before = set(os.listdir("/proc/self/fd"))
-        changes.set_link(ETH0, mtu=1400)
-        with pytest.raises(OSError, match=os.strerror(errno.ENODEV)):
-            changes.delete_link(999)
-        assert set(os.listdir("/proc/self/fd")) <= before
-    finally:
-        gc.enable()

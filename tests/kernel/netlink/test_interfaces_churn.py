@@ -15,11 +15,10 @@ from adapters.agent.wiring.host import diagnose_host
 from adapters.shared.options.settings import parse
 from core.health.diagnostic import ERROR, Finding
 from core.kernel.objects import ContainerVeth
-from core.kernel.scope import EVERYTHING, Part
+from core.kernel.scope import Part
 from datapath import netns
 from datapath.devices import container_interfaces
 from datapath.devices.routes import underlay_mtu
-from datapath.monitor import Monitor
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -88,34 +87,6 @@ def test_partial_dump_enters_only_the_namespace_of_the_changed_interface(
     part = host.run(lambda: host.driver.observe_scope(Part((pair.host_ifname,))))
     assert pair in part
     assert entered == [pair.netns]
-
-
-def read(host: Host, monitor: Monitor, wanted: Part) -> Part:
-    """Read from a monitor until it has reported all of `wanted` or a second has passed, and return the union."""
-    reported, deadline = Part(), time.monotonic() + 1
-    while reported | wanted != reported and time.monotonic() < deadline:
-        reported |= host.run(monitor.read)
-        time.sleep(0.01)
-    return reported
-
-
-def test_monitor_reports_external_link_changes_but_not_the_agents_own(host: Host) -> None:
-    monitor = host.run(Monitor)
-    new = Namespace()
-    host.containers.append(new)
-    host.create(*endpoint(new, 9, "10.32.0.9/12"))
-    assert read(host, monitor, Part(("vethwepl0000009",))) == Part(), "the agent's own changes must not trigger a dump"
-    for args in (
-        ("-n", new.name, "link", "set", "ethwe", "down"),
-        ("-n", host.name, "link", "set", "vethwepl0000009", "nomaster"),
-        ("-n", host.name, "link", "del", "vethwepl0000009"),
-    ):
-        sh("ip", *args)
-        assert read(host, monitor, Part(("vethwepl0000009",))) == Part(("vethwepl0000009",))
-    for state in ("down", "up"):
-        sh("ip", "-n", host.name, "link", "set", "weave", state)
-        assert read(host, monitor, EVERYTHING) == EVERYTHING
-    monitor.close()
 
 
 def test_underlay_mtu_ignores_weavenets_own_devices(host: Host) -> None:

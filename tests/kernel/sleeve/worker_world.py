@@ -27,6 +27,8 @@ TAP = "weave-sleeve"
 UDP_PORT = 6783
 SESSION = "0123456789abcdef"
 SECRET = bytes(range(32))
+MTU_ON_1500 = 1472 - 16 - 32 - 2 - 36
+"""The UDP payload minus the header, authentication tag, length field, virtio-net and Ethernet headers, and tags."""
 INNER_ID = 5
 """The source and destination short ID in the tags. The sleeve only copies them."""
 PROGRAMS = """

@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from datapath.sleeve import aead
-from datapath.sleeve.control import ControlError, SetTunnel, decode, encode
 from datapath.sleeve.decoder import Drop
 from tests.unit.datapath.sleeve.sleeve_pair import Pair, small_frame, super_frame
 
@@ -143,21 +142,3 @@ def test_forged_datagrams_do_not_advance_the_replay_window() -> None:
     pair.receive([bytes(forged)])
     pair.receive(genuine)
     assert len(pair.frames) == 1
-
-
-def test_corrupted_control_messages_are_rejected_or_decode_to_the_right_types() -> None:
-    rng = random.Random(7)
-    message = SetTunnel("p", "s", True, 5, "198.18.0.1", 6783, True, False, 1376, 7, 0, 0, 9)
-    packet = encode(message, bytes(range(32)))
-    assert decode(memoryview(packet)) == message
-    for _ in range(20_000):
-        corrupted = bytearray(packet)
-        for _ in range(rng.randint(1, 4)):
-            corrupted[rng.randrange(32, len(corrupted))] = rng.getrandbits(8)
-        corrupted = corrupted[: rng.randint(32, len(corrupted))] if rng.random() < 0.3 else corrupted
-        try:
-            decoded = decode(memoryview(corrupted))
-        except ControlError:
-            continue
-        assert type(decoded) is SetTunnel
-        assert all(type(getattr(decoded, name)) is type(getattr(message, name)) for name in message.__slots__)

@@ -7,7 +7,6 @@ import random
 import pytest
 
 from datapath.sleeve import aead, frame
-from datapath.sleeve.datagram import Run, runs
 from datapath.sleeve.decoder import Drop
 from datapath.sleeve.encoder import SEGMENTS_MAX
 from tests.unit.datapath.sleeve.sleeve_pair import NUMBER, Pair, as_received, payloads, small_frame, super_frame
@@ -137,19 +136,6 @@ def test_fragmented_frame_is_reassembled_despite_reordering_and_duplicates(ciphe
     assert pair.decoder.drops[Drop.REPLAYED] == len(datagrams)
 
 
-def test_incomplete_frames_use_bounded_memory_and_expire() -> None:
-    pair = Pair(aead.AEGIS, 544)
-    rng = random.Random(6)
-    for _ in range(700):
-        pair.receive(pair.seal(small_frame(rng, 9_000))[:-1])
-    assert pair.decoder.pieces.held <= 4 << 20
-    pair.now_ms = 10_000
-    pair.decoder.pieces.expire(pair.now_ms)
-    assert pair.decoder.pieces.held == 0
-    assert pair.decoder.pieces.given_up == 700
-    assert pair.frames == []
-
-
 @pytest.mark.parametrize("cipher", CIPHERS)
 def test_control_message_is_padded_to_the_requested_size_and_delivered(cipher: int) -> None:
     pair = Pair(cipher)
@@ -175,10 +161,3 @@ def test_malformed_bundles_are_dropped_and_counted() -> None:
         pair.receive(pair.split_output(size, size))
     assert pair.frames == []
     assert pair.decoder.drops[Drop.MALFORMED] == 3
-
-
-def test_only_consecutive_headers_are_grouped_into_one_run() -> None:
-    step = 1 << 48
-    assert list(runs([5, 5 + step, 5 + 2 * step], [9, 10, 11])) == [Run(5, 9, 3)]
-    assert [run.length for run in runs([5, 5 + step, 5 + 2 * step, 5 + 3 * step], [9, 11, 10, 12])] == [1, 1, 1, 1]
-    assert [run.length for run in runs([5, 5 + 2 * step, 5 + step, 5 + 3 * step], [9, 10, 11, 12])] == [1, 1, 1, 1]

@@ -1,0 +1,17 @@
+"""Fixtures for the tests of the checks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from adapters.command.lab.hosts import Lab
+from tests.kernel.checks.doctor_lab import ONE
+from tests.support.labs import quiet_lab
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with quiet_lab(ONE) as lab:
+        yield lab

@@ -1,0 +1,16 @@
+"""Fixtures for the tests of the firewall."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.kernel.datapath_world import Namespace
+
+
+@pytest.fixture
+def host() -> Iterator[Namespace]:
+    namespace = Namespace()
+    yield namespace
+    namespace.remove()

@@ -1,0 +1,35 @@
+"""Tests the rules of an exposed host for Docker's bridge and in iptables."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from core.kernel.nat_objects import NatRules
+from datapath.firewall import iptables_accept, nat
+from tests.kernel.datapath_world import Namespace
+from tests.kernel.firewall.commands import run
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+NAT_RULES = NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",))
+
+
+def test_an_exposed_host_blocks_the_configured_default_bridge_of_docker(host: Namespace) -> None:
+    host.run(lambda: nat.ensure(NAT_RULES))
+    assert host.run(lambda: nat.observe(docker_bridge="dock1")) != NAT_RULES
+    host.run(lambda: nat.ensure(NAT_RULES, "dock1"))
+    assert host.run(lambda: nat.observe(docker_bridge="dock1")) == NAT_RULES
+    rules = run(host, f"nft list table inet {nat.TABLE}")
+    assert ('iifname "dock1"' in rules, "docker0" in rules) == (True, False)
+
+
+def test_legacy_mark_only_accept_rule_is_replaced_after_an_upgrade(host: Namespace) -> None:
+    run(host, "iptables-nft -P FORWARD DROP")
+    host.run(lambda: nat.ensure(NAT_RULES))
+    assert host.sh("iptables-nft", "-A", "FORWARD", *iptables_accept.MARK_ALONE.args).returncode == 0
+    assert host.run(nat.observe) != NAT_RULES
+    host.run(lambda: nat.ensure(NAT_RULES))
+    assert host.run(nat.observe) == NAT_RULES
+    rules = run(host, "iptables-nft -S FORWARD").splitlines()[1:]
+    assert [rule.split()[2:4] for rule in rules] == [["-o", "weave"], ["-i", "weave"]]

@@ -1,0 +1,18 @@
+"""Fixtures for the tests of the sleeve."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from datapath.sleeve import aead
+from tests.unit.datapath.sleeve.loopback_end import End, connected_ends
+
+
+@pytest.fixture
+def ends() -> Iterator[tuple[End, End]]:
+    local, remote = connected_ends(aead.AEGIS)
+    yield local, remote
+    local.close()
+    remote.close()

@@ -1,0 +1,30 @@
+"""A fake worker for the frame sender and the frame receiver."""
+
+from __future__ import annotations
+
+from datapath.sleeve.decoder import ReceiveState
+from datapath.sleeve.neighbour import Neighbour
+from datapath.sleeve.sockets import Address
+
+
+class FakeWorker:
+    """A fake worker that records the callbacks from the sender and the receiver."""
+
+    def __init__(self) -> None:
+        self.untagged: list[bytes] = []
+        self.connected: list[Address] = []
+
+    def write_frame(self, data: bytes) -> None:
+        raise AssertionError("unexpected ICMP error for an oversized frame")
+
+    def take_untagged(self, view: memoryview) -> None:
+        self.untagged.append(bytes(view))
+
+    def handle_message(self, receiving: ReceiveState, body: bytes) -> None:
+        raise AssertionError("unexpected control message")
+
+    def connect(self, neighbour: Neighbour, remote: Address) -> None:
+        self.connected.append(remote)
+
+    def now_ms(self) -> int:
+        return 0
