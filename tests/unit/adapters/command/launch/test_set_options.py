@@ -1,0 +1,59 @@
+"""Tests `weave set` on a host whose agent is stopped. `tests/kernel/agents/test_set_options.py` has running agents."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from adapters.command.launch.set_options import set_options
+from adapters.shared import saved_config
+from adapters.shared.command_line import Failure
+from adapters.shared.saved_config import Encryption, Launch, SavedConfig
+from tests.unit.adapters.command.fake_servers import FakeHost
+
+KEY = bytes(range(32))
+OPTIONS = ["--name=::1", "--docker-api=", "--mtu=1300", "host2"]
+
+
+@pytest.fixture
+def host(fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> FakeHost:
+    # The command enters the directory of the launch.
+    monkeypatch.chdir(tmp_path)
+    launch = Launch(OPTIONS, [], {}, str(tmp_path), has_key=True, resume=False)
+    saved_config.update(fake_host.data, lambda _: SavedConfig(launch, Encryption.EXPECTED, True, KEY))
+    return fake_host
+
+
+def test_change_is_saved_with_the_other_options_the_peers_and_the_key(
+    host: FakeHost, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert set_options(host.runtime, ["--mtu=1400"], "") == 0
+    saved = saved_config.load(host.data)
+    assert saved.launch is not None
+    assert (sorted(saved.launch.words), saved.key) == (["--docker-api=", "--mtu=1400", "--name=::1", "host2"], KEY)
+    assert "weave launch --resume" in capsys.readouterr().out
+
+
+def test_other_spelling_of_the_same_option_changes_nothing(host: FakeHost, capsys: pytest.CaptureFixture[str]) -> None:
+    before = saved_config.load(host.data)
+    assert set_options(host.runtime, ["--mtu", "1300"], "") == 0
+    assert capsys.readouterr().out.startswith("nothing to change")
+    assert saved_config.load(host.data) == before
+
+
+def test_invalid_value_is_not_saved(host: FakeHost) -> None:
+    before = saved_config.load(host.data)
+    with pytest.raises(Failure, match="mtu"):
+        set_options(host.runtime, ["--mtu=5"], "")
+    assert saved_config.load(host.data) == before
+
+
+def test_missing_or_damaged_configuration_is_refused(host: FakeHost) -> None:
+    file = host.data / saved_config.CONFIG
+    file.write_text("{")
+    with pytest.raises(Failure, match=r"cannot be read.*with all options"):
+        set_options(host.runtime, ["--mtu=1400"], "")
+    file.unlink()
+    with pytest.raises(Failure, match="has no saved options"):
+        set_options(host.runtime, ["--mtu=1400"], "")

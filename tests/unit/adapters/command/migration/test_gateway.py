@@ -1,0 +1,43 @@
+"""Tests which routers the migration gateway dials, and how it is removed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from adapters.command.migration import gateway
+from adapters.shared import agent_process
+from adapters.shared.command_line import Failure
+from adapters.shared.weave_net.paths import gateway_socket, node_state_file
+from tests.unit.adapters.command.fake_servers import FakeHost, listening
+from tests.unit.adapters.command.migration.old_router import REPORT, REPORT_TEXT
+
+
+def test_without_discovery_only_the_neighbours_of_this_host_are_dialled() -> None:
+    host2, _, host3 = (peer.name for peer in REPORT.peers)
+    chain = tuple(conn for conn in REPORT.connections if {conn.source, conn.target} != {host2, host3})
+    report = replace(REPORT, connections=chain)
+    assert gateway.addresses_of_others(report) == ["192.0.2.1:6783", "192.0.2.3:6783"]
+    assert gateway.addresses_of_others(replace(report, has_discovery=False)) == ["192.0.2.1:6783"]
+
+
+def test_connect_adds_the_port_of_the_network_and_dials_lost_routers_again(fake_host: FakeHost) -> None:
+    with pytest.raises(Failure, match="does not run the migration gateway"):
+        gateway.connect(["192.0.2.7"])
+    agent_process.write_options(fake_host.runtime, ["--name=::1", "--docker-api=", "--port=7000"])
+    with listening(gateway_socket(fake_host.data)) as api:
+        api.responses["GET /report"] = REPORT_TEXT
+        gateway.connect(["192.0.2.7", "192.0.2.8:1"])
+    assert api.changes == [f"POST /connect?peer=192.0.2.{end}" for end in ("7:7000", "8:1", "1:7000")]
+
+
+@pytest.mark.parametrize("is_node", [False, True])
+def test_removal_leaves_docker_alone_on_a_kubernetes_node(fake_host: FakeHost, is_node: bool) -> None:
+    gateway_socket(fake_host.data).parent.mkdir(parents=True)
+    if is_node:
+        node_state_file(fake_host.data).touch()
+    gateway.remove()
+    assert not gateway.is_here()
+    removals = ["DELETE /containers/weave-gateway?force=1&v=0", "DELETE /networks/weave-gateway"]
+    assert fake_host.docker.changes == ([] if is_node else removals)

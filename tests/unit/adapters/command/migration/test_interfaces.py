@@ -1,0 +1,54 @@
+"""Tests that the interfaces and addresses which `weave import` marks are recognised by the agent's driver."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+
+import pytest
+
+from adapters.command.migration import interfaces
+from core.kernel.ifnames_and_macs import host_ifname
+from datapath.devices import container_interfaces, exposed_addresses
+from datapath.netlink.interfaces import find_created
+from tests.kernel.datapath_world import Namespace, sh
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+
+
+@pytest.fixture
+def namespaces() -> Iterator[tuple[Namespace, Namespace]]:
+    """A host with the bridge of Weave Net, and a container."""
+    host, container = Namespace(), Namespace()
+    sh("ip", "-n", host.name, "link", "add", "weave", "up", "type", "bridge")
+    yield host, container
+    container.remove()
+    host.remove()
+
+
+def test_only_the_interface_on_the_bridge_is_found_and_marked(namespaces: tuple[Namespace, Namespace]) -> None:
+    host, container = namespaces
+    for outer, inner in (("vethwepl7 up master weave", "ethwe"), ("veth0 up", "eth0")):
+        sh(*f"ip -n {host.name} link add {outer} type veth peer name {inner} netns {container.name}".split())
+    sh("ip", "-n", container.name, "address", "add", "10.44.0.1/12", "dev", "ethwe")
+
+    def find() -> list[interfaces.Interface]:
+        return host.run(lambda: list(interfaces.of_container(container.name, "web", interfaces.ports("weave"), {})))
+
+    for _ in range(2):
+        (found,) = find()
+        assert (found.ifname, found.cidrs) == ("ethwe", ("10.44.0.1/12",))
+        host.run(lambda found=found: interfaces.mark(found))
+    port = host.run(lambda: find_created(host_ifname(container.name, "ethwe")))
+    assert (port.alias, port.is_up) == (container_interfaces.alias_of(container.name, "ethwe", container.path), True)
+
+
+def test_exposed_addresses_are_labelled_without_losing_their_routes(namespaces: tuple[Namespace, Namespace]) -> None:
+    host, _ = namespaces
+    sh("ip", "-n", host.name, "address", "add", "10.44.0.9/12", "dev", "weave")
+    sh("ip", "-n", host.name, "route", "add", "192.0.2.0/24", "via", "10.44.0.1")
+    host.run(lambda: interfaces.mark_exposed("weave"))
+    assert [item.cidr for item in host.run(lambda: list(exposed_addresses.observe(find_created("weave"))))] == [
+        "10.44.0.9/12"
+    ]
+    assert "192.0.2.0/24 via 10.44.0.1" in host.sh("ip", "route").stdout

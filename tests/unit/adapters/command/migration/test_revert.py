@@ -1,0 +1,59 @@
+"""Tests when a host can go back to Weave Net, and what Weave Net gets back."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from adapters.command.migration import state
+from adapters.command.migration.revert import revert, roll_back
+from adapters.command.migration.state import Phase, State
+from adapters.shared.command_line import Failure
+from tests.unit.adapters.command.fake_servers import FakeHost, listening
+from tests.unit.adapters.command.migration.old_router import REPORT_TEXT, add_router
+
+LAUNCH = ["--name=::1", "--docker-api="]
+WITHOUT_DNS = json.dumps({**json.loads(REPORT_TEXT), "DNS": None})
+OTHERS = {"02:01": "host1", "02:03": "host3"}
+RESTARTS = 'POST /containers/weave/update {"RestartPolicy": {"Name": "always"}}'
+
+
+def test_revert_needs_a_live_migration_and_a_running_agent(fake_host: FakeHost) -> None:
+    add_router(fake_host)
+    State(Phase.MIGRATED, REPORT_TEXT).save()
+    with pytest.raises(Failure, match="was not migrated live"):
+        revert((), is_dry=False)
+    State(Phase.MIGRATED, REPORT_TEXT, LAUNCH).save()
+    with pytest.raises(Failure, match="its addresses are unknown"):
+        revert((), is_dry=False)
+
+
+def test_hosts_without_dns_cannot_wait_for_each_other(fake_host: FakeHost, capsys: pytest.CaptureFixture[str]) -> None:
+    add_router(fake_host)
+    State(Phase.REVERTING, WITHOUT_DNS, LAUNCH, others=OTHERS).save()
+    with pytest.raises(Failure, match="--no-dns"):
+        revert(["host1"], is_dry=True)
+    revert(["host1", "02:03"], is_dry=True)
+    assert capsys.readouterr().err == "Would go back to Weave Net\n"
+
+
+def test_resumed_revert_restores_the_exposed_addresses_and_the_restart_policy(fake_host: FakeHost) -> None:
+    path = fake_host.runtime / "api.sock"
+    add_router(fake_host, f"--http-addr={path}", is_running=True)
+    State(Phase.REVERTING, WITHOUT_DNS, LAUNCH, "always", exposed={"10.44.0.4/12": False}).save()
+    with listening(path) as api:
+        revert((), is_dry=False)
+    assert api.changes == ["POST /expose/10.44.0.4/12?skipNAT=true"]
+    assert (fake_host.docker.changes, state.load()) == ([RESTARTS], None)
+
+
+def test_rollback_before_the_switch_restores_files_and_leaves_the_router_running(fake_host: FakeHost) -> None:
+    script, renamed = fake_host.runtime / "weave", fake_host.runtime / "weave-net"
+    script.symlink_to("weavenet")
+    renamed.write_text("the script of Weave Net")
+    saved = State(Phase.PREPARING, REPORT_TEXT, LAUNCH, "always", [[str(script), str(renamed)]])
+    saved.save()
+    roll_back(add_router(fake_host, is_running=True), saved)
+    assert script.read_text() == "the script of Weave Net"
+    assert (fake_host.docker.changes, state.load()) == ([RESTARTS], None)

@@ -1,0 +1,27 @@
+"""Tests the arguments of `weave lock`, `unlock` and `revoke`."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.command.common import UsageError
+from adapters.command.membership import VERBS
+from tests.unit.adapters.command.fake_servers import FakeHost
+
+
+@pytest.mark.parametrize(
+    ("args", "keeps"), [("h7", "false"), ("h7 --keep-invitation", "true"), ("--keep-invitation h7", "true")]
+)
+def test_revoke_keeps_the_invitation_only_on_request(fake_host: FakeHost, args: str, keeps: str) -> None:
+    fake_host.agent.responses["POST /revocations"] = "h7 is revoked\n"
+    assert VERBS["revoke"](args.split()) == "h7 is revoked\n"
+    assert fake_host.agent.changes == [f"POST /revocations host=h7&keep-invitation={keeps}"]
+
+
+@pytest.mark.parametrize(
+    "args", [["lock", "h7"], ["unlock", "h7"], ["revoke"], ["revoke", ""], ["revoke", "h7", "h8"], ["revoke", "--keep"]]
+)
+def test_invalid_arguments_change_nothing(fake_host: FakeHost, args: list[str]) -> None:
+    with pytest.raises(UsageError):
+        VERBS[args[0]](args[1:])
+    assert fake_host.agent.changes == []
