@@ -1,0 +1,52 @@
+"""Tests which queries are answered, refused or held, depending on whether the client has other DNS servers."""
+
+from __future__ import annotations
+
+import select
+from collections.abc import Iterator
+
+import pytest
+
+from adapters.dns_server.held_queries import HeldQueries
+from adapters.dns_server.relays import Relays
+from adapters.dns_server.resolver import Resolver
+from adapters.dns_server.upstream import Upstream
+from tests.unit.adapters.dns_server.in_process import Clock, FakeClient, question, result_of, table_with_web
+
+
+@pytest.fixture
+def held() -> HeldQueries:
+    return HeldQueries(Clock())
+
+
+@pytest.fixture
+def resolver(held: HeldQueries) -> Iterator[Resolver]:
+    """A resolver without upstream servers."""
+    with select.epoll() as poll:
+        yield Resolver(table_with_web(), Upstream(poll, 1_000, Clock()), held, Relays(poll, Clock()))
+
+
+@pytest.mark.parametrize(
+    ("name", "alone", "with_fallback"),
+    [
+        ("web", "10.32.0.1", "10.32.0.1"),
+        ("db.weave.local", "NXDOMAIN", "NXDOMAIN"),
+        ("db", "NXDOMAIN", "REFUSED"),
+        ("example.com", "SERVFAIL", "REFUSED"),
+    ],
+)
+def test_client_with_fallback_servers_is_refused_what_they_may_know(
+    resolver: Resolver, name: str, alone: str, with_fallback: str
+) -> None:
+    assert result_of(resolver.answer_or_forward(question(name), FakeClient())) == alone
+    assert result_of(resolver.answer_or_refuse(question(name), FakeClient())) == with_fallback
+
+
+def test_unknown_name_is_refused_only_once_the_records_are_complete(resolver: Resolver, held: HeldQueries) -> None:
+    resolver.is_partial, client = True, FakeClient()
+    assert resolver.answer_if_certain(question("db")) is None
+    assert resolver.answer_or_refuse(question("db"), client) is None
+    assert result_of(resolver.answer_or_refuse(question("example.com"), client)) == "REFUSED"
+    resolver.is_partial = False
+    held.release()
+    assert list(map(result_of, client.responses)) == ["REFUSED"]
