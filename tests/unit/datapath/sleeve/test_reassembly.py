@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from datapath.sleeve import aead
+from datapath.sleeve.frame import FRAME_SIZE_MAX
+from datapath.sleeve.reassembly import Reassembly
 from tests.unit.datapath.sleeve.sleeve_pair import Pair, small_frame
 
 
@@ -19,3 +23,15 @@ def test_incomplete_frames_use_bounded_memory_and_expire() -> None:
     assert pair.decoder.pieces.held == 0
     assert pair.decoder.pieces.given_up == 700
     assert pair.frames == []
+
+
+@pytest.mark.parametrize(
+    ("index", "total", "size"),
+    [(0, 2, 1), (2, 2, 1), (1, 3, 1), (1, 2, FRAME_SIZE_MAX)],
+    ids=["duplicate", "index", "total", "size"],
+)
+def test_fragment_that_contradicts_its_frame_drops_the_frame(index: int, total: int, size: int) -> None:
+    frames = Reassembly()
+    frames.add((1, 0), 0, 2, b"a", 0)
+    assert frames.add((1, 0), index, total, bytes(size), 0) is None
+    assert (frames.held, frames.given_up) == (0, 1)

@@ -1,0 +1,64 @@
+"""Tests which of conntrack's connections are copied to the eBPF map when a node leaves Weave Net."""
+
+from __future__ import annotations
+
+import os
+import socket
+
+import pytest
+
+from datapath.bpf import syscall, tc_filters, translated_connections
+from datapath.bpf.attach import attach_container_programs
+from datapath.bpf.programs import Programs
+from datapath.bpf.translated_connections import FLOW_SIZE, KEY_SIZE, NAME
+from datapath.migration.adopted_connections import adopt
+from tests.kernel.new_namespace import ETH0, in_new_namespace, run
+from tests.support.timeouts import TIMEOUT_S
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF and network namespaces need root")
+POD, STRANGER, SERVER, SERVICE = "127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5"
+
+
+def exchange(source: str, destination: str, *, is_answered: bool = True) -> None:
+    with socket.socket(type=socket.SOCK_DGRAM) as client, socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind((SERVER, 53))
+        server.settimeout(TIMEOUT_S)
+        client.bind((source, 0))
+        client.sendto(b"query", (destination, 53))
+        sender = server.recvfrom(100)[1]
+        if is_answered:
+            server.sendto(b"response", sender)
+
+
+@pytest.mark.parametrize(
+    ("source", "destination", "is_answered", "flows", "translated"),
+    [
+        (POD, SERVER, True, 1, 0),
+        (POD, SERVICE, True, 2, 1),
+        (POD, SERVER, False, 0, 0),
+        (STRANGER, SERVICE, True, 0, 0),
+    ],
+)
+@in_new_namespace
+def test_answered_flows_of_pods_are_adopted_before_and_after_their_dnat(
+    programs: Programs, source: str, destination: str, is_answered: bool, flows: int, translated: int
+) -> None:
+    run("ip link set lo up")
+    rule = f"ip daddr {SERVICE} dnat to {SERVER}"
+    run(f"nft table ip kube {{ chain out {{ type nat hook output priority 0; {rule}; }}; }}")
+    attach_container_programs(ETH0, programs.fds)
+    exchange(source, destination, is_answered=is_answered)
+    adopt("eth0", [POD])
+    maps = tc_filters.attached_maps(ETH0)
+    try:
+        assert sum(len(keys) for keys, _ in syscall.map_batches(maps[NAME], KEY_SIZE, FLOW_SIZE)) == flows * KEY_SIZE
+        assert translated_connections.usage(maps[NAME]).count == translated
+    finally:
+        for fd in maps.values():
+            os.close(fd)
+
+
+@in_new_namespace
+def test_adoption_is_retried_until_the_programs_are_attached() -> None:
+    with pytest.raises(BlockingIOError, match="has no eBPF programs yet"):
+        adopt("eth0", [POD])
