@@ -28,15 +28,17 @@ ROUND_TRIPS = 20_000
 STREAM_MIB = 400
 FLOOD_MS = 600
 FILTERS = "table ip bench { chain forward { type filter hook forward priority 0; ct state established accept; }; }"
-CUT_TUNNELS = """
+SET_FEATURES = """
 import sys
 from pyroute2.ethtool.ioctl import IoctlEthtool
 device = IoctlEthtool()
 device.change_ifname(sys.argv[1])
 features = device.get_features()
-features["tx-udp_tnl-segmentation"] = int(sys.argv[2]) > 1
+for name in sys.argv[3:]:
+    features[name] = sys.argv[2] == "True"
 device.set_features(features)
 """
+TSO = ("tx-tcp-segmentation", "tx-tcp-ecn-segmentation", "tx-tcp-mangleid-segmentation", "tx-tcp6-segmentation")
 SEGMENTS_MAX = 65_535
 """The default `gso_max_segs` of a device."""
 
@@ -59,13 +61,12 @@ class Figures:
             # The other metrics are the per-packet CPU time of one thread, but here several processes share the work.
             self._record(path.name, {"resident": max(map(resident_mb, path.workers))})
             return
-        self.take_datagram_cost(path, path.name)
         self._record(path.name, {"pingpong": self._run("cost", path, "pingpong", str(ROUND_TRIPS))})
-        self._record(path.name, {"bulk": self._run("cost", path, "tcp", str(STREAM_MIB))})
 
-    def take_datagram_cost(self, path: Network, name: str) -> None:
-        """Sample the CPU cost per datagram, and record it under `name`."""
-        self._record(name, {"udp": self._run("cost", path, "udp", str(DATAGRAMS))})
+    def take_cpu_cost(self, path: Network, condition: str) -> None:
+        """Sample the CPU cost per datagram and per KiB of TCP. `condition` is appended to the network's name."""
+        self._record(path.name + condition, {"udp": self._run("cost", path, "udp", str(DATAGRAMS))})
+        self._record(path.name + condition, {"bulk": self._run("cost", path, "tcp", str(STREAM_MIB))})
 
     def take_uncoalesced(self, path: Network) -> None:
         """Sample TCP throughput while the underlay has no segmentation or receive offload."""
@@ -160,8 +161,25 @@ def _set_segments(paths: tuple[Network, ...], count: int) -> None:
     for path in paths:
         for host, device in path.cables:
             sh("ip", "-n", host, "link", "set", device, "gso_max_segs", str(count))
-            # Packets that eBPF has encapsulated in VXLAN are segmented only if the device lacks tunnel offload.
-            inside(f"/run/netns/{host}", sys.executable, "-c", CUT_TUNNELS, device, str(count))
+    # Packets that eBPF has encapsulated in VXLAN are segmented only if the device lacks tunnel offload.
+    _set_features(paths, "tx-udp_tnl-segmentation", is_on=count > 1)
+
+
+@contextmanager
+def with_gro(paths: tuple[Network, ...]) -> Iterator[None]:
+    """Let the underlay devices coalesce received packets. A veth device does that only if its peer has no TSO."""
+    _set_features(paths, *TSO, is_on=False)
+    _set_features(paths, "rx-gro", is_on=True)
+    try:
+        yield
+    finally:
+        _set_features(paths, "rx-gro", is_on=False)
+        _set_features(paths, *TSO, is_on=True)
+
+
+def _set_features(paths: tuple[Network, ...], *features: str, is_on: bool) -> None:
+    for host, device in dict.fromkeys(cable for path in paths for cable in path.cables):
+        inside(f"/run/netns/{host}", sys.executable, "-c", SET_FEATURES, device, str(is_on), *features)
 
 
 def cpu_seconds(pid: int) -> float:

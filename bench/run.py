@@ -29,7 +29,16 @@ from bench.cni import cni_figures
 from bench.control_plane import SIZES, control_plane_results, control_plane_table
 from bench.discovery import discovery_figures
 from bench.docker_dns import docker_dns_figures
-from bench.figures import Figures, cpu_seconds, inside, resident_mb, with_filters, without_coalescing, without_filters
+from bench.figures import (
+    Figures,
+    cpu_seconds,
+    inside,
+    resident_mb,
+    with_filters,
+    with_gro,
+    without_coalescing,
+    without_filters,
+)
 from bench.kernel_encryption import kernel_encryption
 from bench.multicast import multicast_figures
 from bench.names import names_figures
@@ -41,6 +50,7 @@ from bench.table import agent_lines, networks_table
 
 ROUNDS = 5
 UNCOALESCED_ROUNDS = 3
+COST_ROUNDS = 11
 RESULTS = Path(__file__).parent / "results"
 ATTACHES = 15
 IDLE_S = 10.0
@@ -100,18 +110,28 @@ def measure_networks(figures: Figures, paths: dict[str, Network]) -> None:
         print(f"Round {number + 1} of {ROUNDS}", flush=True)
         for path in paths.values():
             figures.take(path)
+    in_kernel = tuple(path for path in paths.values() if not path.workers)
+    measure_cpu_cost(figures, in_kernel, "")
     print("Without segmentation offload on the underlay", flush=True)
+    with without_coalescing(in_kernel):
+        measure_cpu_cost(figures, in_kernel, " + segments")
+        with with_gro(in_kernel):
+            measure_cpu_cost(figures, in_kernel, " + segments and GRO")
     some = tuple(path for path in paths.values() if path.workers or path.name in ("native", "vxlan", "ours"))
     with without_coalescing(some):
         for _ in range(UNCOALESCED_ROUNDS):
             for path in some:
                 figures.take_uncoalesced(path)
     print("With br_netfilter and connection tracking on the hosts", flush=True)
-    some = tuple(paths[name] for name in ("vxlan", "ours", "docker overlay") if name in paths)
-    filtering = with_filters(tuple(paths.values()))
-    for _ in range(ROUNDS if filtering else 0):
-        for path in some:
-            figures.take_datagram_cost(path, f"{path.name} + filters")
+    if with_filters(tuple(paths.values())):
+        measure_cpu_cost(figures, in_kernel, " + filters")
+
+
+def measure_cpu_cost(figures: Figures, paths: tuple[Network, ...], condition: str) -> None:
+    """Sample the CPU time per packet on kernel datapaths, in interleaved rounds."""
+    for _ in range(COST_ROUNDS):
+        for path in paths:
+            figures.take_cpu_cost(path, condition)
 
 
 def measure_agent(lab: Lab) -> dict[str, float]:

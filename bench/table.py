@@ -34,14 +34,17 @@ def networks_table(values: Values) -> str:
     """Format the results of the network benchmarks."""
     processes = [name for name in (*SLEEVES, *OTHERS) if name in values]
     fast = [name for name in values if name not in processes]
-    beside = {name: "vxlan + filters" if name.endswith("filters") else "vxlan" for name in fast}
     hops = _ratio(values["two hops"]["tcp"], values["ours"]["tcp"])
     lines = [
-        *_rows(values, beside, FAST),
+        *_rows(values, _baselines(fast, "vxlan"), FAST),
         "",
-        "× is the ratio to plain VXLAN (+ filters), median of rounds; targets for ours: TCP ≥ 0.9, RTT ≤ 1.05,",
-        "ns/datagram and ns/KiB ≤ 1.05, with filters ≤ 0.85",
+        "× is the ratio to plain VXLAN under the same condition, median of rounds; targets for ours: TCP ≥ 0.9,",
+        "RTT ≤ 1.05, ns/datagram and ns/KiB ≤ 1.05, with filters ≤ 0.85",
         f"TCP throughput over two hops relative to one: {hops:.2f}× (target ≥ 0.7)",
+        "",
+        *_rows(values, _baselines(fast, "native"), FAST),
+        "",
+        "× is the ratio to no overlay under the same condition, median of rounds",
         "",
         *_rows(values, dict.fromkeys(("native", "vxlan", "ours", *processes), "native"), SLEEVE),
         "",
@@ -66,6 +69,11 @@ def agent_lines(agent: dict[str, float]) -> str:
         page_line(agent),
     ]
     return "\n".join(lines)
+
+
+def _baselines(names: Sequence[str], baseline: str) -> dict[str, str]:
+    """Map each network to the baseline under the same condition, which follows ` + ` in its name."""
+    return {name: baseline + "".join(name.partition(" + ")[1:]) for name in names}
 
 
 def _process(name: str, values: dict[str, list[float]]) -> str:
