@@ -47,10 +47,11 @@ class LaunchError(Exception):
 def running_pid(runtime: Path, name: str = PID) -> int | None:
     """Return the PID in a PID file, by default the agent's, if that process is running; otherwise None."""
     try:
-        pid, started = (runtime / name).read_text().split()
+        number, started = (runtime / name).read_text().split()
+        pid = int(number)
     except (OSError, ValueError):
         return None
-    return int(pid) if is_alive(int(pid)) and _start_time(int(pid)) == started else None
+    return pid if is_alive(pid) and _start_time(pid) == started else None
 
 
 def write_pid(runtime: Path, name: str = PID, pid: int | None = None) -> None:

@@ -28,7 +28,7 @@ def test_pid_file_of_an_earlier_process_with_the_same_pid_is_stale(tmp_path: Pat
     assert running_pid(tmp_path) is None
 
 
-@pytest.mark.parametrize("content", [b"", b"12", b"1 2 3", b"\xff \xff"])
+@pytest.mark.parametrize("content", [b"", b"12", b"1 2 3", b"\xff \xff", b"abc 1"])
 def test_truncated_or_damaged_pid_file_names_no_process(tmp_path: Path, content: bytes) -> None:
     (tmp_path / PID).write_bytes(content)
     assert running_pid(tmp_path) is None
