@@ -16,7 +16,10 @@ CHECKOUT = Path(__file__).parents[2]
 TEST_TOOLS = ("hypothesis", "pytest")
 TESTS = (
     *("tests/unit/core/protocol/test_wire.py", "tests/unit/core/formats/test_recording.py", "tests/unit/crdt"),
-    *("tests/unit/adapters/agent/http/test_server.py", "tests/unit/adapters/agent/http/test_status_text.py"),
+    *(
+        f"tests/unit/adapters/agent/http/test_{name}.py"
+        for name in ("server", "status_text", "metrics", "status_routes", "ip_routes", "dns_routes", "peer_routes")
+    ),
     *(
         "tests/unit/adapters/dns_server/test_hostile_queries.py",
         "tests/unit/adapters/agent/web_ui/test_routes.py",
