@@ -22,6 +22,7 @@ TESTS = (
     ),
     *(
         "tests/unit/adapters/dns_server/test_hostile_queries.py",
+        "tests/unit/adapters/dns_server/test_tcp_server.py",
         "tests/unit/adapters/agent/web_ui/test_routes.py",
     ),
     *(
@@ -30,6 +31,8 @@ TESTS = (
     ),
     *(
         "tests/unit/datapath/sleeve/test_encoder_and_decoder.py",
+        "tests/unit/datapath/sleeve/test_datagram.py",
+        "tests/unit/datapath/sleeve/test_reassembly.py",
         "tests/unit/sim/test_cli.py::test_usage_errors_are_explained",
     ),
     "tests/unit/docs/test_reference.py",
