@@ -9,8 +9,6 @@ import pytest
 
 from adapters.shared import peer_address
 from adapters.shared.peer_address import parse_target, start_lookups
-from tests.support.timeouts import UNIT_TIMEOUT_S
-from tests.support.waiting import eventually_equal
 
 
 def test_target_port_defaults_to_6783_or_the_local_port() -> None:
@@ -19,16 +17,26 @@ def test_target_port_defaults_to_6783_or_the_local_port() -> None:
     assert parse_target("10.0.0.1:99") == ("10.0.0.1", 99)
 
 
-def test_lookups_report_each_failure_and_do_not_wait_for_a_hung_resolver(monkeypatch: pytest.MonkeyPatch) -> None:
-    def resolve(host: str, *_: object, **__: object) -> None:
-        if host == "unknown":
-            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-        if host == "hung":
-            is_done.wait(UNIT_TIMEOUT_S)
+def test_unresolvable_peers_are_reported_with_the_dns_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    lookups: list[tuple[str, int]] = []
 
-    is_done = threading.Event()
+    def resolve(host: str, port: int, **_: object) -> list[object]:
+        lookups.append((host, port))
+        if host == "host9":
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return []
+
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
-    monkeypatch.setattr(peer_address, "LOOKUP_TIMEOUT_S", 0)
-    failures = start_lookups(["hung", "known:7000", "unknown"])
-    eventually_equal(failures, {"hung": "the DNS lookup timed out", "unknown": "Name or service not known"})
-    is_done.set()
+    problems = start_lookups(("host1", "host9", "10.0.0.2:7000"))()
+    assert sorted(lookups) == [("10.0.0.2", 7000), ("host1", 6783), ("host9", 6783)]
+    assert problems == {"host9": "Name or service not known"}
+
+
+def test_peer_lookup_times_out_if_the_resolver_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+    release = threading.Event()
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: release.wait(60))
+    monkeypatch.setattr(peer_address, "LOOKUP_TIMEOUT_S", 0.0)
+    try:
+        assert start_lookups(("host1",))() == {"host1": "the DNS lookup timed out"}
+    finally:
+        release.set()
