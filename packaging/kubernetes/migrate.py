@@ -651,9 +651,10 @@ def withdraw_requests() -> None:
     for name, node in nodes().items():
         pod = pods.get(name)
         if phase_of(node) == REQUESTED and (pod is None or is_weave_net(pod) or "running" not in state_of(pod)):
-            # This fails if an agent has changed the phase meanwhile.
-            change = {"labels": {PHASE: PENDING}, "resourceVersion": node["metadata"]["resourceVersion"]}
-            kubectl("patch", "node", name, "-p", json.dumps({"metadata": change}))
+            # This fails if an agent has changed the phase meanwhile. Other changes of the node do not matter.
+            path = "/metadata/labels/" + PHASE.replace("/", "~1")
+            change = [{"op": "test", "path": path, "value": REQUESTED}, {"op": "add", "path": path, "value": PENDING}]
+            kubectl("patch", "node", name, "--type=json", "-p", json.dumps(change))
 
 
 def ensure_gateway(name: str, known: dict[str, Json]) -> None:

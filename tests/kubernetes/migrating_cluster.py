@@ -26,6 +26,11 @@ RANGE, MTU = "10.48.0.0/14", 1_360
 """Neither is a default, so both must be carried over."""
 SECRET = {"secretKeyRef": {"name": "old-password", "key": "password"}}
 OBJECTS = "daemonsets,configmaps,clusterroles,clusterrolebindings,roles,rolebindings,serviceaccounts"
+NODE_CHANGING_KUBECTL = """#!/bin/sh
+PATH=${PATH#*:}
+[ "$2" != patch ] || kubectl annotate nodes --all --overwrite "example.com/changed-by=$$" >/dev/null || exit
+exec kubectl "$@"
+"""
 
 
 class MigratingCluster(NetworkedCluster):
@@ -62,7 +67,7 @@ class MigratingCluster(NetworkedCluster):
     def migrate(self, *args: str) -> subprocess.CompletedProcess[str]:
         """Run `migrate.py`."""
         env = {"KUBECONFIG": f"{self.directory}/kubeconfig", "HOME": str(self.head.folder)}
-        env["PATH"] = f"{self._search_path}:{os.environ['PATH']}"
+        env["PATH"] = f"{self.directory}/wrappers:{self._search_path}:{os.environ['PATH']}"
         command = ("nsenter", f"--net={self.outside}", sys.executable, "-I", MANIFEST.with_name("migrate.py"), *args)
         return subprocess.run(command, env=env, cwd=self.directory, capture_output=True, text=True, check=False)
 
@@ -71,6 +76,18 @@ class MigratingCluster(NetworkedCluster):
         result = self.migrate(*args, *(("--timeout=180",) if args[0] == "move" else ()))
         assert result.returncode == 0, result.stderr + self.kubectl("logs", "-l", "name=weave-net", "--prefix", *SYSTEM)
         return result.stdout
+
+    @contextlib.contextmanager
+    def changing_nodes(self) -> Iterator[None]:
+        """Change all nodes right before each patch of `migrate.py`, as kubelet and controllers may at any time."""
+        wrapper = self.directory / "wrappers" / "kubectl"
+        wrapper.parent.mkdir(exist_ok=True)
+        wrapper.write_text(NODE_CHANGING_KUBECTL)
+        wrapper.chmod(0o755)
+        try:
+            yield
+        finally:
+            wrapper.unlink()
 
     def start_matrix(self, nodes: tuple[str, ...]) -> dict[str, Pod]:
         """Create the pods of the probe matrix."""

@@ -83,7 +83,8 @@ def test_migration_is_aborted_after_a_failed_image_pull_and_a_restored_old_manif
     cluster.kubectl("replace", "--force", "-f", "-", text=json.dumps(json.loads(cluster.old_manifest)["items"][-1]))
     for command in ("status", "finish"):
         assert "runs Weave Net again" in cluster.migrate(command).stderr
-    cluster.must_migrate("abort")
+    with cluster.changing_nodes():
+        cluster.must_migrate("abort")
     eventually(lambda: set(cluster.agents()) == routers, "only the original routers run")
     assert phases(cluster) == {""}
     assert [item["metadata"]["name"] for item in cluster.get("secrets", *SYSTEM)] == ["old-password"]
