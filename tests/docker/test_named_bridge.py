@@ -14,7 +14,7 @@ from tests.support.labs import lab_file, quiet_lab
 from tests.support.waiting import eventually
 
 __all__ = ["pytestmark"]
-GATEWAY = "172.30.0.1"
+SUBNET, GATEWAY = "172.30.0.0/24", "172.30.0.1"
 
 
 def is_reachable(netns: str, port: int) -> bool:
@@ -29,7 +29,7 @@ def test_a_container_on_a_named_bridge_does_not_reach_the_agent(tmp_path_factory
         docker = Docker(lab, "A", tmp_path_factory.mktemp("bridge"))
         try:
             assert docker.weave("launch", "--no-dns").returncode == 0
-            docker("network", "create", "-o", "com.docker.network.bridge.name=shop", f"--subnet={GATEWAY}/24", "shop")
+            docker("network", "create", "-o", "com.docker.network.bridge.name=shop", f"--subnet={SUBNET}", "shop")
             container = docker("run", "-d", "--net=shop", IMAGE, "sleep", "600")
             netns = f"/proc/{docker('inspect', '-f', '{{.State.Pid}}', container)}/ns/net"
             eventually(lambda: (is_reachable(netns, 6783), is_reachable(netns, 6785)) == (False, True))

@@ -82,7 +82,8 @@ def test_exec_works_in_a_detached_container(docker: Proxied) -> None:
     assert docker.weave("detach", "job").returncode == 0
     assert "ethwe" not in docker("exec", "job", "ip", "link")
     missing = docker.try_to("exec", "job", "no-such-program")
-    assert (missing.returncode, "executable file not found" in missing.stdout + missing.stderr) == (126, True)
+    assert missing.returncode in (126, 127), "the status depends on Docker's version"
+    assert "executable file not found" in missing.stdout + missing.stderr
 
 
 def test_restarted_container_keeps_its_hosts_file_dns_record_and_resolver(docker: Proxied) -> None:

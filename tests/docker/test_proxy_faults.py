@@ -52,7 +52,6 @@ def send_raw(docker: Proxied, data: bytes) -> tuple[int, str]:
         (POST + b"Transfer-Encoding: chunked\r\n\r\nnonsense\r\n", 400, "the size of a chunk is malformed"),
         (POST + b"Connection: close\r\nContent-Length: 8388609\r\n\r\n" + bytes(8_388_609), 413, "the body is longer"),
         (POST + b"Connection: close\r\nContent-Length: 4\r\n\r\nnull", 400, ""),
-        (POST + b'Connection: close\r\nContent-Length: 5\r\n\r\n{"a":', 500, "unexpected EOF"),
         (POST + b'Connection: close\r\nContent-Length: 12\r\n\r\n{"Image":""}', 400, ""),
         (POST + b'Connection: close\r\nContent-Length: 14\r\n\r\n{"Image":"no"}', 404, "No such image: no"),
     ],
@@ -63,6 +62,12 @@ def test_invalid_request_gets_a_docker_style_json_error(
     response = send_raw(docker, data)
     assert response[0] == status, response
     assert message in response[1]
+
+
+def test_truncated_json_gets_the_error_of_the_daemon(docker: Proxied) -> None:
+    status, message = send_raw(docker, POST + b'Connection: close\r\nContent-Length: 5\r\n\r\n{"a":')
+    assert status in (400, 500), "the status depends on Docker's version"
+    assert "unexpected EOF" in message
 
 
 def test_clients_that_disconnect_abruptly_leak_no_file_descriptors(docker: Proxied) -> None:
