@@ -73,7 +73,10 @@ for entry in $wanted; do
     *) command -v "$need" >/dev/null || [ -x "/usr/sbin/$need" ] ;;
     esac || missing="$missing ${entry##*:}"
 done
-[ -x "$venv/bin/python" ] || python3 -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
+# Prefer the distribution's Python: the package runs on it, and it is faster than a default build from source.
+python=/usr/bin/python3
+$python -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || python=python3
+[ -x "$venv/bin/python" ] || $python -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
 
 if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     export DEBIAN_FRONTEND=noninteractive DEBCONF_NOWARNINGS=yes
@@ -86,7 +89,7 @@ elif [ -n "$missing" ]; then
     echo "setup: continuing without them" >&2
 fi
 
-[ -x "$venv/bin/python" ] || step "creating $venv" python3 -m venv "$venv"
+[ -x "$venv/bin/python" ] || step "creating $venv" $python -m venv "$venv"
 step "installing Python packages, which takes up to a minute" \
     "$venv/bin/python" -m pip install --quiet --disable-pip-version-check -c constraints.txt -e ".[$extra]"
 # With cached bytecode an agent starts in half the time, even where Python may not write the cache.
