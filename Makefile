@@ -101,9 +101,10 @@ test-full-node: kubernetes
 test-passwords: setup
 	WEAVE_TEST_LONG=1 $(PY) -m pytest tests/sim/test_password_change.py tests/kernel/agents/test_password_rollout.py
 
-# Pin the newest versions of the Python packages that pyproject.toml allows.
+# Pin the newest versions of the Python packages that pyproject.toml allows. Run it on Debian 12: its Python is the
+# oldest supported one, and some packages require a later patch release.
 constraints:
-	rm -rf build/constraints && python3 -m venv build/constraints
+	rm -rf build/constraints && /usr/bin/python3 -m venv build/constraints
 	build/constraints/bin/python -m pip install --quiet --disable-pip-version-check --upgrade setuptools -e '.[dev]'
 	echo '# The Python packages for development, tests and releases. `make constraints` updates this file.' >constraints.txt
 	build/constraints/bin/python -m pip freeze --all --exclude-editable --exclude pip >>constraints.txt
