@@ -92,7 +92,9 @@ def unpack(tree: Path, architecture: Architecture) -> None:
     """Fill a directory with the files of the image."""
     for layer in layers(architecture):
         with tarfile.open(layer) as tar:
-            tar.extractall(tree, filter="tar")
+            # Debian 12's Python has no filters, and the default one of Python 3.14 refuses absolute links.
+            tar.extraction_filter = getattr(tarfile, "tar_filter", None)
+            tar.extractall(tree)
 
 
 @contextmanager
