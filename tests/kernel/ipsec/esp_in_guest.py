@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import select
 import socket
 import sys
 import threading
@@ -34,6 +35,7 @@ ROTATIONS = 10
 REKEY_BYTES = 2_000
 """The volume after which the key is rotated: about twenty packets of the test load."""
 REKEY_TIMEOUT_S = 20
+ARRIVAL_TIMEOUT_S = 3.0
 PACE_S = 0.01
 IN_FLIGHT_S = 0.15
 
@@ -86,6 +88,7 @@ class World:
     def arrives(self, text: bytes = MARKER) -> bool:
         """Send a datagram from container to container, and return whether it arrived."""
         self.send_sock.sendto(text, TARGET)
+        select.select([self.receive_sock], [], [], ARRIVAL_TIMEOUT_S)
         return text in self.received()
 
     def received(self) -> list[bytes]:
@@ -333,7 +336,8 @@ def observe_restart(world: World, results: dict[str, Any]) -> None:
         line for host, _ in world.hosts for line in world.reconcile(host, *objects_for_epoch(world, host, epoch))
     ]
     results["restart"] = {
-        "goes_on": keeps_forwarding and again,
+        "arrives_without_agent": keeps_forwarding,
+        "arrives_before_rekey": again,
         "found": [(item.session, item.epoch, item.is_inbound) for item in associations],
         "failed": [line for line in operations if not line.endswith("Done")],
         "arrives": world.arrives(),

@@ -106,7 +106,8 @@ def test_flushing_either_the_firewall_or_ipsec_policies_leaks_no_plaintext(resul
 
 def test_esp_keeps_working_without_an_agent_and_the_next_one_rekeys(results: Results) -> None:
     restart = results["restart"]
-    assert restart["goes_on"]
+    assert restart["arrives_without_agent"]
+    assert restart["arrives_before_rekey"]
     assert sorted(restart["found"]) == [["", -1, False], ["", -1, True]]
     assert restart["failed"] == []
     assert restart["arrives"]
