@@ -7,6 +7,7 @@ the tests.
 from __future__ import annotations
 
 import os
+import secrets
 import signal
 import subprocess
 from pathlib import Path
@@ -62,8 +63,7 @@ class SwarmHost(Machine):
         # `ip netns exec` would mount a new /sys, without the cgroup filesystems.
         self._power_on(setup, wrapper=("nsenter", f"--net=/run/netns/{self.name}"))
         if template is not None:
-            self._plugins.parent.mkdir()
-            subprocess.run(("cp", "-a", template._plugins, self._plugins), check=True)
+            self._copy_plugins(template)
         self._log = directory / f"log{number}"
         self._daemon = self._start_daemon()
 
@@ -96,6 +96,15 @@ class SwarmHost(Machine):
     @property
     def _plugins(self) -> Path:
         return Path(f"/proc/{self.pid}/root/var/lib/docker/plugins")
+
+    def _copy_plugins(self, template: SwarmHost) -> None:
+        """Give each copy a new ID: it names the plugin's cgroup, and runc 1.4 refuses one that is in use."""
+        self._plugins.parent.mkdir()
+        subprocess.run(("cp", "-a", template._plugins, self._plugins), check=True)
+        for config in list(self._plugins.glob("*/config.json")):
+            new_id = secrets.token_hex(32)
+            config.write_text(config.read_text().replace(config.parent.name, new_id))
+            config.parent.rename(self._plugins / new_id)
 
     def _start_daemon(self) -> subprocess.Popen[bytes]:
         return self.spawn("dockerd", "-H", "unix:///run/docker.sock", log=self._log)
