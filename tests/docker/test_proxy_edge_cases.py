@@ -27,8 +27,8 @@ def test_host_and_container_network_modes_are_not_attached(docker: Proxied) -> N
     assert " /w " not in mounts(docker, "--net=host")
     run(docker, "-d", "--name", "job", IMAGE, "sleep", "1000")
     assert " /w " not in mounts(docker, "--net=container:job")
-    addresses = docker("exec", "job", "ip", "-o", "addr", "show", "ethwe")
-    assert docker("run", "--rm", "--net=container:job", IMAGE, "ip", "-o", "addr", "show", "ethwe") == addresses
+    addresses = docker("exec", "job", "ip", "-4", "-o", "addr", "show", "ethwe")
+    assert docker("run", "--rm", "--net=container:job", IMAGE, "ip", "-4", "-o", "addr", "show", "ethwe") == addresses
     assert len(re.findall("^[0-9a-f]{12} ", docker.ps(), re.M)) == 1
 
 
