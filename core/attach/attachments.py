@@ -258,9 +258,14 @@ class Attachments(Component):
         """
         # Recreating the veth pair would not help, because libnetwork moves an interface only once.
         present = [attachment_of(item) for item in event.objects if isinstance(item, LibnetworkVeth)]
-        for container, ifname, record in self._interfaces.every(
-            self._reconciler.attachments_in(event.of or EVERYTHING)
-        ):
+        part = event.of or EVERYTHING
+        # A dump says nothing about the interfaces outside its scope.
+        covered = (
+            self._interfaces.every()
+            if part.is_everything
+            else self._interfaces.every(self._reconciler.attachments_named(part.interfaces))
+        )
+        for container, ifname, record in covered:
             attachment = (container, ifname)
             if not (record.netns or self._is_busy(attachment) or attachment in present):
                 self._context.following.append(ContainerGone(container))

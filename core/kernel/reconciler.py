@@ -215,9 +215,9 @@ class Reconciler(Component):
             and (self._known.get(("endpoint", *owner)) is not None or ("endpoint", *owner) in self._uncertain)
         )
 
-    def attachments_in(self, part: Part) -> tuple[AttachmentId, ...] | None:
-        """Return the known attachments in a scope; None for all."""
-        return None if part.is_everything or self._known is None else self._known.owners(part)
+    def attachments_named(self, host_ifnames: tuple[str, ...]) -> tuple[AttachmentId, ...]:
+        """Return the attachments that are known to have these host-side interfaces; none before the first dump."""
+        return () if self._known is None else self._known.owners(Part(host_ifnames))
 
     def started(self, _event: Started) -> None:
         """Request the first dump."""

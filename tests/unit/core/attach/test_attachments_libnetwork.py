@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from core.events import AttachRequested, CommandReceived, ContainerGone, DetachRequested, KernelDumped, Leave
+from core.events import AttachRequested, CommandReceived, ContainerGone, DetachRequested, KernelDumped, Leave, PolicySet
 from core.kernel.objects import LibnetworkVeth
 from core.types import RequestId
 from tests.unit.core.attach.attaching_host import Host, replies
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import config
+from tests.unit.core.policy.policy_host import WEB_FROM_API
 
 MAC = "02:57:0a:20:00:05"
 
@@ -18,7 +21,7 @@ def attach(host: Host, *addresses: str, number: int = 1, mac: str = MAC, contain
     host.settle()
 
 
-def pairs(host: Host) -> list[LibnetworkVeth]:
+def pairs(host: Host | Driven) -> list[LibnetworkVeth]:
     return [item for item in host.kernel.observe() if isinstance(item, LibnetworkVeth)]
 
 
@@ -41,6 +44,21 @@ def test_veth_pair_deleted_with_its_namespace_is_not_recreated() -> None:
     host.settle()
     assert not pairs(host)
     assert not host.book.replica.interfaces.describe()
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_restart_with_a_policy_forgets_only_the_endpoints_whose_veth_pair_is_gone(is_running: bool) -> None:
+    host = Driven(config(datapath=True))
+    host.send_request(lambda request: AttachRequested(request, "e1", "ethwe", "", ("10.32.0.5/24",), True, mac=MAC))
+    host.send_request(lambda request: CommandReceived(request, PolicySet((WEB_FROM_API,), "anna")))
+    (pair,) = pairs(host)
+    if not is_running:
+        host.kernel.lose(pair)
+    store = host.book.replica.store
+    streams = tuple(store.delta_for(origin, 0) for origin in store.origins())
+    restarted = Driven(config(datapath=True), streams, host.kernel)
+    assert pairs(restarted) == ([pair] if is_running else [])
+    assert len(restarted.book.replica.interfaces.describe()) == is_running
 
 
 def test_veth_pair_is_removed_with_its_docker_endpoint() -> None:
