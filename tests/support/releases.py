@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-VERSION_0_6_0, VERSION_0_7_0 = "7e4effb1", "4c229e8c"
+VERSION_0_6_0 = "7e4effb1"
+VERSION_0_7_0 = "4c229e8c"
+VERSION_0_8_0 = "84780272"
 
 
 def released_weave(commit: str, directory: Path) -> str:
