@@ -15,8 +15,8 @@ class IssuedInvitation:
     issuer: HostIndex
     issuer_key: str
     is_reusable: bool
-    expires_ms: int
-    """On the wall clock."""
+    expires_ms: int = 0
+    """On the wall clock; 0 until the issuer has received the request."""
     used_by: str = ""
     """The first host key whose admission with it has reached a disk."""
 

@@ -78,9 +78,17 @@ class Invite(HostAction):
         host, name = simulation.world.hosts[self.host], _invitation_id(self.invitation)
         if host.replica is None or self.invitation <= 0 or name in simulation.lock.invitations:
             return False
-        expires_ms = host.clock.at(simulation.world.now_us).wall_ms + self.lifetime_ms
-        issued = IssuedInvitation(self.host, host.config.credentials.host_key, self.reusable, expires_ms)
+        issued = IssuedInvitation(self.host, host.config.credentials.host_key, self.reusable)
         simulation.lock.invitations[name] = issued
+
+        def start_lifetime() -> None:
+            issued.expires_ms = host.clock.at(simulation.world.now_us).wall_ms + self.lifetime_ms
+
+        # A paused agent issues the invitation when it resumes, and only then does the operator get the token.
+        if host.is_paused:
+            host.backlog.append(start_lifetime)
+        else:
+            start_lifetime()
         return simulation.operate(host, events.CreateInvitation(name, self.reusable, self.lifetime_ms))
 
     def caption(self, names: tuple[str, ...]) -> str:
