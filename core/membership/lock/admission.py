@@ -15,7 +15,7 @@ from enum import StrEnum
 
 from core.component import Component
 from core.context import Context
-from core.effects import SaveAccessList
+from core.effects import SaveAccessList, Send
 from core.events import LinkUp, Persisted, Received
 from core.facts.keys import admission_key, host_key_key
 from core.facts.types import AccessRecord, AdmissionRecord, HostKeyRecord, InvitationRecord, PeerRecord, gone, put
@@ -243,11 +243,23 @@ class Admission(Component):
         for session in tuple(sessions.all()):
             if session.state is not SessionState.ADMITTING and (rejection := self._check(session)):
                 context.mark("lock.session-closed")
+                self._withdraw_messages(session.link)
                 self._reject(session, rejection)
         others = (peer for peer in context.facts.peers() if peer != context.me)
         context.excluded = tuple(peer for peer in others if access.excludes(access.host_keys.get(peer, "")))
         for peer in context.excluded:
             sessions.drop_held_link(peer)
+
+    def _withdraw_messages(self, link: LinkId) -> None:
+        """Drop what this event would send on a link, because gossip reacts to new facts before this module does.
+
+        The Hello stays, because older versions display a rejection only after it.
+        """
+        self._context.effects[:] = [
+            effect
+            for effect in self._context.effects
+            if not isinstance(effect, Send) or effect.link != link or isinstance(effect.message, Hello)
+        ]
 
     def _publish_key(self) -> None:
         context, config = self._context, self._context.config
