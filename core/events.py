@@ -674,6 +674,10 @@ class RevokeHost:
     """Its peer name or nickname."""
     keeps_invitation: bool = False
     """Do not cancel the reusable invitation with which it joined."""
+    force: bool = field(default=False, repr=False)
+    """Revoke the key even if another host has it too."""
+    acknowledges: bool = field(default=False, repr=False)
+    """Revoke nothing, but clear the alarm about what the host has changed since its revocation."""
 
 
 LockCommand = LockNetwork | UnlockNetwork | CreateInvitation | ListInvitations | CancelInvitation | RevokeHost
