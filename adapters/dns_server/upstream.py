@@ -132,29 +132,12 @@ class Upstream:
         self._advance(query, now_ms)
 
     def handle(self, fd: int, events: int) -> bool:
-        """Handle an epoll event; return False if the descriptor belongs to no exchange."""
-        exchange = self._sockets.exchange_at(fd)
-        if exchange is None:
-            return False
-        query = self._exchanges[exchange]
-        now_ms, before = self._now_ms(), exchange.events
-        try:
-            answer = exchange.handle(events)
-        except OSError as error:
-            if isinstance(error, ConnectionError):
-                self._health.record_response(exchange.target)
-            self._end_exchange(exchange, query)
-            query.next_ms = now_ms
-        else:
-            if not answer:
-                if exchange.events != before:
-                    self._poll.modify(fd, exchange.events)
-                return True
-            self._health.record_response(exchange.target)
-            self._end_exchange(exchange, query)
-            self._keep_best(query, exchange, answer, now_ms)
-        self._advance(query, now_ms)
-        return True
+        """Handle an epoll event; return False if it concerns no exchange."""
+        is_handled = False
+        for exchange in self._sockets.exchanges_at(fd, events):
+            self._handle_exchange(exchange, events)
+            is_handled = True
+        return is_handled
 
     def expire(self) -> None:
         """Abort exchanges that have timed out, and fail over to further servers."""
@@ -167,6 +150,26 @@ class Upstream:
             query.next_ms = now_ms
         for query in tuple(self._pending):
             self._advance(query, now_ms)
+
+    def _handle_exchange(self, exchange: Exchange, events: int) -> None:
+        query = self._exchanges[exchange]
+        now_ms, before = self._now_ms(), exchange.events
+        try:
+            answer = exchange.handle(events)
+        except OSError as error:
+            if isinstance(error, ConnectionError):
+                self._health.record_response(exchange.target)
+            self._end_exchange(exchange, query)
+            query.next_ms = now_ms
+        else:
+            if not answer:
+                if exchange.events != before:
+                    self._poll.modify(exchange.socket, exchange.events)
+                return
+            self._health.record_response(exchange.target)
+            self._end_exchange(exchange, query)
+            self._keep_best(query, exchange, answer, now_ms)
+        self._advance(query, now_ms)
 
     def _advance(self, query: _Query, now_ms: int) -> None:
         """Query the next servers that are due. Respond to the client if no better response can be expected."""

@@ -35,10 +35,13 @@ class Exchange:
     ) -> None:
         """Send a query, by default from a new socket. `rank` is the server's index in `resolv.conf`.
 
-        With `ids_in_use`, other exchanges share the UDP socket, and the caller must check the source of responses.
+        With `ids_in_use`, other exchanges share the UDP socket, and the caller reads it and sets `delivered`.
         Raises: OSError when the server cannot be reached.
         """
         self.target = target
+        self.server = server_at(target[0])
+        self.delivered: bytes | OSError | None = None
+        """What has arrived for this exchange on a shared socket."""
         self.rank = rank
         self.sent_ms = now_ms
         self.id = os.urandom(2)
@@ -61,20 +64,23 @@ class Exchange:
             raise
 
     def _send(self, message: bytes, *, is_shared: bool) -> None:
-        address = address_for(self.socket, self._server)
         if is_shared:
-            self.socket.sendto(message, address)
+            self.send_on_shared_socket()
             return
-        code = self.socket.connect_ex(address)
+        code = self.socket.connect_ex(address_for(self.socket, self._server))
         if code not in (0, errno.EINPROGRESS):
             raise OSError(code, os.strerror(code))
         if not self._is_tcp:
             self.socket.send(message)
 
-    def is_server(self, source: tuple[str, int]) -> bool:
-        """Return whether a datagram comes from the server."""
-        host, port = self._server
-        return source[1] == port and source[0].removeprefix(MAPPED).partition("%")[0] == host.partition("%")[0]
+    def send_on_shared_socket(self) -> None:
+        """Send the query, or repeat it. Raises: OSError."""
+        message, address = self.id + self._query[2:], address_for(self.socket, self._server)
+        try:
+            self.socket.sendto(message, address)
+        except OSError:
+            # The first call after an ICMP error only reports that error, which may concern another server.
+            self.socket.sendto(message, address)
 
     @property
     def events(self) -> int:
@@ -97,7 +103,9 @@ class Exchange:
         return self._query[:2] + message[2:HEADER_SIZE] + self._query[HEADER_SIZE:end] + message[end:]
 
     def _receive_udp(self) -> bytes:
-        message = self.socket.recv(TCP_SIZE_MAX)
+        if isinstance(self.delivered, OSError):
+            raise self.delivered
+        message = self.socket.recv(TCP_SIZE_MAX) if self.delivered is None else self.delivered
         return message if self._is_response(message) else b""
 
     def _advance_tcp(self, events: int) -> bytes:
@@ -125,6 +133,11 @@ class Exchange:
         # A server that refuses may omit the question.
         is_refusal = message[4:6] == b"\0\0" and message[3] & RCODE_MASK != 0
         return question_of(message).lower() == self._question or is_refusal
+
+
+def server_at(address: tuple[str, int]) -> tuple[str, int]:
+    """Return a socket address in a form that can be compared across address families."""
+    return address[0].removeprefix(MAPPED).partition("%")[0], address[1]
 
 
 def address_for(sock: socket.socket, server: tuple[str, int]) -> tuple[str, int] | tuple[str, int, int, int]:

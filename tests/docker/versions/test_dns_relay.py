@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -207,6 +209,19 @@ def test_names_survive_restarts_and_docker_answers_when_our_processes_are_gone(p
     eventually_equal(lambda: lookup(here, "app", "db"), [])
     here("weave", "set", "--plugin-dns=true")
     eventually_equal(lambda: lookup(here, "app", "db"), [db])
+
+
+def test_a_busy_container_resolves_external_names_after_a_live_restore(pair: Pair) -> None:
+    _, host = pair
+    host.stop_docker()
+    host.spawn("dockerd", "--live-restore", log=Path(os.devnull))
+    eventually(lambda: host.succeeds("docker", "version"))
+    loop = "while :; do nslookup -type=a outside.example. & sleep 0.3; done >/dev/null"
+    host("docker", "run", "-d", "--name=busy", "--net=weave", "--stop-signal=KILL", IMAGE, "sh", "-c", loop)
+    eventually_equal(lambda: lookup(host, "busy", "outside.example"), [EXTERNAL])
+    host.stop_docker()
+    host.spawn("dockerd", "--live-restore", log=Path(os.devnull))
+    eventually_equal(lambda: lookup(host, "busy", "outside.example"), [EXTERNAL])
 
 
 def test_the_network_is_replaced_after_a_change_of_the_range(pair: Pair) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import select
 import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 
 import pytest
@@ -12,6 +14,9 @@ from dnslib import DNSRecord
 from adapters.dns_server.upstream import Upstream
 from adapters.dns_server.upstream_sockets import ContainerSockets
 from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.dns_server.in_process import Clock, question, result_of
+
+TIMEOUT_MS = 5_000
 
 
 @dataclass
@@ -49,3 +54,100 @@ def test_concurrent_queries_get_their_own_responses_and_only_from_the_server(fam
     assert [client.response for client in clients] == [
         item.query[:2] + b"\x81\x80" + item.query[4:] for item in clients
     ]
+
+
+class Forwarder:
+    """A relay's forwarder on loopback, with a clock that stands still."""
+
+    def __init__(self, stack: ExitStack, family: socket.AddressFamily) -> None:
+        self._stack, self._poll, self.clock = stack, stack.enter_context(select.epoll()), Clock()
+        udp, tcp = (
+            stack.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK))
+            for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM)
+        )
+        self.upstream = Upstream(self._poll, TIMEOUT_MS, self.clock, ContainerSockets(self._poll, udp, [tcp]))
+
+    def server(self, address: tuple[str, int] = ("127.0.0.1", 0)) -> socket.socket:
+        server = self._stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        server.bind(address)
+        server.settimeout(UNIT_TIMEOUT_S)
+        return server
+
+    def forward(self, name: str, *servers: tuple[str, int], is_tcp: bool = False) -> Client:
+        client = Client(question(name), is_tcp=is_tcp)
+        self.upstream.forward(client.query, client, servers)
+        return client
+
+    def handle_events(self) -> None:
+        """Loopback delivers at once, so nothing is in transit afterwards."""
+        while ready := self._poll.poll(0):
+            for fd, events in ready:
+                self.upstream.handle(fd, events)
+
+    def wait(self, ms: int) -> None:
+        self.clock.now_ms += ms
+        self.upstream.expire()
+        self.handle_events()
+
+
+@pytest.fixture(params=[socket.AF_INET, socket.AF_INET6], ids=["IPv4", "IPv6"])
+def forwarder(request: pytest.FixtureRequest) -> Iterator[Forwarder]:
+    with ExitStack() as stack:
+        yield Forwarder(stack, request.param)
+
+
+def respond(server: socket.socket, flags: bytes = b"\x81\x80") -> None:
+    query, source = server.recvfrom(512)
+    server.sendto(query[:2] + flags + query[4:], source)
+
+
+def test_closed_port_fails_the_pending_queries_so_that_the_next_is_a_new_flow(forwarder: Forwarder) -> None:
+    server = forwarder.server()
+    address = server.getsockname()
+    clients = [forwarder.forward("unanswered.example", address)]
+    server.close()
+    clients += [forwarder.forward(f"refused{number}.example", address) for number in range(3)]
+    forwarder.handle_events()
+    assert not forwarder.upstream.has_exchanges
+    assert [result_of(client.response) for client in clients] == ["SERVFAIL"] * 4
+
+
+def test_closed_port_of_one_server_does_not_disturb_the_queries_to_another(forwarder: Forwarder) -> None:
+    closed, server = forwarder.server(), forwarder.server()
+    addresses = closed.getsockname(), server.getsockname()
+    closed.close()
+    clients = [forwarder.forward("early.example", addresses[1]), forwarder.forward("both.example", *addresses)]
+    clients.append(forwarder.forward("late.example", addresses[1]))
+    forwarder.handle_events()
+    for _ in clients:
+        respond(server)
+    forwarder.handle_events()
+    assert [result_of(client.response) for client in clients] == ["NOERROR"] * 3
+
+
+def test_pending_queries_are_repeated_if_a_flow_stays_silent(forwarder: Forwarder) -> None:
+    server = forwarder.server()
+    forwarder.forward("first.example", server.getsockname())
+    forwarder.wait(TIMEOUT_MS - 1)
+    client = forwarder.forward("second.example", server.getsockname())
+    for _ in range(2):
+        server.recv(512)
+    forwarder.wait(1)
+    respond(server)
+    forwarder.handle_events()
+    assert result_of(client.response) == "NOERROR"
+
+
+def test_one_unanswered_query_does_not_end_a_flow_that_works(forwarder: Forwarder) -> None:
+    server = forwarder.server()
+    forwarder.forward("unanswered.example", server.getsockname())
+    server.recv(512)
+    forwarder.wait(TIMEOUT_MS - 1)
+    forwarder.forward("fast.example", server.getsockname())
+    respond(server)
+    client = forwarder.forward("slow.example", server.getsockname())
+    forwarder.handle_events()
+    forwarder.wait(1)
+    respond(server)
+    forwarder.handle_events()
+    assert result_of(client.response) == "NOERROR"
