@@ -19,7 +19,13 @@ from urllib.parse import quote
 from adapters.shared.docker.client import JSON, DockerError, checked
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.socket_activation import SocketHolders
-from adapters.shared.docker.unattached_containers import UNCHANGED, UnattachedContainer, off_network
+from adapters.shared.docker.unattached_containers import (
+    UNCHANGED,
+    UnattachedContainer,
+    explain_unattached,
+    off_network,
+    our_networks,
+)
 from adapters.shared.http_client import exchange
 from core.defaults import DOCKER_ADDRESS
 from core.formats.numbers import whole_number
@@ -140,6 +146,17 @@ def unattached_containers(attached: Collection[str]) -> list[UnattachedContainer
         return [] if is_stopped(daemon) else off_network(lambda path: _get(daemon, path), attached)
     except (KeyError, TypeError, AttributeError) as error:
         raise _not_docker(daemon) from error
+
+
+def why_unattached(container: DockerContainer, attached: Collection[str]) -> UnattachedContainer | None:
+    """Explain why an inspected container is not attached; None if it is attached or stopped."""
+    daemon = address(os.environ)
+    try:
+        ours = our_networks(lambda path: _get(daemon, path, NAMES_TIMEOUT_S), (container,))
+    except (DockerError, TypeError, AttributeError):
+        # `weave doctor` reports a daemon that does not respond.
+        return None
+    return explain_unattached(container, attached, ours)
 
 
 def names() -> dict[str, str]:

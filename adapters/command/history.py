@@ -21,7 +21,6 @@ from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused
 from adapters.shared.command_line import AGENT, is_terminal
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
-from adapters.shared.docker.unattached_containers import explain_unattached
 from adapters.shared.http_message import RequestError
 
 Fetch = Callable[[str, str], str]
@@ -100,7 +99,7 @@ def _why_in_docker(arg: str, fetch: Fetch) -> str:
 
 
 def _off_network_text(container: DockerContainer, attached: Collection[str]) -> str:
-    unattached = explain_unattached(container, attached)
+    unattached = docker_queries.why_unattached(container, attached)
     if unattached is None:
         return ""
     text = f"Docker's container {unattached.name} is not on the network: {unattached.why}"

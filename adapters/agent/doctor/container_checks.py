@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,7 @@ from adapters.shared.docker.unattached_containers import INSPECTED_MAX, UNCHANGE
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.problems import TIMEOUT_S
-from core.health.diagnostic import WARNING, Finding
+from core.health.diagnostic import ERROR, WARNING, Finding
 
 
 def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Finding]:
@@ -30,10 +30,8 @@ def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Fi
     kind, _, path = proxy.docker.partition("://")
     if kind == "unix" and SocketHolders(path).is_daemon_stopped():
         return
-    lines = map(str.split, send_request(control, "GET", "/ps", timeout_s=TIMEOUT_S).splitlines())
-    attached = {container: cidrs for container, _mac, *cidrs in lines}
     try:
-        yield from _docker(proxy, attached)
+        yield from _docker(control, proxy)
     except (OSError, DockerError, ProxyError, ValueError, LookupError, TypeError) as error:
         yield Finding(
             WARNING, "containers", f"cannot list the containers of Docker at {proxy.docker}: {error}", "see 'docker ps'"
@@ -53,16 +51,25 @@ def _shared_names(control: Path) -> Iterator[Finding]:
         yield Finding(WARNING, "names", result, advice)
 
 
-def _docker(proxy: ProxyOptions, attached: Mapping[str, list[str]]) -> Iterator[Finding]:
+def _attached(control: Path) -> dict[str, list[str]]:
+    lines = map(str.split, send_request(control, "GET", "/ps", timeout_s=TIMEOUT_S).splitlines())
+    return {container: cidrs for container, _mac, *cidrs in lines}
+
+
+def _docker(control: Path, proxy: ProxyOptions) -> Iterator[Finding]:
     """Yield containers that are unintentionally not attached, and published ports that refuse connections."""
 
     def get(path: str) -> Any:  # JSON of any kind
         response = exchange(proxy.docker, "GET", path, timeout_s=TIMEOUT_S, context=tls_contexts(proxy)[1])
         return json.loads(checked(path, response))
 
-    for stray in off_network(get, attached):
-        if not stray.is_intended:
-            yield Finding(WARNING, "containers", f"{stray.name} is not on the network: {stray.why}", stray.remedy)
+    strays = off_network(get, _attached(control))
+    # A container may have started since the agent was asked.
+    attached = _attached(control)
+    for stray in strays:
+        if not stray.is_intended and stray.lost_holder not in attached:
+            verdict = ERROR if stray.lost_holder else WARNING
+            yield Finding(verdict, "containers", f"{stray.name} is not on the network: {stray.why}", stray.remedy)
     publishing = [
         item["Id"]
         for item in get("/containers/json")

@@ -6,18 +6,22 @@ imports it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple
 
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
+from adapters.shared.docker.networks import is_ours
 from adapters.shared.docker.workload import COMPOSE_PROJECT
+from core.defaults import BUILTIN_NETWORKS
 
 UNCHANGED = "weave=unchanged"
 """A query parameter that makes the proxy return the unmodified inspect result. The daemon ignores it."""
 INSPECTED_MAX = 200
 """The maximum number of unattached containers that are listed, because each needs a request."""
+Get = Callable[[str], Any]  # arbitrary JSON
+"""Sends a GET request to the daemon."""
 
 
 class UnattachedContainer(NamedTuple):
@@ -31,29 +35,47 @@ class UnattachedContainer(NamedTuple):
     """The suggested command."""
     is_intended: bool
     """The container is configured for another network, or for none."""
+    lost_holder: str = ""
+    """The identity of an interface that Docker has on one of our networks, but that does not exist."""
 
 
-def off_network(get: Callable[[str], Any], attached: Collection[str]) -> list[UnattachedContainer]:  # arbitrary JSON
-    """Return the running containers that are not on the network, by name.
+def off_network(get: Get, attached: Collection[str]) -> list[UnattachedContainer]:
+    """Return the running containers that are not on the network, or have lost an interface on it, by name.
 
-    `get` sends a GET request to the daemon. `attached` contains the first field of each line of the agent's `/ps`.
-    Containers that share another one's network namespace are omitted. Raises: DockerError.
+    `attached` contains the first field of each line of the agent's `/ps`. Containers that share another one's network
+    namespace are omitted. Raises: DockerError.
     """
     unattached = []
-    running = map(parse_container, get("/containers/json"))
-    for item in [item for item in running if not _is_attached(item, attached)][:INSPECTED_MAX]:
+    running = [parse_container(item) for item in get("/containers/json")]
+    ours = our_networks(get, running)
+    for item in [it for it in running if not _is_attached(it, attached) or _lost(it, attached, ours)][:INSPECTED_MAX]:
         try:
             inspected = parse_container(get(f"/containers/{item.id}/json?{UNCHANGED}"))
         except Missing:
             # It was removed meanwhile.
             continue
-        unattached.append(explain_unattached(inspected, attached))
+        unattached.append(explain_unattached(inspected, attached, ours))
     return sorted(filter(None, unattached), key=lambda container: container.name)
 
 
-def explain_unattached(inspected: DockerContainer, attached: Collection[str]) -> UnattachedContainer | None:
-    """Explain why a container is not attached; None if it is attached or stopped."""
-    if not inspected.state.pid or inspected.shares_network or _is_attached(inspected, attached):
+def our_networks(get: Get, containers: Iterable[DockerContainer]) -> list[str]:
+    """Return the IDs of the plugin's networks, if one of the containers may be on them. Raises: DockerError."""
+    if all(name in BUILTIN_NETWORKS for container in containers for name in container.networks):
+        return []
+    return [str(network.get("Id")) for network in get("/networks") if is_ours(network)]
+
+
+def explain_unattached(
+    inspected: DockerContainer, attached: Collection[str], ours: Collection[str]
+) -> UnattachedContainer | None:
+    """Explain why a container is not attached; None if it is attached or stopped. `ours` is from `our_networks`."""
+    if not inspected.state.pid or inspected.shares_network:
+        return None
+    if lost := _lost(inspected, attached, ours):
+        why = f"Docker has it on the network {lost[0]}, but its interface there is gone"
+        remedy = f"run 'docker restart {inspected.name}'"
+        return UnattachedContainer(inspected.id, inspected.name, why, remedy, is_intended=False, lost_holder=lost[1])
+    if _is_attached(inspected, attached):
         return None
     return UnattachedContainer(inspected.id, inspected.name, *_reason(inspected))
 
@@ -80,3 +102,11 @@ def _reason(inspected: DockerContainer) -> tuple[str, str, bool]:
 def _is_attached(inspected: DockerContainer, attached: Collection[str]) -> bool:
     endpoints = (f"{ENDPOINT}{network.endpoint_id}" for network in inspected.networks.values())
     return any(holder in attached for holder in (inspected.id, *endpoints))
+
+
+def _lost(inspected: DockerContainer, attached: Collection[str], ours: Collection[str]) -> tuple[str, str] | None:
+    """Return the network and the identity of an endpoint on our networks that has no interface."""
+    for name, network in inspected.networks.items():
+        if network.network_id in ours and network.endpoint_id and ENDPOINT + network.endpoint_id not in attached:
+            return name, ENDPOINT + network.endpoint_id
+    return None

@@ -44,3 +44,18 @@ def test_only_containers_that_are_unintentionally_unattached_are_reported(tmp_pa
 def test_failure_of_docker_is_a_finding_and_not_an_exception(tmp_path: Path, response: object) -> None:
     (result,) = results(tmp_path, {"/ps": ""}, {"/containers/json": response})
     assert result.startswith("cannot list the containers of Docker")
+
+
+def test_running_container_that_has_lost_one_interface_on_our_networks_is_an_error(tmp_path: Path) -> None:
+    networks = {name: {"NetworkID": name, "EndpointID": name} for name in ("front", "back")}
+    container = {"Id": "c", "Name": "/app", "State": {"Pid": 1}, "NetworkSettings": {"Networks": networks}}
+    ours = [{"Id": name, "Driver": "weavemesh"} for name in networks]
+    docker = {"/containers/json": [container], "/containers/c/json": container, "/networks": ours}
+    control, daemon = tmp_path / "control.sock", tmp_path / "docker.sock"
+    with (
+        canned_server(control, {"/ps": "endpoint-front 02:00:00:00:00:01 10.32.0.7/24\n"}),
+        canned_server(daemon, docker),
+    ):
+        (finding,) = container_findings(control, replace(OPTIONS, docker=f"unix://{daemon}"))
+    assert (finding.verdict, finding.advice) == ("wrong", "run 'docker restart app'")
+    assert "on the network back, but its interface there is gone" in finding.result

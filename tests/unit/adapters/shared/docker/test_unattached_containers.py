@@ -10,6 +10,7 @@ from adapters.shared.docker.unattached_containers import off_network
 CONTAINERS: dict[str, tuple[str, dict[str, Any]]] = {
     "attached": ("default", {}),
     "plugged": ("weave", {}),
+    "cut": ("weave", {}),
     "sidecar": ("container:attached", {}),
     "removed": ("default", {}),
     "lost": ("default", {}),
@@ -22,11 +23,16 @@ CONTAINERS: dict[str, tuple[str, dict[str, Any]]] = {
 
 def inspected(name: str) -> dict[str, Any]:
     mode, config = CONTAINERS[name]
-    networks = {"NetworkSettings": {"Networks": {mode: {"EndpointID": name}}}, "HostConfig": {"NetworkMode": mode}}
+    networks = {
+        "NetworkSettings": {"Networks": {mode: {"EndpointID": name, "NetworkID": mode}}},
+        "HostConfig": {"NetworkMode": mode},
+    }
     return {"Id": name, "Name": f"/{name}", "State": {"Pid": 7}, "Config": config, **networks}
 
 
 def docker_get(path: str) -> Any:
+    if path == "/networks":
+        return [{"Id": "weave", "Driver": "weavemesh"}, {"Id": "shop_default", "Driver": "bridge"}]
     name = path.split("/")[2]
     if name == "removed":
         raise Missing(404, "No such container")
@@ -36,9 +42,10 @@ def docker_get(path: str) -> Any:
 def test_each_unattached_container_is_reported_with_a_reason_and_a_remedy() -> None:
     unattached = {container.name: container for container in off_network(docker_get, ("attached", "endpoint-plugged"))}
     intended = {name: container.is_intended for name, container in unattached.items()}
-    assert intended == {"declined": True, "detached": False, "lost": False, "monitor": True, "shop": True}
+    assert intended == {"cut": False, "declined": True, "detached": False, "lost": False, "monitor": True, "shop": True}
     assert "without the proxy" in unattached["lost"].why
     assert "'weave attach lost'" in unattached["lost"].remedy
     assert "without the proxy" not in unattached["detached"].why
     assert "network_mode: bridge" in unattached["shop"].remedy
     assert "weave expose" in unattached["monitor"].remedy
+    assert unattached["cut"].remedy == "run 'docker restart cut'"
