@@ -178,8 +178,11 @@ class Watch(EventWatcher):
         """Release the agent's addresses and interfaces that Docker no longer knows."""
         failed = self._networks.to_be_freed()
         leases = [lease for lease in await self._agent.leases() if lease.holder.startswith(HOLDER)]
-        interfaces = [name for name in await self._agent.attached() if name.startswith(ENDPOINT)]
-        endpoints = [name.removeprefix(ENDPOINT) for name in interfaces]
+        endpoints = {
+            name.removeprefix(ENDPOINT): [cidr.partition("/")[0] for cidr in cidrs]
+            for name, (_mac, *cidrs) in (await self._agent.attached()).items()
+            if name.startswith(ENDPOINT)
+        }
         # All networks are read, because a driver does not know its own name in Docker.
         addresses, known = in_use_on(await self._docker.networks())
         docker = DockerResources(known, addresses, failed)

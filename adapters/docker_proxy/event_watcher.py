@@ -58,6 +58,7 @@ class Watch(EventWatcher):
         groups = "\n".join(await asyncio.to_thread(control_groups)) if missing else ""
         for container in missing:
             if container not in groups:
+                self._log(LogLevel.INFO, f"container {container[:12]} is detached, because Docker does not run it")
                 self.begin(self._attacher.ended, container)
 
     def on_event(self, event: DockerEvent) -> None:

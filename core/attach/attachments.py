@@ -50,6 +50,7 @@ from core.kernel.objects import LibnetworkVeth
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
 from core.kernel.scope import EVERYTHING
+from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
 from core.persistence.saved_container_settings import KeptForRestart
 from core.policy.workloads import Workloads
@@ -268,6 +269,8 @@ class Attachments(Component):
         for container, ifname, record in covered:
             attachment = (container, ifname)
             if not (record.netns or self._is_busy(attachment) or attachment in present):
+                text = f"detached {container} ({' '.join(record.addresses)}): its interface is gone from the kernel"
+                self._context.log(LogLevel.INFO, text)
                 self._context.following.append(ContainerGone(container))
 
     def disk_failed(self, why: str) -> None:

@@ -50,19 +50,27 @@ class Leftovers(Generic[L]):
 
 
 def find_leftovers(
-    endpoints: Iterable[str],
+    endpoints: Mapping[str, Collection[str]],
     leases: Iterable[L],
     docker: DockerResources,
     missing_since_s: Mapping[str, float],
     now_s: float,
 ) -> Leftovers[L]:
-    """Return those of the agent's `endpoints` and `leases` to release now."""
+    """Return those of the agent's `endpoints` and `leases` to release now. Each endpoint has its IP addresses.
+
+    Docker omits an endpoint that it fails to read, so one list is no proof. An endpoint must be missing twice, and
+    keeps its address until then.
+    """
     failed = docker.failed_releases
     missing = {item: missing_since_s.get(item, now_s) for item in endpoints if item not in docker.endpoints}
     unused = [lease for lease in leases if lease.address not in docker.addresses]
     gone = tuple(item for item, since_s in missing.items() if item in failed or now_s - since_s >= YOUNG_S)
+    kept = {address: None for item in missing if item not in gone for address in endpoints[item]}
     # If the address was assigned after the failed release, it belongs to another container now.
     released = tuple(
-        lease for lease in unused if failed.get(lease.address, 0.0) > lease.since_s or now_s - lease.since_s >= YOUNG_S
+        lease
+        for lease in unused
+        if lease.address not in kept
+        and (failed.get(lease.address, 0.0) > lease.since_s or now_s - lease.since_s >= YOUNG_S)
     )
     return Leftovers(gone, released, missing, is_complete=len(gone) == len(missing) and len(released) == len(unused))

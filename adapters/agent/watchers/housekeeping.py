@@ -7,9 +7,11 @@ from collections.abc import Callable
 
 from adapters.agent.part import AgentPart
 from adapters.shared.clock import until_tick_s
-from adapters.shared.docker.sandbox import is_namespace
+from adapters.shared.container_ids import with_short_ids
+from adapters.shared.docker.sandbox import is_namespace_gone
 from adapters.shared.log import MAINTENANCE_S, Log
 from core.events import ContainerGone, Event
+from core.log_level import LogLevel
 from core.replica import Replica
 
 
@@ -28,6 +30,8 @@ class Housekeeping(AgentPart):
         while True:
             self._log.maintain()
             for container, netns in tuple(self._replica.attachments.namespaces()):
-                if not is_namespace(netns):
+                if is_namespace_gone(netns):
+                    text = f"detached {container}: its network namespace {netns} no longer exists"
+                    self._log.write(LogLevel.INFO, with_short_ids(text))
                     self._report(ContainerGone(container))
             await asyncio.sleep(until_tick_s(MAINTENANCE_S))

@@ -111,7 +111,7 @@ def user_facing_parts(
         NameRoutes(settings, status, commands),
         ServiceRoutes(status, commands),
         PolicyRoutes(status, commands, containers, kernel),
-        CniPlugin(containers, requests.submit, connector, node),
+        CniPlugin(containers, requests.submit, connector, node, write_log),
         NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), dns_server),
         WebUiRoutes(EventStream(LiveSource(replica, status, kernel)), TopologyHistory.of(settings), history.answer),
         *others,

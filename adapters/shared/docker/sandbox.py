@@ -7,6 +7,7 @@ This module uses only the standard library.
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
@@ -52,6 +53,14 @@ def is_namespace(path: str) -> bool:
         return os.stat(path).st_dev == os.stat(OWN).st_dev
     except OSError:
         return False
+
+
+def is_namespace_gone(path: str) -> bool:
+    """Return whether a namespace is known to be gone. A path that cannot be read for another reason proves nothing."""
+    try:
+        return os.stat(path).st_dev != os.stat(OWN).st_dev
+    except OSError as error:
+        return error.filename == path and error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ESRCH)
 
 
 def control_groups() -> list[str]:

@@ -39,6 +39,7 @@ from adapters.agent.runtimes.connector import Connector, SubmitRequest
 from core.effects import Refusal
 from core.events import CommandReceived, Prime, SetWorkload
 from core.kernel.plan import AttachmentId
+from core.log_level import LogLevel, WriteLog
 
 STATUS_TIMEOUT_S = 2.0
 """How long STATUS waits for the initial IPAM consensus. Once that is reached, STATUS responds immediately."""
@@ -55,13 +56,14 @@ class CniPlugin(AgentPart):
     """The agent's side of the CNI plugin."""
 
     def __init__(
-        self, state: AttachmentReader, submit: SubmitRequest, connector: Connector, pods: Pods | None = None
+        self, state: AttachmentReader, submit: SubmitRequest, connector: Connector, pods: Pods | None, log: WriteLog
     ) -> None:
         """`pods` is set only on a Kubernetes node."""
         self._state = state
         self._submit = submit
         self._connector = connector
         self._pods = pods
+        self._log = log
 
     def routes(self) -> Iterable[Route]:
         """Return the route to which the plugin binary posts."""
@@ -165,6 +167,8 @@ class CniPlugin(AgentPart):
             if attachment not in valid and (self._pods is None or self._state.is_pod(attachment[0])):
                 try:
                     await self._connector.remove(attachment, is_chosen=False)
+                    text = f"removed {attachment[1]} of {attachment[0]}, which the container runtime no longer lists"
+                    self._log(LogLevel.INFO, text)
                 except CniError as error:
                     # The specification requires GC to remove as much as possible despite errors.
                     failure = failure or error

@@ -19,7 +19,10 @@ def test_container_is_gone_if_its_path_is_missing_or_no_longer_a_namespace(tmp_p
         (tmp_path / "unmounted").touch()
         attach(host, "missing", "ethwe", "10.32.0.8/24", netns=str(tmp_path / "missing"))
         attach(host, "unmounted", "ethwe", "10.32.0.9/24", netns=str(tmp_path / "unmounted"))
-        async with running(Housekeeping(host.book.replica, Log(None, io.StringIO()), events.append)):
+        (tmp_path / "unreadable").symlink_to("unreadable")
+        attach(host, "unreadable", "ethwe", "10.32.0.10/24", netns=str(tmp_path / "unreadable"))
+        async with running(Housekeeping(host.book.replica, Log(None, log := io.StringIO()), events.append)):
             assert set(events) == {ContainerGone("missing"), ContainerGone("unmounted")}
+        assert "detached missing: its network namespace" in log.getvalue()
 
     run(test)
