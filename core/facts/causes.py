@@ -52,6 +52,8 @@ class Mark(Enum):
     """It replaces a provisional address that was already in use. `Reason.text` names that address."""
     ALIAS = "alias"
     """For a DNS record: an additional name of a container. Reverse lookups prefer names without this mark."""
+    PROJECT = "project only"
+    """For a DNS record outside the weave domain: only the containers of the same Compose project resolve it."""
 
 
 @dataclass(frozen=True, slots=True)

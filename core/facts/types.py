@@ -29,7 +29,7 @@ PARSED_SIZE_MAX = 256
 VOTES_PARSED_MAX = 8
 """Votes in a cache of their own. A thousand hosts may write the same one, whose names take 40 KB when parsed."""
 
-OMITTED_AT_DEFAULT = frozenset(("by_shared_subnet", "dialable", "listen_address"))
+OMITTED_AT_DEFAULT = frozenset(("by_shared_subnet", "dialable", "image", "listen_address", "needs", "networks"))
 """Fields that are not written while they have their default, so that recordings of older versions replay
 identically."""
 
@@ -471,6 +471,13 @@ class ContainerRecord:
     """`shared` if its labels are; otherwise `unlabelled`, `too large`, `no room`, or empty without `--share-labels`."""
     at_ms: int
     """When this was last changed, on the writer's wall clock; for display."""
+    networks: tuple[str, ...] = ()
+    """How reverse proxies reach it, if it has several attachments or uses those of another container: for each address,
+    the name of its Docker network, a space and the CIDR."""
+    needs: tuple[str, ...] = ()
+    """The DNS names of the Compose services that it depends on, while it runs."""
+    image: str = ""
+    """A digest of its image's name without the tag, to compare replicas; empty from version 0.8.0."""
 
 
 @dataclass(frozen=True, slots=True)
