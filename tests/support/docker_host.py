@@ -19,6 +19,8 @@ PROXY = "unix:///var/run/weave/weave.sock"
 class DockerHost(RootHost):
     """A host that runs for the duration of a `with` block, in an isolated network namespace."""
 
+    dockerd_options: tuple[str, ...] = ()
+
     def __init__(self, root: Path, packages: Path, directory: Path, checkout: Path = CHECKOUT) -> None:
         self.name, self._directory = f"wnl{os.getpid()}", directory
         self._paths = (root, packages, directory / "memory", checkout, directory / "disk")
@@ -46,7 +48,7 @@ class DockerHost(RootHost):
 
     def start_docker(self) -> None:
         """Start the daemon, and wait until it responds."""
-        self.spawn("dockerd", log=self._directory / "dockerd.log")
+        self.spawn("dockerd", *self.dockerd_options, log=self._directory / "dockerd.log")
         eventually(lambda: self.succeeds("docker", "version"))
 
     def stop_docker(self) -> None:

@@ -16,12 +16,17 @@ VERSION_0_8_0 = "84780272"
 
 def released_weave(commit: str, directory: Path) -> str:
     """Unpack a release into `directory`, and return the path of its `weave` command. Skips in a shallow clone."""
-    packages = ("adapters", "core", "crdt", "datapath")
-    archive = subprocess.run(("git", "-C", ROOT, "archive", commit, *packages), capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"this checkout lacks commit {commit}: the upgrade from that release is not tested")
-    subprocess.run(("tar", "-x", "-C", directory), input=archive.stdout, check=True)
+    subprocess.run(("tar", "-x", "-C", directory), input=released_archive(commit), check=True)
     command = directory / "weave"
     command.write_text(f'#!/bin/sh\nPYTHONPATH={directory} exec {sys.executable} -P -m adapters.command.cli "$@"\n')
     command.chmod(0o755)
     return str(command)
+
+
+def released_archive(commit: str) -> bytes:
+    """Return a tar archive of a release's packages. Skips in a shallow clone."""
+    packages = ("adapters", "core", "crdt", "datapath")
+    archive = subprocess.run(("git", "-C", ROOT, "archive", commit, *packages), capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks commit {commit}: the upgrade from that release is not tested")
+    return archive.stdout

@@ -27,11 +27,13 @@ class InstalledDockerHost(DockerHost):
         self.name, self._directory = "installed", directory
 
     def _boot(self) -> None:
-        self._machine = ClusterMachine(self._directory / "disk", self.name, str(Path(sys.executable).parent))
+        self._machine = ClusterMachine(self._directory / "memory", self.name, str(Path(sys.executable).parent))
         self.pid = self._machine.pid
+        self("mount", "--bind", str(self._directory / "disk"), "/var/lib")
 
     def _halt(self) -> None:
         self._machine.die()
+        shutil.rmtree(self._directory / "memory")
 
     def command(self, *args: str) -> tuple[str, ...]:
         return self._machine.command(*args)
