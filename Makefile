@@ -5,7 +5,7 @@ PY := $(VENV)/bin/python
 # Tests start hundreds of processes, and each starts a third faster from cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: test test-system test-machines test-migration test-full-node test-passwords test-release soak lint
+.PHONY: test test-system test-machines test-migration test-full-node test-passwords test-release soak chaos lint
 .PHONY: system-kernel-then-kubernetes system-kernel system-kubernetes system-daemons system-compute
 .PHONY: setup constraints demo play kubernetes bench mutants bpf docs image deb docker-plugin release clean
 
@@ -92,6 +92,13 @@ test-migration: $(VENV)/.ready-machines $(VENV)/.ready-test
 MINUTES := 20
 soak: $(READY_QUICK)
 	$(PY) -m tests.soak --minutes=$(MINUTES) $(if $(SEEDS),--seeds=$(SEEDS)) $(if $(FIRST_SEED),--first-seed=$(FIRST_SEED))
+
+# Random Docker commands and faults on real hosts, on fresh seeds, with the variables of `soak` and ROUNDS faults per seed.
+# DOCKER is `installed` or `newest`. FEATURES and FAULTS replace the seed's choices. Needs root.
+chaos: $(VENV)/.ready-test
+	$(PY) -m tests.chaos --minutes=$(MINUTES) $(if $(SEEDS),--seeds=$(SEEDS)) $(if $(FIRST_SEED),--first-seed=$(FIRST_SEED)) \
+		$(if $(ROUNDS),--rounds=$(ROUNDS)) $(if $(DOCKER),--docker=$(DOCKER)) \
+		$(if $(FEATURES),--features=$(FEATURES)) $(if $(FAULTS),--faults=$(FAULTS))
 
 # 110 pods on one node, and an agent that restarts while pods come and go. Not in CI.
 test-full-node: kubernetes

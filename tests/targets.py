@@ -44,6 +44,7 @@ TARGETS = {
 }
 
 LONG = (
+    "tests/chaos/test_fixed_seeds.py",
     "tests/docker/test_attach.py",
     "tests/docker/test_image.py",
     "tests/docs/test_examples.py",

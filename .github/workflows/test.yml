@@ -15,12 +15,12 @@ jobs:
   test:
     name: make ${{ matrix.target }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 75
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        # The nightly run also tries fresh simulator seeds.
-        target: ${{ fromJSON(github.event_name == 'schedule' && '["test", "test-system", "soak"]' || '["test", "test-system"]') }}
+        # The nightly run also tries fresh seeds, in the simulator and on real hosts.
+        target: ${{ fromJSON(github.event_name == 'schedule' && '["test", "test-system", "soak", "chaos"]' || '["test", "test-system"]') }}
     container:
       image: debian:12
       # The tests create namespaces, load eBPF programs and run Docker, whose overlay storage needs real filesystems.
@@ -36,7 +36,7 @@ jobs:
       - name: Build the programs of Kubernetes
         if: matrix.target == 'test-system'
         run: make kubernetes
-      - run: make ${{ matrix.target }}
+      - run: make ${{ matrix.target }} ${{ matrix.target == 'chaos' && 'MINUTES=60' || '' }}
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:
@@ -44,4 +44,5 @@ jobs:
           path: |
             build/test-results
             build/soak
+            build/chaos
           if-no-files-found: ignore

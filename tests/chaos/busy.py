@@ -1,0 +1,68 @@
+"""Keeps the containers that no command touches busy with pings and lookups, and records what they lose."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
+
+from tests.chaos.containers import Container
+from tests.chaos.faults import Outage
+from tests.chaos.hosts import EXTERNAL_NAME, Cluster
+from tests.docker.versions.docker_pair import EXTERNAL
+
+INTERVAL_S = 0.2
+Probe = tuple[str, Outage, Callable[[], None]]
+"""A description, the outage that excuses a loss, and a function that raises OSError for a loss."""
+
+
+@contextmanager
+def keep_busy(cluster: Cluster, victim: str, allowed: Outage) -> Iterator[list[str]]:
+    """Probe during the block. Afterwards, the list describes the losses that `allowed` does not excuse."""
+    probes, done = list(_probes(cluster, victim)), threading.Event()
+    losses: list[str] = []
+    with ThreadPoolExecutor(max(len(probes), 1)) as pool:
+        # Excused probes run too, because traffic during a fault can leave stale state, as in conntrack.
+        results = [pool.submit(_repeat, probe, done) for _, _, probe in probes]
+        try:
+            yield losses
+        finally:
+            done.set()
+    for (description, outage, _), result in zip(probes, results, strict=True):
+        if (errors := result.result()) and not outage & allowed:
+            losses.append(f"{description}: {len(errors)} lost, the first at {errors[0]}, the last at {errors[-1]}")
+
+
+def _probes(cluster: Cluster, victim: str) -> Iterator[Probe]:
+    busy = [container for container in cluster.containers() if container.is_busy]
+    is_fastdp = all("established fastdp" in host.weave("status", "connections") for host in cluster.hosts.values())
+    transport = Outage.FASTDP if is_fastdp else Outage.SLEEVE
+    for client in busy:
+        names, external = (
+            (Outage.NAMES, Outage.EXTERNAL_NAMES) if client.host == victim else (Outage.RECORDS, Outage.NONE)
+        )
+        yield f"{client.name} looks up {EXTERNAL_NAME}", external, partial(_look_up, client, EXTERNAL_NAME, EXTERNAL)
+        for target in busy:
+            if target.host != client.host and target.attachment == client.attachment:
+                (address,) = target.namespace.overlay_addresses()
+                yield f"{client.name} pings {target.name}", transport, partial(client.namespace.ping, address)
+                yield f"{client.name} looks up {target.name}", names, partial(_look_up, client, target.name, address)
+
+
+def _look_up(client: Container, name: str, address: str) -> None:
+    if (addresses := client.namespace.resolve(name)) != [address]:
+        raise OSError(f"got {addresses}")
+
+
+def _repeat(probe: Callable[[], None], done: threading.Event) -> list[str]:
+    errors = []
+    while not done.wait(INTERVAL_S):
+        started = time.strftime("%T")
+        try:
+            probe()
+        except OSError as error:
+            errors.append(f"{started} ({error})")
+    return errors

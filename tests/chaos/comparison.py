@@ -1,0 +1,135 @@
+"""Compares what users see of the network with Docker's view of its containers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.chaos.containers import ATTACHMENTS, PORT, ROLES, Container
+from tests.chaos.hosts import EXTERNAL_NAME, PROCESSES, SERVICE, SERVICE_PORT, Cluster, Host
+from tests.chaos.probes import RESPONSE_TIMEOUT_S, Namespace, get_json
+from tests.docker.versions.docker_pair import EXTERNAL
+
+DENIED_TIMEOUT_S = 0.5
+"""A connection that is not established in this time counts as denied."""
+THREADS = 64
+
+
+def differences(cluster: Cluster, names: Collection[str], busy: Collection[str]) -> list[str]:
+    """Describe all that is wrong now. `names` are those that containers ever had, and the `busy` ones must run."""
+    try:
+        containers = cluster.containers()
+        attached = [container for container in containers if container.is_attached]
+        found = [f"{name} is not running" for name in busy if name not in (each.name for each in attached)]
+        found += _interfaces(containers)
+        if found:
+            return found
+        expected = _Expected(cluster, attached, {each.name: each.namespace.overlay_addresses()[0] for each in attached})
+        found += [line for host in cluster.hosts.values() for line in expected.on_host(host)]
+        with ThreadPoolExecutor(THREADS) as pool:
+            lookups = [pool.submit(expected.lookups, client, names) for client in attached]
+            connections = [pool.submit(_connection, *connection) for connection in expected.connections()]
+        return found + [line for result in (*lookups, *connections) for line in result.result()]
+    except (OSError, AssertionError) as error:
+        return [f"cannot compare: {error}"]
+
+
+def _interfaces(containers: list[Container]) -> Iterator[str]:
+    owners: dict[str, str] = {}
+    for container in containers:
+        if container.status in ("restarting", "removing"):
+            yield f"{container.name} is {container.status}"
+        if container.status not in ("running", "paused"):
+            continue
+        addresses, network = container.namespace.overlay_addresses(), ATTACHMENTS[container.attachment].network
+        if len(addresses) != container.is_attached:
+            yield f"{container.name} has the overlay addresses {addresses}, and Docker reports {container.networks}"
+        for address in addresses:
+            if network and address != container.networks.get(network):
+                yield f"{container.name} has {address}, but Docker reports {container.networks}"
+            if owners.setdefault(address, container.name) != container.name:
+                yield f"{container.name} and {owners[address]} both have {address}"
+
+
+@dataclass(frozen=True, slots=True)
+class _Expected:
+    """The attached containers, and their addresses by name."""
+
+    cluster: Cluster
+    attached: list[Container]
+    addresses: dict[str, str]
+
+    def on_host(self, host: Host) -> Iterator[str]:
+        """Check a host's lists, and look for leftovers."""
+        own = sorted(self.addresses[each.name] for each in self.attached if each.host == host.name)
+        rows = [row for row in json.loads(host.weave("ps", "--json")) if row["Container"] != "weave:expose"]
+        listed = sorted(cidr.partition("/")[0] for row in rows for cidr in row["Addresses"])
+        yield from _compare(f"{host.name}: 'weave ps'", listed, own)
+        veths = (host.namespace.process / "net/dev").read_text().count("vethwe")
+        yield from _compare(f"{host.name}: the number of veth pairs", veths, len(own))
+        shares_labels = "shared-labels" in self.cluster.features
+        for process in PROCESSES:
+            count = int(process != "discovery" or shares_labels)
+            yield from _compare(f"{host.name}: the number of {process} processes", len(host.pids(process)), count)
+        if shares_labels:
+            entries = get_json(host.namespace.root / "run/weave-discovery/docker.sock", "/containers/json")
+            pairs = [
+                (each["Names"][0][1:], each["NetworkSettings"]["Networks"]["weave"]["IPAddress"]) for each in entries
+            ]
+            yield from _compare(f"{host.name}: the discovery socket", sorted(pairs), sorted(self.addresses.items()))
+
+    def lookups(self, client: Container, names: Collection[str]) -> list[str]:
+        """Resolve all names in a container, up to the first query that fails."""
+        expected = {name: [self.addresses[name]] if name in self.addresses else [] for name in names}
+        expected |= {role: self._replicas(role) for role in ROLES}
+        expected |= {f"{client.name}.weave.local": [self.addresses[client.name]], EXTERNAL_NAME: [EXTERNAL]}
+        if "service" in self.cluster.features:
+            expected[f"{SERVICE}.weave.local"] = self._replicas("web")
+        found: list[str] = []
+        for name, addresses in expected.items():
+            try:
+                actual = client.namespace.resolve(name)
+            except OSError as error:
+                return [*found, f"in {client.name}, the lookup of {name} fails: {error}"]
+            if not ("local" in client.networks and actual and actual == self._on_local_network(client.host, name)):
+                found += _compare(f"in {client.name}, {name}", actual, addresses)
+        return found
+
+    def connections(self) -> Iterator[tuple[str, Namespace, tuple[str, int], bool]]:
+        """Yield each client's name and namespace, a destination, and whether the connection is allowed."""
+        features, hosts = self.cluster.features, self.cluster.hosts.values()
+        for target in self.attached:
+            destination, is_open = (self.addresses[target.name], PORT), "policy" not in features or target.role != "db"
+            for client in self.attached:
+                yield client.name, client.namespace, destination, is_open or client.role == "web" or client is target
+            for host in hosts if "expose" in features else ():
+                yield host.name, host.namespace, destination, is_open or host.name == target.host
+        for host in hosts if "service" in features else ():
+            router = Namespace(Path(f"/proc/{host.router.pid}"))
+            yield "the router", router, (host.address, SERVICE_PORT), bool(self._replicas("web"))
+
+    def _replicas(self, role: str) -> list[str]:
+        """Return the addresses of a shared name: the ready containers, or all if none is ready."""
+        replicas = [each for each in self.attached if each.role == role]
+        ready = [each for each in replicas if each.status == "running"]
+        return sorted(self.addresses[each.name] for each in ready or replicas)
+
+    def _on_local_network(self, host: str, name: str) -> list[str | None]:
+        """Return what Docker's own DNS knows about a name on the bridge network `local`."""
+        return [
+            each.networks.get("local") for each in self.cluster.containers() if (each.host, each.name) == (host, name)
+        ]
+
+
+def _connection(client: str, namespace: Namespace, destination: tuple[str, int], is_allowed: bool) -> list[str]:
+    if namespace.connects(*destination, RESPONSE_TIMEOUT_S if is_allowed else DENIED_TIMEOUT_S) == is_allowed:
+        return []
+    return [f"{client} {'cannot' if is_allowed else 'must not'} connect to {destination[0]}:{destination[1]}"]
+
+
+def _compare(what: str, actual: object, expected: object) -> Iterator[str]:
+    if actual != expected:
+        yield f"{what} is {actual}, not {expected}"

@@ -1,0 +1,76 @@
+"""The ways to attach a container, and Docker's view of the containers, with which the network must agree."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tests.chaos.probes import Namespace, get_json
+from tests.support.busybox import IMAGE
+from tests.support.docker_host import PROXY
+
+ROLES = ("web", "db")
+"""A container's role is a label, and a DNS name that it shares. The policy lets only `web` connect to `db`."""
+LABELS = "chaos."
+PORT = 80
+
+
+@dataclass(frozen=True, slots=True)
+class Attachment:
+    """A way to put a container on the overlay network."""
+
+    client: str
+    options: str
+    """For `docker run`. They also register the name `{role}`."""
+    network: str | None
+    """The Docker network, if Docker knows the container's overlay address."""
+
+
+ATTACHMENTS = {
+    "plugin": Attachment("docker", "--net=weave --network-alias={role}", "weave"),
+    "proxy": Attachment(f"docker -H {PROXY}", "--hostname={role}.weave.local", None),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """A container as Docker reports it."""
+
+    host: str
+    name: str
+    role: str
+    attachment: str
+    status: str
+    networks: dict[str, str]
+    """Its address on each Docker network."""
+    namespace: Namespace
+
+    @property
+    def is_attached(self) -> bool:
+        """Whether it must be on the overlay network now."""
+        network = ATTACHMENTS[self.attachment].network
+        return self.status in ("running", "paused") and (network is None or network in self.networks)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it is one of the containers that no command touches."""
+        return "-busy-" in self.name
+
+
+def run_command(name: str, attachment: str, role: str, restart: str) -> str:
+    """Return the command that starts a web server in a new container."""
+    kind = ATTACHMENTS[attachment]
+    labels = f"-l {LABELS}role={role} -l {LABELS}attachment={attachment}"
+    options = f"--name={name} {kind.options.format(role=role)} {labels} --restart={restart} --stop-timeout=1"
+    return f"{kind.client} run -d {options} {IMAGE} httpd -f -p {PORT} -h /www"
+
+
+def inspect_all(host: str, machine: Namespace) -> list[Container]:
+    """Return all containers of a host. Raises: OSError."""
+    containers, socket = [], machine.root / "run/docker.sock"
+    for summary in get_json(socket, "/containers/json?all=1"):
+        details = get_json(socket, f"/containers/{summary['Id']}/json")
+        role, attachment = (details["Config"]["Labels"][LABELS + key] for key in ("role", "attachment"))
+        networks = {name: network["IPAddress"] for name, network in details["NetworkSettings"]["Networks"].items()}
+        status, namespace = details["State"]["Status"], Namespace(machine.root / f"proc/{details['State']['Pid']}")
+        containers.append(Container(host, details["Name"][1:], role, attachment, status, networks, namespace))
+    return sorted(containers, key=lambda container: container.name)
