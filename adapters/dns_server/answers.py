@@ -23,6 +23,7 @@ from adapters.dns_server.wire import (
     AAAA,
     ANY,
     HEADER_SIZE,
+    HOST_TYPES,
     OPT,
     OPT_HEAD_SIZE,
     PTR,
@@ -309,11 +310,12 @@ class Table:
         if labels is None:
             return None
         # Host names also resolve without the domain, but a zone-level query for a single label is for an external zone,
-        # such as `com`.
-        may_be_external = (node is None and len(labels) > 1) or kind in ZONE_TYPES
+        # such as `com`. A container named `example.com` must not hide that domain's other records either.
+        is_reverse = name.lower().endswith(_ARPA) and not self.domain.endswith(_ARPA)
+        is_ours = node is not None and (kind in HOST_TYPES or kind == ANY or is_reverse)
+        may_be_external = (not is_ours and len(labels) > 1) or kind in ZONE_TYPES
         if may_be_external and b"".join(labels[-self._depth :]).lower() + b"\0" != self.domain:
             return None
-        is_reverse = name.lower().endswith(_ARPA) and not self.domain.endswith(_ARPA)
         if is_reverse and kind not in (PTR, ANY):
             # The address may belong to an external zone, whose servers may have such records.
             return None

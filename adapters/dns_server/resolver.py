@@ -18,6 +18,7 @@ from adapters.dns_server.slow_path import reply_to
 from adapters.dns_server.upstream import Client, Upstream
 from adapters.dns_server.wire import (
     HEADER_SIZE,
+    HOST_TYPES,
     NOERROR,
     NXDOMAIN,
     RCODE_MASK,
@@ -66,8 +67,11 @@ class Resolver:
         return failure(query, REFUSED) if _is_for_others(query, reply) else reply
 
     def answer_or_relay(self, relay: RelaySockets, query: bytes, client: Client) -> bytes | None:
-        """Answer at a container's relay: forward external names and unknown single-label names to its own servers."""
+        """Answer at a container's relay: forward to its own servers what we cannot answer outside our domain."""
         reply, again = self._answer(query, client), partial(self.answer_or_relay, relay)
+        if reply and reply[3] & RCODE_MASK == REFUSED:
+            # The query is for another class, such as CHAOS.
+            return self._relay(relay, query, client)
         if _is_rejected(reply):
             return reply
         selection = Referral.FORWARD if relay.is_removed else self._selection(relay, query, client)
@@ -78,11 +82,15 @@ class Resolver:
             reply = self.table.answer_with(query, selection, is_tcp=client.is_tcp)
         if selection is not Referral.FORWARD and self.is_partial and _is_nxdomain(reply):
             return self._held.hold(query, client, again)
-        if selection is Referral.FORWARD or (selection is Referral.TABLE and _is_for_others(query, reply)):
-            if relay.servers:
-                self._relays.record_activity(relay)
-            return _forward(query, client, relay.upstream, relay.servers)
-        return reply
+        if selection is Referral.FORWARD or reply is None:
+            return self._relay(relay, query, client)
+        is_known = any(reply[6:8]) or (selection is not Referral.TABLE and question_of(query)[-4:] in HOST_TYPES)
+        return reply if is_known or _name_of(query).endswith(self.table.domain) else self._relay(relay, query, client)
+
+    def _relay(self, relay: RelaySockets, query: bytes, client: Client) -> bytes | None:
+        if relay.servers:
+            self._relays.record_activity(relay)
+        return _forward(query, client, relay.upstream, relay.servers)
 
     def _selection(self, relay: RelaySockets, query: bytes, client: Client) -> Sequence[Member] | Referral:
         querier, name = relay.querier, _name_of(query)

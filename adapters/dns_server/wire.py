@@ -14,6 +14,8 @@ import struct
 IN = b"\0\1"
 A, PTR, SOA, TXT, AAAA, SRV, ANY = (struct.pack("!HH", kind, 1) for kind in (1, 12, 6, 16, 28, 33, 255))
 """Record types, each with class IN, as they follow the name in a question and in a record."""
+HOST_TYPES = frozenset((A, AAAA, struct.pack("!HH", 15, 1)))
+"""A, AAAA and MX: the types that a container's name hides in an external zone, as in Docker's embedded server."""
 ZONE_TYPES = frozenset(struct.pack("!HH", kind, 1) for kind in (2, 6, 43, 46, 47, 48, 50, 51, 59, 60, 62, 63, 257))
 """Zone-level record types: NS, SOA, CAA and those of DNSSEC."""
 OWNER = b"\xc0\x0c"

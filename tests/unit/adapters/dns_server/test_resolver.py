@@ -6,7 +6,9 @@ import select
 from collections.abc import Iterator
 
 import pytest
+from dnslib import DNSRecord
 
+from adapters.dns_server.client_view import packed_address
 from adapters.dns_server.held_queries import HeldQueries
 from adapters.dns_server.relays import Relays
 from adapters.dns_server.resolver import Resolver
@@ -50,3 +52,11 @@ def test_unknown_name_is_refused_only_once_the_records_are_complete(resolver: Re
     resolver.is_partial = False
     held.release()
     assert list(map(result_of, client.responses)) == ["REFUSED"]
+
+
+@pytest.mark.parametrize(("kind", "result"), [("A", "10.32.0.2"), ("AAAA", "NOERROR"), ("TXT", "REFUSED")])
+def test_container_named_like_a_domain_hides_only_its_addresses(resolver: Resolver, kind: str, result: str) -> None:
+    name = "example.com.weave.local."
+    resolver.table.set(name, [(name, packed_address("10.32.0.2"), 1, 0)], (), ())
+    query = bytes(DNSRecord.question("example.com", kind).pack())
+    assert result_of(resolver.answer_or_refuse(query, FakeClient())) == result
