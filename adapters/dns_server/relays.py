@@ -13,16 +13,18 @@ from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from adapters.dns_server.client_view import LocalContainers, Querier
-from adapters.dns_server.held_queries import HeldQueries
+from adapters.dns_server.held_queries import HOLD_MS, HeldQueries
 from adapters.dns_server.upstream import IN_FLIGHT_MAX, Upstream
 from adapters.dns_server.upstream_query import address_for
 from adapters.dns_server.upstream_sockets import ContainerSockets
 from adapters.shared.dns.relay import RelayClient
 from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS
-from core.defaults import DNS_PORT
+from core.defaults import DNS_PORT, DOCKER_DNS_SERVER
 from core.ordered_set import OrderedSet
 
-DRAIN_MS = 2 * FALLBACK_TIMEOUT_MS
+DOCKER_TIMEOUT_MS = 13_000
+"""Docker's embedded server tries three servers, for 4 s each. Source: moby's libnetwork/resolver.go."""
+DRAIN_MS = HOLD_MS + DOCKER_TIMEOUT_MS
 """How long a replaced or removed relay may take to finish its queries."""
 
 
@@ -36,8 +38,9 @@ class RelaySockets:
         self.descriptors = tuple(sock.fileno() for sock in sockets[1:])
         self.servers = tuple((server, DNS_PORT) for server in servers)
         forwarders = ContainerSockets(poll, self._forwarder, tcp_forwarders)
+        timeout_ms = DOCKER_TIMEOUT_MS if DOCKER_DNS_SERVER in servers else FALLBACK_TIMEOUT_MS
         # One program may send many equal queries at once, and Docker's server accepts them.
-        self.upstream = Upstream(poll, FALLBACK_TIMEOUT_MS, now_ms, forwarders, duplicates_max=IN_FLIGHT_MAX)
+        self.upstream = Upstream(poll, timeout_ms, now_ms, forwarders, duplicates_max=IN_FLIGHT_MAX, awaits_tcp=True)
         self.held = HeldQueries(now_ms)
         """The queries that wait until the container is identified."""
         self.querier: Querier | None = None

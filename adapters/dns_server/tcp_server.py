@@ -51,6 +51,8 @@ class TcpClient:
         self.unsent = bytearray()
         self.waiting = 0
         """The number of queries whose response is pending."""
+        self.has_sent_all = False
+        """The client has closed its half of the connection, but still awaits responses."""
         self.is_busy = False
         """Set while this client's queries are being processed, to prevent re-entry."""
         self._clients = clients
@@ -134,7 +136,9 @@ class TcpClients:
         except BlockingIOError:
             return
         if not data:
-            raise ConnectionError("closed")
+            if client.has_sent_all or not client.waiting:
+                raise ConnectionError("closed")
+            client.has_sent_all = True
         client.received += data
         self._advance(client)
 
@@ -152,6 +156,7 @@ class TcpClients:
                     del client.unsent[: client.connection.send(client.unsent)]
             if client.unsent or not is_paused or client.waiting >= WAITING_MAX:
                 break
+        is_paused = is_paused or (client.has_sent_all and client.waiting > 0)
         mask = select.EPOLLOUT if client.unsent else 0 if is_paused else select.EPOLLIN
         self._poll.modify(client.connection, mask)
 

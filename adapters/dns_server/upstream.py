@@ -12,6 +12,8 @@ that is listed earlier may still respond, because that server may know private n
 A query is forwarded over the transport on which it arrived, because a client uses TCP to get a response that is not
 truncated. If no server answers such a query over TCP, the query is retried over UDP. That may still yield the complete
 response, because some servers send UDP responses that exceed the client's UDP size limit.
+
+A container's relay has only a few TCP sockets. While they are busy, a query is tried over UDP, and queues for one.
 """
 
 from __future__ import annotations
@@ -69,6 +71,10 @@ class _Query:
     """The servers that remain to be tried, in order, each with its rank: its index in `resolv.conf`."""
     next_ms: int
     """When the next server is tried."""
+    queued_until_ms: int
+    """When it stops waiting for a TCP socket."""
+    queued: list[tuple[int, Target]] = field(default_factory=list)
+    """The servers that were due while no TCP socket was free."""
     exchanges: list[Exchange] = field(default_factory=list)
     """The exchanges that are in flight."""
     answer: bytes = b""
@@ -90,8 +96,13 @@ class Upstream:
         sockets: HostSockets | None = None,
         *,
         duplicates_max: int = DUPLICATES_MAX,
+        awaits_tcp: bool = False,
     ) -> None:
-        """`timeout_ms` is the timeout for each server. `sockets` are by default the host's."""
+        """`timeout_ms` is the timeout for each server. `sockets` are by default the host's.
+
+        With `awaits_tcp`, a truncated response or an error is used only after the TCP exchanges have ended.
+        """
+        self._awaits_tcp = awaits_tcp
         self._sockets = sockets or HostSockets(poll)
         self._duplicates_max = duplicates_max
         self._poll = poll
@@ -99,6 +110,8 @@ class Upstream:
         self._now_ms = now_ms
         self._health = Silence()
         self._pending: OrderedSet[_Query] = OrderedSet()
+        self._queue: OrderedSet[_Query] = OrderedSet()
+        """The queries that wait for a TCP socket, oldest first."""
         self._same_questions: dict[bytes, int] = {}
         self._exchanges: OrderedDict[Exchange, _Query] = OrderedDict()
         """Oldest first.
@@ -127,9 +140,10 @@ class Upstream:
             targets += [
                 (ranks[target], target) for target in self._health.ordered(ranks, now_ms)[:SERVERS_PER_QUERY_MAX]
             ]
-        query = _Query(message, question, client, targets, now_ms)
+        query = _Query(message, question, client, targets, now_ms, now_ms + self._timeout_ms)
         self._pending.add(query)
         self._advance(query, now_ms)
+        self._serve_queue()
 
     def handle(self, fd: int, events: int) -> bool:
         """Handle an epoll event; return False if it concerns no exchange."""
@@ -137,6 +151,7 @@ class Upstream:
         for exchange in self._sockets.exchanges_at(fd, events):
             self._handle_exchange(exchange, events)
             is_handled = True
+        self._serve_queue()
         return is_handled
 
     def expire(self) -> None:
@@ -149,7 +164,11 @@ class Upstream:
             self._end_exchange(exchange, query)
             query.next_ms = now_ms
         for query in tuple(self._pending):
+            if now_ms >= query.queued_until_ms:
+                query.queued.clear()
+                self._queue.discard(query)
             self._advance(query, now_ms)
+        self._serve_queue()
 
     def _handle_exchange(self, exchange: Exchange, events: int) -> None:
         query = self._exchanges[exchange]
@@ -178,7 +197,7 @@ class Upstream:
         while query.quality > _NEGATIVE and query.targets and now_ms >= query.next_ms:
             self._try_next_server(query, now_ms)
         if not any(self._is_awaited(query, exchange, now_ms) for exchange in query.exchanges):
-            if query.quality > _NEGATIVE and query.targets:
+            if query.quality > _NEGATIVE and (query.targets or query.queued):
                 return
             self._finish(query)
 
@@ -188,11 +207,37 @@ class Upstream:
         if query.quality in (_FINAL, _NO_ANSWER):
             return query.quality == _NO_ANSWER
         if query.quality > _NEGATIVE:
+            if self._awaits_tcp and exchange.is_tcp:
+                return True
             return age_ms < FAILOVER_MS or not self._health.is_silent(exchange.target, now_ms)
         return exchange.rank < query.rank and age_ms < SILENT_MS and not self._health.is_silent(exchange.target, now_ms)
 
     def _try_next_server(self, query: _Query, now_ms: int) -> None:
         rank, target = query.targets.pop(0)
+        _, is_tcp = target
+        if not is_tcp or (self._sockets.has_tcp_socket and not self._queue):
+            self._begin_exchange(query, rank, target, now_ms)
+        elif len(self._queue) < IN_FLIGHT_MAX:
+            query.queued.append((rank, target))
+            self._queue.add(query)
+
+    def _serve_queue(self) -> None:
+        """Assign TCP sockets to the queued queries, taking them from queries that have been answered if necessary."""
+        while self._queue:
+            if not self._sockets.has_tcp_socket:
+                spare = next((it for it in self._sockets.unshared if self._exchanges[it] not in self._pending), None)
+                if spare is None:
+                    return
+                self._end_exchange(spare, self._exchanges[spare])
+            query, now_ms = next(iter(self._queue)), self._now_ms()
+            rank, target = query.queued.pop(0)
+            self._queue.remove(query)
+            if query.queued:
+                self._queue.add(query)
+            self._begin_exchange(query, rank, target, now_ms)
+            self._advance(query, now_ms)
+
+    def _begin_exchange(self, query: _Query, rank: int, target: Target, now_ms: int) -> None:
         if len(self._exchanges) >= IN_FLIGHT_MAX:
             oldest, other = next(iter(self._exchanges.items()))
             self._end_exchange(oldest, other)
@@ -220,6 +265,7 @@ class Upstream:
 
     def _finish(self, query: _Query) -> None:
         self._pending.remove(query)
+        self._queue.discard(query)
         self._same_questions[query.question] -= 1
         if not self._same_questions[query.question]:
             del self._same_questions[query.question]

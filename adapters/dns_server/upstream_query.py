@@ -12,7 +12,7 @@ import select
 import socket
 from collections.abc import Container
 
-from adapters.dns_server.wire import HEADER_SIZE, RCODE_MASK, TCP_SIZE_MAX, question_of
+from adapters.dns_server.wire import HEADER_SIZE, RCODE_MASK, TCP_SIZE_MAX, TRUNCATED, failure, question_of
 from adapters.shared.dns.sockets import socket_address
 
 Target = tuple[tuple[str, int], bool]
@@ -51,10 +51,10 @@ class Exchange:
         self._question = question_of(query).lower()
         self._received = bytearray()
         message = self.id + query[2:]
-        self._server, self._is_tcp = target
-        self._unsent = len(message).to_bytes(2) + message if self._is_tcp else b""
+        self._server, self.is_tcp = target
+        self._unsent = len(message).to_bytes(2) + message if self.is_tcp else b""
         family = socket.AF_INET6 if ":" in self._server[0] else socket.AF_INET
-        kind = socket.SOCK_STREAM if self._is_tcp else socket.SOCK_DGRAM
+        kind = socket.SOCK_STREAM if self.is_tcp else socket.SOCK_DGRAM
         self.socket = sock or socket.socket(family, kind | socket.SOCK_NONBLOCK)
         try:
             self._send(message, is_shared=ids_in_use is not None)
@@ -70,7 +70,7 @@ class Exchange:
         code = self.socket.connect_ex(address_for(self.socket, self._server))
         if code not in (0, errno.EINPROGRESS):
             raise OSError(code, os.strerror(code))
-        if not self._is_tcp:
+        if not self.is_tcp:
             self.socket.send(message)
 
     def send_on_shared_socket(self) -> None:
@@ -93,11 +93,14 @@ class Exchange:
         Raises: OSError if the exchange has failed.
         """
         try:
-            message = self._advance_tcp(events) if self._is_tcp else self._receive_udp()
+            message = self._advance_tcp(events) if self.is_tcp else self._receive_udp()
         except BlockingIOError:
             return b""
         if not message:
             return b""
+        if message[4:6] == b"\0\0" and message[2] & TRUNCATED:
+            # Clients ignore a response without their question, and so would not retry over TCP.
+            return self._query[:2] + message[2:4] + failure(self._query, 0)[4:]
         end = HEADER_SIZE + (len(self._question) if message[4:6] == b"\0\1" else 0)
         # Echo the question in the client's letter case, because some clients verify it (0x20 encoding).
         return self._query[:2] + message[2:HEADER_SIZE] + self._query[HEADER_SIZE:end] + message[end:]
@@ -130,9 +133,10 @@ class Exchange:
     def _is_response(self, message: bytes) -> bool:
         if len(message) < HEADER_SIZE or message[:2] != self.id or not message[2] & 0x80:
             return False
-        # A server that refuses may omit the question.
-        is_refusal = message[4:6] == b"\0\0" and message[3] & RCODE_MASK != 0
-        return question_of(message).lower() == self._question or is_refusal
+        if message[4:6] == b"\0\0":
+            # A server may omit the question from an error, or from a truncated response.
+            return bool(message[3] & RCODE_MASK or message[2] & TRUNCATED)
+        return question_of(message).lower() == self._question
 
 
 def server_at(address: tuple[str, int]) -> tuple[str, int]:

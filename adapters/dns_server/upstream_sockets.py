@@ -9,7 +9,7 @@ import os
 import select
 import socket
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from adapters.dns_server.upstream_query import Exchange, Target, server_at
 from adapters.dns_server.wire import TCP_SIZE_MAX
@@ -29,6 +29,16 @@ class HostSockets:
     def __init__(self, poll: select.epoll) -> None:
         self._poll = poll
         self._by_descriptor: dict[int, Exchange] = {}
+
+    @property
+    def has_tcp_socket(self) -> bool:
+        """Whether another TCP exchange can begin."""
+        return True
+
+    @property
+    def unshared(self) -> Iterable[Exchange]:
+        """The exchanges that have a socket to themselves."""
+        return self._by_descriptor.values()
 
     def begin(self, target: Target, query: bytes, rank: int, now_ms: int) -> Exchange:
         """Send a query. Raises: OSError if the server cannot be reached."""
@@ -77,6 +87,11 @@ class ContainerSockets(HostSockets):
         if udp.family == socket.AF_INET6:
             udp.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
         poll.register(udp, select.EPOLLIN)
+
+    @property
+    def has_tcp_socket(self) -> bool:
+        """Whether another TCP exchange can begin."""
+        return bool(self._idle)
 
     def begin(self, target: Target, query: bytes, rank: int, now_ms: int) -> Exchange:
         """Send a query. Raises: OSError if the server cannot be reached, or no socket is free."""

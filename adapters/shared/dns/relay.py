@@ -20,7 +20,7 @@ from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DOCKER_DNS_SERVE
 RELAYS_MAX = 2_048
 """Twice the port limit of a bridge."""
 TCP_FORWARDERS = 2
-"""A relay's sockets for forwarding over TCP. While they are busy, queries are forwarded over UDP."""
+"""A relay's sockets for forwarding over TCP. While they are busy, queries are tried over UDP, and queue for one."""
 SOCKETS_PER_RELAY = 4 + TCP_FORWARDERS
 """In this order: the owner of the nftables table, the UDP and TCP listeners, and the UDP and TCP forwarders."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -106,6 +107,9 @@ def test_names_resolve_across_hosts_and_other_names_as_before(pair: Pair) -> Non
     assert lookup(here, "app", "www") == sorted((local_web, remote_web))
     assert lookup(here, "app", "web") == [local_web]
     assert over_tcp(here, "app", "127.0.0.11", "www", *["large.example"] * 3) == [2, *[LARGE_COUNT] * 3]
+    with ThreadPoolExecutor(6) as pool:
+        counts = pool.map(lambda _: over_tcp(here, "app", "127.0.0.11", *["large.example"] * 20), range(6))
+        assert list(counts) == [[LARGE_COUNT] * 20] * 6
     assert lookup(here, "app", there("docker", "exec", "db", "hostname")) == [db]
 
     here("docker", "network", "create", "back")

@@ -196,6 +196,18 @@ def test_pipelined_local_and_forwarded_tcp_queries_are_all_answered(tmp_path: Pa
         assert all(len(rdata_of(response)) == 1 for response in responses)
 
 
+def test_tcp_client_that_has_closed_its_half_gets_the_response(tmp_path: Path) -> None:
+    def slow(query: bytes) -> list[bytes]:
+        time.sleep(0.1)
+        return good(query)
+
+    with server_with_upstreams(tmp_path, slow) as (server, _), server.connect() as client:
+        client.sendall(len(QUERY).to_bytes(2) + QUERY)
+        client.shutdown(socket.SHUT_WR)
+        with client.makefile("rb") as responses:
+            assert rdata_of(responses.read()[2:]) == ["192.0.2.1"]
+
+
 def test_upstream_response_with_the_wrong_id_or_question_is_ignored(tmp_path: Path) -> None:
     def spoofing(query: bytes) -> list[bytes]:
         wrong_id = bytes((query[0] ^ 1, *query[1:]))

@@ -11,12 +11,15 @@ from dataclasses import dataclass
 import pytest
 from dnslib import DNSRecord
 
-from adapters.dns_server.upstream import Upstream
+from adapters.dns_server.upstream import FAILOVER_MS, SILENT_MS, Upstream
 from adapters.dns_server.upstream_sockets import ContainerSockets
+from adapters.shared.dns.sockets import open_sockets
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.dns_server.in_process import Clock, question, result_of
+from tests.unit.adapters.dns_server.server import free_port
 
 TIMEOUT_MS = 5_000
+COMPLETE, TRUNCATED = b"\x81\x80", b"\x83\x80"
 
 
 @dataclass
@@ -65,13 +68,28 @@ class Forwarder:
             stack.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK))
             for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM)
         )
-        self.upstream = Upstream(self._poll, TIMEOUT_MS, self.clock, ContainerSockets(self._poll, udp, [tcp]))
+        self.upstream = Upstream(
+            self._poll, TIMEOUT_MS, self.clock, ContainerSockets(self._poll, udp, [tcp]), awaits_tcp=True
+        )
 
     def server(self, address: tuple[str, int] = ("127.0.0.1", 0)) -> socket.socket:
         server = self._stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
         server.bind(address)
         server.settimeout(UNIT_TIMEOUT_S)
         return server
+
+    def server_with_tcp(self) -> tuple[socket.socket, socket.socket]:
+        udp, tcp = map(self._stack.enter_context, open_sockets(("127.0.0.1", free_port("127.0.0.1"))))
+        for sock in (udp, tcp):
+            sock.settimeout(UNIT_TIMEOUT_S)
+        return udp, tcp
+
+    def respond_over_tcp(self, listener: socket.socket) -> None:
+        self.handle_events()
+        with listener.accept()[0] as connection:
+            query = connection.recv(512)
+            connection.sendall(query[:4] + COMPLETE + query[6:])
+        self.handle_events()
 
     def forward(self, name: str, *servers: tuple[str, int], is_tcp: bool = False) -> Client:
         client = Client(question(name), is_tcp=is_tcp)
@@ -96,7 +114,7 @@ def forwarder(request: pytest.FixtureRequest) -> Iterator[Forwarder]:
         yield Forwarder(stack, request.param)
 
 
-def respond(server: socket.socket, flags: bytes = b"\x81\x80") -> None:
+def respond(server: socket.socket, flags: bytes = COMPLETE) -> None:
     query, source = server.recvfrom(512)
     server.sendto(query[:2] + flags + query[4:], source)
 
@@ -151,3 +169,59 @@ def test_one_unanswered_query_does_not_end_a_flow_that_works(forwarder: Forwarde
     respond(server)
     forwarder.handle_events()
     assert result_of(client.response) == "NOERROR"
+
+
+def test_large_responses_take_turns_on_the_tcp_socket(forwarder: Forwarder) -> None:
+    udp, tcp = forwarder.server_with_tcp()
+    clients = [forwarder.forward(f"large{number}.example", udp.getsockname(), is_tcp=True) for number in range(6)]
+    for _ in clients[1:]:
+        respond(udp, TRUNCATED)
+    for _ in clients:
+        forwarder.respond_over_tcp(tcp)
+    assert [client.response[2:4] for client in clients] == [COMPLETE] * 6
+
+
+def test_small_response_does_not_wait_for_the_tcp_socket(forwarder: Forwarder) -> None:
+    udp, _ = forwarder.server_with_tcp()
+    _, small = (forwarder.forward(name, udp.getsockname(), is_tcp=True) for name in ("slow.example", "small.example"))
+    respond(udp)
+    forwarder.handle_events()
+    assert small.response[2:4] == COMPLETE
+
+
+def test_slow_response_over_tcp_is_preferred_to_a_truncated_one(forwarder: Forwarder) -> None:
+    udp, tcp = forwarder.server_with_tcp()
+    client = forwarder.forward("large.example", udp.getsockname(), is_tcp=True)
+    forwarder.wait(FAILOVER_MS)
+    respond(udp, TRUNCATED)
+    forwarder.wait(SILENT_MS)
+    forwarder.respond_over_tcp(tcp)
+    assert client.response[2:4] == COMPLETE
+
+
+def test_answered_query_gives_up_its_tcp_socket(forwarder: Forwarder) -> None:
+    (udp, _), (other_udp, other_tcp) = forwarder.server_with_tcp(), forwarder.server_with_tcp()
+    forwarder.forward("small.example", udp.getsockname(), is_tcp=True)
+    forwarder.wait(FAILOVER_MS)
+    respond(udp)
+    forwarder.wait(SILENT_MS)
+    client = forwarder.forward("large.example", other_udp.getsockname(), is_tcp=True)
+    forwarder.respond_over_tcp(other_tcp)
+    assert client.response[2:4] == COMPLETE
+
+
+def test_wait_for_the_tcp_socket_is_limited(forwarder: Forwarder) -> None:
+    udp, _ = forwarder.server_with_tcp()
+    clients = [forwarder.forward(f"large{number}.example", udp.getsockname(), is_tcp=True) for number in range(9)]
+    for _ in range(3):
+        forwarder.wait(TIMEOUT_MS)
+    assert [result_of(client.response) for client in clients] == ["SERVFAIL"] * 9
+
+
+def test_truncated_response_without_a_question_makes_the_client_use_tcp(forwarder: Forwarder) -> None:
+    server = forwarder.server()
+    client = forwarder.forward("large.example", server.getsockname())
+    query, source = server.recvfrom(512)
+    server.sendto(query[:2] + TRUNCATED + bytes(8), source)
+    forwarder.handle_events()
+    assert client.response == client.query[:2] + TRUNCATED + client.query[4:]
