@@ -21,11 +21,12 @@ from core.facts.keys import home_key, takeover_key
 from core.facts.removed_peers import Position
 from core.facts.types import HomeRecord, LinkRecord, PeerRecord, RetiredRecord, RingClaim, TakeoverRecord, gone
 from core.ipam.address_range import IPAM_DISABLED, unusable_subnet_reason
-from core.ipam.allocation import delayed_release, duplicate_address_detection, recovery
+from core.ipam.allocation import delayed_release, duplicate_address_detection, outside_waits, recovery
 from core.ipam.allocation.delayed_release import DelayedRelease, unattached
 from core.ipam.allocation.duplicate_address_detection import DuplicateAddressDetection
 from core.ipam.allocation.leases import Leases, is_ident
 from core.ipam.allocation.mode import PERMISSIONS, Mode, Permissions, mode_of
+from core.ipam.allocation.outside_waits import OutsideWaits
 from core.ipam.allocation.pending_allocations import (
     CATCHING_UP,
     NO_DELAY,
@@ -44,6 +45,7 @@ from core.ipam.allocation.pending_allocations import (
     SpaceNeeded,
 )
 from core.ipam.allocation.pending_reasons import Obstacle
+from core.ipam.nested_subnets import REMEDY, NestedSubnets
 from core.ipam.removal import decommission, hand_back, takeover
 from core.ipam.removal.decommission import ContainerDetacher, Decommission, forget_all
 from core.ipam.removal.hand_back import HandBacks
@@ -56,6 +58,7 @@ from core.ipam.ring.ring_membership import publish_no_ring
 from core.ipam.ring.space_grants import SpaceGrants
 from core.ipam.ring.space_requests import SpaceRequests, WantedRange
 from core.ipam.status import IpamStatus, describe
+from core.log_level import LogLevel
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
@@ -116,6 +119,8 @@ class Allocator(Component):
         self._delayed_release = DelayedRelease(context, self.leases)
         self._duplicates = DuplicateAddressDetection(context, self.leases)
         self._timeouts = AllocationTimeouts(context)
+        self._nested = NestedSubnets(context)
+        self._outside_waits = OutsideWaits(context)
         self._seen: tuple[object, ...] = ()
         self._has_left = False
         self._has_resumed_releases = False
@@ -379,6 +384,7 @@ class Allocator(Component):
 
     def facts_changed(self) -> None:
         """React to changes of facts or of reachability. Cheap when none matters here."""
+        self._nested.refresh()
         if not self._has_resumed_releases and self._has_recovered:
             # This needs no ring: addresses that an earlier launch assigned from another range are released, too.
             self._has_resumed_releases = True
@@ -413,6 +419,7 @@ class Allocator(Component):
             return
         if self._update_claims(parts):
             parts.space_requests.given()
+            self._outside_waits.restart()
         parts.space_requests.changed()
         self._serve_pending()
 
@@ -467,13 +474,17 @@ class Allocator(Component):
         pending = tuple((allocation, self._delay_of(shortages, allocation)) for allocation in self._pending.values())
         parts = (self._context, self.bootstrap, self.leases, self._delayed_release)
         status = describe(*parts, self._duplicates.describe(), space, taking, pending)
-        return replace(status, warnings=(*warnings, *status.warnings))
+        return replace(status, warnings=(*warnings, *status.warnings, *self._nested.warnings()))
 
     # Internal.
 
     def _timer_handlers(self) -> dict[str, Callable[[], None]]:
         """Return the handlers of the components that exist at present, by the name of their timer."""
-        handlers = {duplicate_address_detection.TIMER: self._duplicates.timer, TIMEOUT_TIMER: self._check_timeouts}
+        handlers = {
+            duplicate_address_detection.TIMER: self._duplicates.timer,
+            TIMEOUT_TIMER: self._check_timeouts,
+            outside_waits.TIMER: self._outside_waits.timer,
+        }
         if self.bootstrap is not None:
             handlers[bootstrap.TIMER] = self.bootstrap.timer
         if (parts := self._parts) is not None:
@@ -532,7 +543,7 @@ class Allocator(Component):
                     self._reclaim_from_exited(want.address)
                     shortages.clear()
             refusal = self._duplicates.refusal(allocation.key)
-            result = AllocationFailed(refusal) if refusal else parts.finder.look(allocation, shortages)
+            result = AllocationFailed(refusal) if refusal else self._look(parts, allocation, shortages)
             if isinstance(result, SpaceNeeded):
                 ranges.add_all(result.ranges)
                 if allocation.is_in_use:
@@ -553,6 +564,19 @@ class Allocator(Component):
         # The callbacks come last, because each may make the next request.
         for allocation, answer in done:
             allocation.callback(answer)
+
+    def _look(
+        self, parts: RingParts, allocation: PendingAllocation, shortages: Shortages
+    ) -> AddressesFound | AllocationFailed | SpaceNeeded:
+        """Search for a request's addresses, in nested subnets only after other hosts have had their chance to help."""
+        result = parts.finder.look(allocation, shortages, may_nest=self._outside_waits.is_over(allocation.key))
+        if not isinstance(result, SpaceNeeded) or not result.avoids_nested:
+            return result
+        if result.has_donor:
+            self._outside_waits.wait(allocation.key)
+            return result
+        self._outside_waits.give_up(allocation.key)
+        return parts.finder.look(allocation, shortages, may_nest=True)
 
     def _is_blocked_by_suspension(self, allocation: PendingAllocation) -> bool:
         """Return whether a request needs a new address while this host is suspended."""
@@ -576,7 +600,11 @@ class Allocator(Component):
 
     def _record_leases(self, allocation: PendingAllocation, cidrs: tuple[Cidr, ...]) -> None:
         assert self._universe is not None, "there is no ring without a universe"
-        for cidr in cidrs:
+        for want, cidr in zip(allocation.wants, cidrs, strict=True):
+            is_new = isinstance(want, Subnet) and self.leases.at(cidr.address) is None
+            if is_new and (subnet := next(self._nested.around(cidr), None)):
+                text = f"{allocation.ident} gets {cidr}, which is inside {subnet} and can reach its containers"
+                self._context.log(LogLevel.WARNING, f"{text}, because no host has granted another address; {REMEDY}")
             if cidr.address in self._universe:
                 self.leases.take(allocation.ident, cidr, allocation.why)
         self._delayed_release.addresses_assigned(allocation.ident, cidrs, allocation.why)
@@ -586,6 +614,7 @@ class Allocator(Component):
 
     def _dequeue(self, key: str) -> PendingAllocation | None:
         self._duplicates.forget(key)
+        self._outside_waits.forget(key)
         return self._pending.pop(key, None)
 
     def _update_claims(self, parts: RingParts) -> bool:
@@ -616,10 +645,12 @@ class Allocator(Component):
             space, membership = Space(context, ring, leases), self.bootstrap.membership
             requests = SpaceRequests(context, ring, membership)
             self._parts = RingParts(
-                finder=AddressFinder(context, ring, leases, space, requests, self._duplicates.foreign_addresses),
+                finder=AddressFinder(
+                    context, ring, leases, space, requests, self._duplicates.foreign_addresses, self._nested
+                ),
                 space=space,
                 space_requests=requests,
-                space_grants=SpaceGrants(context, ring, membership, space, leases),
+                space_grants=SpaceGrants(context, ring, membership, space, leases, self._nested),
                 takeover=Takeover(context, space, ring),
                 decommission=Decommission(context, self.bootstrap, space, self._host),
                 hand_backs=HandBacks(context, membership, space),
@@ -662,5 +693,6 @@ class Allocator(Component):
             # Right after its start, a host has not had the time to find out whether it is cut off.
             is_starting = not self._allowed_until_ms and self._context.at.mono_ms < self._context.started_ms + START_MS
             return CATCHING_UP if is_starting else Delay(Obstacle.UNREACHABLE, self.suspension)
-        result = None if parts is None else parts.finder.look(allocation, shortages)
+        may_nest = self._outside_waits.is_over(allocation.key)
+        result = None if parts is None else parts.finder.look(allocation, shortages, may_nest=may_nest)
         return result.delay if isinstance(result, SpaceNeeded) else self._general_delay()

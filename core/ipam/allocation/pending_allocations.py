@@ -16,6 +16,7 @@ from core.facts.causes import Reason
 from core.facts.types import NOBODY
 from core.ipam.allocation.leases import Leases
 from core.ipam.allocation.pending_reasons import RANGE_FULL_HINT, Obstacle
+from core.ipam.nested_subnets import NestedSubnets
 from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.unreachable_peers import removal_caveat
 from core.ipam.ring.owned_ranges import Space
@@ -99,10 +100,14 @@ class SpaceNeeded:
     ranges: tuple[WantedRange, ...]
     """What to request from their owners."""
     delay: Delay
+    avoids_nested: bool = False
+    """The search has left out nested subnets, in which it may succeed."""
+    has_donor: bool = False
+    """Another host may still grant space outside the nested subnets."""
 
 
-Shortages = dict[tuple[Subnet, tuple[Address, ...]], SpaceNeeded]
-"""Failed searches, by subnet and excluded addresses, so that many requests for one full subnet cost one search.
+Shortages = dict[tuple[Subnet, tuple[Address, ...], bool], SpaceNeeded]
+"""Failed searches, by their arguments, so that many requests for one full subnet cost one search.
 
 An entry is valid only until a lease, the ring or a request for space changes.
 """
@@ -131,6 +136,7 @@ class AddressFinder:
         space: Space,
         space_requests: SpaceRequests,
         foreign_addresses: Collection[Address],
+        nested: NestedSubnets,
     ) -> None:
         """`foreign_addresses` are those that a device uses without a lease."""
         assert context.config.universe is not None, "there is no ring without a universe"
@@ -142,49 +148,69 @@ class AddressFinder:
         self._space_requests = space_requests
         self._labels = PeerLabels(context)
         self._foreign_addresses = foreign_addresses
+        self._nested = nested
 
     def look(
-        self, allocation: PendingAllocation, shortages: Shortages | None = None
+        self, allocation: PendingAllocation, shortages: Shortages | None = None, *, may_nest: bool = False
     ) -> AddressesFound | AllocationFailed | SpaceNeeded:
-        """Find all addresses that a request wants."""
+        """Find all addresses that a request wants. With `may_nest`, nested subnets are used if nothing else is free."""
         chosen: dict[Subnet | Cidr, Cidr] = {}
-        ranges: dict[WantedRange, Delay] = {}
+        needs: list[SpaceNeeded] = []
         for want in allocation.wants:
             if want in chosen:
                 continue
             if isinstance(want, Cidr):
                 answer = self._claim(allocation.ident, want, is_in_use=allocation.is_in_use)
             else:
-                answer = self._allocate(allocation, want, tuple(cidr.address for cidr in chosen.values()), shortages)
+                taken = tuple(cidr.address for cidr in chosen.values())
+                answer = self._allocate(allocation, want, taken, shortages, may_nest=may_nest)
             if isinstance(answer, AllocationFailed):
                 return answer
             if isinstance(answer, SpaceNeeded):
-                ranges.update(dict.fromkeys(answer.ranges, answer.delay))
+                needs.append(answer)
             else:
                 chosen[want] = answer.cidrs[0]
-        if ranges:
-            return SpaceNeeded(tuple(ranges), next(iter(ranges.values())))
+        if needs:
+            return SpaceNeeded(
+                tuple({key: None for need in needs for key in need.ranges}),
+                needs[0].delay,
+                avoids_nested=any(need.avoids_nested for need in needs),
+                has_donor=any(need.has_donor for need in needs),
+            )
         return AddressesFound(tuple(chosen[want] for want in allocation.wants))
 
     def _allocate(
-        self, allocation: PendingAllocation, subnet: Subnet, taken: tuple[Address, ...], shortages: Shortages | None
+        self,
+        allocation: PendingAllocation,
+        subnet: Subnet,
+        taken: tuple[Address, ...],
+        shortages: Shortages | None,
+        *,
+        may_nest: bool,
     ) -> AddressesFound | SpaceNeeded:
         held = self._leases.of(allocation.ident)
         same = [cidr for cidr in held if cidr.address in subnet and cidr.prefix == subnet.prefix]
         if same and allocation.replaces is None:
             return AddressesFound((same[0],))
-        if shortages is not None and (subnet, taken) in shortages:
-            return shortages[subnet, taken]
-        result = self._search(subnet, taken)
+        if shortages is not None and (subnet, taken, may_nest) in shortages:
+            return shortages[subnet, taken, may_nest]
+        result = self._search(subnet, taken, may_nest=may_nest)
         if shortages is not None and isinstance(result, SpaceNeeded):
-            shortages[subnet, taken] = result
+            shortages[subnet, taken, may_nest] = result
         return result
 
-    def _search(self, subnet: Subnet, taken: tuple[Address, ...]) -> AddressesFound | SpaceNeeded:
+    def _search(self, subnet: Subnet, taken: tuple[Address, ...], *, may_nest: bool) -> AddressesFound | SpaceNeeded:
         hosts = self._universe.clip(subnet)
         assert hosts is not None, "others were refused when they came"
         used = [*taken, *self._foreign_addresses]
-        address = self._space.lowest_free(*hosts, [*used, *self._leases.named])
+        avoided, outside = [*used, *self._leases.named], self._nested.outside(*hosts)
+        address = self._space.lowest_free(*hosts, avoided, within=outside)
+        if address is None and outside != (hosts,):
+            if not may_nest:
+                keys, has_donor = self._space_requests.choose_among(outside)
+                why = f"this host has no free address in {subnet} outside the narrower subnets in use; requested more"
+                return SpaceNeeded(keys, Delay(Obstacle.ASKED, why), avoids_nested=True, has_donor=has_donor)
+            address = self._space.lowest_free(*hosts, avoided)
         if address is not None:
             return AddressesFound((Cidr(address, subnet.prefix),))
         key = (*hosts, False)

@@ -9,7 +9,7 @@ range that it has given away, even if the claims of other hosts arrive late.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from core.config import WEAVE_NET
@@ -113,8 +113,12 @@ class Space:
         if last is not None:
             yield last
 
-    def preferred_runs(self, lo: int, hi: int, without: Iterable[Address] = ()) -> Iterator[Range]:
+    def preferred_runs(
+        self, lo: int, hi: int, without: Iterable[Address] = (), *, within: Sequence[Range] | None = None
+    ) -> Iterator[Range]:
         """Yield the free ranges in `[lo, hi)` to use first, ascending: none has an address of `without`.
+
+        `within` limits them to some ranges, which are ascending and disjoint.
 
         An ephemeral host that was removed may be alive. So the addresses that it last reported in use are left out. It
         may also have assigned others since, so of the rest only the ranges with the fewest takeovers are yielded.
@@ -122,16 +126,19 @@ class Space:
         avoid = sorted(dict.fromkeys((*without, *self._remote_leases.doubtful(lo, hi))))
         for spans in self._by_generation(lo, hi) if self._context.facts.has(EphemeralRecord) else [[(lo, hi)]]:
             has_yielded = False
-            for start, end in (run for span in spans for run in self.free_runs(*span)):
+            parts = spans if within is None else (part for span in spans for part in self._owned_parts(*span, within))
+            for start, end in (run for part in parts for run in self.free_runs(*part)):
                 for run in _gaps(start, end, avoid[bisect_left(avoid, start) : bisect_left(avoid, end)]):
                     has_yielded = True
                     yield run
             if has_yielded:
                 return
 
-    def lowest_free(self, lo: int, hi: int, without: Iterable[Address] = ()) -> Address | None:
+    def lowest_free(
+        self, lo: int, hi: int, without: Iterable[Address] = (), *, within: Sequence[Range] | None = None
+    ) -> Address | None:
         """Return the lowest address of `preferred_runs`."""
-        return next((start for start, _ in self.preferred_runs(lo, hi, without)), None)
+        return next((start for start, _ in self.preferred_runs(lo, hi, without, within=within)), None)
 
     def lowest_possibly_used(self, lo: int, hi: int, without: Collection[Address]) -> Address | None:
         """Return the lowest free address of ours in `[lo, hi)` that a removed ephemeral host last reported in use."""
@@ -427,6 +434,15 @@ class Space:
         for group in _adjacent_groups(self._ranges_in(lo, hi)):
             spans.setdefault(group[0].generation, []).append((max(lo, group[0].lo), min(hi, group[-1].hi)))
         return [spans[generation] for generation in sorted(spans)]
+
+    def _owned_parts(self, lo: int, hi: int, within: Sequence[Range]) -> Iterator[tuple[int, int]]:
+        """Yield the ranges of `within` in which we own anything, clipped to `[lo, hi)`. O(log within) each."""
+        index = 0
+        for run in self._ranges_in(lo, hi):
+            index = bisect_right(within, max(lo, run.lo), lo=index, key=lambda part: part[1])
+            while index < len(within) and within[index][0] < min(hi, run.hi):
+                yield max(lo, within[index][0]), min(hi, within[index][1])
+                index += 1
 
     def _ranges_in(self, lo: int, hi: int) -> Iterator[OwnedRange]:
         """Yield the ranges that touch `[lo, hi)`, ascending."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 from core.context import Context
 from core.facts.types import EphemeralRecord
 from core.ipam.allocation.leases import Leases
+from core.ipam.nested_subnets import NestedSubnets
 from core.ipam.removal.takeover_votes import takeovers
 from core.ipam.ring.owned_ranges import Range, Space
 from core.ipam.ring.ring import Ring
@@ -29,12 +30,21 @@ GROWTH = 2
 class SpaceGrants:
     """Chooses the ranges to grant."""
 
-    def __init__(self, context: Context, ring: Ring, membership: RingMembership, space: Space, leases: Leases) -> None:
+    def __init__(
+        self,
+        context: Context,
+        ring: Ring,
+        membership: RingMembership,
+        space: Space,
+        leases: Leases,
+        nested: NestedSubnets,
+    ) -> None:
         self._context = context
         self._ring = ring
         self._membership = membership
         self._space = space
         self._leases = leases
+        self._nested = nested
 
     def answer(self, requester: PeerName, request: SpaceAsk, *, is_wanted_here: bool) -> str:
         """Grant free space to a peer. Return the reason for a refusal; empty if a grant was made or none is needed.
@@ -79,9 +89,16 @@ class SpaceGrants:
         return ""
 
     def _spare_runs(self, lo: Address, hi: Address) -> list[Range]:
-        """Return the free ranges to grant from. Static addresses, and addresses that may still be in use, come last."""
-        space = self._space
-        runs = list(space.preferred_runs(lo, hi, self._leases.named)) or list(space.preferred_runs(lo, hi))
+        """Return the free ranges to grant from.
+
+        Nested subnets, static addresses, and addresses that may still be in use come last, in this order.
+        """
+        space, named = self._space, self._leases.named
+        runs = (
+            list(space.preferred_runs(lo, hi, named, within=self._nested.outside(lo, hi)))
+            or list(space.preferred_runs(lo, hi, named))
+            or list(space.preferred_runs(lo, hi))
+        )
         return runs or (list(space.free_runs(lo, hi)) if space.has_only_possibly_used(lo, hi) else [])
 
     def _block(self, lo: Address, hi: Address, size: int, request: SpaceAsk) -> Range:

@@ -73,6 +73,8 @@ class _Request:
     """The owner whose response is outstanding; None during backoff."""
     due_ms: int = 0
     """When to continue, on the monotonic clock."""
+    asked_ms: int = 0
+    """When the donor was asked, on the monotonic clock."""
     rounds: int = 0
     """Rounds that ended after a full backoff; rounds that a change cuts short do not count."""
     is_pausing: bool = False
@@ -153,6 +155,26 @@ class SpaceRequests:
             self._advance(request)
         self._set_timer()
 
+    def choose_among(self, ranges: Iterable[tuple[Address, Address]]) -> tuple[tuple[WantedRange, ...], bool]:
+        """Return what to request for space in any one of several ranges, and whether a grant may still arrive.
+
+        The ranges are tried one after another, the largest first. Those that were tried stay in the result, so that
+        `keep` remembers their outcome. O(ranges log ranges + runs of the ring).
+        """
+        keys = [(lo, hi, False) for lo, hi in ranges]
+        started = tuple(key for key in keys if key in self._requests)
+        requests = [self._requests[key] for key in started]
+        donors = {request.donor: request.asked_ms for request in requests if request.donor is not None}
+        is_prompt = any(self._context.at.mono_ms < asked_ms + PROMPT_MS for asked_ms in donors.values())
+        if is_prompt or any(request.is_pausing for request in requests):
+            return started, True
+        view = self._ring.view()
+        for key in sorted((key for key in keys if key not in self._requests), key=lambda key: key[0] - key[1]):
+            owners = dict.fromkeys(run.owner for run in view.between(key[0], key[1]))
+            if any(owner not in donors and self._may_grant(owner, key) for owner in owners):
+                return (*started, key), True
+        return started, bool(donors)
+
     def tried(self, key: WantedRange) -> dict[PeerName, Outcome]:
         """Return the outcomes of a request in this round, by owner."""
         request = self._requests.get(key)
@@ -205,6 +227,7 @@ class SpaceRequests:
                 if request.tried:
                     self._context.mark("ipam.asked-next-owner")
                 has_choice = any(free and network.reachable(other) for free, other in ranked[index + 1 :])
+                request.asked_ms = self._context.at.mono_ms
                 request.donor, request.has_short_timeout = owner, has_choice and owner not in request.slow
                 request.due_ms = self._context.at.mono_ms + (PROMPT_MS if request.has_short_timeout else SILENCE_MS)
                 return
@@ -215,6 +238,11 @@ class SpaceRequests:
             self._context.mark("ipam.nobody-gives")
         request.donor = None
         request.due_ms = self._context.at.mono_ms + REST_MS
+
+    def _may_grant(self, owner: PeerName, key: WantedRange) -> bool:
+        """Return whether `_advance` would send a request to an owner."""
+        is_available = owner != self._context.me and self._context.network.reachable(owner)
+        return is_available and not self.is_on_other_ring(owner) and self._ring.view().free_hint(owner, *key[:2]) > 0
 
     def _ranked(self, request: _Request) -> list[tuple[int, PeerName]]:
         """Return the owners that were not tried yet, in the order in which to try them, each with its free hint."""

@@ -7,6 +7,7 @@ from core.facts.keys import ring_key, takeover_key
 from core.facts.types import RingClaim, TakeoverRecord, put
 from core.ipam.allocation.leases import Leases
 from core.ipam.allocation.pending_allocations import AddressFinder, PendingAllocation, SpaceNeeded
+from core.ipam.nested_subnets import NestedSubnets
 from core.ipam.ring.owned_ranges import Space
 from core.ipam.ring.ring_membership import RingMembership
 from core.ipam.ring.space_requests import SpaceRequests
@@ -34,7 +35,7 @@ def test_pending_claim_explains_that_a_fenced_peers_grant_has_no_owner() -> None
     receive_change(h1, h2, put(ring_key(ring.ring_id, lo), grant))
     leases, membership = Leases(context), RingMembership(context, universe)
     requests = SpaceRequests(context, ring, membership)
-    finder = AddressFinder(context, ring, leases, Space(context, ring, leases), requests, ())
+    finder = AddressFinder(context, ring, leases, Space(context, ring, leases), requests, (), NestedSubnets(context))
     allocation = PendingAllocation("key", "a", (cidr_of("10.32.0.40/26"),), lambda _result: None, reason_of("claim"))
 
     def why() -> str:

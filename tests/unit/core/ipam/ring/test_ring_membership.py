@@ -377,9 +377,9 @@ def test_an_address_that_a_host_brought_from_another_ring_is_not_assigned_again(
     launch(h2, names=names)
     cluster.settle()
     assert home_record(h1) == home_record(h2)
-    request = h1.allocate("c")
+    requests = h1.allocate("c", "10.32.0.0/28"), h1.allocate("d")
     cluster.settle()
-    assert h1.reply(request) == "10.32.0.2/26"
+    assert list(map(h1.reply, requests)) == ["10.32.0.2/28", "10.32.0.16/26"]
 
 
 def test_container_restarted_during_a_ring_change_gets_a_locally_owned_address() -> None:
