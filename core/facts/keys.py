@@ -37,6 +37,7 @@ RING_PREFIX = "ring/"
 SEED_PREFIX = "seed/"
 SERVICE_PREFIX = "svc/"
 SHORT_ID_PREFIX = "id/"
+SUBNET_PEER_PREFIX = "subnet-peer/"
 TAKEOVER_PREFIX = "takeover/"
 TEXT_PREFIX = "txt/"
 TURN_PREFIX = "turn/"
@@ -312,6 +313,16 @@ def node_key() -> str:
 def host_key_key() -> str:
     """Key of the writer's host key."""
     return "key/self"
+
+
+def subnet_peer_key(peer: PeerName) -> str:
+    """Key of the address at which `peer` was found on a shared subnet."""
+    return f"{SUBNET_PEER_PREFIX}{peer}"
+
+
+def read_subnet_peer_key(key: str) -> PeerName:
+    """Return the peer that was found on a shared subnet."""
+    return PeerName(_after(SUBNET_PEER_PREFIX, key))
 
 
 def access_key(kind: str, name: str) -> str:

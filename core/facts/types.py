@@ -589,6 +589,14 @@ class UnderlayRecord:
 
 
 @dataclass(frozen=True, slots=True)
+class SubnetPeerRecord:
+    """`subnet-peer/<peer>`: that peer has authenticated to the writer over a subnet that both are on."""
+
+    address: str
+    """The peer's `host:port` there. The writer dials it even while the peer is unreachable."""
+
+
+@dataclass(frozen=True, slots=True)
 class MigrationRecord:
     """`migration/self`: the writer runs the gateway of a migration from Weave Net."""
 
@@ -688,6 +696,7 @@ Body = (
     | PolicyRecord
     | EnforcedRecord
     | UnderlayRecord
+    | SubnetPeerRecord
     | MigrationRecord
     | HostKeyRecord
     | AccessRecord
@@ -733,6 +742,7 @@ KINDS: dict[str, type[Body]] = {
     "policy.1": PolicyRecord,
     "enforced.1": EnforcedRecord,
     "underlay.1": UnderlayRecord,
+    "subnet-peer.1": SubnetPeerRecord,
     "migration.1": MigrationRecord,
     "key.1": HostKeyRecord,
     "access.1": AccessRecord,
