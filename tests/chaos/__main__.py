@@ -9,6 +9,7 @@ import argparse
 import os
 import secrets
 import shutil
+import signal
 import sys
 import tempfile
 import time
@@ -46,6 +47,8 @@ def main(argv: Sequence[str]) -> int:
     if os.geteuid() != 0:
         parser.error("Docker and namespaces need root")
     other_docker.put_on_path()
+    # The hosts must also be removed if the run is terminated.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     deadline, failed = time.monotonic() + args.minutes * 60, []
     for seed in range(args.first_seed, args.first_seed + args.seeds) if args.seeds else count(args.first_seed):
         if not _passes(seed, args):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.chaos.containers import ATTACHMENTS, PORT, ROLES, Container
 from tests.chaos.hosts import EXTERNAL_NAME, PROCESSES, SERVICE, SERVICE_PORT, Cluster, Host
-from tests.chaos.probes import RESPONSE_TIMEOUT_S, Namespace, get_json
+from tests.chaos.probes import CLOSED_PORT, RESPONSE_TIMEOUT_S, Namespace, get_json
 from tests.docker.versions.docker_pair import EXTERNAL
 
 DENIED_TIMEOUT_S = 0.5
@@ -27,7 +27,8 @@ def differences(cluster: Cluster, names: Collection[str], busy: Collection[str])
         found += _interfaces(containers)
         if found:
             return found
-        expected = _Expected(cluster, attached, {each.name: each.namespace.overlay_addresses()[0] for each in attached})
+        addresses = {each.name: " ".join(each.namespace.overlay_addresses()) for each in attached}
+        expected = _Expected(cluster, containers, attached, addresses)
         found += [line for host in cluster.hosts.values() for line in expected.on_host(host)]
         with ThreadPoolExecutor(THREADS) as pool:
             lookups = [pool.submit(expected.lookups, client, names) for client in attached]
@@ -56,18 +57,25 @@ def _interfaces(containers: list[Container]) -> Iterator[str]:
 
 @dataclass(frozen=True, slots=True)
 class _Expected:
-    """The attached containers, and their addresses by name."""
+    """All containers, the attached ones, and their addresses by name."""
 
     cluster: Cluster
+    containers: list[Container]
     attached: list[Container]
     addresses: dict[str, str]
 
     def on_host(self, host: Host) -> Iterator[str]:
         """Check a host's lists, and look for leftovers."""
         own = sorted(self.addresses[each.name] for each in self.attached if each.host == host.name)
-        rows = [row for row in json.loads(host.weave("ps", "--json")) if row["Container"] != "weave:expose"]
+        rows = json.loads(host.weave("ps", "--json"))
         listed = sorted(cidr.partition("/")[0] for row in rows for cidr in row["Addresses"])
-        yield from _compare(f"{host.name}: 'weave ps'", listed, own)
+        exposed = host.namespace.overlay_addresses()
+        yield from _compare(f"{host.name}: 'weave ps'", listed, sorted(own + exposed))
+        # A stopped container's address may still be reserved.
+        stopped = sum(each.host == host.name and each.status in ("created", "exited") for each in self.containers)
+        allocated = json.loads(host.weave("status", "--json"))["IPAM"]["ActiveIPs"]
+        if not len(listed) <= allocated <= len(listed) + stopped:
+            yield f"{host.name} has allocated {allocated} addresses for {listed} and {stopped} stopped containers"
         veths = (host.namespace.process / "net/dev").read_text().count("vethwe")
         yield from _compare(f"{host.name}: the number of veth pairs", veths, len(own))
         shares_labels = "shared-labels" in self.cluster.features
@@ -102,7 +110,9 @@ class _Expected:
         """Yield each client's name and namespace, a destination, and whether the connection is allowed."""
         features, hosts = self.cluster.features, self.cluster.hosts.values()
         for target in self.attached:
-            destination, is_open = (self.addresses[target.name], PORT), "policy" not in features or target.role != "db"
+            # A paused server accepts no connections, so its backlog would fill up.
+            destination = self.addresses[target.name], CLOSED_PORT if target.status == "paused" else PORT
+            is_open = "policy" not in features or target.role != "db"
             for client in self.attached:
                 yield client.name, client.namespace, destination, is_open or client.role == "web" or client is target
             for host in hosts if "expose" in features else ():
@@ -119,9 +129,7 @@ class _Expected:
 
     def _on_local_network(self, host: str, name: str) -> list[str | None]:
         """Return what Docker's own DNS knows about a name on the bridge network `local`."""
-        return [
-            each.networks.get("local") for each in self.cluster.containers() if (each.host, each.name) == (host, name)
-        ]
+        return [each.networks.get("local") for each in self.containers if (each.host, each.name) == (host, name)]
 
 
 def _connection(client: str, namespace: Namespace, destination: tuple[str, int], is_allowed: bool) -> list[str]:

@@ -6,6 +6,7 @@ The test opens its sockets in their network namespaces, because `docker exec` wo
 from __future__ import annotations
 
 import ctypes
+import errno
 import http.client
 import json
 import os
@@ -23,6 +24,7 @@ RESPONSE_TIMEOUT_S = 5.0
 """A packet or query is lost after this time, which is also the default of the C library's resolver."""
 ECHO_REQUEST = bytes((8, 0, 0, 0, 0, 0, 0, 0))
 """The kernel fills in the identifier and the checksum. Docker allows such ICMP sockets in every container."""
+CLOSED_PORT = 81
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -49,10 +51,10 @@ class Namespace:
             sock.recv(len(ECHO_REQUEST))
 
     def connects(self, address: str, port: int, timeout_s: float) -> bool:
-        """Return whether a TCP connection is established in time."""
+        """Return whether a TCP connection is established in time, or refused in time if the port is `CLOSED_PORT`."""
         with self._socket(socket.SOCK_STREAM) as sock:
             sock.settimeout(timeout_s)
-            return sock.connect_ex((address, port)) == 0
+            return sock.connect_ex((address, port)) == (errno.ECONNREFUSED if port == CLOSED_PORT else 0)
 
     def resolve(self, name: str) -> list[str]:
         """Send one query to the first server in `resolv.conf`, and return the sorted addresses. Raises: OSError."""

@@ -71,6 +71,10 @@ class _Run:
                 host.machine(*run_command(f"{host.name}-last-{attachment}", attachment, "db", "no").split())
         self._await_agreement()
         for host in self._cluster.hosts.values():
+            # It takes too long to run in every round.
+            host.weave("doctor")
+            _print(f"  the doctor finds no error on {host.name}")
+        for host in self._cluster.hosts.values():
             host.machine("sh", "-c", "docker rm -f $(docker ps -aq)")
         self._busy.clear()
         self._await_agreement()
