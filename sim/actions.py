@@ -30,6 +30,7 @@ from sim.faults.disks import (
     SlowDisk,
     Wipe,
 )
+from sim.faults.docker_plugin import StartPluginContainer, StopPluginContainer
 from sim.faults.ephemeral import ShutDown, Suspend
 from sim.faults.firewalls import Block, ExpireNatMappings, RestartNat, Unblock
 from sim.faults.kernels import (
@@ -169,8 +170,10 @@ __all__ = [
     "StallLink",
     "Start",
     "StartApiServer",
+    "StartPluginContainer",
     "StepClock",
     "StopApiServer",
+    "StopPluginContainer",
     "Suspend",
     "Throttle",
     "Unblock",

@@ -8,6 +8,7 @@ preconditions, and the invariant checks compare the world with the reference mod
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from core.effects import Answer, Ok
@@ -15,6 +16,7 @@ from core.events import Command, CommandReceived
 from core.kernel.plan import EXPOSED
 from core.ordered_set import OrderedSet
 from core.replica import Replica
+from core.types import RequestId
 from sim.action import Action, action_name
 from sim.expected.lock import ExpectedLock
 from sim.expected.state import ExpectedState, Pending, User
@@ -44,6 +46,10 @@ class Simulation:
         self.api_server = ApiServer(world, tuple(host.cluster for host in scenario.hosts)) if scenario.cluster else None
         """None unless the hosts are Kubernetes nodes."""
         self.docker = DockerDaemons(world)
+        self.plugin_containers: dict[int, tuple[str, ...]] = {}
+        """All containers that were ever started on a Docker network, by host."""
+        self.on_reply: dict[tuple[int, RequestId], Callable[[Answer | None], None]] = {}
+        """The clients that act on a response, by host and request. They get None if the agent exits first."""
         self.called_dead: OrderedSet[str] = OrderedSet()
         """Peers that operators have removed."""
         self.abandoned: OrderedSet[tuple[int, str]] = OrderedSet()
@@ -147,12 +153,13 @@ class Simulation:
         )
 
     def idle_users(self, host: Host, *, is_attached: bool) -> list[User]:
-        """Return the users on a host that have addresses and no pending request, excluding the exposed host itself."""
+        """Return the users on a host that have addresses and no pending request, except the host and the plugin."""
         busy = {pending.user: None for pending in self.expected.pending[host.index].values()}
         return [
             user
             for user in self.expected.users[host.index].values()
             if user.is_attached == is_attached and user.addresses and user.name not in (*busy, EXPOSED[0])
+            if not user.endpoint
         ]
 
     # Queries for actions.
@@ -200,7 +207,7 @@ class Simulation:
     def is_settled(self, host: Host, name: str, *, is_attached: bool) -> bool:
         """Return whether a user exists, and has addresses and no pending request."""
         user = self.expected.users[host.index].get(name)
-        if user is None or user.is_attached != is_attached or not user.addresses:
+        if user is None or user.is_attached != is_attached or not user.addresses or user.endpoint:
             return False
         return not self.expected.is_busy(host.index, name)
 
@@ -212,6 +219,8 @@ class Simulation:
         ring_id = "" if ring is None else ring.ring_id
         expected = self.expected
         pending, addresses = expected.answered(host.index, host.name, answer, ring=ring_id, is_unaware=is_unaware)
+        if client := self.on_reply.pop((host.index, answer.request), None):
+            self.world.schedule(0, partial(client, answer))
         if pending.kind == "reset" and isinstance(answer.reply, Ok):
             self.world.schedule(0, lambda: self._end_host(host))
         if pending.kind == "shut-down":
@@ -221,17 +230,18 @@ class Simulation:
     def crashed(self, host: Host) -> None:
         """Drop the pending requests of a crashed host. After a power failure, drop its containers too."""
         self.expected.crashed(host.index)
+        for key in [key for key in self.on_reply if key[0] == host.index]:
+            self.world.schedule(0, partial(self.on_reply.pop(key), None))
         if host.disk.has_forgotten:
             # The disk lost synced writes, so no earlier allocation of this host can be relied on.
             self.expected.names.forget(host.index)
             self.expected.services.forget(host.index)
-            for name in tuple(self.expected.users[host.index]):
-                self.expected.release_all(host.index, name)
-                self.world.end_netns(host, name)
         for user in tuple(self.expected.users[host.index].values()):
-            if user.is_attached and netns_of(user.name) not in host.netns:
+            container = user.endpoint or user.name
+            has_exited = (user.is_attached or user.endpoint) and netns_of(container) not in host.netns
+            if has_exited or host.disk.has_forgotten:
                 self.expected.release_all(host.index, user.name)
-                self.world.end_netns(host, user.name)
+                self.world.end_netns(host, container)
 
     def _power_off(self, host: Host) -> None:
         """Finish a shutdown. After faults have ended, it is a reboot."""

@@ -84,7 +84,7 @@ def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterato
     assigned: OrderedSet[str] = OrderedSet()
     for host in members:
         for user in expected.users[host.index].values():
-            assigned.add_all(text for text in user.addresses if not is_managed(host, text))
+            assigned.add_all(text for text in user.addresses if not (user.endpoint or is_managed(host, text)))
     for address in assigned:
         holders = [
             (host, item)

@@ -30,10 +30,12 @@ I21 After faults end, all hosts know the states and projects of Docker container
 I22 Departed hosts are purged, so the state stays bounded. No claim, service or policy is lost with them.
 I23 A locked network gives no facts and no route to a host that it has not admitted, or has revoked. An invitation works
     only while it is valid. No lock or revocation is ever forgotten.
+I24 A running container keeps its interface, its addresses and its names.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
-`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, and the others here, in `rings` and in `replicas`.
+`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, and the others here, in
+`rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -56,7 +58,7 @@ from core.replica import Replica
 from core.types import address_of
 from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
-from sim.checks import readiness, reinstalls
+from sim.checks import readiness, reinstalls, running_containers
 from sim.checks import services as serving
 from sim.checks.addresses import ForeignAddressChecks, leaked_addresses, misplaced_addresses
 from sim.checks.allowed_duplicates import AllowedDuplicates
@@ -143,9 +145,10 @@ class Checks:
                 raise Violation(f"I3: {host.name} allocated {text}, which belongs to {owner}")
 
     def operated(self, host: Host, op: Op, result: OpResult) -> None:
-        """Check I2 on the configured interfaces, and I5."""
+        """Check I2 on the configured interfaces, I5, I17 and I24."""
         self._reachability.operated(host, op, result)
         self._policies.operated(host, op, result)
+        running_containers.operated(self._simulation, host, op)
         item = op.object
         if not isinstance(item, ContainerAddress | BridgeAddress) or op.verb is Verb.REMOVE:
             return
@@ -211,6 +214,7 @@ class Checks:
         self._ephemeral.snapshot()
         self._policies.snapshot()
         self._lock.snapshot()
+        running_containers.snapshot(self._simulation)
         by_root: dict[int, tuple[Host, Replica]] = {}
         for host in self._world.hosts:
             replica = host.replica
@@ -271,6 +275,7 @@ class Checks:
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))
+        problems.extend(running_containers.unfinished(self._simulation, replicas))
         problems.extend(serving.unfinished(self._simulation, replicas))
         problems.extend(misplaced_addresses(members, self._expected))
         if (is_exhaustive or not problems) and (difference := view_difference(replicas)):

@@ -34,6 +34,10 @@ class User:
     """Whether it has an interface, and not only an address."""
     addresses: tuple[str, ...] = ()
     """The addresses that it was allocated."""
+    endpoint: str = ""
+    """If the Docker plugin holds the address for a container: the ID under which it attaches the interface."""
+    names: tuple[str, ...] = ()
+    """The DNS names of such a container; empty until it runs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +48,8 @@ class Pending:
     """Empty for an operator's command."""
     kind: str
     """`take`, `claim`, `claim-address`, `attach`, `detach`, `expose`, `hide`, `give-back`, `add-name`, `remove-name`,
-    `set-service`, `remove-service`, `label`, `remove`, `reset`, `shut-down` or `operate`."""
+    `set-service`, `remove-service`, `label`, `create-endpoint`, `set-names`, `remove`, `reset`, `shut-down` or
+    `operate`."""
     asked_us: int
     address: str = ""
     """The claimed address; empty if any address is acceptable."""

@@ -21,6 +21,7 @@ from sim.faults import (
     ageing,
     clusters,
     disks,
+    docker_plugin,
     ephemeral,
     firewalls,
     kernels,
@@ -192,3 +193,6 @@ def end_faults(simulation: Simulation) -> None:
 def free_idle_addresses(simulation: Simulation) -> None:
     """Release all addresses that are not attached, because pending requests may be waiting for them."""
     addresses.release_idle_addresses(simulation)
+    if not simulation.scenario.kernels:
+        # The ranges of these runs are too small for containers to keep their addresses.
+        docker_plugin.stop_all(simulation)

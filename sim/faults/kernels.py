@@ -13,6 +13,7 @@ from core.kernel.objects import (
     ContainerLinkUp,
     ContainerVeth,
     KernelObject,
+    LibnetworkVeth,
     NextHop,
     OverlayFirewall,
     Tunnel,
@@ -104,6 +105,10 @@ class DeleteKernelObject(HostAction):
         if item is None:
             return False
         host.kernel.lose(item, is_held=host.replica is not None)
+        for user in tuple(simulation.expected.users[host.index].values()):
+            if isinstance(item, LibnetworkVeth) and user.endpoint == item.container:
+                # Docker moves an interface only once, so this container has left the network.
+                simulation.expected.release_all(host.index, user.name)
         simulation.world.notify(host, item)
         return True
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from sim.action import Action
-from sim.faults import addresses, containers, operators, policies, readiness, services
+from sim.faults import addresses, containers, docker_plugin, operators, policies, readiness, services
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -23,6 +23,8 @@ SLOW_PROFILES = ("takeover", "ephemeral", "autoscaling", "ageing", "lock")
 RUSH_MS = (100, 6_000)
 MOVE_MS = (500, 20_000)
 """Interval between moves of an address to an already attached container."""
+PLUGIN_MS, SLOW_PLUGIN_MS = (200, 12_000), (1_000, 50_000)
+"""Interval between starts and exits of containers on a Docker network."""
 STATE_MS = (100, 4_000)
 """Interval between changes of the states of Docker containers."""
 
@@ -63,6 +65,9 @@ class Workload:
             # A separate random number generator keeps the seed's other choices unchanged.
             moves = GeneratorContext(simulation, schedule, random.Random(f"{seed}/moves"))
             schedule.every(0, MOVE_MS, moves.entropy, partial(containers.moves, moves))
+        plugin = GeneratorContext(simulation, schedule, random.Random(f"{seed}/plugin"))
+        pause_ms = SLOW_PLUGIN_MS if profile in SLOW_PROFILES else PLUGIN_MS
+        schedule.every(0, pause_ms, plugin.entropy, partial(docker_plugin.changes, plugin))
         if profile == "services":
             states = GeneratorContext(simulation, schedule, random.Random(f"{seed}/states"))
             schedule.every(0, STATE_MS, states.entropy, partial(readiness.changes, states))

@@ -202,7 +202,7 @@ class FakeKernel:
             for other in tuple(self._objects.values()):
                 if isinstance(other, Identity | NextHop | BroadcastTree | DirectedArp | IsolatedSubnet | PolicyPort):
                     self._drop(other.key)
-                elif isinstance(other, ContainerVeth):
+                elif isinstance(other, ContainerVeth | LibnetworkVeth):
                     # Its programs now use maps that the next agent cannot find.
                     self._degrade(replace(other, membership=FREE), self._without_program)
 
@@ -307,6 +307,10 @@ class FakeKernel:
         self._off_bridge.discard(key)
         for other in removed_together_with(present, tuple(self._objects.values())):
             del self._objects[other.key]
+        if isinstance(present, LibnetworkVeth):
+            for other in tuple(self._objects.values()):
+                if isinstance(other, PolicyPort) and attachment_of(other) == attachment_of(present):
+                    del self._objects[other.key]
         if isinstance(present, Tap):
             # Without its TAP device, the sleeve process exits and loses its tunnels.
             self._forget_tunnels()
@@ -321,7 +325,7 @@ class FakeKernel:
                     self._objects[other.key] = replace(other, bridge="")
                 elif isinstance(other, DnsPort):
                     del self._objects[other.key]
-                elif isinstance(other, ContainerVeth):
+                elif isinstance(other, ContainerVeth | LibnetworkVeth):
                     self._degrade(other, self._off_bridge)
         return True
 
@@ -338,7 +342,7 @@ class FakeKernel:
             for other in self._objects.values()
         )
 
-    def _degrade(self, pair: ContainerVeth, lack: OrderedSet[Key]) -> None:
+    def _degrade(self, pair: ContainerVeth | LibnetworkVeth, lack: OrderedSet[Key]) -> None:
         if pair.key in self._objects:
             lack.add(pair.key)
             self._objects[pair.key] = replace(pair, is_intact=False)

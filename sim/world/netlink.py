@@ -17,6 +17,7 @@ from core.kernel.objects import (
     ContainerLinkUp,
     ContainerVeth,
     KernelObject,
+    LibnetworkVeth,
     Op,
     OpResult,
     Refused,
@@ -114,6 +115,5 @@ def triggers_notification(item: KernelObject) -> bool:
     The kernel reports links, including the host end of a veth pair whose container end goes up or down. The agent also
     notices when the sleeve process exits.
     """
-    return isinstance(
-        item, Bridge | BridgeAddress | NatRules | Services | VxlanPort | Tap | Tunnel | ContainerVeth | ContainerLinkUp
-    )
+    is_interface = isinstance(item, ContainerVeth | LibnetworkVeth | ContainerLinkUp)
+    return is_interface or isinstance(item, Bridge | BridgeAddress | NatRules | Services | VxlanPort | Tap | Tunnel)

@@ -63,6 +63,7 @@ from core.kernel.objects import (
     EspAssociation,
     EspPolicy,
     KernelObject,
+    LibnetworkVeth,
     Op,
     OpResult,
     OverlayFirewall,
@@ -278,7 +279,7 @@ class World:
         """Destroy a container's network namespace, and the kernel objects in it."""
         host.netns.discard(netns_of(container))
         for item in host.kernel.observe():
-            if isinstance(item, ContainerVeth) and item.container == container:
+            if isinstance(item, ContainerVeth | LibnetworkVeth) and item.container == container:
                 host.kernel.lose(item)
                 self.notify(host, item)
 
@@ -331,7 +332,7 @@ class World:
             return
         records = host.replica.facts.of(host.config.peer, AttachmentRecord)
         for key, record in tuple(records):
-            is_there = record.netns == HOST_NETNS or record.netns in host.netns
+            is_there = record.netns in ("", HOST_NETNS) or record.netns in host.netns
             if not is_there and host.life == life and not host.is_paused:
                 self.apply(host, ContainerGone(read_attachment_key(key)[0]))
         self.schedule(LOOK_US, lambda: self._poll_containers(host, life))
