@@ -267,8 +267,9 @@ class Sessions(Component):
     def link_down(self, event: LinkDown) -> None:
         """End the session of a closed connection."""
         session = self._sessions.get(event.link)
-        if session is not None and session.state is SessionState.ADMITTING:
-            # The peer has probably rejected this host in turn, but its reason cannot be trusted.
+        if session is not None and session.state is SessionState.ADMITTING and session.is_encrypted:
+            # The peer has probably rejected this host in turn, but its reason cannot be trusted. A connection that is
+            # not encrypted has failed its handshake, and the event has the reason.
             self._end(session, session.rejection, Problem.NOT_ADMITTED)
         elif session is not None:
             self._end(session, event.reason, event.code)
