@@ -5,16 +5,17 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 
 from tests.chaos.containers import Container
 from tests.chaos.faults import Outage
 from tests.chaos.hosts import EXTERNAL_NAME, Cluster
+from tests.chaos.probes import RESPONSE_TIMEOUT_S
 from tests.docker.versions.docker_pair import EXTERNAL
 
-INTERVAL_S = 0.2
+INTERVAL_S = 0.25
 Probe = tuple[str, Outage, Callable[[], None]]
 """A description, the outage that excuses a loss, and a function that raises OSError for a loss."""
 
@@ -23,17 +24,27 @@ Probe = tuple[str, Outage, Callable[[], None]]
 def keep_busy(cluster: Cluster, victim: str, allowed: Outage) -> Iterator[list[str]]:
     """Probe during the block. Afterwards, the list describes the losses that `allowed` does not excuse."""
     probes, done = list(_probes(cluster, victim)), threading.Event()
+    errors: dict[str, list[str]] = {description: [] for description, _, _ in probes}
     losses: list[str] = []
-    with ThreadPoolExecutor(max(len(probes), 1)) as pool:
-        # Excused probes run too, because traffic during a fault can leave stale state, as in conntrack.
-        results = [pool.submit(_repeat, probe, done) for _, _, probe in probes]
+
+    def repeat() -> list[Future[None]]:
+        # Excused probes run too, and none waits for the previous one: steady traffic keeps stale state alive.
+        attempts: list[Future[None]] = []
+        while not done.wait(INTERVAL_S):
+            attempts += (pool.submit(_attempt, probe, errors[description]) for description, _, probe in probes)
+        return attempts
+
+    with ThreadPoolExecutor(1 + len(probes) * int(RESPONSE_TIMEOUT_S / INTERVAL_S + 1)) as pool:
+        repeating = pool.submit(repeat)
         try:
             yield losses
         finally:
             done.set()
-    for (description, outage, _), result in zip(probes, results, strict=True):
-        if (errors := result.result()) and not outage & allowed:
-            losses.append(f"{description}: {len(errors)} lost, the first at {errors[0]}, the last at {errors[-1]}")
+        for attempt in repeating.result():
+            attempt.result()
+    for description, outage, _ in probes:
+        if (lost := sorted(errors[description])) and not outage & allowed:
+            losses.append(f"{description}: {len(lost)} lost, the first at {lost[0]}, the last at {lost[-1]}")
 
 
 def _probes(cluster: Cluster, victim: str) -> Iterator[Probe]:
@@ -57,12 +68,9 @@ def _look_up(client: Container, name: str, address: str) -> None:
         raise OSError(f"got {addresses}")
 
 
-def _repeat(probe: Callable[[], None], done: threading.Event) -> list[str]:
-    errors = []
-    while not done.wait(INTERVAL_S):
-        started = time.strftime("%T")
-        try:
-            probe()
-        except OSError as error:
-            errors.append(f"{started} ({error})")
-    return errors
+def _attempt(probe: Callable[[], None], errors: list[str]) -> None:
+    started = time.strftime("%T")
+    try:
+        probe()
+    except OSError as error:
+        errors.append(f"{started} ({error})")
