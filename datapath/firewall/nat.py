@@ -29,6 +29,8 @@ TABLE = "weave-edge"
 UNMARK = "unmark"
 ELSEWHERE, FROM_DOCKER = "elsewhere than ", "from Docker's "
 """The prefixes of two rule comments that end with a bridge name."""
+GATEWAY_BRIDGE = "docker_gwbridge"
+"""Docker gives the containers of the plugin's networks a second interface there, with their default route."""
 FORWARD_PRIORITY, UNMARK_PRIORITY, NAT_PRIORITY = -10, 10, 90
 """Other filter chains usually have priority 0, between the first two; other source NAT chains have 100."""
 LOCAL_SETS = {4: "local4", 6: "local6"}
@@ -152,8 +154,9 @@ _CHAINS: dict[str, tuple[str, str, int]] = {
 
     forward      Accepts packets from our bridge. Accepts packets to our bridge if they belong to an established
                  connection, have been through DNAT (for a service, or by a user's rule), or are addressed to an exposed
-                 subnet. From Docker's bridge, only DNAT traffic is accepted. Drops packets in conntrack state INVALID
-                 that enter or leave a masqueraded or closed subnet, because the kernel does not apply NAT to them.
+                 subnet. From Docker's default and gateway bridges, only DNAT traffic is accepted. Drops packets in
+                 conntrack state INVALID that enter or leave a masqueraded or closed subnet, because the kernel does not
+                 apply NAT to them.
     unmark       Exists only if iptables would drop packets that this table accepts. `forward` then marks those packets
                  so that iptables accepts them (`datapath.firewall.iptables_accept`), and this chain clears the mark
                  afterwards.
@@ -212,7 +215,10 @@ def _rules(desired: NatRules, docker_bridge: str, *, with_marks: bool) -> list[R
     rules += [
         ("forward", ELSEWHERE + bridge, (_device("oifname", bridge, "!="), {"accept": None})),
         ("forward", "marks of others", (_device("iifname", bridge, "!="), _clear(FOLLOWED | VOUCHED))),
-        ("forward", FROM_DOCKER + docker_bridge, (_device("iifname", docker_bridge), match(translated, 0), *drop)),
+        *(
+            ("forward", FROM_DOCKER + name, (_device("iifname", name), match(translated, 0), *drop))
+            for name in (docker_bridge, GATEWAY_BRIDGE)
+        ),
         ("forward", "known connections", (is_established, *allow)),
         ("forward", "from containers", (from_bridge, *allow)),
         ("forward", "translated", (is_translated, *allow)),
