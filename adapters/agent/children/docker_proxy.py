@@ -126,13 +126,18 @@ class DockerProxy(DockerProcess):
         """Save the TLS settings of each daemon that starts, and adopt them if the proxy is running without any."""
         while self._options.detects_tls:
             daemon = await asyncio.to_thread(running_daemon)
-            if daemon is not None:
+            if daemon is not None and not daemon.problem:
                 await asyncio.to_thread(self._save_tls, daemon.tls)
             if not self._options.docker.startswith("unix://"):
                 # The daemon may be on another host, and its TCP port demands TLS from the proxy itself.
                 return
             if daemon is not None and daemon.tls is not None and self._options.tls is None:
-                await self._restart_with(daemon.tls)
+                self._log(LogLevel.INFO, "Docker has started with TLS; restarting the proxy with the same settings")
+                tls = daemon.tls
+                await self._restart_with(replace(self._options, tls=tls.files, tls_verify=tls.is_verifying))
+            elif daemon is not None and (closed := self._options.without_tcp(daemon.problem)) != self._options:
+                self._log(LogLevel.WARNING, alarm_of(closed))
+                await self._restart_with(closed)
             await asyncio.sleep(POLL_S)
             while daemon is not None and is_alive(daemon.pid):
                 await asyncio.sleep(POLL_S)
@@ -144,11 +149,10 @@ class DockerProxy(DockerProcess):
         except OSError as error:
             self._log(LogLevel.WARNING, saved_config.unsaved_warning(self._data, error))
 
-    async def _restart_with(self, tls: Tls) -> None:
-        """Replace the process with one that uses TLS. If that cannot start, there is no proxy."""
-        self._log(LogLevel.INFO, "Docker has started with TLS; restarting the proxy with the same settings")
+    async def _restart_with(self, options: ProxyOptions) -> None:
+        """Replace the process with one that has stricter options. If that cannot start, there is no proxy."""
         await self.close(is_final=True)
-        self._options = replace(self._options, tls=tls.files, tls_verify=tls.is_verifying)
+        self._options = options
         super().__init__(_process(self._options, self._runtime), self.name, self._log)
         try:
             await self.start()

@@ -14,11 +14,14 @@ from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 
 TIMEOUT_S = 5.0
+PROXY_ADVICE = "pass --tlsverify with its files"
 ADVICE = "set DOCKER_TLS_VERIFY and DOCKER_CERT_PATH so that 'docker version' works"
 
 
 def check_tls(options: ProxyOptions | None) -> None:
-    """Raise Failure if the daemon is reachable, but its TLS settings do not match the proxy's."""
+    """Raise Failure if the daemon is reachable, but its TLS settings do not match the proxy's, or are unknown."""
+    if options is not None and options.tls_problem:
+        raise Failure(f"{options.tls_problem}; fix this, or {PROXY_ADVICE}, so that the Docker proxy can listen on TCP")
     if options is None or not options.listen or not options.docker.startswith("tcp://"):
         return
     try:

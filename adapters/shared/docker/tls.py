@@ -9,14 +9,16 @@ DOCKER_TLS, DOCKER_TLS_VERIFY and DOCKER_CERT_PATH.
 
 from __future__ import annotations
 
-import codecs
 import json
 import os
 import ssl
+import stat
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
+
+from core.formats.parse_errors import parse_error_text
 
 DAEMON = "dockerd"
 DEFAULT_NAMES = {"tlscacert": "ca.pem", "tlscert": "cert.pem", "tlskey": "key.pem"}
@@ -113,22 +115,32 @@ class Daemon(NamedTuple):
 
     pid: int
     tls: Tls | None
+    problem: str = ""
+    """Why its settings cannot be read. `tls` is then None, although the daemon may use TLS."""
 
 
 def running_daemon() -> Daemon | None:
-    """Return the daemon in our network namespace; None if none is running, or if its settings are unreadable."""
+    """Return the daemon in our network namespace; None if none is running."""
     own = os.readlink("/proc/self/ns/net")
+    unreadable = None
     for process in Path("/proc").iterdir():
         if not process.name.isdigit():
             continue
         try:
-            if (process / "comm").read_text().strip() != DAEMON or os.readlink(process / "ns/net") != own:
-                continue
-            return Daemon(int(process.name), of_process(process))
-        except (OSError, ValueError):
-            # The process has exited in the meantime, or its configuration file was damaged after it had started.
-            continue
-    return None
+            if (process / "comm").read_bytes().strip() == DAEMON.encode() and os.readlink(process / "ns/net") == own:
+                return Daemon(int(process.name), of_process(process))
+        except (OSError, ValueError) as error:
+            if _is_running_daemon(process):
+                unreadable = Daemon(int(process.name), None, f"cannot read Docker's TLS settings: {error}")
+    return unreadable
+
+
+def _is_running_daemon(process: Path) -> bool:
+    try:
+        # The command line of a process that is exiting is empty.
+        return (process / "comm").read_bytes().strip() == DAEMON.encode() and bool((process / "cmdline").read_bytes())
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return False
 
 
 def of_process(process: Path) -> Tls | None:
@@ -157,10 +169,37 @@ def _read_config(process: Path, flags: Mapping[str, object]) -> dict[str, object
     """Read a daemon's configuration file as the daemon sees it, also in a snap. Raises: OSError, ValueError."""
     name = str(flags.get("config-file", CONFIG_FILE))
     file = process / ("root" if name.startswith("/") else "cwd") / name.lstrip("/")
-    if not name or ("config-file" not in flags and not os.path.lexists(file)):
-        return {}
-    content = file.read_bytes()
-    config = json.loads(content) if content.removeprefix(codecs.BOM_UTF8).strip() else None
+    try:
+        return _parse_config(_content(file)) if name else {}
+    except OSError as error:
+        if isinstance(error, FileNotFoundError) and "config-file" not in flags and not file.is_symlink():
+            return {}
+        raise type(error)(f"{name}: {error.strerror}") from error
+    except (ValueError, RecursionError) as error:
+        raise ValueError(f"{name}: {parse_error_text(error)}") from error
+
+
+def _content(file: Path) -> bytes:
+    """Return the content of a file. Raises: OSError; ValueError for a pipe, which the daemon has emptied."""
+    if not stat.S_ISREG(file.stat().st_mode) and not file.is_char_device():
+        raise ValueError("not a regular file")
+    # A device, such as /dev/null, holds no settings.
+    return file.read_bytes() if file.is_file() else b""
+
+
+def _parse_config(content: bytes) -> dict[str, object]:
+    """Parse `daemon.json`, and check the keys that concern TLS. Raises: ValueError, RecursionError."""
+    # Like Docker, accept a byte order mark, and invalid UTF-8 in strings.
+    text = content.decode(json.detect_encoding(content), "replace")
+    config = json.loads(text) if text.strip() else None
     if not isinstance(config, dict | None):
-        raise ValueError(f"{name} does not contain a JSON object")
+        raise ValueError("not a JSON object")
+    for key, value in (config or {}).items():
+        name = key.strip().lower()
+        if name in (*SWITCHES, *DEFAULT_NAMES) and key != name:
+            raise ValueError(f"{key!r} must be spelled {name!r}")
+        if name in SWITCHES and not isinstance(value, bool | None):
+            raise ValueError(f"{name} must be true or false")
+        if name in DEFAULT_NAMES and not isinstance(value, str | None):
+            raise ValueError(f"{name} must be a file name")
     return config or {}

@@ -19,7 +19,10 @@ def warnings_of(options: ProxyOptions) -> list[str]:
 
 
 def alarm_of(options: ProxyOptions) -> str:
-    """Return an alarm about the addresses that give unauthenticated access to Docker; empty if there are none."""
+    """Return an alarm about the addresses that are unauthenticated, or closed to prevent that; empty for none."""
+    if options.tls_problem:
+        text = f"the Docker proxy does not listen on TCP: {options.tls_problem}"
+        return f"{text}; fix this, then run 'weave upgrade --force'"
     if options.tls_verify:
         return ""
     over_tcp = [address for address in options.listen if address.startswith("tcp://")]

@@ -8,7 +8,7 @@ import os
 import re
 import stat
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from adapters.shared import saved_config
@@ -73,6 +73,15 @@ class ProxyOptions:
     """Also attach containers on Docker's default bridge that were not created through the proxy."""
     detects_tls: bool = False
     """`tls` is copied from the daemon, because no option sets it."""
+    tls_problem: str = ""
+    """Why the TCP addresses are missing from `listen`."""
+
+    def without_tcp(self, problem: str) -> ProxyOptions:
+        """Return the options for a daemon whose TLS settings are unknown, which may require client certificates."""
+        local = tuple(address for address in self.listen if not address.startswith("tcp://"))
+        if not problem or self.tls_verify or local == self.listen:
+            return self
+        return replace(self, listen=local, tls_problem=problem)
 
     def to_text(self) -> str:
         """Serialise the options for `from_text`."""
@@ -157,7 +166,7 @@ def read_options(
     listen_addresses = tuple(dict.fromkeys(parsed.proxy_listen or ())) if has_proxy else ()
     uses_tcp = any(address.startswith("tcp://") for address in (docker, *listen_addresses))
     detects_tls = uses_tcp and not (parsed.tls or parsed.tlsverify or parsed.no_detect_tls)
-    server_tls = _detected_tls(data) if detects_tls else _tls(parsed)
+    server_tls, tls_problem = _detected_tls(data) if detects_tls else (_tls(parsed), "")
     try:
         client = _tls_of_client(env) if docker.startswith("tcp://") else None
     except OptionsError:
@@ -193,7 +202,7 @@ def read_options(
         docker_tls_verify=to_daemon is not None and to_daemon.is_verifying,
         all_containers=parsed.all_containers,
         detects_tls=detects_tls,
-    )
+    ).without_tcp(tls_problem)
 
 
 def daemon(parsed: argparse.Namespace, env: Mapping[str, str], runtime: Path) -> str:
@@ -228,10 +237,12 @@ def _check(address: str) -> None:
         raise OptionsError(f"{address} is neither unix:///PATH nor tcp://HOST:PORT")
 
 
-def _detected_tls(data: Path) -> Tls | None:
-    """Return the TLS settings of the daemon, or its saved ones if it is not running, as at boot."""
+def _detected_tls(data: Path) -> tuple[Tls | None, str]:
+    """Return the TLS settings of the daemon, and why they are unreadable. The saved ones stand in, also at boot."""
     running = running_daemon()
-    return saved_config.docker_tls(data) if running is None else running.tls
+    if running is None or running.problem:
+        return saved_config.docker_tls(data), running.problem if running else ""
+    return running.tls, ""
 
 
 def _tls(parsed: argparse.Namespace) -> Tls | None:

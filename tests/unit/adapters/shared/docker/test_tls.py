@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -72,9 +75,22 @@ def test_default_file_may_be_missing_or_empty(config: Path) -> None:
     assert detected(config.parent) is None
 
 
-@pytest.mark.parametrize("content", [CONFIG[:-1], "[]", None])
+@pytest.mark.parametrize(
+    "content",
+    [CONFIG[:-1], "[]", None, "[" * 100_000, '{"tlsverify": 0}', '{"TLSVerify": true}', '{"tls": true, "tlskey": 1}'],
+    ids=["truncated", "list", "missing", "nested", "switch", "spelling", "file name"],
+)
 def test_damaged_file_is_not_mistaken_for_a_daemon_without_tls(config: Path, content: str | None) -> None:
     if content is not None:
         config.write_text(content)
-    with pytest.raises((ValueError, FileNotFoundError)):
+    with pytest.raises((ValueError, FileNotFoundError), match=f"^{config}: "):
         detected(config.parent, f"--config-file={config}")
+
+
+@pytest.mark.parametrize("create", [os.mkdir, os.mkfifo, partial(os.symlink, "missing")])
+def test_default_file_that_cannot_be_read_is_not_mistaken_for_a_missing_one(
+    config: Path, create: Callable[[Path], None]
+) -> None:
+    create(config)
+    with pytest.raises((ValueError, FileNotFoundError), match=f"^{config}: "):
+        detected(config.parent)
