@@ -1,7 +1,7 @@
 """Starts, adopts, replaces and stops the helper processes that can outlive the agent.
 
 The DNS server, the Docker proxy and the Docker plugin are each a `PersistentProcess`. A new agent adopts the running
-process if the version and the options are unchanged. Otherwise the agent replaces the process without downtime:
+process if the version, the libraries and the options are unchanged. Otherwise the agent replaces it without downtime:
 
 1. The agent starts a new process, which inherits the listening sockets.
 2. Once the new process is serving, the agent instructs the old process to drain and exit.
@@ -178,6 +178,8 @@ class PersistentProcess(ChildProcess):
         self._predecessors = []
         sockets: dict[str, socket.socket] = {}
         for process in find_processes(self._path.parent, (self._path.name,)):
+            if _runs_deleted_code(process.pid):
+                process.identity = ""
             if process.state == LEAVING:
                 process.close()
             elif process.state == STARTING and process.identity != self._identity:
@@ -393,7 +395,22 @@ def _identity(command: Iterable[str], files: Iterable[str]) -> str:
 @functools.cache
 def _code_version() -> str:
     """Return a text that changes with the code: when another version is installed, and when a file is edited."""
-    return "\0".join((VERSION, sys.version, *_file_states(sorted((ROOT / "adapters").rglob("*.py")))))
+    # These names contain the versions of the installed Python packages.
+    packages = sorted({path.name for directory in sys.path for path in Path(directory).glob("*.dist-info")})
+    return "\0".join((VERSION, sys.version, *packages, *_file_states(sorted((ROOT / "adapters").rglob("*.py")))))
+
+
+def _runs_deleted_code(pid: int) -> bool:
+    """Return whether the interpreter or a shared library of a process was replaced, as by a security update."""
+    try:
+        mappings = [line.split(maxsplit=5) for line in Path(f"/proc/{pid}/maps").read_bytes().splitlines()]
+    except OSError:
+        # It has exited, is in a PID namespace that is not visible here, or this agent may not inspect it.
+        return False
+    return any(
+        b"x" in permissions and path.endswith(b" (deleted)") and not path.startswith(b"/memfd:")
+        for _, permissions, *_, path in mappings
+    )
 
 
 def _file_states(files: Iterable[Path]) -> Iterator[str]:

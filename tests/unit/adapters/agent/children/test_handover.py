@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import resource
+import shutil
 import signal
 import socket
 import subprocess
@@ -96,6 +97,26 @@ def test_next_agent_adopts_a_helper_with_the_same_command_line(directory: Path) 
         inherited.close()
         start(second, {}).close()
         assert second.pid == first.pid
+
+
+def test_helper_is_replaced_after_an_update_of_a_library_that_it_has_loaded(directory: Path) -> None:
+    maps = Path("/proc/self/maps").read_text("utf-8").split()
+    original, library = next(word for word in maps if "/libm.so" in word), directory / "library.so"
+    shutil.copy(original, library)
+    command = (sys.executable, "-c", f"import ctypes; ctypes.CDLL({str(library)!r})\n{CODE}", "serves")
+
+    def next_agent() -> int | None:
+        process = PersistentProcess(PROXY, command, directory, alone_s=100.0)
+        start(process, process.find_existing()).close()
+        return process.pid
+
+    old = next_agent()
+    assert next_agent() == old
+    Path(shutil.copy(original, directory / "update")).replace(library)
+    new = next_agent()
+    until(lambda: states(directory) == {old: LEAVING, new: SERVING})
+    assert new != old
+    assert next_agent() == new
 
 
 def test_replacement_helper_inherits_sockets_and_the_old_one_drains_once_it_is_ready(directory: Path) -> None:
