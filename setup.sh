@@ -68,6 +68,11 @@ esac
 missing=
 for entry in $wanted; do
     need=${entry%%:*}
+    # Debian's packages conflict with those of another Docker installation. Tests that need them are then skipped.
+    case ${entry##*:} in
+    docker.io) ! command -v docker >/dev/null || continue ;;
+    docker-compose) ! docker compose version >/dev/null 2>&1 || continue ;;
+    esac
     case $need in
     /*) [ -e "$need" ] ;;
     *) command -v "$need" >/dev/null || [ -x "/usr/sbin/$need" ] ;;
@@ -82,7 +87,7 @@ if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; the
     export DEBIAN_FRONTEND=noninteractive DEBCONF_NOWARNINGS=yes
     step "updating the package lists" apt_get update -qq
     # shellcheck disable=SC2086  # one word per package
-    step "installing$missing" apt_get install -y -qq --no-install-recommends $missing
+    step "installing$missing" apt_get install -y -qq --no-remove --no-install-recommends $missing
 elif [ -n "$missing" ]; then
     echo "setup: some Debian packages are missing; to install them, run as root: apt-get install$missing" >&2
     case $missing in *python3-venv*) exit 1 ;; esac

@@ -51,7 +51,6 @@ Maintainer: weavenet maintainers <root@localhost>
 Installed-Size: {size}
 Depends: python3 (>= {oldest}), python3 (<< {next}), libc6 (>= 2.28), nftables
 Recommends: iproute2
-Suggests: docker.io
 Section: net
 Priority: optional
 Description: containers on many hosts, joined into one virtual Ethernet switch

@@ -27,7 +27,7 @@ WHY_NOT = why_unavailable()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)
 
 README = Path(__file__).parents[2] / "README.md"
-INSTALL = "apt update && apt install -y ./weavenet_*.deb docker.io"
+INSTALL = "apt update && apt install -y ./weavenet_*.deb"
 LAUNCH = "weave launch --secure"
 RUN_WEB = "docker run -d --net=weave --name web nginx"
 PING_WEB = "docker run --rm --net=weave alpine ping -c 3 web"
