@@ -43,6 +43,7 @@ HINTS = {
     errno.ENOPKG: "install the nftables package, built with JSON support",
     errno.ENOEXEC: "upgrade the nftables package: old versions crash on sets that newer ones have created",
     errno.EKEYREVOKED: "no action needed: new keys are negotiated automatically",
+    errno.ENAMETOOLONG: "use a shorter container ID or namespace path",
     errno.ENOSPC: "a kernel table is full: remove unused entries, or raise its limit",
     errno.EPROTO: "this kernel or tool version may be unsupported; report a bug with the output of 'weave doctor'",
 }

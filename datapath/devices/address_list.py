@@ -15,38 +15,28 @@ from __future__ import annotations
 import ipaddress
 from base64 import b64encode
 from collections.abc import Iterable
+from dataclasses import replace
 from hashlib import blake2b
 
-from datapath.netlink import changes
+from datapath.devices import container_alias
 from datapath.netlink.interfaces import SCOPE_UNIVERSE, Interface, addresses
-
-PREFIX = "by weave:"
-"""Differs from our other aliases, because an agent may run inside a container and use this interface as its uplink."""
-ALL = f"{PREFIX}all"
-"""Replaces a list of more than 49 addresses, which would not fit."""
-ALIAS_SIZE_MAX = 254
-"""The kernel's limit, minus the terminating zero that pyroute2 sends."""
 
 
 def is_there(link: Interface) -> bool:
     """Return whether an interface has a list. Versions up to 0.4.0 write none."""
-    return link.alias.startswith(PREFIX)
+    return link.alias.startswith(container_alias.PREFIX)
 
 
 def ours(link: Interface) -> tuple[str, ...]:
     """Return our CIDRs on an interface; all its CIDRs if there is no list. Raises: OSError."""
     cidrs = tuple(item.cidr for item in addresses(link.index) if item.scope == SCOPE_UNIVERSE)
-    if not is_there(link) or link.alias == ALL:
-        return cidrs
-    listed = link.alias.removeprefix(PREFIX).split(",")
-    return tuple(cidr for cidr in cidrs if _digest(cidr) in listed)
+    listed = container_alias.read(link).digests
+    return tuple(cidr for cidr in cidrs if container_alias.ALL in listed or _digest(cidr) in listed)
 
 
 def write(link: Interface, cidrs: Iterable[str]) -> None:
     """Replace the list. Raises: OSError."""
-    alias = PREFIX + ",".join(dict.fromkeys(map(_digest, cidrs)))
-    if alias != link.alias:
-        changes.set_link(link.index, ifalias=alias if len(alias) <= ALIAS_SIZE_MAX else ALL)
+    container_alias.write(link, replace(container_alias.read(link), digests=tuple(dict.fromkeys(map(_digest, cidrs)))))
 
 
 def _digest(cidr: str) -> str:

@@ -10,6 +10,7 @@ Source: tc-tbf(8), tc-mirred(8), linux/pkt_sched.h.
 from __future__ import annotations
 
 import errno
+from dataclasses import replace
 
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL, nla, nlmsg
 from pyroute2.netlink.rtnl import RTM_NEWQDISC, TC_H_CLSACT, TC_H_ROOT
@@ -18,10 +19,10 @@ from pyroute2.netlink.rtnl.tcmsg.common import LINKLAYER_ETHERNET
 from pyroute2.protocols import ETH_P_ALL
 
 from datapath.bpf import tc_filters
+from datapath.devices import container_alias
 from datapath.netlink import changes, iproute
-from datapath.netlink.interfaces import Interface, find, find_created
+from datapath.netlink.interfaces import find, find_created
 
-ALIAS_PREFIX = "weave-limits:"
 DEVICE_PREFIX = "in-"
 """Prefix of the IFB device's name. The interface's name follows, or its index if the name is too long."""
 NAME_SIZE_MAX = 15
@@ -50,13 +51,6 @@ class _TbfMessage(nlmsg):  # type: ignore[misc]  # pyroute2 has no type annotati
             fields = sched_tbf.options.tbf_parms.fields
 
 
-def limits_of(link: Interface) -> tuple[int, ...]:
-    """Return the limits recorded on a container's interface; empty if there are none."""
-    numbers = link.alias.removeprefix(ALIAS_PREFIX).split(",")
-    is_ours = link.alias.startswith(ALIAS_PREFIX) and all(number.isdecimal() for number in numbers)
-    return tuple(map(int, numbers)) if is_ours else ()
-
-
 def set_limits(ifname: str, limits: tuple[int, ...]) -> None:
     """Replace the limits of an interface in this thread's network namespace; empty `limits` remove them.
 
@@ -66,12 +60,13 @@ def set_limits(ifname: str, limits: tuple[int, ...]) -> None:
     """
     link = find_created(ifname)
     ifb_name = device_name(ifname, link.index)
+    # If this is interrupted, the alias must not claim limits that are gone.
+    _record(ifname, ())
     for parent in (TC_H_ROOT, TC_H_CLSACT):
         _remove_qdisc(link.index, parent)
     if (old_ifb := find(ifb_name)) is not None:
         changes.delete_link(old_ifb.index)
     if not limits:
-        changes.set_link(link.index, ifalias="")
         return
     rate_in, burst_in, rate_out, burst_out = limits
     try:
@@ -87,13 +82,18 @@ def set_limits(ifname: str, limits: tuple[int, ...]) -> None:
         if error.errno in (errno.ENOENT, errno.EOPNOTSUPP):
             raise OSError(errno.EOPNOTSUPP, UNSUPPORTED) from error
         raise
-    changes.set_link(link.index, ifalias=ALIAS_PREFIX + ",".join(map(str, limits)))
+    _record(ifname, limits)
 
 
 def device_name(ifname: str, index: int) -> str:
     """Return the name of the IFB device for an interface."""
     name = DEVICE_PREFIX + ifname
     return name if len(name.encode()) <= NAME_SIZE_MAX else f"{DEVICE_PREFIX}{index}"
+
+
+def _record(ifname: str, limits: tuple[int, ...]) -> None:
+    link = find_created(ifname)
+    container_alias.write(link, replace(container_alias.read(link), limits=limits))
 
 
 def _add_tbf(index: int, rate_bits: int, burst_bits: int) -> None:

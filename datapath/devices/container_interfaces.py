@@ -21,8 +21,8 @@ from core.kernel.objects import ContainerAddress, ContainerLinkUp, ContainerRout
 from datapath.bpf import tc_filters
 from datapath.bpf.attach import attach_container_programs
 from datapath.bpf.programs import Programs
-from datapath.devices import address_list, ipv6
-from datapath.devices.bandwidth_limits import limits_of, set_limits
+from datapath.devices import address_list, container_alias, ipv6
+from datapath.devices.bandwidth_limits import set_limits
 from datapath.devices.bridge_and_vxlan import delete, find_bridge
 from datapath.devices.gratuitous_arp import announce
 from datapath.kernel_errors import ObjectConflict
@@ -113,6 +113,7 @@ def ensure(wanted: ContainerVeth, bridge: str, programs: Programs) -> None:
     crashed while creating it, and is recreated.
     """
     alias = alias_of(wanted.container, wanted.ifname, wanted.netns)
+    changes.check_alias(alias)
     master = find_bridge(bridge)
     link, limits = find(wanted.host_ifname), tuple[int, ...]()
     if link is not None:
@@ -288,7 +289,8 @@ def _observe_container_end(netns: str, ifname: str, host_index: int) -> Containe
         our_routes = (route for family in families for route in routes(family, link.index, RTPROT_WEAVE))
         ours = tuple((str(route.destination), route.gateway) for route in our_routes)
         has_route = any(route.destination == MULTICAST for route in routes(socket.AF_INET, link.index, RTPROT_STATIC))
-        return ContainerEnd(link.mac, link.mtu, link.is_up, cidrs, has_list, has_route, ours, limits_of(link))
+        limits = container_alias.read(link).limits
+        return ContainerEnd(link.mac, link.mtu, link.is_up, cidrs, has_list, has_route, ours, limits)
 
     try:
         return run_in(netns, read)

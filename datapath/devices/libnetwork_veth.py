@@ -21,7 +21,7 @@ from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes
 from datapath.netlink.interfaces import Interface, find, find_created
 
-ALIAS = re.compile(r"weave-handed:([^/]+)/([^/@]+)>([^/@]+)@([0-9a-f:]{17})=(\S*)")
+ALIAS = re.compile(r"weave-handed:([^/]+)/([^/]+)>([^/@]+)@([0-9a-f:]{17})=(\S*)")
 
 
 def observe(link: Interface, bridge_index: int | None, programs: Programs) -> LibnetworkVeth | None:
@@ -47,6 +47,9 @@ def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
 
     Raises: ObjectConflict, OSError.
     """
+    addresses = ",".join(wanted.addresses)
+    alias = f"weave-handed:{wanted.container}/{wanted.ifname}>{wanted.inner_ifname}@{wanted.mac}={addresses}"
+    changes.check_alias(alias)
     master = find_bridge(bridge)
     link = find(wanted.host_ifname)
     if link is not None and not is_ours(link):
@@ -60,8 +63,6 @@ def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
         inner = _create(wanted)
         link = find_created(wanted.host_ifname)
     index = link.index
-    addresses = ",".join(wanted.addresses)
-    alias = f"weave-handed:{wanted.container}/{wanted.ifname}>{wanted.inner_ifname}@{wanted.mac}={addresses}"
     changes.set_link(index, ifalias=alias)
     programs.set_membership(index, wanted.membership)
     programs.mac_owners.set_own(index, wanted.mac)

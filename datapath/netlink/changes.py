@@ -20,6 +20,8 @@ RTPROT_STATIC: int = rt_proto["static"]
 RTPROT_WEAVE = 87
 """The routing protocol number that identifies our routes in containers. It is unassigned in iproute2's `rt_protos`."""
 IN6_ADDR_GEN_MODE_NONE = 1
+ALIAS_SIZE_MAX = 254
+"""The kernel's limit in bytes, minus the terminating zero that pyroute2 sends."""
 
 
 def add_link(name: str, kind: str, **options: object) -> None:
@@ -39,6 +41,14 @@ def add_veth(
 def set_link(index: int, **options: object) -> None:
     """Change a link. `options` are pyroute2's link attributes, such as `mtu`, `master`, `ifalias` or `state`."""
     iproute.run(lambda ip: ip.link("set", index=index, **options))
+
+
+def check_alias(alias: str) -> None:
+    """Raise OSError if an alias is too long. Call this before creating a link that only its alias identifies."""
+    if (size := len(alias.encode())) > ALIAS_SIZE_MAX:
+        raise OSError(
+            errno.ENAMETOOLONG, f"the interface's alias would have {size} bytes; the limit is {ALIAS_SIZE_MAX}"
+        )
 
 
 def delete_link(index: int) -> None:

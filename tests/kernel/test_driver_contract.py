@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -9,6 +10,9 @@ from typing import Protocol
 
 import pytest
 
+from core.attach.interface_settings import NUMBER_MAX
+from core.defaults import DNS_SERVER, DNS_SERVER_DEVICE
+from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
 from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import (
     Bridge,
@@ -17,23 +21,29 @@ from core.kernel.objects import (
     ContainerLinkUp,
     ContainerRoute,
     ContainerVeth,
+    DirectedArp,
+    DnsPort,
     Done,
     Identity,
     KernelObject,
+    LibnetworkVeth,
     NextHop,
     Op,
     OpResult,
     Refused,
     RetryLater,
+    Tap,
     Unchanged,
     Verb,
     VxlanPort,
 )
 from core.kernel.plan import creation_order, plan
+from core.kernel.policy_objects import NO_SET, PolicyPort, SetId
 from core.kernel.subnets import FREE, IsolatedSubnet, Membership
-from core.types import ShortId
+from core.types import CONTAINER_SIZE_MAX, ShortId
+from datapath.devices import tap
 from sim.world.kernel import FakeKernel
-from tests.kernel.datapath_world import PORT, Host, Namespace, devices, endpoint
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, devices, endpoint
 
 NUMBER = 7
 
@@ -58,7 +68,9 @@ class Subject:
         for op in plan(desired, self.observe(), may_remove=True):
             result = self.execute(op)
             assert not isinstance(result, RetryLater | Refused), f"{op}: {result}"
-        assert self.observe() == tuple(sorted(desired, key=creation_order))
+        observed = self.observe()
+        assert plan(desired, observed, may_remove=True) == (), "a converged host changes nothing"
+        assert observed == tuple(sorted(desired, key=creation_order))
 
     def observe(self) -> tuple[KernelObject, ...]:
         return tuple(sorted(self._observe(), key=creation_order))
@@ -447,3 +459,64 @@ def test_port_forwards_change_in_place_and_are_read_back_as_desired(subject: Sub
         assert subject.create(services) in (Done(), Unchanged())
     subject.run(*devices(NUMBER))
     assert subject.remove(services) == Unchanged()
+
+
+OPTIONS = ("limits", "IPv6", "routes", "MTU", "policy", "longest")
+
+
+def container_with(subject: Subject, *options: str) -> tuple[KernelObject, ...]:
+    """Return the kernel objects of a container with some of `OPTIONS`."""
+    pair = subject.parts(0)[0]
+    assert isinstance(pair, ContainerVeth)
+    cidrs, routes = ["10.32.0.7/12"], [("224.0.0.0/4", "")]
+    if "limits" in options:
+        pair = replace(pair, limits=(NUMBER_MAX,) * 4 if "longest" in options else (8_000_000, 800_000, 0, 0))
+    if "MTU" in options:
+        pair = replace(pair, mtu=1300)
+    if "IPv6" in options:
+        cidrs.append("fd00:10:32::7/64")
+    if "routes" in options:
+        routes += [("0.0.0.0/0", "10.32.0.1"), ("192.0.2.0/24", "")]
+        routes += [("::/0", "fd00:10:32::1"), ("2001:db8::/64", "")] if "IPv6" in options else []
+    if "longest" in options:
+        pair = replace(pair, container="c" * CONTAINER_SIZE_MAX, ifname="fifteen@bytes>.")
+    place = pair.container, pair.ifname, pair.netns
+    addresses = tuple(sorted(cidr.partition("/")[0] for cidr in cidrs))
+    policy = PolicyPort(pair.container, pair.ifname, pair.host_ifname, SetId(1), NO_SET, addresses, may_forward=True)
+    return (
+        *(pair, *(ContainerAddress(*place, cidr) for cidr in cidrs), ContainerLinkUp(*place)),
+        *(ContainerRoute(*place, *route) for route in routes),
+        *((policy,) if "policy" in options else ()),
+    )
+
+
+def test_every_pair_of_container_options_converges_from_the_previous_one(subject: Subject) -> None:
+    for options in (*itertools.combinations(OPTIONS, 2), OPTIONS, OPTIONS[:-1], ()):
+        subject.run(*devices(NUMBER), *container_with(subject, *options))
+
+
+@pytest.mark.parametrize("count", [36, 38, 50])
+def test_limits_and_many_addresses_converge(subject: Subject, count: int) -> None:
+    pair, address, *others = container_with(subject, "limits", "longest")
+    assert isinstance(address, ContainerAddress)
+    addresses = [replace(address, cidr=f"10.33.0.{last}/12") for last in range(count)]
+    for kept in (addresses, addresses[:1]):
+        subject.run(*devices(NUMBER), pair, *kept, *others)
+
+
+def test_host_with_all_features_converges(subject: Subject) -> None:
+    cidrs = ("100.100.100.100/12", "fd00:1111:2222:3333:4444:5555:6666:7777/112")
+    names = ("e" * CONTAINER_SIZE_MAX, "fifteen@bytes>.", "vethwepl000000a", "vethwepg000000a")
+    subject.run(
+        *devices(NUMBER),
+        *container_with(subject, *OPTIONS),
+        LibnetworkVeth(*names, "02:57:0a:20:00:05", MTU, cidrs, membership=Membership(("100.96.0.0/12",), False)),
+        PolicyPort(*names[:3], SetId(1), NO_SET, tuple(cidr.partition("/")[0] for cidr in cidrs)),
+        *(Tap(tap.NAME, MTU, PORT - 1), DnsPort(DNS_SERVER_DEVICE, "weave", MTU, (DNS_SERVER,)), DirectedArp()),
+        *(ReservedMacs("05", ("02:57:0a:20:00:05",)), AgentPortFirewall(PORT - 1, ("198.18.0.1", "fd00::1"))),
+        NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",), ("10.32.0.0-10.33.255.255",), ("fd00:10:32::/64",)),
+        *(BridgeAddress("weave", cidr) for cidr in ("10.32.0.9/12", "fd00:10:32::9/64")),
+        Services(
+            (Listener("tcp", "", 80, (("10.32.0.7", 80),)), Listener("udp", "10.32.0.9", 53, (("10.32.0.7", 53),)))
+        ),
+    )

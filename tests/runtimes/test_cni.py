@@ -6,6 +6,7 @@ The tests are in one file so that they can share one host.
 from __future__ import annotations
 
 import re
+import sys
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,24 @@ from tests.runtimes.runtime_world import Runtimes, need
 from tests.support.waiting import eventually
 
 SHOW = "ip -o -4 addr show eth0; ip route; ping -c1 -w5 10.32.0.1"
+RATE_BITS, BURST_BITS = 8_000_000, 1_000_000
+TRANSFER = """
+import ctypes, os, socket, subprocess, sys, threading, time
+def enter(path):
+    assert ctypes.CDLL(None).setns(os.open(path, os.O_RDONLY), 0) == 0
+def send():
+    enter(sys.argv[1])
+    with socket.create_connection((sys.argv[3], 5000)) as connection:
+        while time.monotonic() < start + 2:
+            connection.sendall(bytes(16384))
+subprocess.run("ip link set weave down; ip link set weave up; sleep 1", shell=True, check=True)
+enter(sys.argv[2])
+server, start = socket.create_server(("", 5000)), time.monotonic()
+threading.Thread(target=send).start()
+size = len(server.accept()[0].makefile("rb").read())
+print(8 * size, time.monotonic() - start)
+"""
+"""Makes the agent read the kernel, and sends from one namespace to another; prints the bits and the seconds."""
 
 
 def test_cni_add_configures_an_address_a_default_route_and_connectivity(host: CniHost) -> None:
@@ -148,6 +167,24 @@ def test_bandwidth_limits_shape_both_directions_of_same_host_traffic(host: CniHo
         assert "tbf" in output
         assert f"rate {rate}" in output
         assert int(re.findall(r"Sent (\d+) bytes", output)[0]) > 3_000, "same-host traffic passes through the qdisc"
+    host.must_invoke("DEL", limited, netns)
+
+
+@pytest.mark.parametrize("direction", ["ingress", "egress"])
+def test_transfer_keeps_to_the_bandwidth_limit_while_the_agent_rereads_the_kernel(
+    host: CniHost, direction: str
+) -> None:
+    (limited, netns), (other, other_netns) = host.sandbox(), host.sandbox()
+    config = CONFIG | {"runtimeConfig": {"bandwidth": {f"{direction}Rate": RATE_BITS, f"{direction}Burst": BURST_BITS}}}
+    ends = [
+        (netns, host.must_invoke("ADD", limited, netns, config=config)),
+        (other_netns, host.must_invoke("ADD", other, other_netns)),
+    ]
+    (sender, _), (receiver, result) = ends if direction == "egress" else reversed(ends)
+    address = result["ips"][0]["address"].partition("/")[0]
+    bits, seconds = host.run("A", sys.executable, "-c", TRANSFER, sender, receiver, address).split()
+    # A busy machine can only lower the rate.
+    assert BURST_BITS < int(bits) <= BURST_BITS + RATE_BITS * float(seconds)
     host.must_invoke("DEL", limited, netns)
 
 
