@@ -72,6 +72,7 @@ from datapath.devices import (
 )
 from datapath.devices.bridge_loops import LoopDetector
 from datapath.devices.gratuitous_arp import announce
+from datapath.devices.host_ends import HostEnds
 from datapath.firewall import (
     agent_ports,
     bridge_accept,
@@ -146,6 +147,7 @@ class KernelDriver:
         """Other threads may read its alarm."""
         self.operations = dict(self._list_operations())
         """By kind of object."""
+        self._host_ends = HostEnds()
         self._opened_programs: Programs | None = None
         self._opened_nftables_cache: NftablesCache | None = None
 
@@ -181,29 +183,22 @@ class KernelDriver:
             for read_nft in (self._observe_nat, self._observe_services, self._observe_agent_ports):
                 objects.extend(_if_readable(read_nft, ()))
             _if_readable(lambda: self._programs.refresh_direct(self._port, self._nftables_cache), None)
-        if part.is_everything:
-            _with_retries(lambda: self._programs.forget_removed_interfaces())
-            links: Iterable[Interface | None] = _with_retries(lambda: interfaces.interfaces(kind="veth"))
-        else:
-            links = [_with_retries(functools.partial(interfaces.find, name)) for name in part.interfaces]
+        # This comes first: if the bridge were deleted in between, its ports would seem to belong to another one.
         bridge = _with_retries(lambda: interfaces.find(self._bridge))
         bridge_index = bridge.index if bridge is not None and bridge_and_vxlan.is_bridge(bridge) else None
+        if part.is_everything:
+            _with_retries(lambda: self._programs.forget_removed_interfaces())
+            links = _with_retries(lambda: self._host_ends.every(self._programs.container_interfaces()))
+        else:
+            links = _with_retries(lambda: self._host_ends.named(part.interfaces))
         for link in links:
-            if link is not None and link.kind == "veth" and link.alias:
+            if link.alias:
                 objects.extend(_with_retries(functools.partial(self._observe_endpoint, link, bridge_index)))
         return tuple(objects)
 
     def _observe_endpoint(self, link: Interface, bridge_index: int | None) -> tuple[KernelObject, ...]:
         pair = libnetwork_veth.observe(link, bridge_index, self._programs)
-        try:
-            objects = (
-                tuple(container_interfaces.observe(link, bridge_index, self._programs)) if pair is None else (pair,)
-            )
-        except OPERATING_ERRORS as error:
-            if is_transient(error):
-                raise
-            # The namespace cannot be entered, so treat the container as gone; failing would block all others.
-            return ()
+        objects = tuple(container_interfaces.observe(link, bridge_index, self._programs)) if pair is None else (pair,)
         return (*objects, *network_policy.observe_port(objects, link.index, self._programs.policy))
 
     def _observe_devices(self) -> list[KernelObject]:

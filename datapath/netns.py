@@ -102,8 +102,10 @@ def _return_to(own: int) -> None:
 def _is_namespace(fd: int) -> bool:
     try:
         return fcntl.ioctl(fd, NS_GET_NSTYPE) == CLONE_NEWNET
-    except OSError:
-        # A regular file does not support this ioctl.
+    except OSError as error:
+        # Other files do not support this ioctl.
+        if error.errno not in (errno.ENOTTY, errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP):
+            raise
         return False
 
 

@@ -50,6 +50,10 @@ class MacMaps:
         """Record the MAC address with which an interface was attached; `ifindex` is the host side of the veth pair."""
         syscall.map_update(self._maps[OWN], struct.pack("<I", ifindex), _packed(mac))
 
+    def own(self, ifindex: int) -> str:
+        """Return the MAC address with which an interface was attached; empty if none is recorded."""
+        return (syscall.map_lookup(self._maps[OWN], struct.pack("<I", ifindex), 8) or b"")[:6].hex(":")
+
 
 def _packed(mac: str) -> bytes:
     return bytes.fromhex(mac.replace(":", "")) + bytes(2)

@@ -318,6 +318,10 @@ class Programs:
             value += SUBNET.pack(address, ((1 << length) - 1 << (128 - length)).to_bytes(16, "big"))
         syscall.map_update(self._maps["ports"], key, value.ljust(MEMBERSHIP_SIZE, b"\0"))
 
+    def container_interfaces(self) -> tuple[int, ...]:
+        """Return the indexes of the host ends that were attached. Some may have been deleted since."""
+        return tuple(struct.unpack("<I", key)[0] for key, _ in self._items(mac_maps.OWN, 4, 8))
+
     def forget_removed_interfaces(self) -> None:
         """Remove the subnets and policies of interfaces that have disappeared together with their containers."""
         for ifindex in self.policy.interfaces():

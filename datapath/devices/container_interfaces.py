@@ -25,7 +25,7 @@ from datapath.devices import address_list, container_alias, ipv6
 from datapath.devices.bandwidth_limits import set_limits
 from datapath.devices.bridge_and_vxlan import delete, find_bridge
 from datapath.devices.gratuitous_arp import announce
-from datapath.kernel_errors import ObjectConflict
+from datapath.kernel_errors import OPERATING_ERRORS, ObjectConflict, is_transient
 from datapath.netlink import changes
 from datapath.netlink.changes import RTPROT_STATIC, RTPROT_WEAVE
 from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, find_created, index_of, routes
@@ -87,7 +87,16 @@ def observe(link: Interface, bridge_index: int | None, programs: Programs) -> It
         return
     container, ifname, netns = identity
     index = link.index
-    inner = _observe_container_end(netns, ifname, index)
+    try:
+        inner = _observe_container_end(netns, ifname, index)
+    except OPERATING_ERRORS as error:
+        if is_transient(error):
+            raise
+        # The host end proves that the namespace exists, although its path does not lead there. Failing would block all
+        # other containers. The repair of this pair reports the error, and deletes nothing.
+        if mac := programs.mac_owners.own(index):
+            yield ContainerVeth(container, ifname, link.name, netns, mac, link.mtu, False, programs.membership(index))
+        return
     if inner is None:
         return
     is_on_bridge = bool(link.master) and link.is_up
@@ -119,8 +128,8 @@ def ensure(wanted: ContainerVeth, bridge: str, programs: Programs) -> None:
     if link is not None:
         if link.alias and parse_alias(link.alias) is None:
             raise ObjectConflict(f"{wanted.host_ifname} exists but was not created by weave")
-        inner = _observe_container_end(wanted.netns, wanted.ifname, link.index)
-        if link.alias != alias or inner is None or inner.mac != wanted.mac:
+        inner = _observe_container_end(wanted.netns, wanted.ifname, link.index) if link.alias == alias else None
+        if inner is None or inner.mac != wanted.mac:
             programs.forget_interface(link.index)
             delete(link.index)
             link = None
@@ -278,7 +287,7 @@ def _configure_container_end(wanted: ContainerVeth) -> None:
 
 
 def _observe_container_end(netns: str, ifname: str, host_index: int) -> ContainerEnd | None:
-    """Return the container end of a pair; None when it is gone. Raises: OSError."""
+    """Return the container end of a pair; None if it is not in that namespace. Raises: OSError, as `run_in`."""
 
     def read() -> ContainerEnd | None:
         link = find(ifname)
@@ -292,12 +301,7 @@ def _observe_container_end(netns: str, ifname: str, host_index: int) -> Containe
         limits = container_alias.read(link).limits
         return ContainerEnd(link.mac, link.mtu, link.is_up, cidrs, has_list, has_route, ours, limits)
 
-    try:
-        return run_in(netns, read)
-    except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
-        # The namespace is gone, and the pair with it. Other errors, such as EMFILE, must not make a working pair read
-        # deleted.
-        return None
+    return run_in(netns, read)
 
 
 def set_ipv4_sysctl(ifname: str, name: str, value: str) -> None:

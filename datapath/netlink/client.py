@@ -140,6 +140,8 @@ def _exchange(family: int, request: bytes) -> Iterator[tuple[int, int, bytes]]:
                 data = sock.recv(RECEIVE_SIZE)
             except BlockingIOError as error:
                 raise BlockingIOError(errno.EAGAIN, f"no netlink response within {TIMEOUT_S} s") from error
+            if len(data) == RECEIVE_SIZE:
+                raise OSError(errno.EMSGSIZE, f"a netlink response exceeds {RECEIVE_SIZE} bytes")
             at = 0
             while at + HEADER_SIZE <= len(data):
                 length, number, flags, _, _ = HEADER.unpack_from(data, at)

@@ -191,7 +191,8 @@ def subscribe() -> socket.socket:
 
 def addresses(index: int = 0) -> tuple[IpAddress, ...]:
     """Return the IP addresses of one interface, or of all. Raises: OSError."""
-    bodies = _dump(RTM_GETADDR, IFADDRMSG.pack(socket.AF_UNSPEC, 0, 0, 0, index), lambda body: body[0] in IP_FAMILIES)
+    request = IFADDRMSG.pack(socket.AF_UNSPEC, 0, 0, 0, index)
+    bodies = _dump(RTM_GETADDR, request, lambda body: body[0] in IP_FAMILIES, index)
     return tuple(dict.fromkeys(address for address in map(_parse_address, bodies) if index in (0, address.index)))
 
 
@@ -323,18 +324,24 @@ def _routes(family: int, keep: Callable[[bytes], bool], *, index: int = 0, proto
     """Return the routes whose messages pass `keep`. The kernel filters by `index` and `protocol`, unless they are 0."""
     request = RTMSG.pack(family, 0, 0, protocol, 0) + (attribute(RTA_OIF, struct.pack("=I", index)) if index else b"")
     # A kernel without IPv6 responds with the routes of all other families.
-    bodies = _dump(RTM_GETROUTE, request, lambda body: body[0] == family and keep(body))
+    bodies = _dump(RTM_GETROUTE, request, lambda body: body[0] == family and keep(body), index)
     return tuple(dict.fromkeys(route for route in map(_parse_route, bodies) if index in (0, route.index)))
 
 
-def _dump(message_type: int, request: bytes, keep: Callable[[bytes], bool]) -> tuple[bytes, ...]:
-    """Return a dump that may be filtered by interface; empty if that interface does not exist."""
+def _dump(message_type: int, request: bytes, keep: Callable[[bytes], bool], index: int) -> tuple[bytes, ...]:
+    """Return a dump for one interface, or for all if `index` is 0; empty if that interface does not exist.
+
+    The dump of one interface must be consistent, because the agent changes the interface according to it.
+    """
     try:
-        return client.dump(socket.NETLINK_ROUTE, message_type, request, keep).bodies
+        dump = client.dump(socket.NETLINK_ROUTE, message_type, request, keep)
     except OSError as error:
         if error.errno == errno.ENODEV:
             return ()
         raise
+    if index and not dump.is_consistent:
+        raise OSError(errno.EAGAIN, "netlink dump was interrupted by concurrent changes")
+    return dump.bodies
 
 
 def _parse_address(body: bytes) -> IpAddress:

@@ -63,6 +63,18 @@ def test_deleted_interfaces_are_omitted_from_an_inconsistent_dump(monkeypatch: p
     assert [item.name for item in interfaces.interfaces()] == ["lo"]
 
 
+def test_addresses_of_an_interface_are_never_taken_from_an_inconsistent_dump(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "_answers", ChangingKernel((), is_consistent_at_last=False).answers)
+    with pytest.raises(BlockingIOError, match="interrupted"):
+        interfaces.addresses(1)
+
+
+def test_truncated_response_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "RECEIVE_SIZE", 64)
+    with pytest.raises(OSError, match="exceeds"):
+        interfaces.find("lo")
+
+
 @pytest.mark.parametrize("number", [errno.EPERM, errno.ENOBUFS])
 def test_error_code_in_nlmsg_done_is_raised(number: int) -> None:
     with pytest.raises(OSError, match=os.strerror(number)):
