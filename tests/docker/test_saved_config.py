@@ -283,6 +283,29 @@ def test_proxy_adopts_tls_and_socket_group_of_a_daemon_that_starts_later(host: S
     assert (host.disk / "log").read_text().count("restarting the proxy") == 1, "after the reboot, TLS was on at once"
 
 
+def test_agent_that_restarts_beside_an_invalid_docker_configuration_closes_only_tcp(host: SystemdHost) -> None:
+    (config := host.disk / "daemon.json").write_text("{}")
+    options = f"--config-file {config} --bridge=none --iptables=false --exec-opt native.cgroupdriver=cgroupfs"
+    host.add_unit("docker.service", f"[Service]\nType=notify\nExecStart=dockerd {options}\n")
+    run(host, "systemctl", "daemon-reload")
+    run(host, "systemctl", "start", "docker.service")
+    tcp, unix = (("-H", address) for address in ("tcp://127.0.0.1:12375", "unix:///run/weave/weave.sock"))
+    launch(host, *OPTIONS, "--no-dns", "--plugin=false", *tcp, *unix)
+    run(host, "docker", *tcp, "ps")
+    config.write_text("{,}")
+    run(host, "systemctl", "restart", "weave")
+    eventually(
+        lambda: (
+            f"does not listen on TCP: cannot read Docker's TLS settings: {config}" in host.do("weave", "status").stdout
+        )
+    )
+    eventually(lambda: host.do("docker", *tcp, "ps").returncode != 0)
+    run(host, "docker", *unix, "ps")
+    config.write_text("{}")
+    run(host, "weave", "upgrade", "--force")
+    run(host, "docker", *tcp, "ps")
+
+
 @pytest.fixture(scope="module")
 def old_weave(tmp_path_factory: pytest.TempPathFactory) -> str:
     """The command of version 0.6.0."""
