@@ -8,9 +8,9 @@ position. A removed peer owns no address ranges and holds no leases.
 from __future__ import annotations
 
 from core.context import Context
-from core.facts.keys import read_retired_key, retired_key
+from core.facts.keys import home_key, read_retired_key, retired_key
 from core.facts.purge_list import Position as Position
-from core.facts.types import RetiredRecord, SeedAccepted, put
+from core.facts.types import HomeRecord, RetiredRecord, SeedAccepted, put
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 from crdt.fact import Change, Origin
@@ -45,6 +45,18 @@ def removed_peers(context: Context) -> OrderedSet[PeerName]:
         if position(context, peer) <= (record.incarnation, record.seq):
             removed.add(peer)
     return removed
+
+
+def departed_peers(context: Context) -> OrderedSet[PeerName]:
+    """Return the unreachable peers that were removed or have left (`weave reset`), and are not purged yet. O(peers)."""
+    facts, removed = context.facts, removed_peers(context)
+    return OrderedSet(
+        peer
+        for peer in facts.peers()
+        if peer != context.me
+        and (peer in removed or facts.get(peer, home_key(), HomeRecord) is None)
+        and not context.network.reachable(peer)
+    )
 
 
 def is_obsolete(context: Context, peer: PeerName, record: RetiredRecord) -> bool:

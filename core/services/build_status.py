@@ -6,7 +6,10 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from core.containers.description import READY
+from core.context import Context
+from core.facts.removed_peers import departed_peers
 from core.facts.types import ServiceRecord
+from core.ipam.peer_names import PeerLabels
 from core.services.attached_targets import AttachedTargets
 from core.services.registry import IMPORT, ServiceRegistry
 from core.services.status import EndpointStatus, ServiceStatus
@@ -28,6 +31,7 @@ def describe(
     `problems` explains why this host does not serve a service. `conflicts` gives what its name resolves to instead.
     """
     statuses, attached = [], AttachedTargets(registry.context)
+    departed = _departed_hosts(registry.context, registry.all())
     for record in registry.all():
         reasons = {**silent.get(record.name, {})}
         healthy = {(Address(item.address), item.port): peer for peer, item in registry.endpoints(record.name)}
@@ -36,6 +40,8 @@ def describe(
         if record.name in conflicts:
             what = f"{record.name} resolves to {conflicts[record.name]}, not to this service"
             problem = f"{problem}; {what}" if problem else what
+        if record.name in departed:
+            problem = f"{departed[record.name]}; {problem}" if problem else departed[record.name]
         reasons |= dict.fromkeys(healthy, "") | _unready(registry, record.name)
         endpoints = tuple(EndpointStatus(*endpoint, peer, reasons[endpoint]) for endpoint, peer in with_peers)
         statuses.append(
@@ -53,6 +59,23 @@ def describe(
             )
         )
     return tuple(statuses)
+
+
+def _departed_hosts(context: Context, records: tuple[ServiceRecord, ...]) -> dict[str, str]:
+    """Return a message for each service that is bound to hosts that are no longer part of the network."""
+    bound = [record for record in records if record.hosts]
+    if not bound:
+        return {}
+    departed, labels, messages = departed_peers(context), PeerLabels(context), {}
+    departed.add_all(context.excluded)
+    for record in bound:
+        if lost := [host for host in map(PeerName, record.hosts) if host in departed or context.is_purged(host)]:
+            effect = ", so no host serves it" if len(lost) == len(record.hosts) else ""
+            messages[record.name] = (
+                f"it is bound to a host that has left or was removed or revoked ({labels.listed(lost)}){effect}; run "
+                f"'weave service {record.kind}' again with another --on, or 'weave service rm {record.name}'"
+            )
+    return messages
 
 
 def _unready(registry: ServiceRegistry, name: str) -> dict[tuple[Address, int], str]:

@@ -13,9 +13,10 @@ from typing import Any
 from core.context import Context
 from core.dns.fqdn import problem_of
 from core.events import ServiceBind, ServiceRemove, ServiceSet
-from core.facts.keys import peer_key, read_link_key, service_key
-from core.facts.types import LinkRecord, PeerRecord, ServiceRecord, gone, put
+from core.facts.keys import read_link_key, service_key
+from core.facts.types import LinkRecord, ServiceRecord, gone, put
 from core.formats.numbers import whole_number
+from core.ipam.peer_names import PeerLabels
 from core.ordered_set import OrderedSet
 from core.services.health_checks import NONE, TCP
 from core.services.name_conflicts import conflicting_names
@@ -146,10 +147,9 @@ class Commands:
         """Return the peers that have these names; an empty tuple stands for all hosts."""
         if ALL in texts:
             return ()
-        facts, peers = self._context.facts, OrderedSet[str]()
-        names = {peer: facts.get(peer, peer_key(), PeerRecord) for peer in facts.peers()}
+        labels, peers = PeerLabels(self._context), OrderedSet[str]()
         for text in texts or (self._context.me,):
-            matches = [peer for peer, record in names.items() if text in (peer, record.nickname if record else "")]
+            matches = [peer for peer in self._context.facts.peers() if peer == text] or labels.named(text)
             if len(matches) != 1:
                 what = "several hosts are" if matches else "no host is"
                 raise Problem(f"{what} named {text[:64]!r}; see 'weave status peers', and use the peer name")
