@@ -145,6 +145,8 @@ class Config:
     """The address on which the host accepts connections from peers; empty for all."""
     credentials: Credentials = field(default_factory=Credentials)
     """The keys with which this host signs its handshakes (`core.membership.lock`)."""
+    invitation_tags: tuple[str, ...] = field(default=(), repr=False)
+    """A public tag for each password, the new one first, to detect outdated invitations. Empty without a host key."""
     issuer: str = ""
     """The host key of the issuer of this host's invitation; empty without an invitation."""
     access_list: SavedAccessList = field(default_factory=SavedAccessList)

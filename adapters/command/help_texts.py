@@ -125,9 +125,13 @@ _ADMISSION = {
     ),
     "revoke": Command(
         "Permanently exclude a host from a locked network",
-        ("[--keep-invitation] <nickname>",),
+        ("[--keep-invitation] [--force] <nickname>", "--acknowledge <nickname>"),
         "weave revoke host3",
-        {"--keep-invitation": "do not cancel the reusable invitation with which the host joined"},
+        {
+            "--keep-invitation": "do not cancel the reusable invitation with which the host joined",
+            "--force": "also revoke the hosts that have the same key, such as the original of a clone",
+            "--acknowledge": "clear the alarm about what the host has changed since its revocation",
+        },
     ),
     "unlock": Command("Admit every host that has the password again", ("",), "weave unlock"),
 }

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from adapters.command.common import UsageError, expect_no_args, request_or_fail
 
-KEEP_INVITATION = "--keep-invitation"
+KEEP_INVITATION, FORCE, ACKNOWLEDGE = REVOKE_OPTIONS = ("--keep-invitation", "--force", "--acknowledge")
 
 
 def lock(args: list[str]) -> str:
@@ -25,12 +25,17 @@ def unlock(args: list[str]) -> str:
 
 
 def revoke(args: list[str]) -> str:
-    """Exclude a host permanently; return what else has changed. Raises: UsageError, Failure."""
-    names = [arg for arg in args if arg != KEEP_INVITATION]
+    """Exclude a host permanently, or acknowledge its later changes; return a report. Raises: UsageError, Failure."""
+    names = [arg for arg in args if arg not in REVOKE_OPTIONS]
     if len(names) != 1 or not names[0] or names[0].startswith("-"):
         raise UsageError
-    keeps = str(KEEP_INVITATION in args).lower()
-    return request_or_fail("POST", "/revocations", [("host", names[0]), ("keep-invitation", keeps)])
+    if ACKNOWLEDGE in args:
+        if KEEP_INVITATION in args or FORCE in args:
+            raise UsageError
+        # This has its own route, because an older agent would ignore a parameter, and revoke the host.
+        return request_or_fail("POST", "/revocations/acknowledgements", [("host", names[0])])
+    form = [("host", names[0]), ("keep-invitation", str(KEEP_INVITATION in args).lower())]
+    return request_or_fail("POST", "/revocations", [*form, ("force", "true")] if FORCE in args else form)
 
 
 VERBS: dict[str, Callable[[list[str]], str]] = {"lock": lock, "unlock": unlock, "revoke": revoke}

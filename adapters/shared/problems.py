@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 from dataclasses import replace
 from pathlib import Path
 
@@ -29,9 +30,7 @@ def fetch_problems(control: Path) -> list[ReportedProblem]:
     clone = next((problem for problem in problems if problem.what == PEER_NAME), None)
     if clone is None:
         return others
-    # The new name is chosen randomly from 2^40.
-    advice = f"if this machine is the copy, run this: {sudo()}weave set --name 7a:{os.urandom(5).hex(':')}"
-    return [replace(clone, advice=advice), *others]
+    return [replace(clone, advice=_clone_advice()), *others]
 
 
 def finding_text(finding: Finding) -> str:
@@ -39,3 +38,18 @@ def finding_text(finding: Finding) -> str:
     level = f"{LEVELS.get(finding.verdict, finding.verdict):<7}" if is_terminal() else f"{finding.verdict:<5}"
     line = f"{level}  {finding.what}: {' '.join(finding.result.split())}\n"
     return f"{line}{' ' * len(level)}  → {finding.advice}\n" if finding.advice else line
+
+
+def _clone_advice() -> str:
+    """Return the command that gives a clone a random name, and a new host key if it has its original's."""
+    # These imports are slow, and rarely needed.
+    from adapters.shared import host_keys
+    from adapters.shared.last_launch import data_directory
+
+    data = data_directory(os.environ)
+    command = f"{sudo()}weave set --name 7a:{os.urandom(5).hex(':')}"
+    # Only root can see whether there is a key.
+    if not os.access(data, os.X_OK) or (data / host_keys.HOST_KEY).exists():
+        command = f"{sudo()}rm -f {shlex.quote(str(data / host_keys.HOST_KEY))} && {command}"
+    needs = "it will need an invitation ('weave invite'); first " if host_keys.is_locked(data) else ""
+    return f"if this machine is the copy, {needs}run this: {command}"

@@ -29,7 +29,19 @@ PARSED_SIZE_MAX = 256
 VOTES_PARSED_MAX = 8
 """Votes in a cache of their own. A thousand hosts may write the same one, whose names take 40 KB when parsed."""
 
-OMITTED_AT_DEFAULT = frozenset(("by_shared_subnet", "dialable", "image", "listen_address", "needs", "networks"))
+OMITTED_AT_DEFAULT = frozenset(
+    (
+        "by_shared_subnet",
+        "dialable",
+        "image",
+        "listen_address",
+        "needs",
+        "networks",
+        "password",
+        "passwords",
+        "revocations",
+    )
+)
 """Fields that are not written while they have their default, so that recordings of older versions replay
 identically."""
 
@@ -616,12 +628,17 @@ class HostKeyRecord:
     """Software version that wrote this. The writer signs all handshakes only while it runs that version."""
     invitation: str
     """The ID of the invitation that it has saved, which a revocation cancels; empty for none."""
+    revocations: str = ""
+    """A hash of the revoked keys that it knows, with which it confirms a revocation; empty for none."""
+    passwords: tuple[str, ...] = ()
+    """A tag for each password that it accepts. Tags are keyed with its private key, so they reveal nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class AccessRecord:
     """`access/<kind>/<name>`: a permanent entry of the access list. The key is its whole content: `locked` or
-    `unlocked` with a tag, `revoked` with a host key, or `cancelled` with the ID of an invitation."""
+    `unlocked` with a tag, `revoked` with a host key, `cancelled` with the ID of an invitation, or `revoked-at` or
+    `acknowledged` with a position in the stream of a revoked host."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -656,6 +673,8 @@ class InvitationRecord:
     """It admits any number of hosts."""
     expires_ms: int
     """When it expires, on the wall clock of the host that redeems it."""
+    password: str = ""
+    """The writer's tag for the password in the invitation's token; empty if it is unknown."""
 
 
 Body = (

@@ -218,7 +218,9 @@ def describe(
 def _lost_space(
     context: Context, labels: PeerLabels, universe: Universe, owners: tuple[OwnerStatus, ...]
 ) -> Iterator[str]:
-    """Yield a warning if unreachable hosts own most of a part of the range."""
+    """Yield a warning if unreachable hosts own most of a part of the range, unless they reject this host."""
+    if context.rejection:
+        return
     lost = [owner for owner in owners if not owner.is_reachable and owner.peer != WEAVE_NET]
     for index, part in enumerate(universe.parts):
         count = sum(owner.parts[index][0] for owner in lost)

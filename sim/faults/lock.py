@@ -110,7 +110,7 @@ class CancelInvitation(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Revoke(HostAction):
-    """`weave revoke`. This is skipped for a host that must converge."""
+    """`weave revoke --force`. This is skipped for a host that must converge."""
 
     peer: HostIndex
     keep_invitation: bool = False
@@ -119,7 +119,7 @@ class Revoke(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         hosts = simulation.world.hosts
-        command = events.RevokeHost(hosts[self.peer].config.peer, self.keep_invitation)
+        command = events.RevokeHost(hosts[self.peer].config.peer, self.keep_invitation, force=True)
         return self.peer not in simulation.scenario.members() and simulation.operate(hosts[self.host], command)
 
     def caption(self, names: tuple[str, ...]) -> str:

@@ -6,11 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from core.effects import Hangup
 from core.events import RevokeHost
 from core.facts.types import AccessRecord, AdmissionRecord, InvitationRecord
 from core.protocol.credentials import Credentials
-from core.replica import Replica
 from core.views.problem_list import list_notices, list_problems
 from sim.actions import (
     Action,
@@ -27,7 +25,6 @@ from sim.actions import (
     Kill,
     Lock,
     Pause,
-    RemovePeers,
     Revoke,
     SetPassword,
     SlowDisk,
@@ -37,60 +34,8 @@ from sim.actions import (
     Unlock,
     Wipe,
 )
-from sim.scenario import HostSpec
 from sim.world.names import peer_name
-from tests.unit.sim.watched import SimulatedNetwork
-
-A, B, C, D, E = map(HostIndex, range(5))
-PURGE_MS = 20_000
-DAY_MS = 86_400_000
-
-
-class Network(SimulatedNetwork):
-    """The hosts a, b and c, and the machines d and e that have not joined. Only a can never be revoked."""
-
-    def __init__(self, *, is_locked: bool = True, **fields: object) -> None:
-        founders = (
-            HostSpec("a", among=(A,)),
-            HostSpec("b", (A,), ring="observer"),
-            HostSpec("c", (A, B), ring="observer"),
-        )
-        others = (HostSpec(name, starts=False, ring="observer") for name in "de")
-        settings = {"kernels": False, "core": (A,), "allow": ("amnesia",), "purge_ms": PURGE_MS, **fields}
-        super().__init__((*founders, *others), password=True, host_keys=True, **settings)
-        self.wait(5_000)
-        if is_locked:
-            self.do(Lock(A))
-
-    def do(self, *actions: Action, wait_ms: int = 8_000) -> None:
-        assert all(self.perform(*actions))
-        self.wait(wait_ms)
-
-    def replica(self, host: int) -> Replica:
-        replica = self.world.hosts[host].replica
-        assert isinstance(replica, Replica)
-        return replica
-
-    def neighbours(self, host: int) -> str:
-        """Return the nicknames of a host's neighbours."""
-        links = self.replica(host).mesh.sessions.links
-        return "".join(other.name for other in self.world.hosts if other.config.peer in links)
-
-    def is_locked(self, host: int) -> bool:
-        return self.replica(host).admission.access_list().is_locked
-
-    def reply(self, host: int) -> str:
-        return self.simulation.expected.replies[host][-1]
-
-    def hangups(self, host: int) -> set[str]:
-        """Return the reasons for which a host has closed connections."""
-        effects = (effect for _, index, _, effects in self.history if index == host for effect in effects)
-        return {effect.reason for effect in effects if isinstance(effect, Hangup)}
-
-    def remove_and_purge(self, host: HostIndex, by: HostIndex) -> None:
-        self.do(CutPower(host), wait_ms=100_000)
-        self.do(RemovePeers(by, (host,), False), wait_ms=200_000)
-        assert peer_name(host) not in self.replica(by).facts.peers()
+from tests.sim.locked_network import DAY_MS, A, B, C, D, E, Network
 
 
 def test_locking_closes_no_connection_and_lists_the_members() -> None:
@@ -214,11 +159,11 @@ def test_a_revoked_host_loses_its_routes_and_names_even_behind_a_relay_that_cann
     assert peer_name(C) in network.replica(A).mesh.next_hops
     assert network.world.hosts[A].served
     network.do(FillDisk(B), Revoke(A, C), wait_ms=1_000)
-    assert network.reply(A).endswith("To reclaim its addresses, run 'weave rmpeer c'.\n")
     assert not any(peer_name(C) in network.replica(host).mesh.next_hops for host in (A, B))
     assert network.hangups(C) >= {"this host was revoked"}
     network.wait(6_000)
     assert not network.world.hosts[A].served
+    assert "To reclaim its addresses, run 'weave rmpeer c'.\n" in network.reply(A)
 
 
 @pytest.mark.parametrize("keeps", [False, True])
@@ -343,7 +288,7 @@ def test_locks_revocations_and_admissions_outlive_the_host_that_wrote_them() -> 
     network.remove_and_purge(C, by=A)
     network.remove_and_purge(B, by=A)
     facts = network.replica(A).facts
-    assert len({key for _, key, _ in facts.all(AccessRecord)}) == 3
+    assert len({key for _, key, _ in facts.all(AccessRecord)}) == 4
     assert {record.nickname for _, _, record in facts.all(AdmissionRecord)} == {"a", "d"}
     assert "lock.republished" not in network.world.marks
     network.do(Start(C), Start(B), Join(D, A), wait_ms=60_000)

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
+from hashlib import blake2b
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -25,6 +26,7 @@ from adapters.agent.requests import Requests
 from adapters.shared import host_keys
 from adapters.shared.atomic_file import atomic_update
 from adapters.shared.join_token import LIFETIME_MAX_MS, Invitation
+from adapters.shared.password import keys_of
 from core.config import Config
 from core.effects import Effect, SaveAccessList
 from core.events import (
@@ -71,7 +73,12 @@ def load_identity(start: Start, *, has_journal: bool, log: WriteLog) -> tuple[Co
         log(LogLevel.WARNING, f"{text}; without a host key, this host cannot be part of a locked network")
         return config, None
     identity = Identity(seed, b"" if invitation is None else invitation.secret)
-    return replace(config, credentials=identity.credentials, issuer=invitation.issuer if invitation else ""), identity
+    # The tags are published and recorded. Without the seed, nobody can test a guess of the password against them.
+    tags = (
+        blake2b(key, digest_size=8, key=seed, person=b"weave password").hexdigest() for key in keys_of(start.key) if key
+    )
+    issuer = invitation.issuer if invitation else ""
+    return replace(config, credentials=identity.credentials, invitation_tags=tuple(tags), issuer=issuer), identity
 
 
 class NetworkLock(AgentPart):
@@ -101,6 +108,7 @@ class NetworkLock(AgentPart):
                 ("PUT", "/invitations/{id}", self._invite),
                 ("DELETE", "/invitations/{id}", self._cancel),
                 ("POST", "/revocations", self._revoke),
+                ("POST", "/revocations/acknowledgements", self._acknowledge),
             ],
         )
 
@@ -142,7 +150,12 @@ class NetworkLock(AgentPart):
 
     async def _revoke(self, request: web.Request) -> web.Response:
         form = await parameters(request)
-        return await self._execute(RevokeHost(form.get("host", [""])[0], form.get("keep-invitation") == ["true"]))
+        keeps, force = (form.get(name) == ["true"] for name in ("keep-invitation", "force"))
+        return await self._execute(RevokeHost(form.get("host", [""])[0], keeps, force))
+
+    async def _acknowledge(self, request: web.Request) -> web.Response:
+        form = await parameters(request)
+        return await self._execute(RevokeHost(form.get("host", [""])[0], acknowledges=True))
 
     async def _execute(self, command: LockCommand) -> web.Response:
         """Execute a command once the agent has caught up with its peers. After a timeout, the replica refuses it."""

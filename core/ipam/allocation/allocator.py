@@ -49,7 +49,7 @@ from core.ipam.nested_subnets import REMEDY, NestedSubnets
 from core.ipam.removal import decommission, hand_back, takeover
 from core.ipam.removal.decommission import ContainerDetacher, Decommission, forget_all
 from core.ipam.removal.hand_back import HandBacks
-from core.ipam.removal.takeover import Takeover
+from core.ipam.removal.takeover import RemovalAdvice, Takeover
 from core.ipam.ring import bootstrap, space_requests
 from core.ipam.ring.bootstrap import Bootstrap
 from core.ipam.ring.owned_ranges import Space
@@ -127,6 +127,8 @@ class Allocator(Component):
         self._allowed_until_ms = 0 if context.config.ephemeral_ms else None
         """When an ephemeral host stops assigning addresses, on the monotonic clock."""
         self._is_shutting_down = False
+        self.removal_advice: RemovalAdvice = lambda _: ""
+        """The replica sets this before the first event, because the network lock depends on this package."""
         self.has_granted = False
         """Another host has requested addresses of our ring since the agent started, and was not refused."""
 
@@ -651,7 +653,7 @@ class Allocator(Component):
                 space=space,
                 space_requests=requests,
                 space_grants=SpaceGrants(context, ring, membership, space, leases, self._nested),
-                takeover=Takeover(context, space, ring),
+                takeover=Takeover(context, space, ring, self.removal_advice),
                 decommission=Decommission(context, self.bootstrap, space, self._host),
                 hand_backs=HandBacks(context, membership, space),
             )

@@ -12,7 +12,7 @@ documented as unsafe.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 
 from core.config import WEAVE_NET
@@ -51,6 +51,9 @@ REMOVAL_SIZE = 4096
 """Bytes of our stream that must be free for each ephemeral target; it takes a tenth of that as a rule."""
 NONCE_BITS = 62
 
+RemovalAdvice = Callable[[PeerName | None], str]
+"""Returns a further line for the operator about a removed peer, or with None about an unknown name. It may be empty."""
+
 
 class Takeover:
     """The takeover that this host runs, if any.
@@ -74,8 +77,9 @@ class Takeover:
     removal. Addresses that a target granted to such a host may be allocated twice, and are then reported as a conflict.
     """
 
-    def __init__(self, context: Context, space: Space, ring: Ring) -> None:
+    def __init__(self, context: Context, space: Space, ring: Ring, advice: RemovalAdvice) -> None:
         self._context = context
+        self._advice = advice
         self._space = space
         self._ring = ring
         self._labels = PeerLabels(context)
@@ -389,7 +393,8 @@ class Takeover:
                 context.log(LogLevel.INFO, line)
         self._drop_targets(record, group)
         if self._request is not None and len(self._results) == len(self._names):
-            context.answer(self._request, "\n".join(self._results[peer] for peer in self._names))
+            advice = filter(None, (self._advice(PeerName(peer)) for peer in self._names))
+            context.answer(self._request, "\n".join((*(self._results[peer] for peer in self._names), *advice)))
             self._request = None
 
     def _withdraw(self, record: TakeoverRecord, targets: Collection[str], why: str) -> None:
@@ -443,6 +448,7 @@ class Takeover:
             self._results.get(peer, f"IPs of {name} will be taken over when {absent} has answered, {explanation}")
             for peer, name in sorted(self._names.items())
         ]
+        lines += filter(None, (self._advice(PeerName(peer)) for peer in sorted(self._names)))
         self._context.answer(self._request, "\n".join(lines))
         self._request = None
         self._start_queued()
@@ -451,11 +457,10 @@ class Takeover:
         """Return the peer with a name or nickname, or the reason why it cannot be removed."""
         facts = self._context.facts
         known = list(dict.fromkeys([*facts.peers(), *self._ring.view().shares()]))
-        matches = [peer for peer in known if peer == name]
+        matches = [peer for peer in known if peer == name] or self._labels.named(name)
         if not matches:
-            matches = [peer for peer in known if self._labels.nickname(peer) == name]
-        if not matches:
-            return f"unknown peer {name}: 'weave status peers' and 'weave status ipam' list the known peers"
+            text = f"unknown peer {name}: 'weave status peers' and 'weave status ipam' list the known peers"
+            return "\n".join(filter(None, (text, self._advice(None))))
         if len(matches) > 1:
             return f"{len(matches)} peers have the nickname {name} ({', '.join(matches)}): use the peer name instead"
         peer = matches[0]

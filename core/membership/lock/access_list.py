@@ -19,11 +19,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from functools import cached_property
+from hashlib import blake2b
 
 from core.context import Context
 from core.facts.keys import access_key, admission_key, host_key_key, read_access_key
+from core.facts.removed_peers import departed_peers
 from core.facts.types import NAMES, AccessRecord, AdmissionRecord, HostKeyRecord, InvitationRecord, parse, put
 from core.membership.lock.saved_state import CANCELLED, REVOKED, SavedAccessList, locks_in
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 from crdt.fact import Change
 
@@ -40,7 +43,9 @@ class AccessList:
             peer: record.key for peer in facts.peers() if (record := facts.get(peer, host_key_key(), HostKeyRecord))
         }
         """The key that each peer has published."""
-        self._in_use = dict.fromkeys(self.host_keys.values())
+        self._holders: dict[str, list[PeerName]] = {}
+        for peer, key in self.host_keys.items():
+            self._holders.setdefault(key, []).append(peer)
         parsed = (parse(NAMES[AdmissionRecord], body) for body in saved.admissions)
         records = [record for record in parsed if isinstance(record, AdmissionRecord)]
         records += (record for _, _, record in facts.all(AdmissionRecord))
@@ -68,10 +73,25 @@ class AccessList:
         """Return whether the host with a key, or with none, must have no connection and no route."""
         return not self.is_member(key) if self.is_locked else self.has(REVOKED, key)
 
+    @cached_property
+    def revocations(self) -> str:
+        """A hash of all revoked keys; empty if there are none."""
+        revoked = "\n".join(entry for entry in self.entries if read_access_key(entry)[0] == REVOKED)
+        return revoked and blake2b(revoked.encode("utf-8", "surrogatepass"), digest_size=8).hexdigest()
+
+    def holders(self, key: str) -> list[PeerName]:
+        """Return the peers that have published a key: several if a host was cloned or renamed."""
+        return self._holders.get(key, [])
+
+    def sharers(self, peer: PeerName) -> list[PeerName]:
+        """Return the other peers that have a peer's key, and have not left or been removed."""
+        others = [other for other in self.holders(self.host_keys.get(peer, "")) if other != peer]
+        return [other for other in others if other not in self._departed]
+
     def has_lapsed(self, admission: AdmissionRecord) -> bool:
         """Return whether the host of an admission was purged, or has another key now."""
         context = self._context
-        if admission.key in self._in_use:
+        if admission.key in self._holders:
             return False
         if context.facts.incarnation(PeerName(admission.peer)) is not None:
             return True
@@ -87,9 +107,19 @@ class AccessList:
         is_issuer_gone = self.host_keys.get(issuer) != invitation.issuer or not self.is_member(invitation.issuer)
         return is_issuer_gone or self.has(CANCELLED, invitation.id)
 
+    def has_old_password(self, issuer: PeerName, invitation: InvitationRecord) -> bool:
+        """Return whether an invitation's issuer no longer accepts the password in its token."""
+        record = self._context.facts.get(issuer, host_key_key(), HostKeyRecord)
+        accepted = () if record is None else record.passwords
+        return bool(invitation.password and accepted) and invitation.password not in accepted
+
     def uses(self, invitation: InvitationRecord) -> dict[str, AdmissionRecord]:
         """Return the admissions that an invitation has led to, by host key."""
         return self._uses.get(invitation.id, {})
+
+    @cached_property
+    def _departed(self) -> OrderedSet[PeerName]:
+        return departed_peers(self._context)
 
     @cached_property
     def _uses(self) -> dict[str, dict[str, AdmissionRecord]]:

@@ -11,6 +11,7 @@ whose admission is on disk, and with the issuer of the invitation with which thi
 
 from __future__ import annotations
 
+from dataclasses import replace
 from enum import StrEnum
 
 from core.component import Component
@@ -21,13 +22,14 @@ from core.facts.keys import admission_key, host_key_key
 from core.facts.types import AccessRecord, AdmissionRecord, HostKeyRecord, InvitationRecord, PeerRecord, gone, put
 from core.log_level import LogLevel
 from core.membership.lock.access_list import AccessList, copies_of
+from core.membership.lock.alarms import LockAlarms
 from core.membership.lock.saved_state import REVOKED
 from core.membership.lock.status import MembershipStatus, MemberStatus
 from core.mesh.connections.session import Session, SessionState
 from core.mesh.mesh import Mesh
 from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
-from core.protocol.messages import Hello
+from core.protocol.messages import Hello, NotAdmitted
 from core.types import LinkId
 
 WAIT, CLEAN_UP = "lock/wait/", "lock/clean-up"
@@ -42,6 +44,7 @@ class Rejection(StrEnum):
     """Why a peer is not admitted. `{peer}` and `{host}` are the rejected and the rejecting host."""
 
     REVOKED = "{peer} was revoked"
+    """Part of the protocol, because `NotAdmitted` has no code: the rejected host compares the text."""
     NO_KEY = "the network is locked, and {peer} has no host key: it needs the password and version 0.8.0 or later"
     NO_INVITATION = "the network is locked, and {peer} is not a member and has no invitation"
     UNKNOWN = "the network is locked, and the invitation of {peer} is unknown, or expired more than a week ago"
@@ -69,6 +72,9 @@ class Admission(Component):
         self._unsaved: dict[str, str] = {}
         """The keys of the facts of admissions that may not be on disk yet, by host key."""
         self._is_cleaning = False
+        self._admitted: dict[LinkId, str] = {}
+        """The host keys of admitted connections. A rejection is handled here only after it has ended its session."""
+        self._alarms = LockAlarms(context, mesh.sessions)
 
     def access_list(self) -> AccessList:
         """Return the current access list."""
@@ -93,11 +99,15 @@ class Admission(Component):
         """Publish this host's key, and apply a changed access list to all connections."""
         self._publish_key()
         self._refresh()
+        self._alarms.facts_changed()
         for link in tuple(self._waiting):
             self._review_waiting(link)
 
     def received(self, event: Received) -> None:
         """Review a connection that waits, because an invitation is redeemed only after the peer's Hello."""
+        is_revoked = isinstance(event.message, NotAdmitted) and event.message.why == _for_peer(Rejection.REVOKED)
+        if is_revoked and (key := self._admitted.get(event.link)):
+            self._alarms.revoked_by(key)
         if event.link in self._waiting:
             self._review_waiting(event.link)
 
@@ -109,10 +119,8 @@ class Admission(Component):
         self._review_waiting(link, is_final=True)
 
     def alarms(self) -> tuple[str, ...]:
-        """Return the alarm of a host that cannot connect to any member."""
-        if self._list is None or not self._list.is_locked or self._context.config.has_password:
-            return ()
-        return ("the network is locked, but this host has no password; run 'weave set-password' with the password",)
+        """Return the alarms about keys and revocations."""
+        return tuple(self._alarms.describe(self.access_list()))
 
     def describe(self) -> MembershipStatus | None:
         """Return the status; None on a host without a key in a network that has never been locked."""
@@ -137,6 +145,8 @@ class Admission(Component):
         if session is not None and session.state is SessionState.ADMITTING:
             rejection = self._check(session)
             if rejection is None:
+                self._admitted = {other: key for other, key in self._admitted.items() if sessions.at(other)}
+                self._admitted[link] = session.credentials.host_key
                 sessions.greet(session)
             elif is_final or rejection is Rejection.REVOKED:
                 self._reject(session, rejection)
@@ -204,8 +214,7 @@ class Admission(Component):
         return Rejection.NOT_SAVED
 
     def _reject(self, session: Session, rejection: Rejection) -> None:
-        for_peer = rejection.format(peer="this host", host="the peer")
-        self._mesh.sessions.reject(session, _for_this_host(rejection), for_peer)
+        self._mesh.sessions.reject(session, _for_this_host(rejection), _for_peer(rejection))
 
     @property
     def _is_joining(self) -> bool:
@@ -232,8 +241,10 @@ class Admission(Component):
             self._saved = saved
             context.emit(SaveAccessList(saved))
         self._disconnect_excluded(access)
+        self._publish_key()
         if has_recovered(context):
             self._republish(access)
+            self._tag_invitations()
         if not self._is_cleaning:
             self._is_cleaning = True
             context.timer(CLEAN_UP, CLEAN_UP_MS)
@@ -266,7 +277,13 @@ class Admission(Component):
         before = context.facts.get(context.me, host_key_key(), HostKeyRecord)
         key = config.credentials.host_key or (before.key if before else "")
         signs_all = config.credentials.host_key and not config.accepts_none
-        record = HostKeyRecord(key, config.version if signs_all else "", config.credentials.invitation)
+        record = HostKeyRecord(
+            key=key,
+            version=config.version if signs_all else "",
+            invitation=config.credentials.invitation,
+            revocations=self._list.revocations if self._list is not None else before.revocations if before else "",
+            passwords=config.invitation_tags,
+        )
         if key and record != before:
             context.write(put(host_key_key(), record))
 
@@ -282,6 +299,13 @@ class Admission(Component):
             context.mark("lock.republished")
             for change in changes:
                 context.write(change)
+
+    def _tag_invitations(self) -> None:
+        """Assume that the invitations that version 0.8.0 issued here have the oldest password that is accepted."""
+        context, tags = self._context, self._context.config.invitation_tags
+        for key, invitation in context.facts.of(context.me, InvitationRecord) if tags else ():
+            if not invitation.password and context.room:
+                context.write(put(key, replace(invitation, password=tags[-1])))
 
     def _clean_up(self) -> None:
         """Delete this host's invitations that expired long ago, and its admissions that have lapsed."""
@@ -303,6 +327,10 @@ class Admission(Component):
             ):
                 context.write(gone(key, AdmissionRecord))
                 self._unsaved.pop(admission.key, None)
+
+
+def _for_peer(rejection: Rejection) -> str:
+    return rejection.format(peer="this host", host="the peer")
 
 
 def _for_this_host(rejection: Rejection) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.component import Component
 from core.context import Context
 from core.events import (
     CancelInvitation,
@@ -18,19 +19,21 @@ from core.events import (
     RevokeHost,
     UnlockNetwork,
 )
-from core.facts.keys import access_key, home_key, host_key_key, invitation_key
-from core.facts.removed_peers import removed_peers
-from core.facts.types import AdmissionRecord, HomeRecord, HostKeyRecord, InvitationRecord, PeerRecord, put
+from core.facts.keys import access_key, host_key_key, invitation_key
+from core.facts.removed_peers import departed_peers
+from core.facts.types import AdmissionRecord, HostKeyRecord, InvitationRecord, PeerRecord, put
 from core.ipam.peer_names import PeerLabels
+from core.membership.lock import confirmations
 from core.membership.lock.access_list import AccessList, copies_of
 from core.membership.lock.admission import Admission
-from core.membership.lock.saved_state import CANCELLED, LOCKED, REVOKED, UNLOCKED
+from core.membership.lock.alarms import new_key_advice
+from core.membership.lock.later_changes import LaterChanges
+from core.membership.lock.returning_hosts import advice_for_removed, advice_for_unknown
+from core.membership.lock.saved_state import CANCELLED, LOCKED, REVOKED, SHORT_ID_SIZE, UNLOCKED
 from core.persistence.previous_incarnations import has_recovered
 from core.types import PeerName, RequestId
 from crdt.fact import Change
 
-SHORT_ID_SIZE = 12
-"""The hex digits of an invitation's ID that are displayed."""
 INVITATIONS_MAX = 1024
 """Per host, including those that expired in the last week."""
 NOT_LOCKED = "the network is not locked, so the password alone admits any host; run 'weave lock' first"
@@ -41,13 +44,16 @@ class _Refused(Exception):
     """A command cannot be executed. The message is the response."""
 
 
-class LockCommands:
+class LockCommands(Component):
     """The commands that read and change the access list."""
+
+    timers = (confirmations.TIMER,)
 
     def __init__(self, context: Context, admission: Admission) -> None:
         self._context = context
         self._admission = admission
         self._labels = PeerLabels(context)
+        self._confirmations = confirmations.Confirmations(context, admission.access_list)
 
     def perform(self, request: RequestId, command: LockCommand) -> None:
         """Execute a command, and respond once its changes are on disk."""
@@ -55,7 +61,8 @@ class LockCommands:
         try:
             if not has_recovered(context):
                 raise _Refused("this host is still catching up with its peers; try again in a few seconds")
-            changes, lines = self._execute(command, self._admission.access_list())
+            access = self._admission.access_list()
+            changes, lines = self._execute(command, access)
             if changes and (excess := context.excess(changes)):
                 raise _Refused(excess)
         except _Refused as refusal:
@@ -63,7 +70,21 @@ class LockCommands:
             return
         for change in changes:
             context.write(change)
-        context.answer(request, "".join(f"{line}\n" for line in lines))
+        if isinstance(command, RevokeHost) and not command.acknowledges:
+            options = "--force " * command.force + "--keep-invitation " * command.keeps_invitation
+            self._confirmations.answer(
+                request, lines, f"weave revoke {options}{self._resolve(command.host, access)[0]}"
+            )
+        else:
+            context.answer(request, "".join(f"{line}\n" for line in lines))
+
+    def timer(self, _name: str) -> None:
+        self._confirmations.check()
+
+    def removal_advice(self, peer: PeerName | None) -> str:
+        """Return a line for `weave rmpeer` about a removed host, or about an unknown name; it may be empty."""
+        context, access = self._context, self._admission.access_list()
+        return advice_for_unknown(context, access) if peer is None else advice_for_removed(context, access, peer)
 
     def _execute(self, command: LockCommand, access: AccessList) -> tuple[list[Change], list[str]]:
         """Return the changes that a command makes, and the lines of its response. Raises: _Refused."""
@@ -79,6 +100,8 @@ class LockCommands:
                 return [], list(self._list_invitations(access))
             case CancelInvitation():
                 return self._cancel(command.id, access)
+            case RevokeHost(acknowledges=True):
+                return self._acknowledge(command.host, access)
             case RevokeHost():
                 return self._revoke(command, access)
 
@@ -98,18 +121,16 @@ class LockCommands:
                 nickname = self._labels.nickname(peer)
                 admissions.setdefault(key, AdmissionRecord(key, peer, nickname, "", "", "", context.at.wall_ms))
         members = [record for key, record in admissions.items() if not access.has(REVOKED, key)]
-        peers = {key: peer for peer, key in access.host_keys.items()}
-        hosts = sorted(self._describe_member(peers.get(record.key), record) for record in members)
+        hosts = sorted(line for record in members for line in self._describe_member(record, access))
         head = f"The network is {'already ' if access.is_locked else ''}locked. Its members are:"
         return self._new_lock(members), [head, *hosts, "To add a host, run 'weave invite'."]
 
     def _keys_to_admit(self) -> dict[PeerName, str]:
         """Return the keys of all hosts that have not left or been removed. Raises: _Refused if one cannot sign."""
-        context, facts, removed = self._context, self._context.facts, removed_peers(self._context)
+        facts, departed = self._context.facts, departed_peers(self._context)
         keys, unable = {}, []
         for peer, _, record in facts.all(PeerRecord):
-            has_departed = peer in removed or facts.get(peer, home_key(), HomeRecord) is None
-            if has_departed and not context.network.reachable(peer):
+            if peer in departed:
                 continue
             key = facts.get(peer, host_key_key(), HostKeyRecord)
             if key is not None and key.version == record.version:
@@ -128,10 +149,15 @@ class LockCommands:
         tag = f"{self._context.entropy.getrandbits(64):016x}"
         return copies_of(self._context, (access_key(LOCKED, tag),), members)
 
-    def _describe_member(self, peer: PeerName | None, admission: AdmissionRecord) -> str:
-        nickname = admission.nickname if peer is None else self._labels.nickname(peer)
-        state = "" if peer is not None and self._context.network.reachable(peer) else ", unreachable"
-        return f"  {nickname} ({peer or admission.peer}{state})"
+    def _describe_member(self, admission: AdmissionRecord, access: AccessList) -> Iterator[str]:
+        """Yield a line for each host with an admitted key."""
+        if not access.holders(admission.key):
+            yield f"  {admission.nickname} ({admission.peer}, unreachable)"
+        for peer in access.holders(admission.key):
+            state = "" if self._context.network.reachable(peer) else ", unreachable"
+            if sharers := access.sharers(peer):
+                state += f", same key as {self._labels.listed(sharers)}"
+            yield f"  {self._labels.nickname(peer)} ({peer}{state})"
 
     # Invitations.
 
@@ -142,7 +168,8 @@ class LockCommands:
         if len(context.facts.of(context.me, InvitationRecord)) >= INVITATIONS_MAX:
             text = f"this host has {INVITATIONS_MAX} invitations, including those that expired in the last week"
             raise _Refused(f"{text}; run 'weave invite' on another host, and use --reusable for many hosts")
-        record = InvitationRecord(command.id, own_key, command.is_reusable, context.at.wall_ms + command.lifetime_ms)
+        expires_ms, password = context.at.wall_ms + command.lifetime_ms, next(iter(context.config.invitation_tags), "")
+        record = InvitationRecord(command.id, own_key, command.is_reusable, expires_ms, password)
         return [put(invitation_key(command.id), record)], [own_key]
 
     def _list_invitations(self, access: AccessList) -> Iterator[str]:
@@ -151,6 +178,7 @@ class LockCommands:
             hosts = sorted(record.nickname for record in access.uses(invitation).values())
             left_ms = invitation.expires_ms - self._context.at.wall_ms
             state = f"expires in {_duration(left_ms)}" if left_ms > 0 else "expired"
+            state = "old password" if left_ms > 0 and access.has_old_password(issuer, invitation) else state
             state = "used" if hosts and not invitation.is_reusable else state
             state = "cancelled" if access.is_cancelled(issuer, invitation) else state
             kind = "reusable" if invitation.is_reusable else "single-use"
@@ -174,10 +202,10 @@ class LockCommands:
     def _revoke(self, command: RevokeHost, access: AccessList) -> tuple[list[Change], list[str]]:
         self._check_member(access)
         peer, key = self._resolve(command.host, access)
-        if key == self._context.config.credentials.host_key:
-            raise _Refused("a host cannot revoke its own key; run 'weave revoke' on another host")
-        names = [other for other, its_key in access.host_keys.items() if its_key == key] or [peer]
-        entries, lines = [access_key(REVOKED, key)], [f"Revoked the key {key} of {self._labels.listed(names)}."]
+        self._check_revocable(peer, key, access, force=command.force)
+        names, later = access.holders(key) or [peer], LaterChanges(self._context, access)
+        entries = [access_key(REVOKED, key), *(entry for name in names for entry in later.revocation_entries(name))]
+        lines = [f"Revoked the key {key} of {self._labels.listed(names)}."]
         # A host that joined while the network was unlocked has an invitation that it has never used.
         saved = {
             record.invitation: None for _, _, record in self._context.facts.all(HostKeyRecord) if record.key == key
@@ -201,6 +229,32 @@ class LockCommands:
         # With a new lock, no 'weave unlock' on the revoked host can open the network.
         return [*copies_of(self._context, entries, ()), *self._new_lock(members)], lines
 
+    def _check_revocable(self, peer: PeerName, key: str, access: AccessList, *, force: bool) -> None:
+        """Raises: _Refused if the revocation would also exclude this host, or without `force` any other."""
+        name, advice = self._labels.of(peer), new_key_advice(is_locked=True)
+        if peer == self._context.me:
+            raise _Refused("a host cannot revoke its own key; run 'weave revoke' on another host")
+        if key == self._context.config.credentials.host_key:
+            raise _Refused(f"{name} has the same key as this host, and a host cannot revoke its own key; {advice}")
+        if not force and not access.has(REVOKED, key) and (sharers := access.sharers(peer)):
+            others = self._labels.listed(sharers)
+            raise _Refused(
+                f"{name} has the same host key as {others}, because a host was cloned or renamed, so this would "
+                f"permanently revoke {others} too; nothing was changed. To revoke all of them, add --force. To "
+                f"separate them first, {advice}"
+            )
+
+    def _acknowledge(self, name: str, access: AccessList) -> tuple[list[Change], list[str]]:
+        later = LaterChanges(self._context, access)
+        changes = {
+            peer: texts for peer, texts in later.by_peer().items() if name in (peer, self._labels.nickname(peer))
+        }
+        if not changes:
+            raise _Refused(f"no revoked host named {name} has changes to acknowledge; see 'weave status'")
+        entries = [entry for peer in changes for entry in later.acknowledgement_entries(peer)]
+        lines = [f"  {text}" for texts in changes.values() for text in texts]
+        return copies_of(self._context, entries, ()), [f"Acknowledged these changes of {name}, and undid none:", *lines]
+
     def _resolve(self, name: str, access: AccessList) -> tuple[PeerName, str]:
         """Return the peer with a name or nickname, and its key. Raises: _Refused."""
         # An admitted host may not have published anything yet.
@@ -210,7 +264,9 @@ class LockCommands:
         matches = {peer: key for peer, (nickname, key) in known.items() if name in (peer, nickname)}
         matches = {peer: key for peer, key in matches.items() if not access.has(REVOKED, key)} or matches
         if not matches:
-            raise _Refused(f"no host with a host key is named {name}; see 'weave ls'")
+            advice = advice_for_unknown(self._context, access)
+            raise _Refused(f"no host with a host key is named {name}; see 'weave ls'. {advice}")
+        # A removed host counts here, because a revocation of its successor by mistake could not be undone.
         if len(dict.fromkeys(matches.values())) > 1:
             raise _Refused(f"several hosts are named {name}; pass one of their peer names: {', '.join(matches)}")
         return next(iter(matches.items()))

@@ -9,6 +9,10 @@ from core.facts.keys import read_access_key
 
 LOCKED, UNLOCKED, REVOKED, CANCELLED = "locked", "unlocked", "revoked", "cancelled"
 """The kinds of entries in the access list. The first two name a tag, the third a host key, the last an invitation."""
+REVOKED_AT, ACKNOWLEDGED = "revoked-at", "acknowledged"
+"""The kinds of entries that name a position in the stream of a revoked host; see `later_changes`."""
+SHORT_ID_SIZE = 12
+"""The hex digits of an invitation's ID that are displayed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,29 @@ def test_revoke_keeps_the_invitation_only_on_request(fake_host: FakeHost, args: 
 
 
 @pytest.mark.parametrize(
-    "args", [["lock", "h7"], ["unlock", "h7"], ["revoke"], ["revoke", ""], ["revoke", "h7", "h8"], ["revoke", "--keep"]]
+    ("option", "route", "form"),
+    [
+        ("--force", "/revocations", "&keep-invitation=false&force=true"),
+        ("--acknowledge", "/revocations/acknowledgements", ""),
+    ],
+)
+def test_revoke_is_forced_or_acknowledged(fake_host: FakeHost, option: str, route: str, form: str) -> None:
+    fake_host.agent.responses[f"POST {route}"] = "done\n"
+    VERBS["revoke"]([option, "h7"])
+    assert fake_host.agent.changes == [f"POST {route} host=h7{form}"]
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        ["revoke", "--acknowledge", "--force", "h7"],
+        ["lock", "h7"],
+        ["unlock", "h7"],
+        ["revoke"],
+        ["revoke", ""],
+        ["revoke", "h7", "h8"],
+        ["revoke", "--keep"],
+    ],
 )
 def test_invalid_arguments_change_nothing(fake_host: FakeHost, args: list[str]) -> None:
     with pytest.raises(UsageError):

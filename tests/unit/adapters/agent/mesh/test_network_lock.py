@@ -15,6 +15,7 @@ from adapters.agent.requests import Requests
 from adapters.shared import host_keys, saved_config
 from adapters.shared.join_token import Invitation, encode
 from adapters.shared.options.settings import parse
+from adapters.shared.password import KEY_SIZE
 from core.config import Config
 from core.effects import SaveAccessList
 from core.membership.lock.saved_state import SavedAccessList
@@ -102,3 +103,13 @@ def test_the_unit_gets_its_invitation_from_the_defaults_file(
 def test_all_routes_require_root_and_are_coroutine_functions(tmp_path: Path) -> None:
     routes = list(NetworkLock(tmp_path, Requests(lambda _: None), lambda: True).routes())
     assert {(route.audience, iscoroutinefunction(route.handler)) for route in routes} == {(Audience.ROOT, True)}
+
+
+def test_invitation_tags_identify_a_password_only_together_with_the_host_key(tmp_path: Path) -> None:
+    def tags(host: str, key: bytes) -> tuple[str, ...]:
+        (tmp_path / host).mkdir(exist_ok=True)
+        return load(replace(start_in(tmp_path / host), key=key)).invitation_tags
+
+    old, new = b"o" * KEY_SIZE, b"n" * KEY_SIZE
+    assert tags("a", new + old) == (*tags("a", new), *tags("a", old))
+    assert len({*tags("a", new), *tags("a", old), *tags("b", old)}) == 3

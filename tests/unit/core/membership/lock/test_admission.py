@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from core.effects import Effect, Hangup, Send
-from core.events import CreateInvitation, LinkUp, LockNetwork
+from core.events import CreateInvitation, LinkDown, LinkUp, LockNetwork
+from core.health.problems import Problem
 from core.membership.lock.admission import WAIT
 from core.protocol.credentials import Credentials
 from core.protocol.messages import Hello, NameTaken, NotAdmitted
@@ -53,3 +54,12 @@ def test_peer_without_a_host_key_gets_the_reason_in_a_message_that_older_version
     assert not of(effects, Send)
     (rejection,) = sent(host.fire_timer(f"{WAIT}1"), NameTaken)
     assert "has no host key" in rejection.why
+
+
+def test_failed_handshake_is_reported_with_its_own_reason() -> None:
+    host = KeyedHost()
+    host.command(LockNetwork())
+    host.happens(LinkUp(LinkId(1), False, HostPort("10.0.0.9", 6783), None))
+    host.happens(LinkDown(LinkId(1), "its password is another one", Problem.WRONG_PASSWORD))
+    (closed,) = host.replica.mesh.sessions.failed_inbound
+    assert (closed.reason, closed.code) == ("its password is another one", Problem.WRONG_PASSWORD)

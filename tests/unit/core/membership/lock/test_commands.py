@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from core.events import CancelInvitation, CreateInvitation, ListInvitations, LockNetwork
+from core.events import CancelInvitation, CreateInvitation, LinkUp, ListInvitations, LockNetwork, RevokeHost
+from core.protocol.credentials import Credentials
+from core.types import HostPort, LinkId
 from tests.unit.core.membership.lock.keyed_host import KeyedHost
+from tests.unit.core.playbook import HIGH, hello
 
 
 @pytest.mark.parametrize("settings", [{"has_password": False}, {"has_two_passwords": True, "accepts_none": True}])
@@ -36,3 +39,14 @@ def test_list_shows_the_remaining_lifetime_of_an_invitation(left_ms: int, state:
     host.command(CreateInvitation("ab1", True, left_ms + 5_000))
     host.wall_ms += 5_000
     assert host.command(ListInvitations()).splitlines()[1].endswith(f"reusable  {state}")
+
+
+def test_revocation_writes_a_new_lock_that_no_concurrent_unlock_lifts() -> None:
+    host = KeyedHost()
+    host.command(LockNetwork())
+    host.command(CreateInvitation("ab1", False, 60_000))
+    remote, credentials = HostPort("10.0.0.9", 6783), Credentials("new-key", "ab1")
+    host.happens(LinkUp(LinkId(1), False, remote, None, "session", True, credentials=credentials))
+    host.hears(1, hello(HIGH))
+    assert host.command(RevokeHost(HIGH)).startswith("Revoked the key new-key")
+    assert len(host.replica.admission.access_list().locks) == 2
