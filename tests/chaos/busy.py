@@ -52,15 +52,16 @@ def _probes(cluster: Cluster, victim: str) -> Iterator[Probe]:
     is_fastdp = all("established fastdp" in host.weave("status", "connections") for host in cluster.hosts.values())
     transport = Outage.FASTDP if is_fastdp else Outage.SLEEVE
     for client in busy:
-        names, external = (
-            (Outage.NAMES, Outage.EXTERNAL_NAMES) if client.host == victim else (Outage.RECORDS, Outage.NONE)
-        )
-        yield f"{client.name} looks up {EXTERNAL_NAME}", external, partial(_look_up, client, EXTERNAL_NAME, EXTERNAL)
+        names, others = (Outage.NAMES, Outage.OTHER_NAMES) if client.host == victim else (Outage.RECORDS, Outage.NONE)
+        yield f"{client.name} looks up {EXTERNAL_NAME}", others, partial(_look_up, client, EXTERNAL_NAME, EXTERNAL)
         for target in busy:
-            if target.host != client.host and target.attachment == client.attachment:
-                (address,) = target.namespace.overlay_addresses()
+            if target.attachment != client.attachment:
+                continue
+            (address,) = target.namespace.overlay_addresses()
+            outage = others if target is client else names
+            yield f"{client.name} looks up {target.name}", outage, partial(_look_up, client, target.name, address)
+            if target is not client:
                 yield f"{client.name} pings {target.name}", transport, partial(client.namespace.ping, address)
-                yield f"{client.name} looks up {target.name}", names, partial(_look_up, client, target.name, address)
 
 
 def _look_up(client: Container, name: str, address: str) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import Flag, auto
 from functools import partial
 
-from tests.chaos.hosts import PROCESSES, Host
+from tests.chaos.hosts import Host
 
 
 class Outage(Flag):
@@ -23,12 +23,12 @@ class Outage(Flag):
     SLEEVE = auto()
     """Traffic between the hosts in userspace."""
     NAMES = auto()
-    """Lookups of container names on that host."""
-    EXTERNAL_NAMES = auto()
-    """Lookups of external names on that host."""
+    """Lookups on that host of the other host's containers."""
+    OTHER_NAMES = auto()
+    """Lookups on that host that Docker may answer: of external names, and of its own containers."""
     RECORDS = auto()
     """Lookups of that host's containers on the other host."""
-    DNS = NAMES | EXTERNAL_NAMES
+    DNS = NAMES | OTHER_NAMES
     LINK = FASTDP | SLEEVE | NAMES | RECORDS
     ALL = LINK | DNS
 
@@ -40,6 +40,8 @@ class Fault:
     inject: Callable[[Host, int], None]
     """Takes the duration in seconds, which some faults ignore. Returns when the operator has repaired the fault."""
     outage: Outage = Outage.NONE
+    weight: int = 3
+    """How often it is chosen, relative to the others."""
 
 
 def _kill(process: str, host: Host, duration_s: int) -> None:
@@ -55,12 +57,12 @@ def _stall(process: str, host: Host, duration_s: int) -> None:
     _signal(host, "STOP", pids)
     time.sleep(duration_s)
     # The agent may have replaced a helper process that did not respond.
-    _signal(host, "CONT", [pid for pid in host.pids(process) if pid in pids])
+    host.machine.try_run("sh", "-c", f"kill -CONT {' '.join(pids)}")
 
 
 def _signal(host: Host, name: str, pids: list[str]) -> None:
-    if pids:
-        host.machine("sh", "-c", f"kill -{name} {' '.join(pids)}")
+    assert pids, f"{host.name} does not run the process that should get SIG{name}"
+    host.machine("sh", "-c", f"kill -{name} {' '.join(pids)}")
 
 
 def _stop(host: Host, duration_s: int) -> None:
@@ -107,18 +109,24 @@ def _cut_power(host: Host, duration_s: int) -> None:
     host.machine.start_docker()
 
 
-_PROCESS_OUTAGES = {"dns": Outage.DNS, "sleeve": Outage.SLEEVE}
+_HELPER_OUTAGES = {
+    **dict.fromkeys(("plugin", "proxy", "discovery"), Outage.NONE),
+    "dns": Outage.DNS,
+    "sleeve": Outage.SLEEVE,
+}
 FAULTS = {
-    "none": Fault(lambda host, duration_s: None),
-    **{f"kill-{name}": Fault(partial(_kill, name), _PROCESS_OUTAGES.get(name, Outage.NONE)) for name in PROCESSES},
-    **{f"stall-{name}": Fault(partial(_stall, name), _PROCESS_OUTAGES.get(name, Outage.NONE)) for name in PROCESSES},
+    "none": Fault(lambda host, duration_s: None, weight=1),
+    "kill-agent": Fault(partial(_kill, "agent")),
+    "stall-agent": Fault(partial(_stall, "agent")),
+    **{f"kill-{name}": Fault(partial(_kill, name), outage, weight=2) for name, outage in _HELPER_OUTAGES.items()},
+    **{f"stall-{name}": Fault(partial(_stall, name), outage, weight=1) for name, outage in _HELPER_OUTAGES.items()},
     "stop": Fault(_stop, Outage.SLEEVE | Outage.DNS | Outage.RECORDS),
     "set": Fault(_set),
     "upgrade": Fault(_upgrade),
-    # Docker forwards the external queries of containers on its networks.
-    "restart-docker": Fault(_restart_docker, Outage.EXTERNAL_NAMES),
-    # Those queries need Docker's masquerading.
-    "flush-firewall": Fault(_flush_firewall, Outage.EXTERNAL_NAMES),
+    # On its networks, Docker's own DNS server answers these queries.
+    "restart-docker": Fault(_restart_docker, Outage.OTHER_NAMES),
+    # External queries need Docker's masquerading.
+    "flush-firewall": Fault(_flush_firewall, Outage.OTHER_NAMES),
     "partition": Fault(_partition, Outage.LINK),
     "cut-power": Fault(_cut_power, Outage.ALL),
 }

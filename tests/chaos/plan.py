@@ -88,8 +88,10 @@ def choose(seed: int, rounds: int, features: Sequence[str] = (), faults: Sequenc
     previous_host = rng.choice(HOSTS) if "previous-release" in features else None
     planned = [Round("none", HOSTS[0], 0, 0, tuple(_steps(rng, attachments, 0)))]
     not_upgraded = previous_host
+    possible = [name for name, fault in FAULTS.items() for _ in range(fault.weight)]
+    possible = [name for name in possible if "shared-labels" in features or not name.endswith("-discovery")]
     for index in range(rounds):
-        fault, victim, duration_s = rng.choice(list(FAULTS)), rng.choice(HOSTS), rng.choice(DURATIONS_S)
+        fault, victim, duration_s = rng.choice(possible), rng.choice(HOSTS), rng.choice(DURATIONS_S)
         fault = faults[index % len(faults)] if faults else fault
         if victim == not_upgraded and not faults and rng.random() < 0.5:
             fault = "upgrade"

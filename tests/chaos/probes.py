@@ -19,6 +19,8 @@ from typing import Any
 
 from dnslib import QTYPE, RCODE, DNSRecord
 
+from tests.support.timeouts import TIMEOUT_S
+
 CLONE_NEWNET = 0x40000000
 RESPONSE_TIMEOUT_S = 5.0
 """A packet or query is lost after this time, which is also the default of the C library's resolver."""
@@ -84,7 +86,7 @@ def get_json(path: Path, route: str) -> Any:
     """Return the response of an HTTP server on a Unix socket, which is any JSON. Raises: OSError."""
     with closing(http.client.HTTPConnection("localhost")) as connection:
         connection.sock = socket.socket(socket.AF_UNIX)
-        connection.sock.settimeout(RESPONSE_TIMEOUT_S)
+        connection.sock.settimeout(TIMEOUT_S)
         connection.sock.connect(str(path))
         connection.request("GET", route)
         response = connection.getresponse()

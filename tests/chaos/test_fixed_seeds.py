@@ -17,7 +17,7 @@ from tests.support.docker_daemon import pytestmark as pytestmark
         (1, "installed", "policy,service,expose,shared-labels,live-restore", "restart-docker,kill-agent,kill-dns,set"),
         (2, "newest", "policy,lock,nat,shared-labels,previous-release", "upgrade,partition,cut-power"),
     ],
-    ids=("installed", "newest"),
+    ids=("seed1-installed", "seed2-newest"),
 )
 def test_network_agrees_with_docker_after_each_fault(
     seed: int, docker: str, features: str, faults: str, tmp_path: Path
