@@ -13,11 +13,13 @@ import json
 import os
 import ssl
 import stat
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from adapters.shared.proc_stat import read_stat
 from core.formats.parse_errors import parse_error_text
 
 DAEMON = "dockerd"
@@ -27,6 +29,8 @@ SWITCHES = ("tls", "tlsverify")
 TRUE = ("1", "t", "T", "true", "TRUE", "True")
 """What Go's `strconv.ParseBool` reads as true."""
 CONFIG_FILE = "/etc/docker/daemon.json"
+START_SLACK_S = 1.0
+"""Covers the rounding of a process's start time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,7 +174,7 @@ def _read_config(process: Path, flags: Mapping[str, object]) -> dict[str, object
     name = str(flags.get("config-file", CONFIG_FILE))
     file = process / ("root" if name.startswith("/") else "cwd") / name.lstrip("/")
     try:
-        return _parse_config(_content(file)) if name else {}
+        return _parse_config(_content(file, int(process.name))) if name else {}
     except OSError as error:
         if isinstance(error, FileNotFoundError) and "config-file" not in flags and not file.is_symlink():
             return {}
@@ -179,12 +183,19 @@ def _read_config(process: Path, flags: Mapping[str, object]) -> dict[str, object
         raise ValueError(f"{name}: {parse_error_text(error)}") from error
 
 
-def _content(file: Path) -> bytes:
-    """Return the content of a file. Raises: OSError; ValueError for a pipe, which the daemon has emptied."""
-    if not stat.S_ISREG(file.stat().st_mode) and not file.is_char_device():
+def _content(file: Path, pid: int) -> bytes:
+    """Return the content of a daemon's file. Raises: OSError; ValueError if what the daemon has read is lost."""
+    status = file.stat()
+    if stat.S_ISCHR(status.st_mode):
+        # A device, such as /dev/null, holds no settings.
+        return b""
+    if not stat.S_ISREG(status.st_mode):
         raise ValueError("not a regular file")
-    # A device, such as /dev/null, holds no settings.
-    return file.read_bytes() if file.is_file() else b""
+    content = file.read_bytes()
+    age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - read_stat(pid).start_ticks / os.sysconf("SC_CLK_TCK")
+    if not content.strip() and status.st_mtime > time.time() - age_s + START_SLACK_S:
+        raise ValueError("it was emptied after Docker had started")
+    return content
 
 
 def _parse_config(content: bytes) -> dict[str, object]:

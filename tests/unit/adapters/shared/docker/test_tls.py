@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -93,4 +94,11 @@ def test_default_file_that_cannot_be_read_is_not_mistaken_for_a_missing_one(
 ) -> None:
     create(config)
     with pytest.raises((ValueError, FileNotFoundError), match=f"^{config}: "):
+        detected(config.parent)
+
+
+def test_file_that_was_emptied_after_the_start_is_not_mistaken_for_a_daemon_without_tls(config: Path) -> None:
+    config.touch()
+    os.utime(config, (time.time() + 3_600,) * 2)
+    with pytest.raises(ValueError, match="emptied"):
         detected(config.parent)
