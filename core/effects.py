@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from core.containers.description import ListedContainer
+from core.containers.description import ListedContainer, RelaySettings
 from core.dns.answer_types import NameAnswers
 from core.kernel.objects import Op
 from core.kernel.scope import Part
@@ -144,6 +144,15 @@ class ListContainers:
 
 
 @dataclass(frozen=True, slots=True)
+class SetRelay:
+    """Create, change or remove the DNS relay of an endpoint on a network of the Docker plugin."""
+
+    holder: str
+    settings: RelaySettings | None
+    """None to remove it, if it exists."""
+
+
+@dataclass(frozen=True, slots=True)
 class CheckEndpoints:
     """Replace the set of health checks. Report `EndpointsChecked` once, and after every change."""
 
@@ -199,6 +208,7 @@ Effect = (
     | Announce
     | ServeNames
     | ListContainers
+    | SetRelay
     | CheckEndpoints
     | Answer
     | EmitLog

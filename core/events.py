@@ -212,6 +212,21 @@ class ContainerInspected:
 
 
 @dataclass(frozen=True, slots=True)
+class ContainerStarted:
+    """Docker is starting a container, or has started it. Its description follows."""
+
+    container: str
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerSignalled:
+    """Docker has sent a signal to a container."""
+
+    container: str
+    signal: int
+
+
+@dataclass(frozen=True, slots=True)
 class ContainerMissing:
     """Docker no longer has a container."""
 
@@ -545,6 +560,8 @@ class NameLookup:
     """Absolute, or relative to the weave domain."""
     only_ready: bool = field(default=False, repr=False)
     """Return no address unless a container with that name is ready."""
+    project: str = field(default="", repr=False)
+    """Return only the containers of this Compose project; empty for all."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -741,6 +758,8 @@ Event = (
     | DetachRequested
     | ContainerGone
     | ContainerInspected
+    | ContainerStarted
+    | ContainerSignalled
     | ContainerMissing
     | ContainersListed
     | KernelDumped

@@ -35,6 +35,9 @@ from core.component import Component
 from core.config import Config, Recovered
 from core.containers.inventory import Inventory
 from core.containers.listing import Listing
+from core.containers.registration import Registration
+from core.containers.relay_settings import Relays
+from core.containers.tracker import Tracker
 from core.context import Context
 from core.dns.registry import Registry
 from core.dns.zone import Zone
@@ -51,7 +54,9 @@ from core.events import (
     ContainerGone,
     ContainerInspected,
     ContainerMissing,
+    ContainerSignalled,
     ContainersListed,
+    ContainerStarted,
     CreateInvitation,
     DetachRequested,
     DialFailed,
@@ -172,7 +177,7 @@ class Replica:
     | `core/membership/incarnations.py` | recovery after this host's journal was lost or rolled back |
     | `core/dns` | this host's DNS records, and the zone that its DNS server serves |
     | `core/ipam` | ownership of address ranges, and allocation of addresses to containers |
-    | `core/containers` | the state of Docker containers, and the list of the discovery socket |
+    | `core/containers` | the state, names, labels and DNS relays of Docker containers, and the discovery list |
     | `core/services` | service ports and their endpoints |
     | `core/attach` | container interfaces, their addresses, and subnet isolation |
     | `core/mesh/transports/underlay_and_mtu.py` | the container MTU, and this host's underlay addresses |
@@ -240,7 +245,10 @@ class Replica:
         self._listing = Listing(context, self.zone)
         self.names = Registry(context, self.zone, NameConflicts(context))
         self._workloads = Workloads(context)
-        self.inventory = Inventory(context)
+        self._containers = Tracker(context)
+        self.inventory = Inventory(context, self._containers)
+        self._registration = Registration(context, self._containers, self.names, self._workloads)
+        self._relays = Relays(context, self._containers)
         self._subnet_isolation = SubnetIsolation(context)
         self._address_conflicts = AddressConflicts(context)
         self._mac_owners = MacOwners(context)
@@ -297,9 +305,12 @@ class Replica:
             self.allocator,
             self._renumbering,
             self._changed_range,
+            self._containers,
             self.inventory,
+            self._registration,
             self.services,
             self.zone,
+            self._relays,
             self._listing,
             self._underlay,
             self.policy,
@@ -360,9 +371,11 @@ class Replica:
                 self._workloads.container_gone,
                 attachments.container_removed,
             ),
-            ContainerInspected: (self.inventory.inspected,),
-            ContainerMissing: (self.inventory.missing,),
-            ContainersListed: (self.inventory.listed,),
+            ContainerInspected: (self._containers.inspected,),
+            ContainerStarted: (self._containers.container_started,),
+            ContainerSignalled: (self._containers.signalled,),
+            ContainerMissing: (self._containers.missing,),
+            ContainersListed: (self._containers.listed,),
             KernelDumped: (
                 mesh.kernel_dumped,
                 self._ipsec_rekey.find_lost,
@@ -544,7 +557,7 @@ class Replica:
         self.services.leave()
         self.names.clear()
         self._workloads.clear()
-        self.inventory.clear()
+        self._containers.clear()
         self.attachments.detach_all(then)
 
     # Read-only accessors.

@@ -16,8 +16,7 @@ from adapters.command.container_names import with_names
 from adapters.shared.agent_client import AgentError, query
 from adapters.shared.agent_queries import Router, fetch_peers
 from adapters.shared.command_line import is_terminal
-from adapters.shared.container_ids import SHORT_ID_SIZE
-from core.defaults import EXPOSED_HOLDER
+from core.defaults import EXPOSED_HOLDER, SHORT_ID_SIZE
 from core.ordered_set import OrderedSet
 
 Hint = Callable[[str], str]
@@ -33,7 +32,8 @@ def hint_for(verb: str, args: list[str]) -> Hint:
 
 
 def _on_dns_lookup(args: list[str]) -> Hint:
-    return lambda printed: "" if printed else f"{' '.join(args)} has no address; see 'weave status dns'"
+    subject = args[0] if len(args) == 1 else "that name"
+    return lambda printed: "" if printed else f"{subject} has no address; see 'weave status dns'"
 
 
 def _on_ps(args: list[str]) -> Hint:

@@ -220,8 +220,8 @@ def _remind_of_shells() -> None:
 def _warn_of_attached(options: list[str]) -> None:
     """Warn about containers on the default network, which Docker cannot manage without our plugin."""
     from adapters.command.docker_queries import containers_on
-    from adapters.shared.container_ids import SHORT_ID_SIZE
     from adapters.shared.options.docker_plugin import PluginOptions
+    from core.defaults import SHORT_ID_SIZE
 
     try:
         plugin = settings_of(options).of(PluginOptions)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from adapters.shared.container_ids import DOCKER_ID, ENDPOINT, SHORT_ID_SIZE
+from adapters.shared.container_ids import DOCKER_ID
+from core.defaults import ENDPOINT, SHORT_ID_SIZE
 
 
 def with_containers(text: str, fetch_containers: Callable[[], Mapping[str, str]]) -> str:

@@ -90,7 +90,8 @@ def _attached(args: list[str]) -> tuple[list[str], dict[str, str]]:
     if any(arg.startswith("-") for arg in args):
         raise UsageError
     from adapters.command.ps_lines import ps_lines, with_containers
-    from adapters.shared.container_ids import DOCKER_ID, SHORT_ID_SIZE
+    from adapters.shared.container_ids import DOCKER_ID
+    from core.defaults import SHORT_ID_SIZE
 
     text = with_containers(request_or_fail("GET", "/ps"), docker_endpoints)
     pods = _pods_in(text, args)

@@ -1,7 +1,7 @@
 """The part of Docker's API that reverse proxies and Prometheus use to discover containers. It performs no I/O.
 
-All containers appear to run on one Docker host, on one network. Source: Docker Engine API 1.44; the Docker providers of
-Traefik 3.7, Prometheus 2.42 and caddy-docker-proxy.
+All containers appear to run on one Docker host. Source: Docker Engine API 1.44; the Docker providers of Traefik 3.7,
+Prometheus 2.42 and caddy-docker-proxy.
 """
 
 from __future__ import annotations
@@ -13,21 +13,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import parse_qs, unquote
 
-from adapters.shared.container_ids import SHORT_ID_SIZE
 from core.containers.description import READY, STARTING, ListedContainer
-from core.defaults import DOCKER_NETWORK
+from core.defaults import DOCKER_NETWORK, SHORT_ID_SIZE
 from core.version import VERSION
 
 API_VERSION = "1.44"
-NETWORK_ID = hashlib.sha256(DOCKER_NETWORK.encode()).hexdigest()
-"""The same on all hosts, unlike the IDs of the plugin's networks."""
-NETWORK = {"Name": DOCKER_NETWORK, "Id": NETWORK_ID, "Scope": "local", "Driver": "weavemesh", "Labels": {}}
+NO_CONTAINER = "0" * 64
+"""The ID in the event with which each stream begins."""
 FIXED: dict[str, object] = {
     "/version": {"Version": f"weavenet-{VERSION}", "ApiVersion": API_VERSION, "MinAPIVersion": "1.24", "Os": "linux"},
     "/info": {"Name": "weavenet", "OSType": "linux", "Swarm": {"LocalNodeState": "inactive"}},
-    "/networks": [NETWORK],
-    f"/networks/{DOCKER_NETWORK}": NETWORK,
-    f"/networks/{NETWORK_ID}": NETWORK,
 }
 EVENTS = "/events"
 VERSION_PREFIX = re.compile(r"\A/v[0-9.]+(?=/)")
@@ -84,6 +79,12 @@ class Catalogue:
             return Response(200, b"OK", "text/plain; charset=utf-8")
         if path in FIXED:
             return Response(200, json.dumps(FIXED[path]).encode())
+        if path == "/networks":
+            return Response(200, json.dumps(self._all_networks()).encode())
+        if path.startswith("/networks/"):
+            for network in self._all_networks():
+                if path.removeprefix("/networks/") in (network["Name"], network["Id"]):
+                    return Response(200, json.dumps(network).encode())
         if path == "/containers/json":
             return self._list(query)
         if match := INSPECT.fullmatch(path):
@@ -101,6 +102,13 @@ class Catalogue:
         summaries = (text for ident, text in self._summaries.items() if _matches(self._containers[ident], wanted))
         return Response(200, b"[%s]" % b",".join(summaries))
 
+    def _all_networks(self) -> list[Json]:
+        names = (name for container in self._containers.values() for name, _ in container.addresses)
+        return [
+            {"Name": name, "Id": _network_id(name), "Scope": "local", "Driver": "weavemesh", "Labels": {}}
+            for name in dict.fromkeys((DOCKER_NETWORK, *names))
+        ]
+
     def _find(self, name: str) -> ListedContainer | None:
         """Return a container by its listed ID or, like Docker, by its name, short ID or own ID."""
         if name in self._containers:
@@ -116,7 +124,7 @@ def route_of(path: str) -> str:
     return VERSION_PREFIX.sub("", unquote(path))
 
 
-def event(action: str, ident: str = NETWORK_ID) -> bytes:
+def event(action: str, ident: str = NO_CONTAINER) -> bytes:
     """Encode the event of a container. Clients take it only as a hint to list the containers again."""
     actor = {"ID": ident, "Attributes": {}}
     body = {"Type": "container", "Action": action, "Actor": actor, "status": action, "id": ident, "scope": "local"}
@@ -150,7 +158,7 @@ def _summary(container: ListedContainer) -> Json:
         "State": "running",
         "Status": f"Up ({_health(container)})",
         "Ports": [{"PrivatePort": int(port[1]), "Type": port[2]} for port in _ports(container)],
-        "HostConfig": {"NetworkMode": DOCKER_NETWORK},
+        "HostConfig": {"NetworkMode": _network_mode(container)},
         # Prometheus crashes without this.
         "NetworkSettings": {"Networks": _networks(container)},
     }
@@ -163,7 +171,7 @@ def _details(container: ListedContainer) -> Json:
         "Name": f"/{container.name}",
         "State": {"Status": "running", "Running": True, "Health": {"Status": _health(container)}},
         "Config": {"Labels": dict(container.labels)},
-        "HostConfig": {"NetworkMode": DOCKER_NETWORK},
+        "HostConfig": {"NetworkMode": _network_mode(container)},
         "NetworkSettings": {"Ports": ports, "Networks": _networks(container)},
     }
 
@@ -179,9 +187,20 @@ def _ports(container: ListedContainer) -> Iterator[re.Match[str]]:
 
 
 def _networks(container: ListedContainer) -> Json:
-    """Return the container's first address of each family."""
-    settings: Json = {"NetworkID": NETWORK_ID}
-    for address, _, prefix in (cidr.partition("/") for cidr in reversed(container.addresses)):
+    """Return the container's first address of each family on each network."""
+    networks: Json = {name: {"NetworkID": _network_id(name)} for name, _ in container.addresses}
+    for name, cidr in reversed(container.addresses):
+        address, _, prefix = cidr.partition("/")
         keys = ("GlobalIPv6Address", "GlobalIPv6PrefixLen") if ":" in address else ("IPAddress", "IPPrefixLen")
-        settings.update(zip(keys, (address, int(prefix)), strict=True))
-    return {DOCKER_NETWORK: settings}
+        networks[name].update(zip(keys, (address, int(prefix)), strict=True))
+    return networks
+
+
+def _network_mode(container: ListedContainer) -> str:
+    names = [name for name, _ in container.addresses]
+    return DOCKER_NETWORK if DOCKER_NETWORK in names else names[0]
+
+
+def _network_id(name: str) -> str:
+    """Return an ID that is the same on all hosts, unlike the IDs of the plugin's networks."""
+    return hashlib.sha256(name.encode()).hexdigest()

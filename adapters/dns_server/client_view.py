@@ -8,9 +8,12 @@ For every client:
 On the Docker plugin's networks, the first of these rules that applies to a name decides:
 
 1. A name on another Docker network of the client belongs to that network.
-2. A name of the client's Compose project resolves within that project, on all hosts.
+2. A name of the client's Compose project resolves within that project, on all hosts. That includes aliases outside the
+   weave domain. A service that the project only depends on resolves to no other project.
 3. The name of a local container resolves to that container alone.
-4. Any other name resolves to its containers on all hosts, except those in subnets that the client cannot reach.
+4. Any other name resolves to its containers on all hosts.
+
+A name without the weave domain omits the addresses in subnets that the client cannot reach.
 """
 
 from __future__ import annotations
@@ -100,23 +103,27 @@ def select_on_plugin_network(
     table: Table, name: bytes, querier: Querier, local: LocalContainers
 ) -> Sequence[Member] | Referral:
     """Do the same as `select`, for a container that also has Docker's embedded server."""
-    (members, reserved_by), is_of_group = _membership(table, name, querier.addresses)
+    membership, is_of_group = _membership(table, name, querier.addresses)
     if name in querier.private_names:
         # Docker searches all networks of the client, so it may prefer a local container of ours with the same name.
         is_ambiguous = any(member.rank == LOCAL for member in table.membership(name[:-1] + table.domain).members)
         return querier.private_names[name] if is_ambiguous else Referral.FORWARD
+
+    def reachable(members: Sequence[Member]) -> Sequence[Member]:
+        if name.endswith(table.domain):
+            return members
+        return [it for it in members if it.address in querier.subnets or it.address not in local.allocation_range]
+
     named = local.addresses(name, querier)
-    own = [member for member in members if querier.project and member.project == querier.project]
-    if is_of_group or own or (querier.project and querier.project in reserved_by):
-        members = members if is_of_group else own
-        return [member for member in members if member.address in named] or _by_readiness(members, querier.addresses)
+    aliases = () if name.endswith(table.domain) else table.members.by_name.get(name, Membership()).members
+    own = membership.members if is_of_group else _of_project(membership, querier.project, reachable(aliases))
+    if own is not None:
+        return [it for it in own if it.address in named] or _by_readiness(reachable(own), querier.addresses)
     if named:
         return Referral.FORWARD
-    if not members:
+    if not membership.members:
         return Referral.TABLE
-    if not name.endswith(table.domain):
-        members = [it for it in members if it.address in querier.subnets or it.address not in local.allocation_range]
-    return _by_readiness(members, querier.addresses) or Referral.FORWARD
+    return _by_readiness(reachable(membership.members), querier.addresses) or Referral.FORWARD
 
 
 def packed_address(text: str) -> bytes:
@@ -134,6 +141,18 @@ def _membership(table: Table, name: bytes, addresses: Sequence[bytes]) -> tuple[
         if (own.members and not is_complete) or (own.reserved_by and not own.members):
             return own, True
     return table.membership(labels + table.domain), False
+
+
+def _of_project(membership: Membership, project: str, aliases: Sequence[Member]) -> Sequence[Member] | None:
+    """Return the members to which a Compose project limits a name; None if it sets no limit."""
+    if not project:
+        return None
+    own = [member for member in (*membership.members, *aliases) if member.project == project]
+    if own or project in membership.reserved_by:
+        return own
+    if project in membership.needed_by and any(member.project for member in membership.members):
+        return [member for member in membership.members if not member.project]
+    return None
 
 
 def _by_readiness(members: Sequence[Member], addresses: Sequence[bytes]) -> Sequence[Member]:

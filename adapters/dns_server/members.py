@@ -33,6 +33,8 @@ class Membership(NamedTuple):
 
     members: Sequence[Member] = ()
     reserved_by: Sequence[str] = ()
+    needed_by: Sequence[str] = ()
+    """The projects that depend on a service with the name."""
 
 
 class Members:

@@ -75,7 +75,8 @@ class Resolver:
         if _is_rejected(reply):
             return reply
         selection = Referral.FORWARD if relay.is_removed else self._selection(relay, query, client)
-        if relay.querier is None and reply is not None and not relay.is_removed:
+        is_ours = reply is not None or _name_of(query) in self.table.members.by_name
+        if relay.querier is None and is_ours and not relay.is_removed:
             self._relays.record_activity(relay)
             return relay.held.hold(query, client, again)
         if not isinstance(selection, Referral):

@@ -223,8 +223,8 @@ class Worker:
             case "begin":
                 self._next_table = self._new_table()
             case "names":
-                for *row, members, reserved_by in values[0]:
-                    membership = Membership([Member(*member) for member in members], reserved_by)
+                for *row, members, reserved_by, needed_by in values[0]:
+                    membership = Membership([Member(*member) for member in members], reserved_by, needed_by)
                     (self._next_table or resolver.table).set(*row, membership=membership)
             case "end":
                 assert self._next_table is not None, "the agent has sent 'begin'"

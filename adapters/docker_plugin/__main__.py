@@ -1,6 +1,6 @@
 """Entry point of the Docker plugin: `python -m adapters.docker_plugin OPTIONS [SETUP]`.
 
-It wires up the drivers, their HTTP servers and the watchers. When the agent starts it, SETUP has the parameters of
+It wires up the drivers, their HTTP servers and the watcher. When the agent starts it, SETUP has the parameters of
 its control socket, standard input is the connection to the agent, and the process outlives agent restarts
 (`adapters/shared/children/control_socket.py`). Inside a Docker managed plugin (`managed_plugin.py`), it gets no SETUP
 and exits on a signal.
@@ -19,17 +19,15 @@ from typing import Any
 
 from adapters.docker_plugin.event_watcher import Watch
 from adapters.docker_plugin.ipam_driver import IpamDriver
+from adapters.docker_plugin.joins import Joins
 from adapters.docker_plugin.network_driver import NetworkDriver
-from adapters.docker_plugin.network_watcher import NetworkWatch
 from adapters.docker_plugin.networks import DefaultNetwork, Networks
-from adapters.docker_plugin.relay_watcher import RelayWatch
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.docker_plugin.server import PluginServer, methods_of
-from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts
+from adapters.shared.agent_client import Agent, AgentTimeouts
 from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of
 from adapters.shared.docker.client import Docker
-from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.plugin_listener import ListenError, open_listener
 from adapters.shared.http_client import RequestError
 from adapters.shared.jobs import JobFailures, keep_running
@@ -78,48 +76,35 @@ class Plugin:
                 listeners[driver.socket] = socket.socket(fileno=driver.fd) if driver.fd >= 0 else open_listener(path)
         agent = Agent(options.agent, MANAGED_AGENT_TIMEOUTS if parent is None else AGENT_TIMEOUTS)
         docker = Docker(options.docker or "unix:///", timeout_s=DOCKER_TIMEOUT_S, only_if_running=True)
-        networks = Networks(
-            Path(options.state) if options.state else None, _write_log, relay_on_default=options.relay_on_default
-        )
+        networks = Networks(Path(options.state) if options.state else None, _write_log)
         subnet = options.subnet if options.network else ""
         drivers = tuple(driver.name for driver in options.drivers)
         default = DefaultNetwork(docker, _write_log, drivers=drivers, subnet=subnet, ip_range=options.ip_range)
-        watch = Watch(docker, agent, networks, _write_log, default=default, domain=options.domain)
-        relays = RelayWatch(docker, agent, networks, watch.name_from_disk, _write_log)
-        # Without Docker's API, the names of the containers are unknown.
-        watchers: list[EventWatcher] = [watch, relays] if options.domain and options.docker else [watch]
-        service = None
-
-        def on_new_agent() -> None:
-            watch.on_new_agent()
-            if relays in watchers:
-                relays.on_new_agent()
-
-        def on_networks_read(alarm: str) -> None:
-            relays.on_networks_changed()
-            if service is not None:
-                service.set_alarm(alarm)
-
+        watch = Watch(docker, agent, networks, _write_log, default=default)
+        service = joins = None
         if parent is not None and setup is not None:
-            service = HelperService(parent, setup, lambda: listeners, on_new_agent)
+            service = HelperService(parent, setup, lambda: listeners, watch.on_new_agent)
             service.report_job_failures(_write_log)
-            watchers.append(NetworkWatch(docker, networks, default, _write_log, on_change=on_networks_read))
+            watch.on_alarm = service.set_alarm
+            # The agent of the managed plugin does not follow Docker's containers.
+            if options.docker:
+                joins = Joins(docker, agent, networks, _write_log, is_api_up=lambda: watch.is_connected)
+                joins.daemon_pid = lambda: servers[-1].client_pid
         else:
             asyncio.get_running_loop().set_exception_handler(JobFailures(_write_log).handle)
-        servers = self._servers(agent, docker, networks, watch, default, relays if relays in watchers else None)
-        relays.daemon_pid = lambda: servers[-1].client_pid
+        servers = self._servers(agent, docker, networks, watch, default, joins)
         for server, listener in zip(servers, listeners.values(), strict=True):
             await server.start(listener)
         tasks: list[Coroutine[Any, Any, object]] = [self._ending.wait()]
         if service is not None:
             tasks += [service.leaving.wait(), self._begin(service, watch)]
         if options.docker:
-            tasks += [watcher.run() for watcher in watchers]
+            tasks.append(watch.run())
             if options.find_peers:
                 tasks.append(keep_running("finding the swarm's nodes", lambda: self._find_peers(agent, docker)))
         try:
             await first_of(*tasks)
-            await asyncio.gather(*(watcher.close() for watcher in watchers))
+            await watch.close()
             if service is not None and service.ending.is_set() and options.docker:
                 await default.remove()
         finally:
@@ -144,7 +129,7 @@ class Plugin:
         networks: Networks,
         watch: Watch,
         default: DefaultNetwork,
-        relays: RelayWatch | None,
+        joins: Joins | None,
     ) -> list[PluginServer]:
         options = self._options
 
@@ -157,13 +142,6 @@ class Plugin:
             if details is None:
                 raise PluginError("cannot get them from Docker")
             return details.get("Options") or {}
-
-        async def name(network: str, endpoint: str) -> None:
-            # The container's first lookup must not fail because the DNS server is still starting.
-            with contextlib.suppress(AgentError):
-                await agent.wait_for_dns()
-            if options.docker:
-                await watch.name_before_start(network, endpoint)
 
         async def on_discovered(peer: str) -> None:
             if options.find_peers:
@@ -179,9 +157,8 @@ class Plugin:
                 multicast=options.multicast,
                 free_later=watch.free_later,
                 on_discovered=on_discovered,
-                name=name,
                 log=_write_log,
-                relays=relays,
+                joins=joins,
             )
             ipam = IpamDriver(agent, options.subnet, watch.free_later, networks, default.remedy)
             servers.append(

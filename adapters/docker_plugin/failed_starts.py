@@ -15,6 +15,7 @@ from typing import Any
 from adapters.docker_plugin.networks import Networks
 from adapters.shared.docker.client import Docker, DockerError, Missing
 from adapters.shared.docker.container import DockerContainer
+from adapters.shared.docker.networks import is_ours
 from core.log_level import LogLevel, WriteLog
 
 POLICIES = ("always", "unless-stopped", "on-failure")
@@ -40,7 +41,7 @@ async def start_failed(docker: Docker, networks: Networks, log: WriteLog) -> boo
     return all_started
 
 
-async def stored_description(docker: Docker, container: str) -> Mapping[str, Any]:
+async def _stored_description(docker: Docker, container: str) -> Mapping[str, Any]:
     """Return a container's on-disk configuration; empty if it is inaccessible. Raises: DockerError."""
     path = Path(await docker.directory()) / CONTAINER_FILE.format(container)
     try:
@@ -58,12 +59,13 @@ async def _if_failed(docker: Docker, container: str) -> DockerContainer | None:
     if not inspected.state.error or inspected.restart_policy not in POLICIES:
         return None
     # The API does not show this.
-    return None if (await stored_description(docker, container)).get("HasBeenManuallyStopped") else inspected
+    return None if (await _stored_description(docker, container)).get("HasBeenManuallyStopped") else inspected
 
 
 async def _is_on_ours(docker: Docker, networks: Networks, inspected: DockerContainer) -> bool:
     for name in inspected.networks:
         network = await docker.network(name) or {}
-        if network.get("Driver") == "weavemesh" or networks.multicast(str(network.get("Id"))) is not None:
+        # The managed plugin does not know its own name in Docker.
+        if is_ours(network) or networks.multicast(str(network.get("Id"))) is not None:
             return True
     return False

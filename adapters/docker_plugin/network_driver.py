@@ -11,21 +11,18 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Awaitable, Callable
 
-from adapters.docker_plugin.networks import GENERIC, Networks, wants_multicast, wants_relay
-from adapters.docker_plugin.relay_watcher import RelayWatch
+from adapters.docker_plugin.joins import Joins
+from adapters.docker_plugin.networks import GENERIC, MULTICAST_SUBNET, Networks, wants_multicast, wants_relay
 from adapters.docker_plugin.request_fields import Body, PluginError, identity, mapping, text
 from adapters.shared.agent_client import Agent, AgentError
-from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_plugin import LOCAL
-from core.defaults import DNS_SERVER_SUBNET, IFNAME
+from core.defaults import DNS_SERVER_SUBNET, ENDPOINT, IFNAME
 from core.kernel.ifnames_and_macs import inner_ifname
 from core.log_level import LogLevel, WriteLog
 
 CONNECTED = 1
 """libnetwork's route type for a route without a next hop."""
-MULTICAST_ROUTE = {"Destination": "224.0.0.0/4", "RouteType": CONNECTED, "NextHop": ""}
-DNS_SERVER_ROUTE = {**MULTICAST_ROUTE, "Destination": DNS_SERVER_SUBNET}
 DOCKER_SPACE = "LocalDefault"
 """The address space of Docker's own IPAM driver."""
 NODE = 1
@@ -48,14 +45,13 @@ class NetworkDriver:
         multicast: bool,
         free_later: Callable[[str], None],
         on_discovered: Callable[[str], Awaitable[None]],
-        name: Callable[[str, str], Awaitable[None]],
         log: WriteLog,
-        relays: RelayWatch | None = None,
+        joins: Joins | None = None,
     ) -> None:
         """`multicast` is the default for networks without that option. `on_discovered` gets a new host's address.
 
-        `free_later` gets the ID of an endpoint whose interface could not be removed. `name` gets the network and
-        endpoint IDs of a container that is about to start. `log` logs a message, given its level and text.
+        `free_later` gets the ID of an endpoint whose interface could not be removed. `joins` is None if the
+        agent does not follow Docker's containers.
         """
         self._scope = scope
         self._agent = agent
@@ -64,11 +60,8 @@ class NetworkDriver:
         self._multicast = multicast
         self._free_later = free_later
         self._on_discovered = on_discovered
-        self._register_names = name
         self._log = log
-        self._relays = relays
-        self._addresses: dict[str, str] = {}
-        """The CIDR of each endpoint, from its creation until it joins a container."""
+        self._joins = joins
 
     async def capabilities(self, _body: Body) -> Body:
         """Return the scope of the driver's networks: this host, or the swarm."""
@@ -114,17 +107,15 @@ class NetworkDriver:
         is_wanted = await self._wants_multicast(network)
         addresses = (address,) if address else ()
         await self._agent.attach(ENDPOINT + endpoint, "", addresses, multicast=is_wanted, mac=mac or own_mac)
-        self._addresses[endpoint] = address
         # Docker fails if the response repeats a MAC address that Docker itself has chosen.
         return {"Interface": {"MacAddress": own_mac} if own_mac else {}}
 
     async def delete_endpoint(self, body: Body) -> Body:
         """Remove the interface of an endpoint. Raises: PluginError."""
         endpoint = identity(body, "EndpointID")
-        self._addresses.pop(endpoint, None)
-        if self._relays is not None:
+        if self._joins is not None:
             # This request follows `Leave`, and also a failed `Join`.
-            self._relays.leave(endpoint)
+            self._joins.leave(endpoint)
         try:
             await self._agent.gone(ENDPOINT + endpoint)
         except AgentError:
@@ -141,12 +132,16 @@ class NetworkDriver:
     async def join(self, body: Body) -> Body:
         """Return the interface that Docker must move into the container, and its routes. Raises: PluginError."""
         network, endpoint = identity(body, "NetworkID"), identity(body, "EndpointID")
-        routes = [MULTICAST_ROUTE] if await self._wants_multicast(network) else []
-        if self._networks.claim_dns_route(endpoint, text(body, "SandboxKey")):
-            routes.append(DNS_SERVER_ROUTE)
-        await self._register_names(network, endpoint)
-        if self._relays is not None:
-            await self._relays.join(network, endpoint, text(body, "SandboxKey"), self._addresses.pop(endpoint, ""))
+        sandbox = text(body, "SandboxKey")
+        subnets = (
+            (MULTICAST_SUBNET, DNS_SERVER_SUBNET) if await self._wants_multicast(network) else (DNS_SERVER_SUBNET,)
+        )
+        routes = [
+            {"Destination": subnet, "RouteType": CONNECTED, "NextHop": ""}
+            for subnet in self._networks.claim_routes(subnets, endpoint, sandbox)
+        ]
+        if self._joins is not None:
+            await self._joins.join(network, endpoint, sandbox)
         return {
             "InterfaceName": {"SrcName": inner_ifname(ENDPOINT + endpoint, IFNAME), "DstPrefix": IFNAME},
             "Gateway": "",
@@ -156,7 +151,7 @@ class NetworkDriver:
 
     async def leave(self, body: Body) -> Body:
         """Handle a container leaving. Docker has moved the interface out, and will request its removal."""
-        self._networks.forget_route(identity(body, "EndpointID"))
+        self._networks.forget_routes(identity(body, "EndpointID"))
         return {}
 
     async def discover_new(self, body: Body) -> Body:

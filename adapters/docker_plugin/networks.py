@@ -20,24 +20,23 @@ from typing import Any
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.client import Docker, DockerError
-from core.defaults import DOCKER_NETWORK
+from adapters.shared.docker.networks import DNS, FALSE, TRUE, network_of
+from core.defaults import DNS_SERVER_SUBNET, DOCKER_NETWORK
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
 MULTICAST = "works.weave.multicast"
 """The network option that adds a multicast route to containers."""
-DNS = "works.weave.dns"
-"""The network option that, if false, leaves DNS to Docker alone: containers get no relay."""
 GENERIC = "com.docker.network.generic"
 NETWORKS_MAX = 4_096
 """More networks than Docker can have."""
 TO_BE_FREED_MAX = 65_536
 """The maximum number of saved failed releases. The sweep also finds unlisted ones, after a delay."""
+MULTICAST_SUBNET = "224.0.0.0/4"
+ROUTES = {DNS_SERVER_SUBNET: "routed", MULTICAST_SUBNET: "multicast_routed"}
+"""The routes that the driver gives to containers, with their keys in the state file."""
 ROUTED_MAX = 1_024
-"""The maximum number of remembered DNS routes, which is the port limit of a bridge."""
-TRUE = ("", "1", "t", "T", "true", "TRUE", "True")
-FALSE = ("0", "f", "F", "false", "FALSE", "False")
-"""The values that Go's ParseBool accepts. An option without a value counts as true."""
+"""The maximum number of remembered routes to each destination, which is the port limit of a bridge."""
 NAME = DOCKER_NETWORK
 DOCKER_DIRECTORY = "/var/lib/docker"
 SHOWN_MAX = 5
@@ -49,9 +48,8 @@ KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
 class Networks:
     """The networks that Docker has created on this host, and the failed releases."""
 
-    def __init__(self, path: Path | None, log: WriteLog, *, relay_on_default: bool = True) -> None:
+    def __init__(self, path: Path | None, log: WriteLog) -> None:
         """Load the state file, if there is one. `log` logs a message, given its level and text."""
-        self._relay_on_default = relay_on_default
         self._without_relay: OrderedSet[str] = OrderedSet()
         self._names: dict[str, str] = {}
         """The names of Docker's networks, by ID. They are saved because the API is down while the daemon starts."""
@@ -60,8 +58,8 @@ class Networks:
         self._path = path
         self._multicast: dict[str, bool] = {}
         self._to_be_freed: dict[str, float] = {}
-        self._routed: dict[str, str] = {}
-        """The sandbox of each endpoint that has the route to the DNS server."""
+        self._routed: dict[str, dict[str, str]] = {subnet: {} for subnet in ROUTES}
+        """For each destination, the endpoints that have the route to it, with their sandboxes."""
         self.created_count = 0
         """The number of networks that Docker has created since this process started."""
         if path is None:
@@ -70,7 +68,7 @@ class Networks:
             state = json.loads(path.read_text())
             self._multicast = {str(network): bool(is_on) for network, is_on in state["multicast"].items()}
             self._to_be_freed = {str(resource): float(at_s) for resource, at_s in state["owed"].items()}
-            self._routed = dict(state.get("routed", {}))
+            self._routed = {subnet: dict(state.get(key, {})) for subnet, key in ROUTES.items()}
             self._without_relay = OrderedSet(state.get("without_relay", ()))
             self._names = dict(state.get("names", {}))
             self.docker_directory = str(state.get("directory", DOCKER_DIRECTORY))
@@ -100,22 +98,18 @@ class Networks:
         """Return whether a network has multicast; None if the network is not stored."""
         return self._multicast.get(network)
 
-    def has_relay(self, network: str) -> bool:
-        """Return whether a network is ours, and its containers get a DNS relay."""
-        is_disabled = network in self._without_relay or (
-            self._names.get(network) == NAME and not self._relay_on_default
-        )
-        return network in self._multicast and not is_disabled
+    def wants_relay(self, network: str) -> bool:
+        """Return whether the options of a network leave the DNS relay enabled."""
+        return network not in self._without_relay
 
-    def names_with_relay(self) -> OrderedSet[str]:
-        """Return the names and IDs of those networks. Docker's descriptions of containers may use either."""
-        networks = [network for network in self._multicast if self.has_relay(network)]
-        return OrderedSet((*networks, *(self._names[network] for network in networks if network in self._names)))
+    def name_of(self, network: str) -> str:
+        """Return the name of a network; empty if Docker has not reported it yet."""
+        return self._names.get(network, "")
 
     def set_descriptions(self, networks: Sequence[Mapping[str, Any]]) -> None:
         """Store what Docker reports about all networks. An earlier version may have dropped it from the state file."""
         names = {str(network.get("Id")): str(network.get("Name")) for network in networks}
-        disabled = [str(item.get("Id")) for item in networks if str((item.get("Options") or {}).get(DNS)) in FALSE]
+        disabled = [str(item.get("Id")) for item in networks if not network_of(item).wants_relay]
         without_relay = OrderedSet((*self._without_relay, *filter(self._multicast.__contains__, disabled)))
         if (names, without_relay) != (self._names, self._without_relay):
             self._names, self._without_relay = names, without_relay
@@ -127,16 +121,22 @@ class Networks:
             self.docker_directory = directory
             self._save_if_possible()
 
-    def claim_dns_route(self, endpoint: str, sandbox: str) -> bool:
-        """Return whether this endpoint carries its container's route to the DNS server. Docker rejects a duplicate."""
-        if sandbox not in self._routed.values():
-            self._routed = dict((*self._routed.items(), (endpoint, sandbox))[-ROUTED_MAX:])
+    def claim_routes(self, subnets: Iterable[str], endpoint: str, sandbox: str) -> list[str]:
+        """Return those of `ROUTES` that this endpoint carries for its container. Docker rejects a duplicate."""
+        carried = []
+        for subnet in subnets:
+            if sandbox not in self._routed[subnet].values():
+                self._routed[subnet] = dict((*self._routed[subnet].items(), (endpoint, sandbox))[-ROUTED_MAX:])
+            if self._routed[subnet].get(endpoint) == sandbox:
+                carried.append(subnet)
+        if carried:
             self._save_if_possible()
-        return self._routed.get(endpoint) == sandbox
+        return carried
 
-    def forget_route(self, endpoint: str) -> None:
-        """Record that an endpoint has left its container."""
-        self._routed.pop(endpoint, None)
+    def forget_routes(self, endpoint: str) -> None:
+        """Record that an endpoint has left its container, which may join again."""
+        if [routed.pop(endpoint) for routed in self._routed.values() if endpoint in routed]:
+            self._save_if_possible()
 
     def free_later(self, resource: str, at_s: float) -> None:
         """Store an endpoint or address that could not be freed, with the time. Raises: PluginError."""
@@ -163,8 +163,9 @@ class Networks:
         if self._path is None:
             return
         try:
-            content = {"multicast": self._multicast, "owed": self._to_be_freed, "routed": self._routed}
+            content = {"multicast": self._multicast, "owed": self._to_be_freed}
             more = {
+                **{key: self._routed[subnet] for subnet, key in ROUTES.items()},
                 "without_relay": list(self._without_relay),
                 "names": self._names,
                 "directory": self.docker_directory,

@@ -15,18 +15,17 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from adapters.docker_proxy.container_output import write_line
-from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS, other_servers, relay_for, write_resolver
+from adapters.docker_proxy.dns_resolver import other_servers, relay_for, write_resolver
 from adapters.docker_proxy.restore_on_restart import Restorer
 from adapters.docker_proxy.rewrite_create import has_shim, names_of, wanted_addresses
 from adapters.docker_proxy.static_addresses import bare
 from adapters.shared.agent_client import Agent, NotRunning, Refused
-from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.dns.container_resolv_conf import dns_servers
 from adapters.shared.dns.container_resolv_conf_file import uses_our_server
 from adapters.shared.dns.relay import RelayClient
 from adapters.shared.docker.client import Docker, Missing
 from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.dns_names import has_shared_hostname
+from adapters.shared.docker.describer import named
 from adapters.shared.docker.etc_hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.proxy import MOUNT, WAIT_NO_MULTICAST
 from adapters.shared.docker.sandbox import namespace_of
@@ -35,6 +34,7 @@ from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.pidfd import pidfd_open, pidfd_send_signal
+from core.containers.names import has_shared_hostname
 from core.ipam.allocation.pending_reasons import Obstacle
 from core.log_level import LogLevel, WriteLog
 
@@ -173,20 +173,8 @@ class Attacher:
         entry.is_wanted = addresses is not None
         entry.addresses = () if addresses is None else await self._attach(inspected, pid, addresses)
         await self._restorer.restore(inspected)
-        await self._label_endpoints(inspected)
         entry.pid = pid
         return entry.addresses
-
-    async def _label_endpoints(self, inspected: DockerContainer) -> None:
-        """Publish a container's labels for its endpoints on Docker networks that use our plugin.
-
-        Docker does not tell a plugin which container an endpoint belongs to, so the labels follow a moment later.
-        Raises: RequestError.
-        """
-        endpoints = [net.endpoint_id for name, net in inspected.networks.items() if name not in BUILTIN_NETWORKS]
-        if any(endpoints):
-            names = [f"{ENDPOINT}{endpoint}" for endpoint in endpoints if endpoint]
-            await self._agent.label(names, workload_form(inspected))
 
     async def ended(self, container: str) -> None:
         """Detach a container if it is no longer running. Raises: RequestError."""
@@ -318,10 +306,6 @@ class Attacher:
             return None
         return wanted_addresses(network, environment, by_default=self._options.default_ipalloc and network != "none")
 
-    def is_attached(self, container: str) -> bool:
-        """Return whether a container, by ID, was attached and has not been seen to exit."""
-        return container in self._entries and self._entries[container].pid != 0
-
     def must_wait(self, inspected: DockerContainer) -> bool:
         """Return whether an exec in a container must run through the shim, to wait for the network."""
         entry = self._entries.get(inspected.id)
@@ -416,9 +400,9 @@ class Attacher:
 
     def _write_hosts(self, inspected: DockerContainer, ips: Sequence[str]) -> None:
         """Write `/etc/hosts`, first before the interface appears, because the application may read it at once."""
-        container = inspected.id
+        container, dns_domain = inspected.id, self._options.dns_domain
         is_shared = bool(names_of(inspected, self._options)) and has_shared_hostname(
-            inspected, self._options.dns_domain
+            named(inspected, dns_domain), dns_domain
         )
         hostname, domain = inspected.hostname, inspected.domainname
         text = hosts_text(hostname, domain, ips, is_left_to_dns=is_shared and uses_our_server(inspected))

@@ -15,10 +15,7 @@ from adapters.shared.dns.container_resolv_conf_file import change_resolv_conf
 from adapters.shared.dns.relay import Relay, relay_to
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.sandbox import namespace_of
-from core.defaults import DNS_NO_RECURSION_ADDRESS, DOCKER_DNS_SERVER
-
-BUILTIN_NETWORKS = ("bridge", "host", "none")
-"""Docker's predefined networks, which never use a plugin."""
+from core.defaults import BUILTIN_NETWORKS, DNS_NO_RECURSION_ADDRESS, DOCKER_DNS_SERVER
 
 
 def other_servers(inspected: DockerContainer, domain: str) -> list[str]:

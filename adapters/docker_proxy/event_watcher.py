@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 
 from adapters.docker_proxy.attacher import Attacher, AttachError
-from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS
 from adapters.docker_proxy.rewrite_create import has_shim
 from adapters.docker_proxy.static_addresses import StaticAddresses
 from adapters.shared.agent_client import Agent
@@ -17,6 +16,7 @@ from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.events import RETRY_FACTOR, RETRY_FIRST_S, RETRY_MAX_S, EventWatcher, Work
 from adapters.shared.docker.sandbox import control_groups
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 
 
 class Watch(EventWatcher):
@@ -33,6 +33,7 @@ class Watch(EventWatcher):
         self._attacher = attacher
         self._static_addresses = static_addresses
         self._is_docker_up = False
+        self._running: OrderedSet[str] = OrderedSet()
         self._jobs: dict[str, Work] = {
             "start": self._started,
             "die": attacher.ended,
@@ -47,7 +48,8 @@ class Watch(EventWatcher):
 
     async def look(self) -> None:
         """Start a full resync, to make up for missed events. Raises: RequestError."""
-        running = dict.fromkeys(await self._docker.running())
+        running = OrderedSet(await self._docker.running())
+        self._running.add_all(running)
         self._is_docker_up = True
         self.begin(self._report_to_agent)
         self.begin(self._refresh_static_addresses)
@@ -65,11 +67,14 @@ class Watch(EventWatcher):
         """Schedule the jobs for an event."""
         if event.kind == "network":
             container = event.attributes.get("container", "")
-            # Every start connects a predefined network, and the attach that follows handles that.
-            is_at_start = event.attributes.get("name") in BUILTIN_NETWORKS and not self._attacher.is_attached(container)
-            if event.action == "connect" and not is_at_start:
+            # Every start connects the container's networks, and the attach that follows handles that.
+            if event.action == "connect" and container in self._running:
                 self.begin(self._attacher.connected, container)
             return
+        if event.action == "start":
+            self._running.add(event.identity)
+        elif event.action in ("die", "destroy"):
+            self._running.discard(event.identity)
         job = self._jobs.get(event.action)
         if job is not None:
             self.begin(job, event.identity)

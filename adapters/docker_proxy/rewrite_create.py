@@ -16,9 +16,10 @@ from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.user_settings import mark, members_of
 from adapters.shared.dns.container_resolv_conf import dns_servers
 from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.dns_names import GENERATED, MARK, ONE_OFF, dns_names
+from adapters.shared.docker.describer import MARK, ONE_OFF, named
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM, WAIT, WAIT_NO_MULTICAST
 from adapters.shared.options.docker_proxy import ProxyOptions
+from core.containers.names import GENERATED, dns_names
 
 VARIABLE = "WEAVE_CIDR="
 HOSTNAME_SIZE_MAX = 64
@@ -254,7 +255,7 @@ def names_of(inspected: DockerContainer, options: ProxyOptions) -> tuple[str, ..
     if options.without_dns or not options.dns_domain:
         return ()
     name = _labelled_name(inspected.labels, options) or inspected.name
-    return dns_names(inspected, options.dns_domain, derived_name=hostname_of(name, options))
+    return dns_names(named(inspected, options.dns_domain), options.dns_domain, derived_name=hostname_of(name, options))
 
 
 def has_shim(inspected: DockerContainer) -> bool:

@@ -17,11 +17,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from adapters.docker_proxy.json_edit import JsonEdit
-from adapters.shared.container_ids import SHORT_ID_SIZE
 from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.dns_names import MARK
+from adapters.shared.docker.describer import MARK
 from adapters.shared.docker.proxy import MOUNT, SHIM, SHIM_KINDS
-from adapters.shared.docker.workload import CHANGES
+from core.defaults import CHANGES_LABEL, SHORT_ID_SIZE
 
 PROGRAM, NAMES, RESOLVER = ("Entrypoint", "Cmd"), ("Hostname", "Domainname"), ("Dns", "DnsSearch")
 _BIND = re.compile(f".*/({'|'.join(SHIM_KINDS)}):{MOUNT}(:.*)?")
@@ -39,7 +38,7 @@ def mark(config: JsonEdit, host: JsonEdit, before: Mapping[str, Any]) -> None:
         # The user's entrypoint may contain secrets, and labels end up in logs and monitoring.
         changes.pop("Entrypoint", None)
     labels = config.part("Labels")
-    labels.set(CHANGES, json.dumps(changes, separators=(",", ":")))
+    labels.set(CHANGES_LABEL, json.dumps(changes, separators=(",", ":")))
     config.set("Labels", labels)
 
 
@@ -87,15 +86,17 @@ def _undo(config: JsonEdit, host: JsonEdit, domain: str, names: tuple[str, ...])
     binds = [bind for bind in _list(host, "Binds") if not _BIND.fullmatch(str(bind))]
     if binds != _list(host, "Binds"):
         host.set("Binds", binds or None)
-    elif CHANGES not in labels and not _has_shim(config):
+    elif CHANGES_LABEL not in labels and not _has_shim(config):
         return False
-    changes = _recorded(labels[CHANGES]) if CHANGES in labels else _unrecorded(host, labels.get(MARK), domain)
+    changes = (
+        _recorded(labels[CHANGES_LABEL]) if CHANGES_LABEL in labels else _unrecorded(host, labels.get(MARK), domain)
+    )
     for name in filter(changes.get, names):
         part, (before, after) = host if name in RESOLVER else config, changes[name]
         # With a user-defined entrypoint, Docker would not fall back to the image's command.
         if part.get(name) == after and not (name == "Cmd" and config.get("Entrypoint")):
             part.set(name, before)
-    config.set("Labels", {key: value for key, value in labels.items() if key not in (MARK, CHANGES)})
+    config.set("Labels", {key: value for key, value in labels.items() if key not in (MARK, CHANGES_LABEL)})
     return True
 
 

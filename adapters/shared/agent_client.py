@@ -7,7 +7,7 @@ command imports this module, so asyncio and json are imported only in the functi
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from adapters.shared.http_client import connected, exchange, exchange_async
@@ -17,6 +17,7 @@ from core.defaults import IFNAME
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from adapters.shared.docker.networks import Join
     from core.ipam.allocation.pending_reasons import Obstacle
 
 VERSION, VERSION_IN_REPORT = "/version", "/report?format=%7B%7B.Version%7D%7D"
@@ -231,14 +232,6 @@ class Agent:
         form += [*(("address", address) for address in addresses), *(("name", name) for name in names), *workload]
         return await self._request("POST", "/attach", form, needs_address=True)
 
-    async def label(self, containers: Iterable[str], workload: Iterable[tuple[str, str]]) -> None:
-        """Publish the network policy identity of those containers that are attached."""
-        try:
-            await self._request("POST", "/labels", [*(("container", ident) for ident in containers), *workload])
-        except RouteNotFound:
-            # An agent of 0.1.0 has no policies.
-            return
-
     async def gone(self, container: str, *, is_removed: bool = False) -> None:
         """Report that a container has exited. `is_removed` means that it cannot be restarted."""
         await self._request("POST", "/container-gone", [("container", container), ("removed", _flag(is_removed))])
@@ -280,17 +273,9 @@ class Agent:
         """Replace a container's automatic DNS names. Manually added names are kept."""
         await self._request("POST", f"/names/{quoted(container)}", [("name", name) for name in names])
 
-    async def starting(self, endpoint: str, stored: Mapping[str, Any]) -> None:
-        """Report the on-disk configuration of a container that is about to start with an endpoint on our network."""
-        import json
-
-        config = {key: value for key, value in (stored.get("Config") or {}).items() if key != "Env"}
-        form = [("container", json.dumps({**stored, "Config": config}))]
-        try:
-            await self._request("POST", f"/docker/starting/{quoted(endpoint)}", form)
-        except RouteNotFound:
-            # An agent of 0.7.0 does not follow the health of containers.
-            return
+    async def join(self, join: Join) -> None:
+        """Report an endpoint on our networks that is entering a container, and wait for its names and DNS relay."""
+        await self._request("POST", "/docker/join", [(name, str(value)) for name, value in join._asdict().items()])
 
     async def dns_server(self) -> str:
         """Return the DNS server address for attached containers; empty if DNS is disabled."""
@@ -313,10 +298,6 @@ class Agent:
     async def remove_relay(self, key: str) -> None:
         """Remove a DNS relay, if it exists."""
         await self._request("DELETE", f"/dns-relays/{quoted(key)}")
-
-    async def relays(self) -> tuple[str, ...]:
-        """Return the keys of all DNS relays."""
-        return tuple((await self._request("GET", "/dns-relays")).split())
 
     async def connect(self, peer: str) -> None:
         """Connect to another host."""

@@ -1,14 +1,12 @@
-"""Defines the formats of container IDs (full, short, and for Docker network endpoints), and shortens IDs in text."""
+"""Defines the format of container IDs, and shortens IDs in text."""
 
 from __future__ import annotations
 
 import re
 
-SHORT_ID_SIZE = 12
-"""The length of a short ID, as Docker displays it. Container names that stand in for an ID are truncated likewise."""
+from core.defaults import SHORT_ID_SIZE
+
 DOCKER_ID = re.compile("[0-9a-f]{64}")
-ENDPOINT = "endpoint-"
-"""Prefix of the container identifier for an interface on a Docker network; the endpoint ID follows."""
 
 
 def with_short_ids(text: str) -> str:

@@ -14,6 +14,8 @@ STOPPED, STARTING, READY, UNHEALTHY, PAUSED, STOPPING = (
 )
 STATES = (STOPPED, STARTING, READY, UNHEALTHY, PAUSED, STOPPING)
 """The states of a container. They are part of the wire format."""
+UNKNOWN = ""
+"""In place of a state, for a container that was read from Docker's files because its API does not respond."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +32,28 @@ class Endpoint:
     """The network uses our plugin."""
     has_gateway: bool = False
     """It has a default route."""
+    ipv6_address: str = ""
+    aliases: tuple[str, ...] = ()
+    links: tuple[tuple[str, str], ...] = ()
+    """The name of each linked container, and its alias."""
+    has_relay: bool = False
+    """The network is ours, and its containers get a DNS relay."""
+    netns: str = ""
+    """The path of the container's network namespace, if it has a relay. The namespace may not exist yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class Hostname:
+    """The names of a container's UTS namespace."""
+
+    name: str = ""
+    domain: str = ""
+    is_from_proxy: bool = False
+    """The Docker proxy has derived it from the container's name."""
+    is_from_host: bool = False
+    """The container shares the host's UTS namespace."""
+    equals_hosts: bool = False
+    """The host has the same name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +63,7 @@ class Description:
     id: str
     name: str
     state: str
-    """One of `STATES`."""
+    """One of `STATES` as Docker reports it, or `UNKNOWN`."""
     is_member: bool = False
     """It is attached whenever it runs: it is on a network of our plugin, or the proxy attaches it."""
     endpoints: tuple[Endpoint, ...] = ()
@@ -47,16 +71,47 @@ class Description:
     """Its Compose project; empty for none."""
     service: str = ""
     """Its Compose service; empty for none, and for a container of `docker compose run`."""
-    group: str = ""
-    """Its DNS group, absolute and in lower case; empty for none."""
-    reserved: tuple[str, ...] = ()
-    """The DNS names of its service and in its group, absolute and in lower case."""
     has_volume: bool = False
     """It can write to a named volume that exists only on this host."""
     labels: tuple[tuple[str, str], ...] | None = None
     """Key and value of the labels that `--share-labels` selects, ascending; None without that option."""
     ports: tuple[str, ...] = ()
     """Its exposed ports, `80/tcp` each, if it has such labels."""
+    hostname: Hostname = Hostname()
+    image: str = ""
+    """The name of its image, as the user gave it."""
+    depends_on: tuple[str, ...] = ()
+    """The Compose services that its service depends on."""
+    namespace: str = ""
+    """Its policy namespace, if it is on a network of the plugin."""
+    policy_labels: tuple[str, ...] = ()
+    """The labels that policies can select, `key=value` each, if it is on a network of the plugin."""
+    dns_servers: tuple[str, ...] = ()
+    """Those of `--dns`."""
+    network_owner: str = ""
+    """The ID of the container whose network namespace it shares; empty for none."""
+    ignores_health: bool = False
+    """It counts as ready whenever it runs."""
+    stop_signal: int = 0
+    """The signal that `docker stop` sends it; 0 if that is not known."""
+    stop_timeout_s: int = 0
+    """How long `docker stop` then waits for its exit; negative for no limit."""
+
+
+@dataclass(frozen=True, slots=True)
+class RelaySettings:
+    """What the DNS relay of a container on the plugin's networks depends on."""
+
+    netns: str
+    """As in `Endpoint`."""
+    cidrs: tuple[str, ...]
+    """The container's addresses on the networks with relays."""
+    name: str
+    """Its name, in lower case."""
+    project: str
+    dns_servers: tuple[str, ...]
+    private_names: tuple[tuple[str, tuple[str, ...]], ...]
+    """The names on its other Docker networks and of its links, in lower case, with their current addresses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +122,8 @@ class ListedContainer:
     """Unique in the network; see `core.containers.listing.listed_id`."""
     name: str
     state: str
-    addresses: tuple[str, ...]
-    """CIDRs."""
+    addresses: tuple[tuple[str, str], ...]
+    """The name of a Docker network and a CIDR on it, each."""
     labels: tuple[tuple[str, str], ...]
     """Key and value of each. A container without any can be inspected, but is not in the list."""
     ports: tuple[str, ...]

@@ -9,6 +9,7 @@ has heard from the hosts whose containers it knew before. Until then, the socket
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from typing import Protocol
 
@@ -16,19 +17,19 @@ from core.component import Component
 from core.containers.description import STOPPED, ListedContainer
 from core.containers.index import ContainerIndex, state_of
 from core.context import Context
+from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE, DOCKER_NETWORK
 from core.effects import ListContainers
 from core.events import ListingRequested
 from core.facts.keys import labels_key, read_labels_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import ContainerRecord, LabelsRecord
 from core.ordered_set import OrderedSet
-from core.types import PeerName
+from core.types import PeerName, cidr_of
 
 TIMER = "listing"
 RECONNECT_MS = 15_000
 """How long a starting agent waits for hosts with listed containers. Peers redial it within that time."""
 ID_SIZE = 64
-PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
 
 
 class Presence(Protocol):
@@ -106,13 +107,13 @@ class Listing(Component):
         return OrderedSet(peer for peer, _ in changed)
 
     def _entry(self, peer: PeerName, ident: str, record: ContainerRecord | None) -> ListedContainer | None:
-        if record is None or not record.addresses or record.state == STOPPED:
+        if record is None or record.state == STOPPED or not (addresses := tuple(_addresses(record))):
             return None
         shared = self._context.facts.get(peer, labels_key(ident), LabelsRecord)
         if shared is None and peer != self._context.me:
             return None
         labels, ports = ((), ()) if shared is None else (tuple(_labels(record, shared)), shared.ports)
-        return ListedContainer(listed_id(peer, ident), record.name, state_of(record), record.addresses, labels, ports)
+        return ListedContainer(listed_id(peer, ident), record.name, state_of(record), addresses, labels, ports)
 
     def _is_complete(self) -> bool:
         if not self._zone.has_caught_up:
@@ -128,8 +129,16 @@ def listed_id(peer: PeerName, ident: str) -> str:
     return ident[: ID_SIZE - len(suffix)] + suffix
 
 
+def _addresses(record: ContainerRecord) -> Iterator[tuple[str, str]]:
+    """Yield the network and CIDR of each valid address. Any peer may have written them."""
+    for text in record.networks or (f"{DOCKER_NETWORK} {cidr}" for cidr in record.addresses):
+        network, _, cidr = text.rpartition(" ")
+        with contextlib.suppress(ValueError):
+            yield network, str(cidr_of(cidr))
+
+
 def _labels(record: ContainerRecord, shared: LabelsRecord) -> Iterator[tuple[str, str]]:
     """Yield the shared labels, and those by which reverse proxies merge the replicas of a Compose service."""
     yield from zip(shared.keys, shared.values, strict=False)
-    compose = ((PROJECT_LABEL, record.project), (SERVICE_LABEL, record.service))
+    compose = ((COMPOSE_PROJECT, record.project), (COMPOSE_SERVICE, record.service))
     yield from ((key, value) for key, value in compose if value and key not in shared.keys)

@@ -76,3 +76,7 @@ class NameAnswers:
 
     Ascending. An empty string stands for containers in a DNS group that belong to no project.
     """
+    needed_by: tuple[str, ...] = ()
+    """The Compose projects with a running container that depends on a service of this name. Ascending."""
+    is_in_projects: bool = False
+    """The name is outside the weave domain, and each address is only for the clients of its own project."""

@@ -12,16 +12,19 @@ from typing import NamedTuple
 from core.containers.description import READY
 from core.containers.index import ContainerIndex, state_of
 from core.context import Context
+from core.defaults import COMPOSE_PROJECT
 from core.dns.fqdn import is_within, key_of, problem_of
 from core.dns.records import EXPORTED, Record
 from core.facts.causes import Cause
 from core.facts.keys import read_workload_key, workload_key
 from core.facts.removed_peers import removed_peers
-from core.facts.types import ContainerRecord, LinkRecord, NameRecord, RetiredRecord, WorkloadRecord
+from core.facts.types import LinkRecord, NameRecord, RetiredRecord, WorkloadRecord
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 
-PROJECT_LABEL = "com.docker.compose.project="
+PROJECT_LABEL = f"{COMPOSE_PROJECT}="
+Claims = dict[str, dict[tuple[PeerName, str], str]]
+"""For each name, the containers that reserve or need it, with their projects."""
 
 
 class Owner(NamedTuple):
@@ -41,8 +44,8 @@ class RecordOwners:
         self._workload_keys = context.facts.watch_keys((WorkloadRecord,))
         self._removers = context.facts.watch(RetiredRecord)
         self._linkers = context.facts.watch(LinkRecord)
-        self._reserved: dict[str, dict[tuple[PeerName, str], str]] = {}
-        """For each name, the projects of the containers that reserve it."""
+        self._reserved: Claims = {}
+        self._needed: Claims = {}
         self._removed: OrderedSet[PeerName] = removed_peers(context)
 
     def refresh(self, records: Mapping[PeerName, Mapping[str, Record]]) -> list[str]:
@@ -52,15 +55,18 @@ class RecordOwners:
         self._workload_keys.clear()
         for peer, ident, container in self._index.refresh():
             holders.setdefault(peer, {}).update(dict.fromkeys((*container.holders, EXPORTED)))
-            for name in self._names_of(container):
-                self._reserve(name, peer, ident)
+            now = self._index.get(peer, ident)
+            for name in self._valid((*container.reserved, *container.needs)):
+                for claims, claimed in ((self._reserved, now and now.reserved), (self._needed, now and now.needs)):
+                    is_claimed = now is not None and name in map(key_of, claimed or ())
+                    _set_claim(claims, name, (peer, ident), now.project if now and is_claimed else None)
                 names.append(name)
         for peer, changed in holders.items():
             names += (key_of(record.name) for record in records.get(peer, {}).values() if record.container in changed)
         # A removed host that returns publishes its links again.
         if self._removers or any(peer in self._removed for peer in self._linkers):
             self._removed = removed_peers(self._context)
-            names += self._reserved
+            names += (*self._reserved, *self._needed)
         self._removers.clear()
         self._linkers.clear()
         return names
@@ -81,22 +87,30 @@ class RecordOwners:
 
     def projects_reserving(self, name: str) -> tuple[str, ...]:
         """Return the projects that reserve a name, ascending. Unreachable hosts count until they are removed."""
-        if name not in self._reserved:
+        return self._projects(self._reserved, name)
+
+    def projects_needing(self, name: str) -> tuple[str, ...]:
+        """Return the projects that depend on a service with a name, by the same rules."""
+        return self._projects(self._needed, name)
+
+    def _projects(self, claims: Claims, name: str) -> tuple[str, ...]:
+        if name not in claims:
             return ()
-        projects = (project for (peer, _), project in self._reserved[name].items() if peer not in self._removed)
+        projects = (project for (peer, _), project in claims[name].items() if peer not in self._removed)
         return tuple(sorted(dict.fromkeys(projects)))
 
-    def _names_of(self, container: ContainerRecord) -> Iterator[str]:
-        """Yield the valid names among those that a container reserves. Any peer may have written them."""
+    def _valid(self, names: tuple[str, ...]) -> Iterator[str]:
+        """Yield the valid ones among names that any peer may have written."""
         domain = self._context.config.domain
-        return (key_of(name) for name in container.reserved if not problem_of(name) and is_within(name, domain))
+        return (key_of(name) for name in names if not problem_of(name) and is_within(name, domain))
 
-    def _reserve(self, name: str, peer: PeerName, ident: str) -> None:
-        """Record whether a container reserves a name at present."""
-        container, projects = self._index.get(peer, ident), self._reserved.setdefault(name, {})
-        if container is not None and name in self._names_of(container):
-            projects[peer, ident] = container.project
-        else:
-            projects.pop((peer, ident), None)
-        if not projects:
-            del self._reserved[name]
+
+def _set_claim(claims: Claims, name: str, container: tuple[PeerName, str], project: str | None) -> None:
+    """Record a container's claim to a name, or with None that it has none."""
+    projects = claims.setdefault(name, {})
+    if project is None:
+        projects.pop(container, None)
+    else:
+        projects[container] = project
+    if not projects:
+        del claims[name]

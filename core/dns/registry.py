@@ -17,7 +17,7 @@ from core.component import Component
 from core.containers.index import ready_or_all
 from core.context import Context
 from core.defaults import EXTERN
-from core.dns.fqdn import TTL_MAX_S, InvalidDnsName, absolute, key_of
+from core.dns.fqdn import TTL_MAX_S, InvalidDnsName, absolute, key_of, problem_of
 from core.dns.local_names import LocalNames
 from core.dns.records import NUMBER_MAX, TEXT_SIZE_MAX, Record, Selection
 from core.dns.withdrawn import Withdrawn
@@ -38,6 +38,7 @@ from crdt.fact import FACT_BODY_SIZE_MAX
 ATTACH, EXPOSE, DNS_ADD = Reason(Cause.ATTACH), Reason(Cause.EXPOSE), Reason(Cause.DNS_ADD)
 ALIAS = ATTACH.marked(Mark.ALIAS)
 """For all names of a container but the first, which is the one that reverse lookups return."""
+IN_PROJECT = ALIAS.marked(Mark.PROJECT)
 NAMES_MAX = 4096
 """The limit of DNS facts per host. A tenth of it would already be a lot for one machine."""
 REMOVALS_MAX = 256
@@ -123,24 +124,34 @@ class Registry(Component):
         self.facts_changed()
 
     def replace_names(self, request: RequestId, command: SetNames, addresses: tuple[Address, ...]) -> None:
-        """Replace the names of these addresses of a container in one commit, and respond once it is durable.
+        """Do as `set_names` does, and respond once that is durable."""
+        if excess := self.set_names(command.container, command.names, addresses, ()):
+            self._context.refuse(request, f"Unable to name {command.container}: {excess}")
+        else:
+            self._context.answer(request)
 
-        Manually added names are kept. Names outside the weave domain are skipped.
+    def set_names(
+        self, container: str, names: tuple[str, ...], addresses: tuple[Address, ...], in_project: tuple[str, ...]
+    ) -> str:
+        """Replace the names of these addresses of a container in one commit; return which limit forbids that, if any.
+
+        Manually added names are kept. `names` outside the weave domain are skipped. `in_project` are absolute names
+        outside it, for the container's Compose project.
         """
-        container, wanted = command.container, dict[str, NameRecord]()
-        for index, text in enumerate(command.names):
+        reasons = {name: IN_PROJECT for name in in_project if not problem_of(name)}
+        for index, text in enumerate(names):
             try:
-                name = absolute(text, self._context.config.domain)
+                reasons.setdefault(absolute(text, self._context.config.domain), ALIAS if index else ATTACH)
             except InvalidDnsName as error:
                 self._context.log(LogLevel.DEBUG, f"name {text[:64]!r} of {container} is not registered: {error}")
-                continue
+        wanted: dict[str, NameRecord] = {}
+        for name, why in reasons.items():
             for address in addresses:
-                record = NameRecord(container, name, address, -1, ALIAS if index else ATTACH, self._context.at.wall_ms)
+                record = NameRecord(container, name, address, -1, why, self._context.at.wall_ms)
                 wanted.setdefault(name_key(container, name, address), record)
         excess = self._excess(tuple(wanted.items()))
         if excess:
-            self._context.refuse(request, f"Unable to name {container}: {excess}")
-            return
+            return excess
         for key, body in self._local_names.find(Selection(container, kinds=(NameRecord,))):
             if isinstance(body, NameRecord) and body.why.cause is Cause.ATTACH and key not in wanted:
                 self._withdraw(Selection(container, key_of(body.name), (Address(body.address),), (NameRecord,)))
@@ -148,7 +159,7 @@ class Registry(Component):
             before = self._context.facts.get(self._context.me, key, NameRecord)
             if before is None or before.why.cause is Cause.ATTACH:
                 self._write(key, record)
-        self._context.answer(request)
+        return ""
 
     def restore_names(self, request: RequestId, command: RestoreNames) -> None:
         """Restore the manually added names of a restarted container, and respond once that is durable.
@@ -185,13 +196,17 @@ class Registry(Component):
 
     def lookup(self, request: RequestId, command: NameLookup) -> None:
         """Answer at once with the addresses of a name, one per line: those that are ready, or else all."""
+        domain, project = self._context.config.domain, command.project
+        name = f"{command.name.removesuffix('.')}."
         try:
-            name = absolute(command.name, self._context.config.domain)
+            # A project's aliases with dots are outside the domain.
+            if not project or name.count(".") == 1 or problem_of(name):
+                name = absolute(command.name, domain)
         except InvalidDnsName as error:
             self._context.refuse(request, str(error))
             return
         answers = self._zone.answers(key_of(name))
-        candidates = () if answers is None else answers.hosts
+        candidates = [host for host in (() if answers is None else answers.hosts) if project in ("", host.project)]
         hosts = ready_or_all((host, host.is_ready) for host in candidates if host.is_ready or not command.only_ready)
         text = "\n".join(dict.fromkeys(address_text(host.address) for host in hosts))
         self._context.emit(Answer(request, Ok(text)))

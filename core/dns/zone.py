@@ -5,7 +5,8 @@ A name resolves to the records of all reachable hosts. An unreachable host's rec
 count, so deleted records never reappear. A container's name or a manually added name shadows a service of that name.
 
 Records carry the readiness, Compose project and DNS group of their containers (`core.dns.record_owners`). The DNS
-server selects among them for each client.
+server selects among them for each client. A container's aliases outside the weave domain are only for its project.
+Version 0.8.0 ignores such records.
 
 `core.replica` calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
 change affects are recomputed.
@@ -124,7 +125,7 @@ class Zone(Component):
                 state=self._owners.of(peer, record).state,
             )
             for (peer, _), record in self._records_of(key)
-            if isinstance(record, NameRecord)
+            if isinstance(record, NameRecord) and not _in_project(record)
         )
 
     def _read(self, peer: PeerName, keys: Iterable[str]) -> None:
@@ -133,7 +134,7 @@ class Zone(Component):
         records = self._by_peer.setdefault(peer, {})
         for key in keys:
             record = record_of(facts, peer, key)
-            if record is not None and not (_is_valid(record) and is_within(record.name, domain)):
+            if record is not None and not (_is_valid(record) and is_within(record.name, domain) != _in_project(record)):
                 record = None
             old = records.get(key)
             if old == record:
@@ -226,6 +227,8 @@ class Zone(Component):
             tuple(services[endpoint] for endpoint in sorted(services))[:ANSWERS_MAX],
             tuple(texts[text] for text in sorted(texts))[:ANSWERS_MAX],
             self._owners.projects_reserving(key),
+            self._owners.projects_needing(key),
+            is_in_projects=bool(once) and not is_within(key, self._context.config.domain),
         )
 
     def _host_answer(self, peer: PeerName, record: NameRecord) -> HostAnswer:
@@ -269,6 +272,10 @@ def _writer_and_key(item: tuple[tuple[PeerName, str], Record]) -> tuple[PeerName
 
 def _is_service_record(record: Record) -> TypeGuard[NameRecord]:
     return isinstance(record, NameRecord) and record.container in (EXPORTED, IMPORTED)
+
+
+def _in_project(record: Record) -> bool:
+    return isinstance(record, NameRecord) and Mark.PROJECT in record.why.marks
 
 
 def _name_of(record: Record) -> str:

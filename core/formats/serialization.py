@@ -17,7 +17,7 @@ from functools import cache
 from typing import Any, NewType, TypeVar
 
 from core.errors import PeerFault
-from core.formats.stored_names import stored_field, stored_name
+from core.formats.stored_names import DROPPED_FIELDS, stored_field, stored_name
 from core.protocol import wire
 from core.protocol.messages import Message
 from crdt.fact import Delta
@@ -159,7 +159,7 @@ def _named(kind: type) -> Codec:
     def typed(value: object) -> object:
         record = _of(dict, value)
         for name in record:
-            if name not in written:
+            if name not in written and name not in DROPPED_FIELDS.get(kind.__name__, ()):
                 raise PlainError(f"unknown field; expected one of {', '.join(written)}", _printable(name))
         arguments: dict[str, object] = {}
         for key, (name, codec) in written.items():

@@ -44,6 +44,8 @@ _STORED_FIELDS = {
     "is_full_sync": "is_whole",
     "is_intact": "is_whole",
 }
+DROPPED_FIELDS = {"Description": ("group", "reserved")}
+"""Fields that earlier versions have recorded, and that are now derived from the others. They are skipped."""
 
 
 def stored_name(kind: type) -> str:

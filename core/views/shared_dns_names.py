@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from core.defaults import COMPOSE_PROJECT
 from core.facts.causes import Cause, reason_of
 from core.facts.index import FactIndex
 from core.ordered_set import OrderedSet
 from core.policy.workloads import workload_of
 from core.views.status import Status
 
-PROJECT = "com.docker.compose.project="
+PROJECT = f"{COMPOSE_PROJECT}="
 
 
 def shared_names(status: Status, facts: FactIndex) -> dict[str, list[str]]:

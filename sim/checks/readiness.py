@@ -60,7 +60,9 @@ def _listing_differences(simulation: Simulation, replicas: list[tuple[Host, Repl
         others = tuple(peer.replace(":", "") for peer in replica.mesh.next_hops if peer.replace(":", "") not in members)
         if simulation.docker.of(host):
             entries = simulation.docker.listed.get(host.index, {}).values()
-            listed = {item.id: (item.state, item.addresses) for item in entries if item.labels}
+            listed = {
+                item.id: (item.state, tuple(cidr for _, cidr in item.addresses)) for item in entries if item.labels
+            }
             if {ident: value for ident, value in listed.items() if not ident.endswith(others)} != expected:
                 yield f"the discovery socket of {host.name} lists {listed}, not {expected}"
 

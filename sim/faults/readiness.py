@@ -10,7 +10,6 @@ from core.containers.description import READY, STATES, UNHEALTHY, Description
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
-from sim.world.names import name_of
 
 PROJECTS = ("", "shop", "blog")
 SERVICE = "web"
@@ -36,9 +35,9 @@ class SetContainerState(HostAction):
     def apply(self, simulation: Simulation) -> bool:
         if self.state not in STATES:
             return False
-        name, reserved = self.container, (name_of(SERVICE),) if self.project else ()
+        name, service = self.container, SERVICE if self.project else ""
         labels = (("route", name),) if self.project else ()
-        description = Description(name, name, self.state, True, project=self.project, reserved=reserved, labels=labels)
+        description = Description(name, name, self.state, True, project=self.project, service=service, labels=labels)
         simulation.docker.change(simulation.world.hosts[self.host], name, description)
         return True
 

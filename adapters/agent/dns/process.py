@@ -365,7 +365,7 @@ def encode_effect(effect: ServeNames) -> Iterator[bytes]:
 
 
 def _row(answers: NameAnswers) -> tuple[object, ...]:
-    """Return the arguments of `Table.set`, ending with the two fields of `Membership`."""
+    """Return the arguments of `Table.set`, ending with the fields of `Membership`."""
     hosts = [(host.name, host.address.to_bytes(16), host.ttl_s, host.rank) for host in answers.hosts]
     services = [(srv.target, srv.port, srv.priority, srv.weight, srv.ttl_s, srv.rank) for srv in answers.services]
     texts = [(text.text, text.ttl_s) for text in answers.texts]
@@ -374,5 +374,9 @@ def _row(answers: NameAnswers) -> tuple[object, ...]:
         (host.address.to_bytes(16), host.ttl_s, host.rank, host.is_ready, host.is_starting, host.project, host.group)
         for host in answers.hosts
     ]
-    is_plain = not answers.reserved_by and all(member[3:] == (True, False, "", "") for member in members)
-    return answers.key, hosts, services, texts, aliased, () if is_plain else members, answers.reserved_by
+    claims = answers.reserved_by, answers.needed_by
+    if answers.is_in_projects:
+        # Without records, the name exists only for the clients that `client_view.py` selects members for.
+        return answers.key, (), (), (), (), members, *claims
+    is_plain = not any(claims) and all(member[3:] == (True, False, "", "") for member in members)
+    return answers.key, hosts, services, texts, aliased, () if is_plain else members, *claims

@@ -16,12 +16,12 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from aiohttp import web
 
@@ -30,11 +30,12 @@ from adapters.agent.runtimes.keyed_locks import KeyedLocks
 from adapters.shared.atomic_file import atomic_write
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.control import WithSockets, packed
-from adapters.shared.dns.relay import RELAYS_MAX, TCP_FORWARDERS, Relay, relay_of
+from adapters.shared.dns.relay import IDENTIFY_S, RELAYS_MAX, TCP_FORWARDERS, Relay, RelayClient, relay_of
 from adapters.shared.dns.sockets import open_sockets
 from adapters.shared.docker.sandbox import is_namespace
 from adapters.shared.options.settings import Settings
 from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
+from core.effects import Effect, SetRelay
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
@@ -46,6 +47,8 @@ THREADS_MAX = 64
 """How many containers can be awaited at once; further ones queue."""
 SWEEP_S = 3.0
 """The interval for removing the relays of exited containers, whose sockets keep the namespace alive."""
+SERVERS = (DOCKER_DNS_SERVER,)
+"""Where the relays on the plugin's networks forward to."""
 Send = Callable[[bytes | WithSockets], None]
 
 
@@ -89,9 +92,9 @@ class Relays(AgentPart):
         self._has_changed = asyncio.Event()
 
     def routes(self) -> Iterable[Route]:
-        """Return the routes for the Docker plugin and the Docker proxy."""
+        """Return the routes for the Docker proxy."""
         path = "/dns-relays/{key}"
-        rows = [("GET", "/dns-relays", self._list), ("POST", path, self._post), ("DELETE", path, self._delete)]
+        rows = [("POST", path, self._post), ("DELETE", path, self._delete)]
         return routes_for(Audience.ROOT, rows)
 
     def alarm(self) -> str:
@@ -103,23 +106,25 @@ class Relays(AgentPart):
         remedy = "enable nftables in the kernel and restart them, or run 'weave set --plugin-dns=false'"
         return f"{effect}, because the DNS relay cannot be installed: {problems[0]}; {remedy}"
 
+    def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
+        """Handle `SetRelay`."""
+        return {SetRelay: self._set_for_endpoint}
+
     async def set(self, key: str, relay: Relay) -> str:
         """Create or change a relay; return why that failed. If its namespace is missing, this continues later."""
-        if key not in self._entries and len(self._entries) >= RELAYS_MAX:
+        entry = self._store(key, relay)
+        if entry is None:
             return f"reached the limit of {RELAYS_MAX} DNS relays"
-        entry = self._entries.setdefault(key, _Entry(relay))
-        if relay.netns != entry.relay.netns:
-            entry.abort_wait.set()
-            entry.abort_wait = threading.Event()
-        entry.relay = relay
-        self._has_changed.set()
         if is_namespace(relay.netns):
             await self._update(key)
         else:
-            task = asyncio.create_task(self._update(key))
-            self._waits.add(task)
-            task.add_done_callback(self._waits.pop)
+            self._update_later(key)
         return entry.problem
+
+    async def install(self, key: str, netns: str) -> None:
+        """Install the relay of an endpoint before its container runs. It holds queries until it gets its settings."""
+        entry = self._entries.get(key)
+        await self.set(key, Relay(netns, DOCKER_DNS_SERVER, SERVERS) if entry is None else entry.relay)
 
     def remove(self, key: str) -> None:
         """Remove a relay, if it exists."""
@@ -172,6 +177,38 @@ class Relays(AgentPart):
             except OSError as error:
                 self._log(LogLevel.WARNING, f"cannot save the DNS relays in {self._file}: {error.strerror}")
 
+    def _set_for_endpoint(self, effect: SetRelay) -> None:
+        settings = effect.settings
+        if settings is None:
+            self.remove(effect.holder)
+            return
+        client = RelayClient(settings.cidrs, settings.name, settings.project, dict(settings.private_names))
+        if self._store(effect.holder, Relay(settings.netns, DOCKER_DNS_SERVER, SERVERS, client, settings.dns_servers)):
+            self._update_later(effect.holder)
+
+    def _store(self, key: str, relay: Relay) -> _Entry | None:
+        """Record the settings of a relay; None if there are too many."""
+        if key not in self._entries and len(self._entries) >= RELAYS_MAX:
+            return None
+        entry = self._entries.setdefault(key, _Entry(relay))
+        if relay.netns != entry.relay.netns:
+            entry.abort_wait.set()
+            entry.abort_wait = threading.Event()
+        entry.relay = relay
+        self._has_changed.set()
+        return entry
+
+    def _update_later(self, key: str) -> None:
+        task = asyncio.create_task(self._update(key))
+        self._waits.add(task)
+        task.add_done_callback(self._waits.pop)
+
+    def _stop_holding(self, key: str) -> None:
+        """Give a container that is still unidentified the responses of an unknown client."""
+        if (entry := self._entries.get(key)) is not None and entry.relay.client is None:
+            self._store(key, replace(entry.relay, client=RelayClient()))
+            self._update_later(key)
+
     async def _update(self, key: str) -> None:
         """Bring the DNS server's copy of a relay up to date."""
         async with self._turns.at(key):
@@ -195,6 +232,8 @@ class Relays(AgentPart):
                 message = packed(["relay", key, len(sockets), relay.servers])
                 send(WithSockets(message, sockets) if sockets else message)
             send(packed(["client", key, entry.relay.client and asdict(entry.relay.client)]))
+            if entry.relay.client is None:
+                asyncio.get_running_loop().call_later(IDENTIFY_S, self._stop_holding, key)
 
     def _on_failure(self, key: str, entry: _Entry, error: Exception, *, is_obsolete: bool) -> None:
         if is_obsolete:
@@ -247,9 +286,6 @@ class Relays(AgentPart):
         else:
             atomic_write(self._file, content)
 
-    async def _list(self, _request: web.Request) -> web.Response:
-        return web.Response(text="".join(f"{key}\n" for key in self._entries))
-
     async def _post(self, request: web.Request) -> web.Response:
         try:
             relay = relay_of(str((await request.post()).get("settings", "")))
@@ -264,7 +300,7 @@ class Relays(AgentPart):
 
 
 def _load(file: Path) -> dict[str, _Entry]:
-    """Return the saved relays; none if the file is missing or damaged. The plugin and the proxy then repeat theirs."""
+    """Return the saved relays; none if the file is missing or damaged. They are then requested again."""
     try:
         return {key: _Entry(relay_of(text), int(inode)) for key, (inode, text) in json.loads(file.read_bytes()).items()}
     except (OSError, ValueError, TypeError, AttributeError):

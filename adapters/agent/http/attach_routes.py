@@ -11,14 +11,13 @@ from aiohttp import web
 
 from adapters.agent.http.commands import answer
 from adapters.agent.http.listener import parameters
-from adapters.agent.http.policy_routes import workload_from_form
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.requests import Requests
 from adapters.shared.options.settings import Settings
 from core.attach.exposure import HOST_NETNS
 from core.effects import Ok
-from core.events import AttachRequested, ContainerGone, DetachRequested, Event
+from core.events import AttachRequested, ContainerGone, DetachRequested, Event, SetWorkload
 from core.kernel.plan import EXPOSED
 from core.types import RequestId
 
@@ -65,7 +64,7 @@ class AttachRoutes(AgentPart):
         mac = str(form.get("mac", ""))
         # Without the proxy nothing watches Docker, so the addresses could not be restored after a container restart.
         is_by_hand = form.get("hand") == "true" and self._settings.proxy is not None
-        workload = await workload_from_form(request, container)
+        workload = await _workload_from_form(request, container)
         event = AttachRequested(
             RequestId(0),
             container,
@@ -118,6 +117,14 @@ class AttachRoutes(AgentPart):
     async def _attach_bridge(self, request: web.Request) -> web.Response:
         error = await self._kernel.join((await parameters(request)).get("bridge", [""])[0])
         return web.Response(status=400, text=f"{error}\n") if error else web.Response(status=204)
+
+
+async def _workload_from_form(request: web.Request, container: str) -> SetWorkload:
+    """Parse a container's workload from a request's form. Its name is empty if the form has none."""
+    form = await request.post()
+    labels = tuple(str(label) for label in form.getall("label", []))
+    name, namespace = (str(form.get(field, "")) for field in ("workload", "namespace"))
+    return SetWorkload(container, namespace, name, container, labels)
 
 
 def _expose_event(

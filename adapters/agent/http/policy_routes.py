@@ -1,7 +1,4 @@
-"""Serves the HTTP routes for network policies (`/policies`) and for the container labels they select (`/labels`).
-
-`weave policy` and `weave why` use the former, and the Docker proxy uses the latter.
-"""
+"""Serves the HTTP routes for network policies (`/policies`), which `weave policy` and `weave why` use."""
 
 from __future__ import annotations
 
@@ -15,9 +12,8 @@ from adapters.agent.http.listener import LIST_SIZE_MAX, parameters
 from adapters.agent.http.policy_text import policies_json, policies_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
-from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.status_reader import StatusReader
-from core.events import PolicyDropsExplain, PolicyExplain, PolicyRemove, PolicySet, SetWorkload
+from core.events import PolicyDropsExplain, PolicyExplain, PolicyRemove, PolicySet
 from core.policy.registry import POLICIES_MAX
 from crdt.fact import STREAM_SIZE_MAX
 
@@ -26,18 +22,15 @@ FORM_SIZE_MAX = 8 * STREAM_SIZE_MAX
 
 
 class PolicyRoutes(AgentPart):
-    """The handlers for network policies and workload labels."""
+    """The handlers for network policies."""
 
-    def __init__(
-        self, status: StatusReader, commands: Commands, containers: AttachmentReader, kernel: KernelAccess
-    ) -> None:
+    def __init__(self, status: StatusReader, commands: Commands, kernel: KernelAccess) -> None:
         self._status = status
         self._commands = commands
-        self._containers = containers
         self._kernel = kernel
 
     def routes(self) -> Iterable[Route]:
-        """Return the routes; those that change policies or labels require root."""
+        """Return the routes; those that change policies require root."""
         read_routes: list[Row] = [
             ("GET", "/policies", self._show),
             ("GET", "/policies/why", self._explain),
@@ -46,7 +39,6 @@ class PolicyRoutes(AgentPart):
         write_routes: list[Row] = [
             ("POST", "/policies", self._apply),
             ("POST", "/policies/remove", self._remove),
-            ("POST", "/labels", self._label),
         ]
         yield from (*routes_for(Audience.READERS, read_routes), *routes_for(Audience.ROOT, write_routes))
 
@@ -82,21 +74,3 @@ class PolicyRoutes(AgentPart):
         form = await parameters(request, size_max=LIST_SIZE_MAX)
         command = PolicyRemove(tuple(form.get("name", ())), form.get("author", [""])[0])
         return await self._commands.carry_out(command, empty=True)
-
-    async def _label(self, request: web.Request) -> web.Response:
-        """Publish the workload name and labels of those of the given containers that are attached."""
-        form = await request.post()
-        for container in map(str, form.getall("container", [])):
-            if self._containers.interfaces_of(container):
-                reply = await self._commands.carry_out(await workload_from_form(request, container), empty=True)
-                if reply.status >= 400:
-                    return reply
-        return web.Response(status=204)
-
-
-async def workload_from_form(request: web.Request, container: str) -> SetWorkload:
-    """Parse a container's workload from a request's form. Its name is empty if the form has none."""
-    form = await request.post()
-    labels = tuple(str(label) for label in form.getall("label", []))
-    name, namespace = (str(form.get(field, "")) for field in ("workload", "namespace"))
-    return SetWorkload(container, namespace, name, container, labels)

@@ -10,8 +10,9 @@ from datetime import UTC, datetime
 
 from adapters.agent.http.sanitize import lines_of
 from adapters.agent.part import Entry
-from adapters.shared.container_ids import ENDPOINT, with_short_ids
+from adapters.shared.container_ids import with_short_ids
 from core.config import WEAVE_NET
+from core.defaults import ENDPOINT
 from core.dns.status import NameStatus
 from core.ipam.address_range import amount
 from core.ipam.status import OwnerStatus, PartStatus

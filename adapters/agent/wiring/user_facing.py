@@ -76,7 +76,8 @@ def user_facing_parts(
         loop.before_stop = partial(hand_back_at_shutdown, requests.command, write_log)
     commands, containers = Commands(requests), AttachmentReader(replica, settings, kernel)
     connector = Connector(containers, requests.submit, report)
-    dns_server, redirect, ports = None, RedirectTable(), PortsTable(config.bridge)
+    redirect, ports = RedirectTable(), PortsTable(config.bridge)
+    dns_server = relays = None
     if config.dns:
         options, namespace = settings.dns_server, driver.dns_server_namespace
         listeners = Listeners(options, config.dns_server_addresses, namespace, redirect, host_addresses)
@@ -89,7 +90,7 @@ def user_facing_parts(
         Alarm(redirect.alarm),
         Alarm(ports.alarm),
     ]
-    others += [*more, *container_parts(settings, replica, report, write_log)]
+    others += [*more, *container_parts(settings, replica, report, write_log, relays)]
     node = None
     cluster = settings.of(KubernetesOptions)
     if cluster is not None:
@@ -110,7 +111,7 @@ def user_facing_parts(
         AddressRoutes(replica),
         NameRoutes(settings, status, commands),
         ServiceRoutes(status, commands),
-        PolicyRoutes(status, commands, containers, kernel),
+        PolicyRoutes(status, commands, kernel),
         CniPlugin(containers, requests.submit, connector, node, write_log),
         NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), dns_server),
         WebUiRoutes(EventStream(LiveSource(replica, status, kernel)), TopologyHistory.of(settings), history.answer),

@@ -16,10 +16,9 @@ from pathlib import Path
 from adapters.command.common import container_of
 from adapters.command.migration.host import Description, cidrs_of, docker, ip, links
 from adapters.shared.command_line import Failure
-from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.container import parse_container
 from adapters.shared.weave_net.programs import run
-from core.defaults import IFNAME
+from core.defaults import ENDPOINT, IFNAME
 from core.kernel.ifnames_and_macs import host_ifname, inner_ifname
 
 ROUTER_PORT = "vethwe-bridge"

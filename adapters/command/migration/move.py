@@ -32,7 +32,6 @@ from adapters.command.migration.router import Router
 from adapters.command.migration.state import Phase, State
 from adapters.shared import etc_default_weave, systemd_unit
 from adapters.shared.command_line import Failure
-from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import DockerError
 from adapters.shared.last_launch import settings_of
 from adapters.shared.options.values import MTU_MAX
@@ -41,6 +40,7 @@ from adapters.shared.weave_net.api import RouterError
 from adapters.shared.weave_net.preflight import check_first_host, first_host, gateway_name
 from adapters.shared.weave_net.report import OldReport
 from adapters.shared.weave_net.router_options import identity_options
+from core.defaults import ENDPOINT
 from core.persistence.saved_container_settings import DOCKER_ID
 
 CONNECT_TIMEOUT_S = 90.0

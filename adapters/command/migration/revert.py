@@ -29,7 +29,6 @@ from adapters.command.migration.router import Router, await_api
 from adapters.command.migration.state import Phase, State
 from adapters.command.migration.switch import temporary_rules
 from adapters.shared.command_line import Failure
-from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.dns.container_resolv_conf import pointed
 from adapters.shared.docker.etc_hosts import BEGIN, HostsError, change_file
 from adapters.shared.last_launch import settings_of
@@ -38,7 +37,7 @@ from adapters.shared.weave_net.api import RouterApi, RouterError, parse_leases
 from adapters.shared.weave_net.programs import run
 from adapters.shared.weave_net.report import parse_entries
 from core.config import WEAVE_NET
-from core.defaults import COPIED_RECORDS, DOCKER_IDENT_PREFIX
+from core.defaults import COPIED_RECORDS, DOCKER_IDENT_PREFIX, ENDPOINT
 
 STAND_IN = "weave-revert"
 """The container of the router's copy."""

@@ -26,11 +26,11 @@ from adapters.command.migration.host import POLL_S, WEAVE, cidrs_of, inspect, li
 from adapters.command.migration.router import Router
 from adapters.command.migration.state import Phase, State
 from adapters.shared.command_line import Failure
-from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.last_launch import settings_of
 from adapters.shared.password import VARIABLE
 from adapters.shared.weave_net import firewall, handover, preflight
 from adapters.shared.weave_net.report import parse_report
+from core.defaults import ENDPOINT
 from core.kernel.plan import EXPOSED
 from core.persistence.saved_container_settings import DOCKER_ID
 

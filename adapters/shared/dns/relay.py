@@ -3,8 +3,9 @@
 A relay combines our names with a container's other DNS servers. It answers for the names on the overlay network, and
 forwards all other queries from inside the namespace, as Docker's embedded server does.
 
-The Docker plugin, the Docker proxy and the Podman plugin request relays. The agent opens their sockets
-(`adapters/agent/dns/relays.py`), and the DNS server serves them (`adapters/dns_server/relays.py`).
+The Docker proxy and the Podman plugin request relays, and `core/containers/relay_settings.py` derives those on the
+Docker plugin's networks. The agent opens their sockets (`adapters/agent/dns/relays.py`), and the DNS server serves them
+(`adapters/dns_server/relays.py`).
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from typing import Any
 
 from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DOCKER_DNS_SERVER
 
+IDENTIFY_S = 3.0
+"""How long a container is looked for once its namespace exists. Then it gets the responses of an unknown client."""
 RELAYS_MAX = 2_048
 """Twice the port limit of a bridge."""
 TCP_FORWARDERS = 2

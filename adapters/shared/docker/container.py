@@ -75,6 +75,8 @@ class DockerContainer(NamedTuple):
     state: State
     image: str
     """The ID of the image."""
+    image_name: str
+    """The image as the user gave it."""
     path: str
     """The program that the container runs."""
     args: tuple[str, ...]
@@ -86,6 +88,8 @@ class DockerContainer(NamedTuple):
     domainname: str
     stop_signal: str
     """A name or a number; empty for the default."""
+    stop_timeout_s: int | None
+    """None for the default; negative for no limit."""
     health_check: tuple[str, ...]
     """The kind of the check, such as `CMD` or `NONE`, and its command."""
     restart_policy: str
@@ -128,6 +132,7 @@ def parse_container(document: Json) -> DockerContainer:
         name=_text(document.get("Name")).removeprefix("/"),
         state=_state(_object(document.get("State"))),
         image=_text(document.get("Image")),
+        image_name=_text(config.get("Image")),
         path=_text(document.get("Path")),
         args=_texts(document.get("Args")),
         entrypoint=_texts(config.get("Entrypoint")),
@@ -136,6 +141,7 @@ def parse_container(document: Json) -> DockerContainer:
         hostname=_text(config.get("Hostname")),
         domainname=_text(config.get("Domainname")),
         stop_signal=_text(config.get("StopSignal")),
+        stop_timeout_s=timeout_s if isinstance(timeout_s := config.get("StopTimeout"), int) else None,
         health_check=_texts(_object(config.get("Healthcheck")).get("Test")),
         restart_policy=_text(_object(host.get("RestartPolicy")).get("Name")),
         network_mode=_text(host.get("NetworkMode")),

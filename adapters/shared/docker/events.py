@@ -1,6 +1,6 @@
 """Watches Docker's event stream and runs a background job for each container that may have changed.
 
-The agent, the Docker proxy and the Docker plugin subclass `EventWatcher`. Their jobs are level-triggered: an event is
+The agent, the Docker proxy and the Docker plugin each have one watcher. Their jobs are level-triggered: an event is
 only a hint, and the job acts on the container's current state. Each time the stream is opened, a full resync makes up
 for missed events.
 

@@ -3,11 +3,52 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import NamedTuple
 
 from adapters.shared.docker.container import Json
-from core.defaults import DOCKER_DRIVER, DOCKER_MESH_DRIVER
 
-DRIVERS = (DOCKER_DRIVER, DOCKER_MESH_DRIVER)
+DRIVERS = ("weave", "weavemesh")
+"""The names of the plugin's network drivers."""
+DNS = "works.weave.dns"
+"""The network option that, if false, leaves DNS to Docker alone: containers get no relay."""
+TRUE = ("", "1", "t", "T", "true", "TRUE", "True")
+FALSE = ("0", "f", "F", "false", "FALSE", "False")
+"""The values that Go's ParseBool accepts. An option without a value counts as true."""
+
+
+class Network(NamedTuple):
+    """The properties of a Docker network that a container's description depends on."""
+
+    name: str
+    is_ours: bool = False
+    is_internal: bool = False
+    wants_relay: bool = True
+
+
+class Join(NamedTuple):
+    """An endpoint that is entering a container, as the plugin reports it to the agent."""
+
+    endpoint: str
+    network_id: str
+    network_name: str
+    wants_relay: bool
+    sandbox: str
+    """The path of the container's network namespace, which may not exist yet."""
+    directory: str
+    """The daemon's data directory, which has the container's configuration."""
+    container: str = ""
+    """The container's ID; empty while it is not identified."""
+
+    @property
+    def network(self) -> Network:
+        """The network, as far as the plugin knows it."""
+        return Network(self.network_name or self.network_id, is_ours=True, wants_relay=self.wants_relay)
+
+
+def network_of(details: Json, drivers: Collection[str] = DRIVERS) -> Network:
+    """Return the properties of a network that Docker has inspected."""
+    wants_relay = str((details.get("Options") or {}).get(DNS)) not in FALSE
+    return Network(str(details.get("Name")), is_ours(details, drivers), bool(details.get("Internal")), wants_relay)
 
 
 def is_ours(network: Json, drivers: Collection[str] = DRIVERS) -> bool:

@@ -9,12 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple
 
-from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.networks import is_ours
-from adapters.shared.docker.workload import COMPOSE_PROJECT
-from core.defaults import BUILTIN_NETWORKS
+from core.defaults import BUILTIN_NETWORKS, COMPOSE_PROJECT, ENDPOINT
 
 UNCHANGED = "weave=unchanged"
 """A query parameter that makes the proxy return the unmodified inspect result. The daemon ignores it."""

@@ -8,6 +8,7 @@ import os
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass
 
+from adapters.shared.docker.networks import DRIVERS
 from adapters.shared.options import docker_proxy as docker_options
 from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
 from core.defaults import CONTROL_SOCKET, DOCKER_ADDRESS
@@ -15,7 +16,7 @@ from core.types import IPV4
 
 SOCKETS = "/run/docker/plugins"
 """The directory in which Docker searches for the sockets of plugins."""
-DRIVER, MESH_DRIVER = "weave", "weavemesh"
+DRIVER, MESH_DRIVER = DRIVERS
 LOCAL, GLOBAL = "local", "global"
 STATE = "plugin.json"
 
@@ -50,8 +51,6 @@ class PluginOptions(FeatureOptions):
     """The default subnet; empty if the agent assigns no addresses."""
     network: bool = False
     """Create the default network."""
-    domain: str = ""
-    """The DNS domain, with a trailing dot; empty if DNS is disabled."""
     ip_range: str = ""
     """The IPv4 allocation range."""
     relay_on_default: bool = True
@@ -131,7 +130,6 @@ class DockerPlugin(Feature):
             state=str(context.data / STATE),
             subnet=subnet,
             network=bool(subnet),
-            domain="" if parsed.no_dns else config.domain,
             ip_range=next((str(part) for part in parts if part.family == IPV4), ""),
             relay_on_default=parsed.plugin_dns != "false",
             log_level=context.level,

@@ -12,11 +12,20 @@ from core.types import PeerName
 from core.views.why.evidence import Evidence, Step
 
 
+def docker_identities(evidence: Evidence) -> Iterator[tuple[str, PeerName, str, ContainerRecord]]:
+    """Yield each identity of a container on the network with its host, ID and fact. A sidecar has only its ID."""
+    for peer, ident, record in all_containers(evidence.past.context.facts):
+        for holder in record.holders or ((ident,) if record.networks else ()):
+            yield holder, peer, ident, record
+
+
 def docker_steps(evidence: Evidence, holder: str) -> Iterator[Step]:
     """Yield the steps for the container that is attached under an identity; none if Docker does not run it."""
-    for peer, _, record in all_containers(evidence.past.context.facts):
-        if holder not in record.holders:
+    for identity, peer, _, record in docker_identities(evidence):
+        if identity != holder:
             continue
+        if not record.holders:
+            yield Step(f"it shares the network of another container: {', '.join(record.networks)}", is_main=True)
         state = state_of(record)
         effect = "" if state == READY else ", so shared DNS names and services omit it while another container is ready"
         yield Step(f"Docker's container {record.name} is {state}{effect}", record.at_ms, is_main=True)

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 
-from core.containers.index import all_containers
 from core.facts.keys import (
     ATTACHMENT_PREFIX,
     FENCE_PREFIX,
@@ -33,7 +32,7 @@ from core.types import Address, PeerName, address_of, address_text, cidr_of
 from core.views.past_status import Past
 from core.views.why.address import address_steps, holder_names
 from core.views.why.dns_records import absolute, name_steps, names
-from core.views.why.docker_containers import docker_steps
+from core.views.why.docker_containers import docker_identities, docker_steps
 from core.views.why.evidence import NO_LINKS, Evidence, Links, Step
 from core.views.why.history import HistoryFact
 from core.views.why.peers import peer_steps
@@ -171,8 +170,7 @@ def _containers(what: str, evidence: Evidence) -> tuple[str, ...]:
     pods = tuple(read_workload_key(fact.key) for fact in evidence.live(WorkloadRecord) if title_of(fact.body) == what)
     if pods:
         return pods
-    docker = all_containers(evidence.past.context.facts)
-    named = [holder for _, ident, record in docker if what in (ident, record.name) for holder in record.holders]
+    named = [holder for holder, _, ident, record in docker_identities(evidence) if what in (ident, record.name)]
     if named:
         return tuple(named)
     by_prefix = [ident for ident in every if ident.startswith(what)] if len(what) >= PREFIX_MIN else []
@@ -199,6 +197,7 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
             labels = f", with {', '.join(pod.body.labels)}" if pod.body.labels else ""
             steps.append(Step(f"{title_of(pod.body)} runs in it{labels}", pod.body.at_ms, pod.cited))
     steps += docker_steps(evidence, ident)
+    hosts.add_all(evidence.of(peer) for holder, peer, _, _ in docker_identities(evidence) if holder == ident)
     for lease in evidence.live(AddressRecord):
         if read_address_key(lease.key)[0] == ident:
             hosts.add(evidence.of(lease.peer))

@@ -25,7 +25,6 @@ from tests.docker.versions.comparison.differences import (
 )
 from tests.docker.versions.comparison.observation import (
     Answers,
-    Unreachable,
     observe_containers,
     observe_listing,
 )
@@ -35,32 +34,6 @@ from tests.support.waiting import eventually
 
 OTHER_DIRECTORY = os.environ.get("WEAVE_COMPOSE_DIR")
 DISCOVERY_SOCKET = "run/weave-discovery/docker.sock"
-
-KNOWN_FAULTS = {
-    "an exposed port without a protocol is not listed": Rule(
-        "listing", lambda it: it.question.aspect.startswith("ports") and it.docker - it.ours == {"80/tcp"}, ("newest",)
-    ),
-    "a service resolves to its addresses on networks that the asker is not on": Rule(
-        "A",
-        lambda it: any(
-            isinstance(item, Unreachable) and item.container.project == it.asker.identity.project for item in it.ours
-        ),
-    ),
-    "a container on two of our networks is listed with one address": Rule(
-        "listing", lambda it: it.question.aspect == "networks" and str(it.question.subject) == "tiers/api"
-    ),
-    "a sidecar is not listed": Rule("listing", lambda it: it.question.aspect == "listed" and it.subject.is_sidecar),
-    "an alias with dots does not cross hosts": Rule(
-        "A", lambda it: it.question.subject in ("db.shop.example", "outside.example") and it.is_only_remote()
-    ),
-    "a removed dependency resolves to another project": Rule(
-        "A", lambda it: it.question.subject == "queue" and it.asker.identity.service == "web", ("newest",)
-    ),
-    "a private hostname resolves to a stranger": Rule(
-        "A", lambda it: it.question.subject == "vault" and it.asker.identity.service == "worker", ("newest",)
-    ),
-}
-"""Differences that are to be fixed instead of documented. The test fails until a fixed one is deleted here."""
 
 
 @pytest.fixture(scope="module")
@@ -104,7 +77,7 @@ def test_projects_on_two_hosts_differ_from_dockers_networks_only_as_documented(
     deploy(projects, pair, LAYOUTS[layout])
     containers = running_containers(pair)
     assert set(containers) == {question.subject for question in oracle if question.aspect == "listed"}
-    rules = {name: rule for name, rule in (KNOWN_FAULTS | DOCUMENTED).items() if {*rule.only} <= {docker, layout}}
+    rules = {name: rule for name, rule in DOCUMENTED.items() if {*rule.only} <= {docker, layout}}
 
     def problems() -> list[str]:
         answers = observe_containers(containers, projects)

@@ -1,1 +1,1 @@
-"""Watches Docker for the readiness, Compose project and other interfaces of its containers."""
+"""Watches Docker, and describes its containers to the agent's state machine."""

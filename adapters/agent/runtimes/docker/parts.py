@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from adapters.agent.children.discovery import discovery
+from adapters.agent.dns.relays import Relays
 from adapters.agent.part import AgentPart
+from adapters.agent.runtimes.docker.containers import DockerContainers
 from adapters.agent.runtimes.docker.findings import ContainerFindings
-from adapters.agent.runtimes.docker.watcher import DockerContainers, Report
+from adapters.agent.runtimes.docker.watcher import Report
 from adapters.shared.options.settings import Settings
 from core.facts.types import ContainerRecord
 from core.log_level import WriteLog
 from core.replica import Replica
 
 
-def container_parts(settings: Settings, replica: Replica, report: Report, log: WriteLog) -> list[AgentPart]:
+def container_parts(
+    settings: Settings, replica: Replica, report: Report, log: WriteLog, relays: Relays | None
+) -> list[AgentPart]:
     """Return the components."""
     has_facts = bool(replica.facts.of(settings.config.peer, ContainerRecord))
     return [
-        DockerContainers(settings, report, log, has_facts=has_facts),
+        DockerContainers(settings, report, log, relays, has_facts=has_facts),
         ContainerFindings(replica),
         discovery(settings, report, log),
     ]

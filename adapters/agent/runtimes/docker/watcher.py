@@ -1,82 +1,36 @@
-"""Reports the state of Docker's containers to the agent's state machine, however they are attached.
+"""Watches Docker, and describes each of its containers to the agent's state machine (`core.containers.tracker`).
 
-An event is only a hint to inspect a container. The exception is `kill`: nothing else shows that a container has been
-asked to stop. No event announces that a container is starting, so the plugin reports each start before it registers
-the container's names (`POST /docker/starting`). Source: Docker 20.10 and 28.
+An event is only a hint to inspect a container, except for signals, which nothing else shows. No event announces that a
+container is starting, and Docker does not let it be inspected meanwhile, so the plugin reports that (`join`), and its
+description comes from Docker's files. Source: Docker 20.10 and 28.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 
-from aiohttp import web
-
-from adapters.agent.part import AgentPart, Audience, Route, StartError
-from adapters.agent.runtimes.docker.description import Describer, Network, is_running
-from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Docker, DockerEvent, Missing
-from adapters.shared.docker.container import parse_container
+from adapters.shared.docker.container import DockerContainer
+from adapters.shared.docker.describer import Describer, Networks, is_running
 from adapters.shared.docker.events import EventWatcher
-from adapters.shared.docker.proxy import ProxyError, tls_contexts
-from adapters.shared.options.discovery import DiscoveryOptions
-from adapters.shared.options.docker_plugin import DRIVER, MESH_DRIVER, PluginOptions
-from adapters.shared.options.settings import Settings
-from core.defaults import DOCKER_NETWORK
-from core.events import ContainerInspected, ContainerMissing, ContainersListed, Event
+from adapters.shared.docker.networks import DRIVERS, Join, Network, network_of
+from adapters.shared.docker.stored_containers import stored_container, stored_containers
+from core.defaults import BUILTIN_NETWORKS, DOCKER_NETWORK
+from core.events import (
+    ContainerInspected,
+    ContainerMissing,
+    ContainerSignalled,
+    ContainersListed,
+    ContainerStarted,
+    Event,
+)
+from core.formats.numbers import whole_number
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
-BUILTIN_NETWORKS = ("bridge", "host", "none")
+SIGNAL_MAX = 64
 Report = Callable[[Event], None]
-
-
-class DockerContainers(AgentPart):
-    """Runs the watcher, if this host uses Docker."""
-
-    def __init__(self, settings: Settings, report: Report, log: WriteLog, *, has_facts: bool) -> None:
-        """`has_facts` is whether an earlier run has published containers."""
-        self._settings = settings
-        self._report = report
-        self._log = log
-        self._has_facts = has_facts
-        self._watcher: ContainerWatcher | None = None
-
-    def routes(self) -> Iterable[Route]:
-        """Return the plugin's route."""
-        yield Route("POST", "/docker/starting/{endpoint}", self._starting, Audience.ROOT)
-
-    async def start(self) -> None:
-        """Create the watcher. Raises: StartError."""
-        settings, proxy = self._settings, self._settings.proxy
-        docker = _docker_of(settings)
-        if docker is not None:
-            discovery = settings.of(DiscoveryOptions)
-            prefixes = () if discovery is None else discovery.prefixes
-            describer = Describer(settings.config.domain, proxy is not None and proxy.all_containers, prefixes)
-            self._watcher = ContainerWatcher(docker, describer, self._report, self._log)
-        elif self._has_facts:
-            self._report(ContainersListed(()))
-
-    async def run(self) -> None:
-        """Watch until cancelled."""
-        if self._watcher is not None:
-            await self._watcher.run()
-
-    async def close(self, *, is_final: bool = False) -> None:
-        """Cancel pending requests to Docker."""
-        if self._watcher is not None:
-            await self._watcher.close()
-
-    async def _starting(self, request: web.Request) -> web.Response:
-        """Describe a container from its on-disk configuration, which the form has as JSON."""
-        try:
-            if self._watcher is not None:
-                self._watcher.starting(str((await request.post())["container"]), request.match_info["endpoint"])
-        except (ValueError, LookupError) as error:
-            return web.Response(status=400, text=f"invalid configuration of a container: {error!r}\n")
-        return web.Response(status=204)
 
 
 class ContainerWatcher(EventWatcher):
@@ -88,20 +42,29 @@ class ContainerWatcher(EventWatcher):
         *("connect", "disconnect"),
     )
 
-    def __init__(self, docker: Docker, describer: Describer, report: Report, log: WriteLog) -> None:
+    def __init__(
+        self, docker: Docker, describer: Describer, report: Report, log: WriteLog, drivers: Collection[str] = DRIVERS
+    ) -> None:
+        """`drivers` are Docker's names of the plugin's drivers."""
         # The proxy and the plugin already warn while Docker is down.
         super().__init__(docker, lambda _level, text: log(LogLevel.DEBUG, text))
-        self._describer = describer
+        self.describer = describer
         self._report = report
-        self._signals: dict[str, OrderedSet[int]] = {}
-        """The signals that Docker has sent to each container since it started."""
+        self._drivers = drivers
         self._networks: dict[str, Network] = {}
+        self._joined: dict[str, Network] = {}
+        """The networks that the plugin has reported, by name and by ID."""
         self._networks_lock = asyncio.Lock()
+        self._starting: OrderedSet[str] = OrderedSet()
+        """The containers whose start the plugin has reported, until its outcome."""
+        self._knows_containers = False
+        self._files_lock = asyncio.Lock()
 
     async def look(self) -> None:
-        """Read all containers again. Any may have restarted since it got a signal. Raises: RequestError."""
+        """Read all containers again. Raises: RequestError."""
         containers = await self._docker.existing()
-        self._signals.clear()
+        self._knows_containers = True
+        self._starting.clear()
         self._networks.clear()
         self._report(ContainersListed(containers))
         for container in containers:
@@ -109,32 +72,46 @@ class ContainerWatcher(EventWatcher):
 
     def on_event(self, event: DockerEvent) -> None:
         """Inspect the container that an event concerns."""
-        container, number = event.identity, str(event.attributes.get("signal"))
-        if event.kind == "network":
-            container = event.attributes.get("container", "")
-            if event.action in ("create", "destroy"):
-                self._networks.clear()
-        elif event.action == "kill" and number.isdecimal():
-            self._signals.setdefault(container, OrderedSet()).add(int(number))
-        elif event.action in ("start", "die", "destroy"):
-            self._signals.pop(container, None)
-        if container:
+        container = event.identity if event.kind == "container" else event.attributes.get("container", "")
+        if event.kind == "network" and event.action in ("create", "destroy"):
+            self._networks.clear()
+            self._joined.clear()
+        elif event.action == "kill":
+            if number := whole_number(str(event.attributes.get("signal")), 1, SIGNAL_MAX):
+                self._report(ContainerSignalled(container, number))
+        elif container and not (event.action == "connect" and container in self._starting):
+            if event.action == "start":
+                self._report(ContainerStarted(container))
+            if event.action != "create":
+                self._starting.discard(container)
             self.begin(self._inspect, container)
 
-    def starting(self, stored_json: str, endpoint: str) -> None:
-        """Describe a container that is joining one of our networks. Raises: ValueError."""
-        document = json.loads(stored_json)
-        if not isinstance(document, dict) or not isinstance(document.get("Config"), dict):
-            raise ValueError("it has no object Config")
-        stored = parse_container(document)
-        if not DOCKER_ID.fullmatch(stored.id) or not DOCKER_ID.fullmatch(endpoint):
-            raise ValueError("the ID of the container or endpoint is malformed")
-        description = self._describer.describe_stored(stored, endpoint)
-        # Inspecting a running container gives more than its configuration does.
-        if not (self.is_connected and is_running(stored)):
-            self._report(ContainerInspected(description))
-        if self.is_connected:
-            self.begin(self._inspect, description.id)
+    async def join(self, join: Join) -> None:
+        """Describe a container that is joining one of our networks, if it is identified and its files can be read."""
+        self._joined.update(dict.fromkeys((join.network_id, join.network.name), join.network))
+        if not join.container:
+            return
+        await self._read_files_once(join.directory)
+        stored = await asyncio.to_thread(stored_container, join.directory, join.container)
+        if stored is None:
+            return
+        if not is_running(stored):
+            self._starting.add(stored.id)
+            self._report(ContainerStarted(stored.id))
+        self._report(ContainerInspected(self.describer.describe_joining(stored, self._known_networks(stored), join)))
+        if self.is_connected and is_running(stored):
+            # The start may have ended before the plugin identified the container.
+            self.begin(self._inspect, stored.id)
+
+    async def _read_files_once(self, directory: str) -> None:
+        """Learn the names on Docker's own networks, if the API has not responded since this agent started."""
+        async with self._files_lock:
+            if not self._knows_containers:
+                for stored in await asyncio.to_thread(stored_containers, directory):
+                    if not self._knows_containers:
+                        networks = self._known_networks(stored)
+                        self._report(ContainerInspected(self.describer.describe_stored(stored, networks)))
+                self._knows_containers = True
 
     async def _inspect(self, container: str) -> None:
         try:
@@ -142,32 +119,21 @@ class ContainerWatcher(EventWatcher):
         except Missing:
             self._report(ContainerMissing(container))
             return
-        networks = {name: await self._network(name) for name in inspected.networks}
-        self._report(
-            ContainerInspected(self._describer.describe(inspected, networks, self._signals.get(container, ())))
-        )
+        networks = {name: await self._network(name) for name in inspected.networks if name not in BUILTIN_NETWORKS}
+        self._report(ContainerInspected(self.describer.describe(inspected, networks)))
+
+    def _known_networks(self, container: DockerContainer) -> Networks:
+        """Return a container's networks without a request to Docker."""
+        return {key: self._networks.get(key) or self._joined.get(key) or _unknown(key) for key in container.networks}
 
     async def _network(self, name: str) -> Network:
-        if name in BUILTIN_NETWORKS:
-            return Network()
         async with self._networks_lock:
             if name not in self._networks:
                 details = await self._docker.network(name)
-                # The plugin removes its network when it stops, and stopped containers keep the name.
-                is_ours = name == DOCKER_NETWORK if details is None else details.get("Driver") in (DRIVER, MESH_DRIVER)
-                self._networks[name] = Network(is_ours, bool((details or {}).get("Internal")))
+                self._networks[name] = _unknown(name) if details is None else network_of(details, self._drivers)
             return self._networks[name]
 
 
-def _docker_of(settings: Settings) -> Docker | None:
-    """Return the client for the daemon that the plugin or the proxy serves; None if there is none.
-
-    Raises: StartError.
-    """
-    plugin, proxy = settings.of(PluginOptions), settings.proxy
-    if plugin is not None and plugin.docker:
-        return Docker(plugin.docker, only_if_running=True)
-    try:
-        return None if proxy is None else Docker(proxy.docker, tls_contexts(proxy)[1], only_if_running=True)
-    except ProxyError as error:
-        raise StartError(str(error)) from error
+def _unknown(name: str) -> Network:
+    """The plugin removes its default network when it stops, and stopped containers keep the name."""
+    return Network(name, is_ours=name == DOCKER_NETWORK)

@@ -17,9 +17,10 @@ from typing import Any
 from adapters.agent.runtimes.cni.configuration import DEFAULT_ROUTES, RequestedInterface, part
 from adapters.agent.runtimes.cni.request import BAD_CONFIGURATION, CniError
 from adapters.shared.docker.container import parse_container
-from adapters.shared.docker.dns_names import dns_names
+from adapters.shared.docker.describer import named
 from core.attach.interface_settings import NUMBER_MAX
 from core.config import Config
+from core.containers.names import dns_names
 from core.ipam.address_range import unusable_subnet_reason
 from core.ordered_set import OrderedSet
 from core.types import Subnet, address_of, address_text, is_v4, subnet_of
@@ -186,4 +187,6 @@ def _routes(network: Json, options: Json, subnets: Sequence[Subnet]) -> tuple[tu
 def _names(request: Json, domain: str) -> tuple[str, ...]:
     """Return the DNS names of a container. Podman passes its hostname and its Compose service as aliases."""
     container = parse_container({"Id": request.get("container_id"), "Name": request.get("container_name")})
-    return dns_names(container, domain, aliases=map(str, _list(part(request, "network_options"), "aliases")))
+    return dns_names(
+        named(container, domain), domain, aliases=map(str, _list(part(request, "network_options"), "aliases"))
+    )

@@ -150,11 +150,6 @@ def _is_qualified_by_network(it: Difference) -> bool:
     return network in names.values() and it.ours == (local or NXDOMAIN)
 
 
-def _is_dotted_hostname(it: Difference) -> bool:
-    name = str(it.question.subject)
-    return "." in name and it.is_only_remote() and all(name == other.hostname for other in it.containers_in(it.docker))
-
-
 def _is_id_beside_hostname(it: Difference) -> bool:
     return (
         it.question.aspect == "short ID" and it.is_only_remote() and it.subject.hostname not in it.subject.details["Id"]
@@ -204,7 +199,6 @@ DOCUMENTED = {
     "Unhealthy containers": Rule("A", _omits_unhealthy),
     "Container names of replicas": Rule("A", _is_name_of_local_replica),
     "`NAME.NETWORK`": Rule("A", _is_qualified_by_network, ("weave",)),
-    "A `hostname` with dots": Rule("A", _is_dotted_hostname),
     "The short ID of a container with a `hostname`": Rule("A", _is_id_beside_hostname),
     "Reverse lookups": Rule("PTR", _has_other_reverse_name),
     "The default route": Rule("route", _uses_gateway_bridge),

@@ -9,15 +9,20 @@ from urllib.parse import quote
 
 import pytest
 
-from adapters.discovery.api import NETWORK_ID, Catalogue, route_of
+from adapters.discovery.api import Catalogue, route_of
 from core.containers.description import ListedContainer
 
 RULE = 'Host(`a`) "\\\n\x1b<b>'
 SHOP = ListedContainer(
-    "a" * 52 + "020000000001", "shop", "ready", ("fd00::2/64", "10.32.0.2/12"), (("rule", RULE),), ("80/tcp", "x")
+    "a" * 52 + "020000000001",
+    "shop",
+    "ready",
+    (("weave", "fd00::2/64"), ("weave", "10.32.0.2/12")),
+    (("rule", RULE),),
+    ("80/tcp", "x"),
 )
-BLOG = ListedContainer("b" * 64, "blog", "stopping", ("10.32.0.3/12",), (("scrape", "true"),), ())
-HIDDEN = ListedContainer("c" * 64, "caddy", "ready", ("10.32.0.4/12",), (), ())
+BLOG = ListedContainer("b" * 64, "blog", "stopping", (("weave", "10.32.0.3/12"),), (("scrape", "true"),), ())
+HIDDEN = ListedContainer("c" * 64, "caddy", "ready", (("weave", "10.32.0.4/12"),), (), ())
 
 
 @pytest.fixture
@@ -61,8 +66,8 @@ def test_container_is_inspected_by_any_id_or_name(catalogue: Catalogue, name: st
 
 def test_local_container_without_labels_can_inspect_itself(catalogue: Catalogue) -> None:
     _, details = get(catalogue, "/containers/cccccccccccc/json")
-    assert details["NetworkSettings"]["Networks"]["weave"]["NetworkID"] == NETWORK_ID
-    assert get(catalogue, f"/networks/{NETWORK_ID}")[1]["Name"] == "weave"
+    network_id = details["NetworkSettings"]["Networks"]["weave"]["NetworkID"]
+    assert get(catalogue, f"/networks/{network_id}")[1]["Name"] == "weave"
 
 
 @pytest.mark.parametrize(
@@ -91,3 +96,15 @@ def test_whole_list_of_a_new_agent_causes_events_only_for_differences(catalogue:
     assert actions(SHOP, BLOG) == []
     assert actions(replace(SHOP, state="stopping")) == ["die", "health_status: unhealthy"]
     assert actions(replace(SHOP, labels=()), BLOG) == ["die", "start"]
+
+
+def test_container_on_two_networks_has_each_address_under_the_name_of_its_network() -> None:
+    catalogue = Catalogue()
+    addresses = (("back", "10.40.1.2/24"), ("front", "10.40.2.2/24"))
+    catalogue.update([ListedContainer("d" * 64, "app", "ready", addresses, (("a", "b"),), ())], (), is_full_sync=True)
+    (summary,) = get(catalogue, "/containers/json")[1]
+    networks = summary["NetworkSettings"]["Networks"]
+    assert {name: item["IPAddress"] for name, item in networks.items()} == {"back": "10.40.1.2", "front": "10.40.2.2"}
+    assert summary["HostConfig"]["NetworkMode"] in networks
+    listed = {network["Id"]: network["Name"] for network in get(catalogue, "/networks")[1]}
+    assert [listed[item["NetworkID"]] for item in networks.values()] == ["back", "front"]

@@ -140,3 +140,32 @@ def test_a_response_with_selected_members_is_well_formed(table: Table) -> None:
         1,
     )
     assert query("A", []).header.rcode == RCODE.NXDOMAIN
+
+
+def test_service_on_two_networks_resolves_to_the_address_that_the_client_can_reach() -> None:
+    table = Table("weave.local.", 1, 1)
+    put(table, "api", member("10.32.0.2", project="shop"), member("10.40.1.2", project="shop"), reserved_by=("shop",))
+    put(table, "db", member("10.40.1.3", project="shop"), member("10.32.0.3", project="blog"), reserved_by=("shop",))
+    assert [on_plugin_network(table, name, project="shop") for name in ("api.", "db.")] == [["10.32.0.2"], []]
+    assert len(on_plugin_network(table, "api.weave.local.", project="shop")) == 2
+
+
+@pytest.mark.parametrize(
+    ("projects", "expected"),
+    [(("blog",), []), (("blog", ""), ["10.32.0.1"]), (("", "shop"), ["10.32.0.1"]), (("",), ["10.32.0.0"])],
+)
+def test_dependency_hides_only_the_containers_of_other_projects(projects: tuple[str, ...], expected: list[str]) -> None:
+    table = Table("weave.local.", 1, 1)
+    members = [member(f"10.32.0.{number}", project=project) for number, project in enumerate(projects)]
+    hosts = [("db.weave.local.", item.address, 1, 1) for item in members]
+    table.set("db.weave.local.", hosts, (), (), membership=Membership(members, needed_by=("shop",)))
+    assert on_plugin_network(table, "db.", project="shop") == expected
+    assert len(on_plugin_network(table, "db.", project="tools")) == len(projects)
+
+
+def test_alias_outside_the_domain_resolves_only_within_its_project() -> None:
+    table = Table("weave.local.", 1, 1)
+    table.set("example.com.", (), (), (), membership=Membership([member("10.32.0.2", project="shop")]))
+    assert on_plugin_network(table, "example.com.", project="shop") == ["10.32.0.2"]
+    assert [on_plugin_network(table, "example.com.", project=name) for name in ("blog", "")] == [Referral.TABLE] * 2
+    assert (seen_by(table, OWN, "example.com."), table.answer(question("example.com"))) == (Referral.TABLE, None)

@@ -14,8 +14,8 @@ from adapters.docker_plugin.networks import Networks
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.docker_plugin.server import PluginServer, methods_of
 from adapters.shared.agent_client import AgentError, Lease, NotRunning
-from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.plugin_listener import open_listener
+from core.defaults import ENDPOINT
 from core.log_level import LogLevel
 
 TRANSCRIPTS = Path(__file__).parent / "transcripts"
@@ -27,7 +27,6 @@ class FakeAgent:
     def __init__(self) -> None:
         self.addresses: dict[str, tuple[str, float]] = {}
         self.interfaces: dict[str, tuple[str, tuple[str, ...], bool]] = {}
-        self.names: dict[str, list[str]] = {}
         self.peers: list[str] = []
         self.next_address = ""
         self.now_s = 1000.0
@@ -70,9 +69,6 @@ class FakeAgent:
         self._check()
         return {ENDPOINT + name: (mac, *addresses) for name, (mac, addresses, _) in self.interfaces.items()}
 
-    async def name(self, container: str, names: Sequence[str]) -> None:
-        self.names[endpoint_of(container)] = list(names)
-
     async def connect(self, peer: str) -> None:
         self.peers.append(peer)
 
@@ -106,7 +102,6 @@ class PluginHarness:
             multicast=False,
             free_later=self.to_be_freed.append,
             on_discovered=self.agent.connect,
-            name=self.name,
             log=self.write_log,
         )
         ipam = IpamDriver(agent, subnet, self.to_be_freed.append, self.networks)
@@ -125,9 +120,6 @@ class PluginHarness:
 
     def write_log(self, level: LogLevel, text: str) -> None:
         self.notes.append(f"{level} {text}")
-
-    async def name(self, network: str, endpoint: str) -> None:
-        await self.agent.name(ENDPOINT + endpoint, [f"started-on-{network}"])
 
     async def ask_options(self, network: str) -> Body:
         if network not in self.options:

@@ -7,12 +7,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-import pytest
-
-from adapters.docker_plugin.event_watcher import YOUNG_S, in_use_on, names_of
-from adapters.shared.container_ids import ENDPOINT
+from adapters.docker_plugin.event_watcher import YOUNG_S, in_use_on
 from adapters.shared.docker.client import DockerEvent
-from adapters.shared.docker.container import parse_container
+from core.defaults import ENDPOINT
 from tests.unit.adapters.docker_plugin.watch_harness import WatchHarness
 
 
@@ -95,54 +92,30 @@ def test_removed_default_network_is_recreated_and_stopped_containers_reconnected
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize(
-    ("name", "host", "domain", "aliases", "names"),
-    [
-        ("/web", "0123456789ab", "", None, ["web.weave.local.", "0123456789ab.weave.local."]),
-        ("/web", "abc", "", ["abc", "01"], ["abc.weave.local.", "web.weave.local.", "01.weave.local."]),
-        ("/web", "h", "a.weave.local", ["api"], ["h.a.weave.local.", "web.weave.local.", "api.a.weave.local."]),
-        ("/web", "h", "weave.local", [], ["h.weave.local.", "web.weave.local."]),
-        ("/web", "h.weave.local", "", ["api.weave.local"], ["h.weave.local.", "web.weave.local.", "api.weave.local."]),
-        (
-            "/p_web_1",
-            "0123456789ab",
-            "",
-            ["web", "0123456789ab"],
-            ["p_web_1.weave.local.", "web.weave.local.", "0123456789ab.weave.local."],
-        ),
-        ("/web", "h", "elsewhere", ["api.weave.local."], ["web.weave.local.", "api.weave.local."]),
-    ],
-)
-def test_dns_names_are_derived_from_container_name_hostname_and_aliases(
-    name: str, host: str, domain: str, aliases: list[str] | None, names: list[str]
-) -> None:
-    config, network = {"Hostname": host, "Domainname": domain}, {"Networks": {"weave": {"Aliases": aliases}}}
-    container = parse_container(
-        {"Id": "0123456789ab" + "c" * 52, "Name": name, "Config": config, "NetworkSettings": network}
-    )
-    assert names_of(container, container.networks["weave"], "weave.local.") == tuple(names)
-
-
-def test_renaming_a_container_replaces_its_dns_names(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        harness = WatchHarness(tmp_path)
-        await harness.agent.attach(f"{ENDPOINT}e1", "", ("10.32.0.1/12",), multicast=False)
-        settings = {
-            "n": {"EndpointID": "e1", "IPAddress": "10.32.0.1"},
-            "o": {"EndpointID": "e2", "IPAddress": "1.1.1.1"},
-        }
-        description = {"Name": "/web", "State": {"Running": True}, "NetworkSettings": {"Networks": settings}}
-        harness.daemon.containers["c"] = description
-        await harness.watch._register("c")
-        description["Name"] = "/other"
-        await harness.watch._register("c")
-        harness.watch.begin(harness.watch._register, "nobody")
-        await harness.watch.settle()
-        assert harness.agent.names == {"e1": ["other.weave.local."]}
-
-    asyncio.run(scenario())
-
-
 def test_incomplete_network_descriptions_mark_no_address_as_in_use() -> None:
     incomplete: list[Mapping[str, Any]] = [{}, {"IPAM": None, "Containers": None}, {"IPAM": {"Config": [{}]}}]
     assert in_use_on(incomplete) == ({"": None}, {})
+
+
+def test_default_network_of_an_earlier_range_is_removed_when_its_last_container_leaves(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        harness, alarms = WatchHarness(tmp_path), list[str]()
+        daemon, harness.watch.on_alarm = harness.daemon, alarms.append
+        await daemon.create_network("weave", "weavemesh", "10.99.0.0/16", {})
+        network = daemon.all["weave"]
+        network |= {"Id": "weave", "Name": "weave", "Containers": {"c": {"Name": "web"}}}
+
+        async def after(action: str) -> None:
+            harness.watch.on_event(DockerEvent("network", action, "weave", {}))
+            await harness.watch.settle()
+
+        await after("create")
+        assert "stop its containers (web)" in alarms[-1]
+        assert daemon.all
+        network["Containers"] = {}
+        await after("disconnect")
+        assert not daemon.all
+        await after("destroy")
+        assert alarms[-1] == ""
+
+    asyncio.run(scenario())

@@ -76,6 +76,8 @@ def test_network_options_survive_a_restart_or_are_fetched_from_docker(tmp_path: 
             _, first = await plugin.call("NetworkDriver.Join", {**join, "EndpointID": "e0"})
             assert first["StaticRoutes"][-1] == {"Destination": "169.254.53.52/30", "RouteType": 1, "NextHop": ""}
         async with PluginHarness(tmp_path) as plugin:
+            await plugin.call("NetworkDriver.Leave", {**join, "EndpointID": "e0"})
+            await plugin.call("NetworkDriver.Join", {"NetworkID": "plain", "EndpointID": "e2"})
             _, response = await plugin.call("NetworkDriver.Join", join)
             assert response["StaticRoutes"] == [{"Destination": "224.0.0.0/4", "RouteType": 1, "NextHop": ""}]
             await plugin.call("NetworkDriver.DeleteNetwork", {"NetworkID": "n1"})

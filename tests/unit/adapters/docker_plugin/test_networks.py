@@ -1,10 +1,12 @@
-"""Tests how the Docker plugin creates and removes the default network."""
+"""Tests how the Docker plugin creates and removes the default network, and remembers the routes of containers."""
 
 from __future__ import annotations
 
 import asyncio
 from pathlib import Path
 
+from core.defaults import DNS_SERVER_SUBNET
+from tests.unit.adapters.docker_plugin.playback import PluginHarness
 from tests.unit.adapters.docker_plugin.watch_harness import WatchHarness
 
 
@@ -35,5 +37,23 @@ def test_docker_errors_for_the_default_network_are_logged(tmp_path: Path) -> Non
         harness.daemon.problem = "has active endpoints"
         await harness.default.remove()
         assert ["pool overlaps" in note or "active endpoints" in note for note in harness.notes] == [True, True]
+
+    asyncio.run(scenario())
+
+
+def test_container_on_two_networks_gets_each_route_once_also_from_the_next_process(tmp_path: Path) -> None:
+    async def destinations(plugin: PluginHarness, network: str, sandbox: str) -> list[str]:
+        request = {"NetworkID": network, "EndpointID": network + sandbox, "SandboxKey": sandbox}
+        return [route["Destination"] for route in (await plugin.call("NetworkDriver.Join", request))[1]["StaticRoutes"]]
+
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            for network in ("plain", "one", "two"):
+                plugin.networks.add(network, multicast=network != "plain")
+            assert await destinations(plugin, "plain", "a") == [DNS_SERVER_SUBNET]
+            assert await destinations(plugin, "one", "a") == ["224.0.0.0/4"]
+        async with PluginHarness(tmp_path) as plugin:
+            assert await destinations(plugin, "two", "a") == []
+            assert await destinations(plugin, "two", "b") == ["224.0.0.0/4", DNS_SERVER_SUBNET]
 
     asyncio.run(scenario())

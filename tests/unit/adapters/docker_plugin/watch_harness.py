@@ -65,7 +65,7 @@ class WatchHarness:
 
         self.networks = Networks(directory / "state.json", write_log)
         self.default = DefaultNetwork(daemon, write_log, drivers=("weave", "weavemesh"), subnet="10.32.0.0/12")
-        self.watch = Watch(daemon, agent, self.networks, write_log, default=self.default, domain="weave.local.")
+        self.watch = Watch(daemon, agent, self.networks, write_log, default=self.default)
         self.watch._now_s = lambda: self.agent.now_s
 
     def use(self, endpoint: str, address: str) -> None:

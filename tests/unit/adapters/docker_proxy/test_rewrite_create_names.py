@@ -9,7 +9,8 @@ import pytest
 
 from adapters.docker_proxy.rewrite_create import names_of
 from adapters.shared.docker.container import DockerContainer, parse_container
-from adapters.shared.docker.dns_names import has_shared_hostname
+from adapters.shared.docker.describer import named
+from core.containers.names import has_shared_hostname
 from tests.unit.adapters.docker_proxy.proxy_options import OPTIONS
 
 DNS_OPTIONS = replace(OPTIONS, dns_domain="weave.local.", without_dns=False)
@@ -68,4 +69,4 @@ def test_a_hostname_from_a_label_replaces_the_name_and_stays_in_its_group() -> N
     for domain in ("weave.local", "shop.weave.local"):
         container = inspected("web", domain, "/p_web_1", labels)
         assert names_of(container, options) == (f"web.{domain}.",)
-        assert not has_shared_hostname(container, "weave.local."), "the user has not set it"
+        assert not has_shared_hostname(named(container, "weave.local."), "weave.local."), "the user has not set it"

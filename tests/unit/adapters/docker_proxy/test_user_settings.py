@@ -14,7 +14,7 @@ from adapters.docker_proxy.rewrite_create import HostSettings
 from adapters.docker_proxy.user_settings import own_resolver, strip_from_request
 from adapters.shared.dns.container_resolv_conf import pointed, restored
 from adapters.shared.docker.container import parse_container
-from adapters.shared.docker.workload import CHANGES
+from core.defaults import CHANGES_LABEL
 from tests.unit.adapters.docker_proxy.create_requests import MOUNT, rewritten_request
 
 DOMAIN = "weave.local."
@@ -73,7 +73,10 @@ def test_the_settings_of_version_0_4_are_recognised() -> None:
     )
 )
 def test_arbitrary_request_or_changes_label_does_not_crash_stripping(value: object) -> None:
-    for body in ({"Labels": {CHANGES: json.dumps(value)}, "Entrypoint": value}, {"Labels": value, "HostConfig": value}):
+    for body in (
+        {"Labels": {CHANGES_LABEL: json.dumps(value)}, "Entrypoint": value},
+        {"Labels": value, "HostConfig": value},
+    ):
         try:
             stripped(body)
         except DocumentError:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from core.containers.description import READY, Description
-from core.effects import Effect, ListContainers
+from core.containers.description import READY, Description, Endpoint, RelaySettings
+from core.effects import Effect, ListContainers, SetRelay
 from core.events import (
     AttachRequested,
     Command,
@@ -25,9 +25,19 @@ from tests.unit.core.playbook import ME, config
 
 
 class DockerHost(Driven):
-    def __init__(self, **settings: Any) -> None:
-        super().__init__(config(datapath=True, **settings))
+    def __init__(self, previous: DockerHost | None = None, **settings: Any) -> None:
+        """With `previous`, this is the next agent of that host."""
+        self.relays: dict[str, RelaySettings] = {} if previous is None else previous.relays
+        store = None if previous is None else previous.replica.store
+        streams = () if store is None else tuple(store.delta_for(origin, 0) for origin in store.origins())
+        super().__init__(config(datapath=True, **settings), streams, previous and previous.kernel)
         self.replica = self.book.replica
+
+    def run_effect(self, effect: Effect) -> None:
+        if isinstance(effect, SetRelay):
+            self.relays.pop(effect.holder, None)
+            self.relays |= {effect.holder: effect.settings} if effect.settings else {}
+        super().run_effect(effect)
 
     def happens(self, event: Event) -> None:
         self.process(self.book.happens(event))
@@ -43,6 +53,11 @@ class DockerHost(Driven):
         )
         return reply.partition("/")[0]
 
+    def plug(self, holder: str, cidr: str, network: str = "weave", **fields: Any) -> Endpoint:
+        """Attach an endpoint as the plugin does, and return its description."""
+        self.send_request(lambda request: AttachRequested(request, holder, "ethwe", "", (cidr,), True))
+        return Endpoint(network, holder, cidr, **{"is_ours": True, "has_relay": True, "netns": "/run/ns", **fields})
+
     def command(self, command: Command) -> str:
         return self.send_request(lambda request: CommandReceived(request, command))
 
@@ -57,13 +72,15 @@ class DockerHost(Driven):
 
 
 class ListingHost(DockerHost):
-    def __init__(self) -> None:
+    def __init__(self, previous: DockerHost | None = None) -> None:
         self.listed: dict[str, dict[str, str]] = {}
-        super().__init__()
+        self.addresses: dict[str, tuple[tuple[str, str], ...]] = {}
+        super().__init__(previous)
         self.happens(ListingRequested())
 
     def run_effect(self, effect: Effect) -> None:
         if isinstance(effect, ListContainers):
             self.listed = {ident: labels for ident, labels in self.listed.items() if ident not in effect.removed}
             self.listed |= {item.id: dict(item.labels) for item in effect.updated}
+            self.addresses |= {item.name: item.addresses for item in effect.updated}
         super().run_effect(effect)

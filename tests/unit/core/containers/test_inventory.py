@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.containers.description import STARTING, STOPPED, UNHEALTHY, Endpoint
+from core.containers.description import STARTING, STOPPED, UNHEALTHY, Endpoint, Hostname
 from core.events import AttachRequested, Claim, ContainerGone, ContainersListed, NameAdd, NameLookup, SetWorkload
 from core.types import Instant
 from core.views.hosts import hosts
@@ -42,7 +42,7 @@ def test_name_that_was_also_added_manually_ignores_the_state(host: DockerHost) -
 
 
 def test_container_that_is_not_on_the_network_is_published_only_while_it_is_attached(host: DockerHost) -> None:
-    host.describe("a", reserved=(WEB,))
+    host.describe("a", service="web")
     assert host.record("a") is None
     host.attach("a")
     assert host.record("a").holders == ("a",)
@@ -51,9 +51,10 @@ def test_container_that_is_not_on_the_network_is_published_only_while_it_is_atta
 
 
 def test_late_description_of_the_previous_run_keeps_the_new_endpoint(host: DockerHost) -> None:
-    host.attach("endpoint-1", "web")
-    host.describe("a", STARTING, is_member=True, project="shop", endpoints=(Endpoint("weave", "endpoint-1"),))
-    host.describe("a", STOPPED, is_member=True, project="shop")
+    endpoint = host.plug("endpoint-1", "10.32.0.7/24", aliases=("web",))
+    host.describe("a", STARTING, is_member=True, project="shop", endpoints=(endpoint,))
+    host.describe("a", STOPPED, is_member=True, project="shop", endpoints=(Endpoint("weave", is_ours=True),))
+    assert host.relays["endpoint-1"].netns == "/run/ns"
     assert [answer.project for answer in host.replica.zone.answers(WEB).hosts] == ["shop"]
 
 
@@ -65,7 +66,7 @@ def test_why_does_not_report_the_lease_of_a_plugin_endpoint_as_a_conflict(host: 
 
 def test_container_that_docker_no_longer_lists_is_deleted(host: DockerHost) -> None:
     for name in "ab":
-        host.describe(name, STOPPED, is_member=True, project=name, reserved=(WEB,))
+        host.describe(name, STOPPED, is_member=True, project=name, service="web")
     host.happens(ContainersListed(("b",)))
     assert host.replica.zone.answers(WEB).reserved_by == ("b",)
 
@@ -81,9 +82,11 @@ def test_containers_give_up_their_room_to_names_and_return_when_it_is_free(host:
         texts = tuple(f"{number:250}" for number in range(32))
         return next(count for count in range(200) if on.command(NameAdd("x", f"n{count}", (), texts=texts)))
 
-    reserved = tuple(f"{number:063}.weave.local." for number in range(100))
+    endpoint = Endpoint("weave", is_ours=True, aliases=tuple(f"{number:061}" for number in range(100)))
     for number in range(120):
-        host.describe(f"c{number}", STOPPED, is_member=True, reserved=reserved)
+        host.describe(
+            f"c{number}", STOPPED, is_member=True, endpoints=(endpoint,), hostname=Hostname(domain="g.weave.local")
+        )
     left_out = len(host.replica.inventory.left_out)
     assert 0 < left_out < 60
     assert fill(host) == fill(DockerHost())
@@ -91,3 +94,18 @@ def test_containers_give_up_their_room_to_names_and_return_when_it_is_free(host:
     host.happens(ContainerGone("x"))
     host.command(NameLookup("web"))
     assert len(host.replica.inventory.left_out) == left_out
+
+
+def test_running_container_claims_the_services_that_it_depends_on(host: DockerHost) -> None:
+    host.describe("a", is_member=True, project="shop", service="app", depends_on=("Web",))
+    assert host.replica.zone.answers(WEB) is None
+    host.attach("a")
+    assert (host.replica.zone.answers(WEB).needed_by, host.replica.zone.answers(WEB).reserved_by) == (("shop",), ())
+    host.happens(ContainerGone("a"))
+    assert host.replica.zone.answers(WEB) is None
+
+
+def test_lookup_can_be_limited_to_a_project(host: DockerHost) -> None:
+    host.describe("a", project="blog")
+    a = host.attach("a", "web")
+    assert [host.command(NameLookup("web", project=project)) for project in ("blog", "shop")] == [a, ""]

@@ -7,9 +7,11 @@ from enum import Enum
 from pathlib import Path
 from typing import get_args, get_type_hints
 
+from core.containers.description import Description
 from core.effects import Effect
 from core.formats.recording import Record
-from core.formats.stored_names import stored_field, stored_name
+from core.formats.serialization import codec_of
+from core.formats.stored_names import DROPPED_FIELDS, stored_field, stored_name
 
 
 def stored_names() -> set[str]:
@@ -25,6 +27,7 @@ def stored_names() -> set[str]:
         elif is_dataclass(kind) or hasattr(kind, "_fields"):
             own = [field.name for field in fields(kind)] if is_dataclass(kind) else kind._fields
             names |= {stored_name(kind), *(f"{stored_name(kind)} {stored_field(name)}" for name in own)}
+            names |= {f"{stored_name(kind)} {name}" for name in DROPPED_FIELDS.get(kind.__name__, ())}
             pending += map(get_type_hints(kind).get, own)
     return names
 
@@ -32,3 +35,15 @@ def stored_names() -> set[str]:
 def test_no_stored_name_of_a_release_was_renamed_or_removed() -> None:
     released = Path(__file__).with_name("stored_names-0.7.1.txt").read_text("utf-8").splitlines()
     assert set(released) - stored_names() == set()
+
+
+def test_description_of_0_8_0_is_read_without_its_dropped_fields() -> None:
+    recorded = {
+        "id": "c",
+        "name": "web",
+        "state": "ready",
+        "service": "web",
+        "group": "",
+        "reserved": ["web.weave.local."],
+    }
+    assert codec_of(Description).typed(recorded) == Description("c", "web", "ready", service="web")

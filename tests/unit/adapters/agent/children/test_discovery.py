@@ -21,7 +21,7 @@ def socket_at(path: Path) -> DiscoverySocket:
 
 
 def container(ident: str) -> ListedContainer:
-    return ListedContainer(ident, ident, "ready", ("10.32.0.7",), (("traefik.enable", "true"),), ())
+    return ListedContainer(ident, ident, "ready", (("weave", "10.32.0.7/12"),), (("traefik.enable", "true"),), ())
 
 
 def test_directories_that_docker_has_created_for_a_mount_are_corrected(tmp_path: Path) -> None:

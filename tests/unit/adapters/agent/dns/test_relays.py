@@ -16,6 +16,8 @@ from adapters.agent.dns import relays
 from adapters.agent.dns.relays import FILE, Relays
 from adapters.shared.dns.control import unpacker
 from adapters.shared.dns.relay import Relay, RelayClient
+from core.containers.description import RelaySettings
+from core.effects import SetRelay
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import call
 from tests.unit.adapters.agent.loop_harness import run
@@ -28,6 +30,11 @@ DESCRIPTION = Relay(OWN_NETNS, "", ("192.0.2.53",), RelayClient(name="web"))
 class KernelWithoutNftables:
     def run_in_container(self, _netns: str, _action: object) -> None:
         raise OSError(errno.EOPNOTSUPP, "no nftables")
+
+
+class KernelWithoutSockets:
+    def run_in_container(self, _netns: str, _action: object) -> list[object]:
+        return []
 
 
 def relays_in(directory: Path) -> Relays:
@@ -90,4 +97,33 @@ def test_limit_refuses_new_relays_but_not_changes(tmp_path: Path, monkeypatch: p
         assert [await part.set(key, DESCRIPTION) for key in "aba"] == ["", "reached the limit of 1 DNS relays", ""]
 
     monkeypatch.setattr(relays, "RELAYS_MAX", 1)
+    run(test)
+
+
+def test_relay_of_an_endpoint_holds_queries_until_it_gets_settings_or_for_a_limited_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test() -> None:
+        part, clients, messages = (
+            Relays(host_settings(tmp_path), KernelWithoutSockets(), print),
+            asyncio.Queue(),
+            unpacker(),
+        )
+
+        def send(data: bytes) -> None:
+            messages.feed(data)
+            for kind, *values in messages:
+                if kind == "client":
+                    clients.put_nowait((values[0], values[1] and values[1]["name"]))
+
+        await part.connect(send, tuple)
+        await part.install("a", OWN_NETNS)
+        assert clients.get_nowait() == ("a", None)
+        assert await clients.get() == ("a", "")
+        part.effects()[SetRelay](SetRelay("b", RelaySettings(OWN_NETNS, (), "web", "", (), ())))
+        await part.install("b", OWN_NETNS)
+        assert clients.get_nowait() == ("b", "web")
+        await part.close()
+
+    monkeypatch.setattr(relays, "IDENTIFY_S", 0.01)
     run(test)

@@ -1,4 +1,4 @@
-"""Tests the routes for network policies and for the labels that they select."""
+"""Tests the routes for network policies."""
 
 from __future__ import annotations
 
@@ -6,17 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from core.events import PolicySet, SetWorkload
+from core.events import PolicySet
 from core.policy.registry import POLICIES_MAX
 from tests.unit.adapters.agent.http.route_requests import send
-from tests.unit.adapters.agent.http.sample_hosts import host_with_web
 from tests.unit.adapters.agent.http.served import FakeBackend
-
-
-def test_labels_are_published_only_for_attached_containers(tmp_path: Path) -> None:
-    form = [("container", "gone"), ("container", "web"), ("workload", "api"), ("namespace", "shop"), ("label", "a=b")]
-    outcome = send(tmp_path, "POST /labels", form, playbook=host_with_web().book)
-    assert outcome == (204, "", [SetWorkload("web", "shop", "api", "web", ("a=b",))])
 
 
 def test_policies_up_to_the_limit_are_applied_together_and_more_are_refused(tmp_path: Path) -> None:

@@ -1,7 +1,8 @@
 """Tests how a Docker container's labels and Compose project become its identity for network policy."""
 
 from adapters.shared.docker.container import parse_container
-from adapters.shared.docker.workload import SIZE_MAX, workload_form
+from adapters.shared.docker.workload import workload_form
+from core.containers.workload_labels import SIZE_MAX
 from core.events import SetWorkload
 from core.policy.workloads import problem_of
 

@@ -1,52 +1,102 @@
-"""Tests how the agent's watcher turns Docker's events into the states of containers."""
+"""Tests how the agent's watcher turns Docker's events and files into events for the state machine."""
 
 from __future__ import annotations
 
-import asyncio
+import json
+from pathlib import Path
 
-from adapters.agent.runtimes.docker.description import Describer
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher
 from adapters.shared.docker.client import DockerEvent, Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
-from core.events import ContainerInspected, ContainerMissing, ContainersListed, Event
+from adapters.shared.docker.describer import Describer
+from adapters.shared.docker.networks import Join
+from core.events import (
+    ContainerInspected,
+    ContainerMissing,
+    ContainerSignalled,
+    ContainersListed,
+    ContainerStarted,
+    Event,
+)
+from tests.unit.adapters.agent.loop_harness import run
 
-ID = "c" * 64
+ID, OTHER = "c" * 64, "d" * 64
 
 
-class OneContainer:
-    """A daemon with at most one running container."""
+class Host:
+    """A daemon with at most one running container, and its watcher."""
 
-    exists = True
+    def __init__(self) -> None:
+        self.exists, self.inspections, self.reports = True, 0, list[Event]()
+        self.watcher = ContainerWatcher(self, Describer("weave.local."), self.reports.append, lambda *_: None)
 
     async def existing(self) -> tuple[str, ...]:
         return (ID,) * self.exists
 
     async def container(self, name: str) -> DockerContainer:
+        self.inspections += 1
         if not self.exists:
             raise Missing(404, name)
         return parse_container({"Id": ID, "Name": "/web", "State": {"Running": True}, "Config": {}})
 
+    async def after(self, action: str, kind: str = "container", **attributes: str) -> list[object]:
+        self.watcher.on_event(DockerEvent(kind, action, ID, {"container": ID, **attributes}))
+        return await self.reported()
 
-def test_stop_signal_counts_until_the_container_starts_again_or_the_stream_reconnects() -> None:
-    docker, reports = OneContainer(), list[Event]()
-    watcher = ContainerWatcher(docker, Describer("weave.local."), reports.append, lambda *_: None)
+    async def reported(self) -> list[object]:
+        await self.watcher.settle()
+        reports, self.reports[:] = list(self.reports), []
+        return [(it.container.name, it.container.state) if isinstance(it, ContainerInspected) else it for it in reports]
 
-    async def after(action: str, **attributes: str) -> object:
-        if action == "reconnect":
-            await watcher.look()
-        else:
-            watcher.on_event(DockerEvent("container", action, ID, attributes))
-        await watcher.settle()
-        return reports[-1].container.state if isinstance(reports[-1], ContainerInspected) else reports[-1]
 
-    async def run() -> None:
-        assert await after("kill", signal="1") == "ready"
-        for reset in ("start", "reconnect"):
-            assert await after("kill", signal="15") == "stopping"
-            assert await after("health_status: healthy") == "stopping"
-            assert await after(reset) == "ready"
-        docker.exists = False
-        assert await after("destroy") == ContainerMissing(ID)
-        assert await after("reconnect") == ContainersListed(())
+def join(directory: Path, container: str = ID) -> Join:
+    for ident, name in ((ID, "web"), (OTHER, "db")):
+        (files := directory / "containers" / ident).mkdir(parents=True, exist_ok=True)
+        (files / "config.v2.json").write_text(json.dumps({"Name": f"/{name}"}))
+        (files / "hostconfig.json").write_text("{}")
+    return Join("e1", "n1", "weave", True, "/run/sandbox", str(directory), container)
 
-    asyncio.run(run())
+
+def test_signal_is_reported_without_a_request_which_a_stopping_daemon_would_not_answer() -> None:
+    async def test() -> None:
+        host = Host()
+        assert await host.after("kill", signal="15") == [ContainerSignalled(ID, 15)]
+        assert await host.after("kill", signal="x") == []
+        assert host.inspections == 0
+        assert await host.after("start") == [ContainerStarted(ID), ("web", "ready")]
+        host.exists = False
+        assert await host.after("destroy") == [ContainerMissing(ID)]
+        await host.watcher.look()
+        assert await host.reported() == [ContainersListed(())]
+
+    run(test)
+
+
+def test_starting_container_is_described_from_its_files_and_inspected_once(tmp_path: Path) -> None:
+    async def test() -> None:
+        host = Host()
+        host.exists = False
+        await host.watcher.look()
+        host.exists, host.reports[:] = True, []
+        await host.watcher.join(join(tmp_path))
+        assert await host.reported() == [ContainerStarted(ID), ("web", "ready")]
+        assert await host.after("connect", "network") == []
+        await host.after("start")
+        assert host.inspections == 1
+        assert await host.after("connect", "network") == [("web", "ready")]
+
+    run(test)
+
+
+def test_before_the_api_responds_the_other_containers_are_read_from_their_files_once(tmp_path: Path) -> None:
+    async def test() -> None:
+        host = Host()
+        await host.watcher.join(join(tmp_path, ""))
+        assert await host.reported() == []
+        await host.watcher.join(join(tmp_path))
+        *stored, _started, joining = await host.reported()
+        assert (sorted(stored), joining) == ([("db", ""), ("web", "")], ("web", "ready"))
+        await host.watcher.join(join(tmp_path, "f" * 64))
+        assert await host.reported() == []
+
+    run(test)

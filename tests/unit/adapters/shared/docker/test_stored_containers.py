@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from adapters.docker_plugin.stored_containers import container_in, stored_containers
+from adapters.shared.docker.stored_containers import container_in, stored_containers
 
 
 def store(directory: Path, identity: str, config: str, host_config: str | None) -> None:

@@ -1,4 +1,4 @@
-"""Derives the DNS names of a Docker container from its `docker inspect` output.
+"""Derives the DNS names of a container from its description. The Docker proxy and the Podman plugin use it too.
 
 As on Docker's own networks, a container can be resolved by its container name, hostname, Compose service and aliases.
 The names are registered in weavenet's DNS domain, by default `weave.local`.
@@ -8,20 +8,12 @@ In all functions, `domain` is that DNS domain.
 
 from __future__ import annotations
 
-import json
 import re
-import socket
 from collections.abc import Iterable
 
-from adapters.shared.container_ids import SHORT_ID_SIZE
-from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.workload import CHANGES
+from core.containers.description import Description
+from core.defaults import SHORT_ID_SIZE
 
-MARK = "works.weave.hostname"
-"""Label with the hostname that the proxy derived from the container's name. `docker rename` makes it obsolete."""
-SERVICE = "com.docker.compose.service"
-ONE_OFF = "com.docker.compose.oneoff"
-"""Label of a container of `docker compose run`, which has the label of its service but does not serve."""
 GENERATED = re.compile("[0-9a-f]{12}")
 """A hostname that Docker derived from an ID. Tools that recreate a container copy it from the old one."""
 TEMPORARY = re.compile("[0-9a-f]{12}_.+")
@@ -29,7 +21,7 @@ TEMPORARY = re.compile("[0-9a-f]{12}_.+")
 
 
 def dns_names(
-    container: DockerContainer, domain: str, *, aliases: Iterable[str] = (), derived_name: str | None = None
+    container: Description, domain: str, *, aliases: Iterable[str] = (), derived_name: str | None = None
 ) -> tuple[str, ...]:
     """Return the absolute DNS names of a container. Reverse lookups return the first.
 
@@ -43,94 +35,95 @@ def dns_names(
     domain = domain.rstrip(".")
     name = container.name
     short = name if derived_name is None else derived_name
-    hostname, group = _user_hostname(container, domain), _group(container, domain)
+    hostname, group = _user_hostname(container), _group(container, domain)
     fqdn = _fqdn(container)
     names = []
-    if _is_within(fqdn, domain) and not _is_set_by_proxy(container, domain):
+    if _is_within(fqdn, domain) and not container.hostname.is_from_proxy:
         names.append(fqdn)
-    elif hostname and "." not in fqdn and hostname.lower() != socket.gethostname().partition(".")[0].lower():
+    elif hostname and "." not in fqdn and not container.hostname.equals_hosts:
         names.append(f"{hostname}.{domain}")
     if short and (not hostname or short != name):
         # The short name replaces a hostname, and other groups may use the same one.
         names.append(_completed(short, group, domain))
     if name and short == name:
         names.append(_completed(name, domain, domain))
-    if service := service_of(container):
-        names.append(f"{service}.{group}")
+    if container.service:
+        names.append(f"{container.service}.{group}")
     # The runtimes add these to the aliases themselves.
-    implied = (name, container.hostname, container.id[:SHORT_ID_SIZE])
+    implied = (name, container.hostname.name, container.id[:SHORT_ID_SIZE])
     names += [alias.rstrip(".") if "." in alias else f"{alias}.{group}" for alias in aliases if alias not in implied]
     if _has_generated_hostname(container, domain):
-        names.append(f"{container.hostname}.{domain}")
+        names.append(f"{container.hostname.name}.{domain}")
     return tuple(dict.fromkeys(f"{candidate}." for candidate in names if _is_within(candidate, domain)))
 
 
-def reserved_names(container: DockerContainer, domain: str, aliases: Iterable[str] = ()) -> tuple[str, ...]:
+def project_names(container: Description, domain: str, aliases: Iterable[str]) -> tuple[str, ...]:
+    """Return the absolute names with dots outside `domain`, which Docker resolves on the container's own host.
+
+    They may be public names, so on other hosts only the containers of the same Compose project resolve them.
+    """
+    names = (name.rstrip(".") for name in (*aliases, _user_hostname(container))) if container.project else ()
+    return tuple(dict.fromkeys(f"{name}." for name in names if "." in name and not _is_within(f".{name}.", domain)))
+
+
+def needed_names(container: Description, domain: str) -> tuple[str, ...]:
+    """Return the names of the services that a container depends on, absolute and in lower case."""
+    return tuple(dict.fromkeys(f"{service}.{domain}".lower() for service in container.depends_on if container.project))
+
+
+def reserved_names(container: Description, domain: str, aliases: Iterable[str] = ()) -> tuple[str, ...]:
     """Return the names of a container's service and those in its group, absolute and in lower case.
 
     While the container is stopped, they must not resolve to the containers of another project or group.
     """
-    group, service = group_of(container, domain), service_of(container)
+    group, service = group_of(container, domain), container.service
     own = f"{service}.{group or domain}".lower()
     names = (name.lower() for name in dns_names(container, domain, aliases=aliases))
     return tuple(dict.fromkeys(name for name in names if name == own or (group and _is_within(name, group))))
 
 
-def group_of(container: DockerContainer, domain: str) -> str:
+def group_of(container: Description, domain: str) -> str:
     """Return a container's DNS group, absolute and in lower case; empty if it is in none."""
     domain = domain.rstrip(".")
     group = _group(container, domain)
     return "" if group == domain else f"{group.lower()}."
 
 
-def service_of(container: DockerContainer) -> str:
-    """Return the Compose service that a container serves; empty for none."""
-    return "" if container.labels.get(ONE_OFF) == "True" else container.labels.get(SERVICE, "")
-
-
-def has_shared_hostname(container: DockerContainer, domain: str) -> bool:
+def has_shared_hostname(container: Description, domain: str) -> bool:
     """Return whether the user has set a hostname in our domain, which several containers may have on purpose."""
     domain = domain.rstrip(".")
-    return bool(_user_hostname(container, domain)) and _is_within(_fqdn(container), domain)
+    return bool(_user_hostname(container)) and _is_within(_fqdn(container), domain)
 
 
-def _user_hostname(container: DockerContainer, domain: str) -> str:
+def _user_hostname(container: Description) -> str:
     """Return the hostname that the user has set; empty if it comes from Docker, the proxy or the host."""
-    if container.uts_mode == "host" or GENERATED.fullmatch(container.hostname) or _is_set_by_proxy(container, domain):
+    if (
+        container.hostname.is_from_host
+        or GENERATED.fullmatch(container.hostname.name)
+        or container.hostname.is_from_proxy
+    ):
         return ""
-    return container.hostname.strip(".")
+    return container.hostname.name.strip(".")
 
 
-def _has_generated_hostname(container: DockerContainer, domain: str) -> bool:
+def _has_generated_hostname(container: Description, domain: str) -> bool:
     """Return whether the hostname was derived from an ID, and `hostname -f` does not put it into another domain."""
-    hostname, own = container.hostname, container.domainname.strip(".")
-    if container.uts_mode == "host" or not _is_within(f"x.{own or domain}", domain):
+    hostname, own = container.hostname.name, container.hostname.domain.strip(".")
+    if container.hostname.is_from_host or not _is_within(f"x.{own or domain}", domain):
         return False
-    return bool(
-        GENERATED.fullmatch(hostname) or (TEMPORARY.fullmatch(hostname) and _is_set_by_proxy(container, domain))
-    )
+    return bool(GENERATED.fullmatch(hostname) or (TEMPORARY.fullmatch(hostname) and container.hostname.is_from_proxy))
 
 
-def _is_set_by_proxy(container: DockerContainer, domain: str) -> bool:
-    labels, hostname = container.labels, container.hostname
-    if MARK in labels:
-        return hostname in (labels[MARK], f"{labels[MARK]}.{domain}")
-    try:
-        return bool(json.loads(labels[CHANGES])["Hostname"][1] == hostname)
-    except (LookupError, ValueError, TypeError, RecursionError):
-        return False
-
-
-def _group(container: DockerContainer, domain: str) -> str:
+def _group(container: Description, domain: str) -> str:
     """Return the subdomain that the user has put a container into; `domain` if there is none."""
-    own = container.domainname.strip(".")
-    if not _is_within(own, domain) and _user_hostname(container, domain):
+    own = container.hostname.domain.strip(".")
+    if not _is_within(own, domain) and _user_hostname(container):
         own = _fqdn(container).partition(".")[2]
     return own if _is_within(own, domain) else domain
 
 
-def _fqdn(container: DockerContainer) -> str:
-    return f"{container.hostname}.{container.domainname}".strip(".")
+def _fqdn(container: Description) -> str:
+    return f"{container.hostname.name}.{container.hostname.domain}".strip(".")
 
 
 def _completed(name: str, suffix: str, domain: str) -> str:

@@ -1,0 +1,98 @@
+"""Runs the agent's watcher of Docker, and serves the route on which the plugin reports a starting container."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from aiohttp import web
+
+from adapters.agent.dns.relays import Relays
+from adapters.agent.part import AgentPart, Audience, Route, StartError
+from adapters.agent.runtimes.docker.watcher import ContainerWatcher, Report
+from adapters.shared.container_ids import DOCKER_ID
+from adapters.shared.docker.client import Docker
+from adapters.shared.docker.describer import Describer
+from adapters.shared.docker.networks import DRIVERS, Join
+from adapters.shared.docker.proxy import ProxyError, tls_contexts
+from adapters.shared.options.discovery import DiscoveryOptions
+from adapters.shared.options.docker_plugin import PluginOptions
+from adapters.shared.options.settings import Settings
+from core.defaults import ENDPOINT
+from core.events import ContainersListed
+from core.log_level import WriteLog
+
+
+class DockerContainers(AgentPart):
+    """Runs the watcher, if this host uses Docker."""
+
+    def __init__(
+        self, settings: Settings, report: Report, log: WriteLog, relays: Relays | None, *, has_facts: bool
+    ) -> None:
+        """`relays` is None if DNS is disabled. `has_facts` is whether an earlier run has published containers."""
+        self._has_facts = has_facts
+        self._settings = settings
+        self._report = report
+        self._log = log
+        self._relays = relays
+        self._watcher: ContainerWatcher | None = None
+
+    def routes(self) -> Iterable[Route]:
+        """Return the plugin's route."""
+        yield Route("POST", "/docker/join", self._join, Audience.ROOT)
+
+    async def start(self) -> None:
+        """Create the watcher. Raises: StartError."""
+        settings = self._settings
+        plugin, discovery = settings.of(PluginOptions), settings.of(DiscoveryOptions)
+        docker = _docker_of(settings)
+        if docker is None:
+            if self._has_facts:
+                self._report(ContainersListed(()))
+            return
+        describer = Describer(
+            settings.config.domain,
+            all_containers=settings.proxy is not None and settings.proxy.all_containers,
+            label_prefixes=() if discovery is None else discovery.prefixes,
+            relay_on_default=plugin is None or plugin.relay_on_default,
+        )
+        # Docker names a driver after its socket.
+        drivers = (*DRIVERS, *(Path(driver.socket).stem for driver in (() if plugin is None else plugin.drivers)))
+        self._watcher = ContainerWatcher(docker, describer, self._report, self._log, drivers)
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        if self._watcher is not None:
+            await self._watcher.run()
+
+    async def close(self, *, is_final: bool = False) -> None:
+        """Cancel pending requests to Docker."""
+        if self._watcher is not None:
+            await self._watcher.close()
+
+    async def _join(self, request: web.Request) -> web.Response:
+        """Respond once the container has its names, as far as it is identified, and its DNS relay."""
+        form = await request.post()
+        fields = {name: str(form.get(name, "")) for name in Join._fields if name != "wants_relay"}
+        join = Join(**fields, wants_relay=form.get("wants_relay") == "True")
+        if not all(map(DOCKER_ID.fullmatch, (join.endpoint, join.container or join.endpoint))):
+            return web.Response(status=400, text="the ID of the container or endpoint is malformed\n")
+        if self._watcher is not None:
+            await self._watcher.join(join)
+            if self._relays is not None and join.sandbox and self._watcher.describer.has_relay(join.network):
+                await self._relays.install(ENDPOINT + join.endpoint, join.sandbox)
+        return web.Response(status=204)
+
+
+def _docker_of(settings: Settings) -> Docker | None:
+    """Return the client for the daemon that the plugin or the proxy serves; None if there is none.
+
+    Raises: StartError.
+    """
+    plugin, proxy = settings.of(PluginOptions), settings.proxy
+    if plugin is not None and plugin.docker:
+        return Docker(plugin.docker, only_if_running=True)
+    try:
+        return None if proxy is None else Docker(proxy.docker, tls_contexts(proxy)[1], only_if_running=True)
+    except ProxyError as error:
+        raise StartError(str(error)) from error

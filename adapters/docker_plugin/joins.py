@@ -1,0 +1,102 @@
+"""Identifies the container that an endpoint is joining, and reports it to the agent before its entrypoint runs.
+
+Docker's `Join` request names only the endpoint and the network namespace, and the container cannot be inspected while
+it starts. If the API responds, the network lists the endpoint with its container's name. While the daemon itself is
+starting, it does not, so `Join` is answered at once, and the container is found by its first process. Its DNS relay
+holds its queries until then. Source: moby, daemon/container_operations.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable
+
+from adapters.docker_plugin.networks import Networks
+from adapters.shared.agent_client import Agent, AgentError
+from adapters.shared.dns.relay import IDENTIFY_S
+from adapters.shared.docker.client import Docker
+from adapters.shared.docker.networks import Join
+from adapters.shared.docker.sandbox import is_namespace, path_through
+from adapters.shared.docker.stored_containers import container_in
+from adapters.shared.http_client import RequestError
+from core.log_level import LogLevel, WriteLog
+
+API_S = 1.0
+"""How long the requests to Docker may delay a container's start."""
+POLL_S = 0.01
+
+
+class Joins:
+    """The endpoints whose containers are being identified."""
+
+    def __init__(
+        self, docker: Docker, agent: Agent, networks: Networks, log: WriteLog, *, is_api_up: Callable[[], bool]
+    ) -> None:
+        self._docker = docker
+        self._agent = agent
+        self._networks = networks
+        self._log = log
+        self._is_api_up = is_api_up
+        self._searches: dict[str, asyncio.Task[None]] = {}
+        self.daemon_pid: Callable[[], int] = lambda: 0
+        """Returns the PID of the Docker daemon; 0 if it is unknown."""
+
+    async def join(self, network: str, endpoint: str, sandbox: str) -> None:
+        """Report an endpoint that is about to enter a container. A failure does not stop its start."""
+        networks, pid = self._networks, self.daemon_pid()
+        join = Join(
+            endpoint,
+            network,
+            networks.name_of(network),
+            networks.wants_relay(network),
+            sandbox=sandbox and path_through(pid, sandbox),
+            directory=path_through(pid, networks.docker_directory),
+        )
+        # The container's first lookup must not fail because the DNS server is still starting.
+        with contextlib.suppress(AgentError):
+            await self._agent.wait_for_dns()
+        if self._is_api_up():
+            join = await self._identified_by_name(join)
+        await self._report(join)
+        if sandbox and not join.container:
+            self.leave(endpoint)
+            task = self._searches[endpoint] = asyncio.create_task(self._identify_by_process(join))
+            task.add_done_callback(lambda done: done.cancelled() or self._searches.pop(endpoint, None))
+
+    def leave(self, endpoint: str) -> None:
+        """Stop looking for the container of an endpoint that Docker has deleted."""
+        if task := self._searches.pop(endpoint, None):
+            task.cancel()
+
+    async def _identified_by_name(self, join: Join) -> Join:
+        try:
+            async with asyncio.timeout(API_S):
+                details = await self._docker.network(join.network_id) or {}
+                join = join._replace(network_name=str(details.get("Name") or join.network_name))
+                for item in (details.get("Containers") or {}).values():
+                    if item.get("EndpointID") == join.endpoint and item.get("Name"):
+                        return join._replace(container=await self._docker.identity(str(item["Name"])))
+        except (RequestError, TimeoutError) as error:
+            self._log(LogLevel.DEBUG, f"Docker does not name the container of endpoint {join.endpoint[:12]}: {error}")
+        return join
+
+    async def _identify_by_process(self, join: Join) -> None:
+        deadline_s = time.monotonic() + IDENTIFY_S
+        while time.monotonic() < deadline_s:
+            if not is_namespace(join.sandbox):
+                deadline_s = time.monotonic() + IDENTIFY_S
+            elif container := await asyncio.to_thread(container_in, join.sandbox, join.directory):
+                await self._report(join._replace(container=container.id))
+                return
+            await asyncio.sleep(POLL_S)
+
+    async def _report(self, join: Join) -> None:
+        try:
+            await self._agent.join(join)
+        except AgentError as error:
+            text = (
+                f"endpoint {join.endpoint[:12]} gets its names and its DNS relay only after its container has started"
+            )
+            self._log(LogLevel.WARNING, f"{text}: {error}")

@@ -1,0 +1,116 @@
+"""Registers the DNS names and the policy labels of containers on the plugin's networks.
+
+libnetwork attaches an endpoint without naming its container, so both follow from `core.containers.tracker`. They are
+removed with the attachment, never by a description. The other runtimes send them with their attach requests.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Protocol
+
+from core.component import Component
+from core.containers.description import UNKNOWN, Description, Endpoint
+from core.containers.names import dns_names, project_names
+from core.containers.tracker import Tracker
+from core.context import Context
+from core.events import SetWorkload
+from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
+from core.types import Address, cidr_of
+
+TIMER = "registration"
+RETRY_MS = 10_000
+"""The interval between attempts while this host has no room for a container's names or labels."""
+
+
+class Names(Protocol):
+    """See `core.dns.registry`."""
+
+    def set_names(
+        self, container: str, names: tuple[str, ...], addresses: tuple[Address, ...], in_project: tuple[str, ...]
+    ) -> str:
+        """Replace the automatic names of a container; return why that is refused, or an empty string."""
+
+
+class Workloads(Protocol):
+    """See `core.policy.workloads`."""
+
+    def why_refused(self, command: SetWorkload) -> str:
+        """Return why a workload cannot be published, or an empty string."""
+
+    def write(self, command: SetWorkload) -> None:
+        """Write a workload's facts, unless they are unchanged."""
+
+
+class _Identity(NamedTuple):
+    workload: SetWorkload
+    names: tuple[str, ...]
+    project_names: tuple[str, ...]
+    addresses: tuple[Address, ...]
+
+
+class Registration(Component):
+    """Writes names and labels when they change, so a name that the user has removed stays removed until then."""
+
+    timers = (TIMER,)
+
+    def __init__(self, context: Context, tracker: Tracker, names: Names, workloads: Workloads) -> None:
+        self._context = context
+        self._tracker = tracker
+        self._names = names
+        self._workloads = workloads
+        self._registered: dict[str, tuple[_Identity, ...]] = {}
+        """What was last written for each container."""
+        self._refused: OrderedSet[str] = OrderedSet()
+        self._is_retry_due = False
+
+    def timer(self, _name: str) -> None:
+        """Try the containers again for which there was no room."""
+        self._is_retry_due = True
+
+    def facts_changed(self) -> None:
+        """Register the containers that have changed."""
+        retried, self._is_retry_due = tuple(self._refused) if self._is_retry_due else (), False
+        for ident in dict.fromkeys((*self._tracker.changed, *retried)):
+            identities = self._identities(ident)
+            if identities != self._registered.get(ident, ()) or ident in self._refused:
+                self._register(ident, identities)
+
+    def _identities(self, ident: str) -> tuple[_Identity, ...]:
+        container = self._tracker.containers.get(ident)
+        if container is None or container.description is None or container.description.state == UNKNOWN:
+            return ()
+        attached = container.attachments
+        return tuple(
+            self._identity(container.description, item, attached[item.holder].addresses)
+            for item in container.endpoints
+            if item.holder in attached
+        )
+
+    def _identity(self, description: Description, endpoint: Endpoint, cidrs: tuple[str, ...]) -> _Identity:
+        holder, domain, has_dns = endpoint.holder, self._context.config.domain, self._context.config.dns
+        return _Identity(
+            SetWorkload(holder, description.namespace, description.name, holder, description.policy_labels),
+            dns_names(description, domain, aliases=endpoint.aliases) if has_dns else (),
+            project_names(description, domain, endpoint.aliases) if has_dns else (),
+            tuple(cidr_of(text).address for text in cidrs),
+        )
+
+    def _register(self, ident: str, identities: tuple[_Identity, ...]) -> None:
+        problem = ""
+        for workload, names, in_project, addresses in identities:
+            why = self._context.excess() or self._workloads.why_refused(workload)
+            if not why:
+                self._workloads.write(workload)
+            problem = self._names.set_names(workload.container, names, addresses, in_project) or why or problem
+        self._registered[ident] = identities
+        if not identities:
+            del self._registered[ident]
+        if not problem:
+            self._refused.discard(ident)
+            return
+        if ident not in self._refused:
+            text = f"cannot register the names or labels of container {identities[0].workload.name}, will retry"
+            self._context.log(LogLevel.WARNING, f"{text}: {problem}")
+        self._refused.add(ident)
+        self._context.timer(TIMER, RETRY_MS)

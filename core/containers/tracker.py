@@ -1,0 +1,232 @@
+"""The agent's one view of this host's Docker containers: their descriptions, joined with their attachments.
+
+The agent describes all of Docker's containers. Everything else in this directory is derived from this view: the facts
+about containers (`inventory`), their DNS names and policy labels (`registration`), and their relays (`relays`).
+
+Descriptions may be late, repeated, or missed while the agent restarts. Two rules make that harmless:
+
+- A description never takes an attachment from a container. Docker omits an endpoint for a moment while the container
+  starts or stops, so an endpoint lasts as long as its attachment.
+- Descriptions are kept in memory only. After a restart, a container keeps what was derived for it until Docker has
+  described or omitted it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from core.component import Component
+from core.containers.description import READY, STOPPED, STOPPING, UNKNOWN, Description, Endpoint
+from core.containers.flap_damping import FlapDamping
+from core.context import Context
+from core.defaults import IFNAME
+from core.events import ContainerInspected, ContainerMissing, ContainerSignalled, ContainersListed, ContainerStarted
+from core.facts.keys import attachment_key, read_attachment_key, read_container_key
+from core.facts.types import AttachmentRecord, ContainerRecord
+from core.ordered_set import OrderedSet
+from crdt.fact import STREAM_FACTS_MAX
+
+TIMER = "containers/"
+"""The timer of a container's hold-down; its ID follows."""
+STOP_TIMER, LIST_TIMER = f"{TIMER}stopping/", f"{TIMER}listed"
+SURVIVED_MS = 60_000
+"""How long after its stop timeout a container that still runs is ready again. `docker stop` would have killed it."""
+DESCRIBED_MS = 15_000
+"""How long the descriptions of listed containers are awaited. Inspecting a hung container never returns."""
+CONTAINERS_MAX = STREAM_FACTS_MAX // 4
+"""The limit of containers that are tracked. Stopped containers that are not on our networks may take only half."""
+
+
+@dataclass(slots=True)
+class Container:
+    """One container, as far as this agent knows it."""
+
+    description: Description | None = None
+    """None if the container is known only from the facts of an earlier run."""
+    endpoints: tuple[Endpoint, ...] = ()
+    """Those of the description, and earlier ones that are still attached."""
+    holders: tuple[str, ...] = ()
+    """The identities under which it may be attached."""
+    attachments: dict[str, AttachmentRecord] = field(default_factory=dict)
+    """Its attachments, by identity."""
+    signals: OrderedSet[int] = field(default_factory=OrderedSet)
+    """The signals that Docker has sent it since it started."""
+    damping: FlapDamping = field(default_factory=FlapDamping)
+
+    @property
+    def state(self) -> str:
+        """Its readiness: one of `STATES`."""
+        return self.damping.state
+
+
+class Tracker(Component):
+    """Follows Docker's containers. The components that derive from it come after it, and read `changed`."""
+
+    timers = (TIMER,)
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._changed_keys = context.facts.watch_keys((AttachmentRecord, ContainerRecord))
+        published = {read_container_key(key): record for key, record in context.facts.of(context.me, ContainerRecord)}
+        self._containers = {ident: Container(holders=record.holders) for ident, record in published.items()}
+        self._by_holder: dict[str, str] = {}
+        self._sidecars = _sidecars_of(published)
+        """For each container that shares another's network namespace, the other's ID."""
+        self._pending = OrderedSet(self._containers)
+        self._awaited: OrderedSet[str] | None = None
+        """The listed containers without a description; None before the first list."""
+        self._has_left = False
+        self.changed: tuple[str, ...] = ()
+        """The IDs of the containers that the last call of `facts_changed` found changed or removed."""
+
+    @property
+    def containers(self) -> Mapping[str, Container]:
+        """The containers, by ID."""
+        return self._containers
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether Docker has listed its containers, and described each of them."""
+        return self._awaited is not None and not self._awaited
+
+    def network_owner(self, ident: str) -> Container | None:
+        """Return the container whose network namespace another one shares; None if there is none."""
+        return self._containers.get(self._sidecars.get(ident, ""))
+
+    def inspected(self, event: ContainerInspected) -> None:
+        """Record the description of a container."""
+        description, ident = event.container, event.container.id
+        known = self._containers.get(ident)
+        if description.state == UNKNOWN and known is not None and known.description is not None:
+            return
+        if self._awaited and description.state != UNKNOWN:
+            self._awaited.discard(ident)
+        is_idle = description.state in (STOPPED, UNKNOWN) and not (
+            description.is_member or (known and known.attachments)
+        )
+        if self._has_left or len(self._containers) - bool(known) >= CONTAINERS_MAX // (2 if is_idle else 1):
+            self._forget(ident)
+            return
+        container = self._containers.setdefault(ident, Container())
+        container.description = description
+        if description.network_owner:
+            self._sidecars[ident] = description.network_owner
+        self._update_state(ident, is_signalled=False)
+
+    def signalled(self, event: ContainerSignalled) -> None:
+        """Record a signal. It needs no new description, which a daemon that is shutting down would not give."""
+        if event.container in self._containers or len(self._containers) < CONTAINERS_MAX:
+            container = self._containers.setdefault(event.container, Container())
+            container.signals.add(event.signal)
+            is_stop = container.description is not None and container.description.stop_signal == event.signal
+            self._update_state(event.container, is_signalled=is_stop)
+
+    def container_started(self, event: ContainerStarted) -> None:
+        """Forget the signals of a container's previous run. Its state changes with its next description."""
+        if event.container in self._containers:
+            self._containers[event.container].signals.clear()
+
+    def missing(self, event: ContainerMissing) -> None:
+        """Forget a container that was removed."""
+        self._forget(event.container)
+
+    def listed(self, event: ContainersListed) -> None:
+        """Forget the containers that were removed while no agent was watching. Any other may have restarted."""
+        existing = frozenset(event.containers)
+        for ident, container in tuple(self._containers.items()):
+            container.signals.clear()
+            if ident not in existing:
+                self._forget(ident)
+        if self._awaited is None:
+            self._awaited = OrderedSet(event.containers)
+            if self._awaited:
+                self._context.timer(LIST_TIMER, DESCRIBED_MS)
+
+    def clear(self) -> None:
+        """Forget everything before this host is reset."""
+        self._has_left = True
+        self.listed(ContainersListed(()))
+
+    def timer(self, name: str) -> None:
+        """End the wait for descriptions, or for a container's exit, or its hold-down."""
+        ident = name.rpartition("/")[2]
+        if name == LIST_TIMER:
+            self._awaited = OrderedSet()
+        elif ident in self._containers and name.startswith(STOP_TIMER):
+            self._containers[ident].signals.clear()
+            self._update_state(ident, is_signalled=False)
+        elif ident in self._containers:
+            self._containers[ident].damping.hold_ended()
+            self._pending.add(ident)
+
+    def facts_changed(self) -> None:
+        """Join the changed descriptions and attachments, and set `changed`."""
+        for key in self._changed_keys.get(self._context.me, ()):
+            if ident := read_container_key(key) or self._by_holder.get(read_attachment_key(key)[0], ""):
+                self._pending.add(ident)
+        self._changed_keys.clear()
+        changed, self._pending = self._pending, OrderedSet()
+        for ident in changed:
+            if ident in self._containers:
+                self._join(ident, self._containers[ident])
+        sidecars = [ident for ident, owner in self._sidecars.items() if owner in changed] if changed else ()
+        self.changed = tuple(dict.fromkeys((*changed, *sidecars)))
+
+    def _update_state(self, ident: str, *, is_signalled: bool) -> None:
+        """Derive a container's readiness. With `is_signalled`, the wait for its exit begins again."""
+        container = self._containers[ident]
+        description = container.description
+        self._pending.add(ident)
+        if description is None or description.state == UNKNOWN:
+            return
+        state = description.state
+        if state != STOPPED and description.ignores_health:
+            state = READY
+        elif state != STOPPED and description.stop_signal in container.signals:
+            if description.stop_timeout_s >= 0 and (is_signalled or container.state != STOPPING):
+                self._context.timer(STOP_TIMER + ident, description.stop_timeout_s * 1000 + SURVIVED_MS)
+            state = STOPPING
+        hold_ms = container.damping.report(state, self._context.at.mono_ms)
+        if hold_ms is not None:
+            self._context.timer(TIMER + ident, hold_ms)
+
+    def _join(self, ident: str, container: Container) -> None:
+        description = container.description
+        described = () if description is None else description.endpoints
+        holders = (*(() if description is None else (ident,)), *(item.holder for item in described if item.holder))
+        records = ((holder, self._attachment(holder)) for holder in dict.fromkeys((*holders, *container.holders)))
+        attached = container.attachments = {holder: record for holder, record in records if record is not None}
+        endpoints = {item.network: item for item in described}
+        for item in container.endpoints:
+            is_replaced = item.network in endpoints and endpoints[item.network].holder in attached
+            if item.holder in attached and item.holder not in holders and not is_replaced:
+                endpoints[item.network] = item
+        container.endpoints = tuple(endpoints.values())
+        self._watch(ident, tuple(dict.fromkeys((*holders, *attached))))
+
+    def _attachment(self, holder: str) -> AttachmentRecord | None:
+        return self._context.facts.get(self._context.me, attachment_key(holder, IFNAME), AttachmentRecord)
+
+    def _watch(self, ident: str, holders: tuple[str, ...]) -> None:
+        container = self._containers[ident]
+        for holder in container.holders:
+            self._by_holder.pop(holder, None)
+        container.holders = holders
+        self._by_holder.update(dict.fromkeys(holders, ident))
+
+    def _forget(self, ident: str) -> None:
+        if self._awaited:
+            self._awaited.discard(ident)
+        if ident in self._containers:
+            self._watch(ident, ())
+            del self._containers[ident]
+            self._sidecars.pop(ident, None)
+            self._pending.add(ident)
+
+
+def _sidecars_of(published: Mapping[str, ContainerRecord]) -> dict[str, str]:
+    """Return the owner of each sidecar in this host's facts, which has the same addresses."""
+    owners = {cidr: ident for ident, record in published.items() for cidr in record.addresses}
+    sidecars = ((ident, record) for ident, record in published.items() if record.networks and not record.holders)
+    return {ident: owners.get(record.networks[0].rpartition(" ")[2], "") for ident, record in sidecars}

@@ -1,0 +1,23 @@
+"""Tests the alarm about networks on which Docker assigns the addresses."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.docker_plugin.ipam_alarm import ipam_alarm
+
+
+@pytest.mark.parametrize(
+    ("driver", "ipam", "has_alarm"),
+    [
+        ("weavemesh", {"Driver": "default"}, True),
+        ("weavemesh", None, True),
+        ("weavemesh", {"Driver": "default", "Config": [{"IPRange": "10.9.1.0/24"}]}, False),
+        ("weavemesh", {"Driver": "weavemesh"}, False),
+        ("bridge", {"Driver": "default"}, False),
+    ],
+)
+def test_alarm_names_networks_on_which_hosts_would_assign_the_same_addresses(
+    driver: str, ipam: object, has_alarm: bool
+) -> None:
+    assert ("on the network shop," in ipam_alarm([{"Name": "shop", "Driver": driver, "IPAM": ipam}])) == has_alarm

@@ -1,0 +1,147 @@
+"""Tests how a Docker container's inspect result and on-disk configuration are described."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from adapters.shared.docker.container import DockerContainer, parse_container
+from adapters.shared.docker.describer import Describer, stop_signal
+from adapters.shared.docker.networks import Join, Network
+
+DESCRIBER = Describer("weave.local.")
+CHECK = {"Test": ["CMD-SHELL", "true"]}
+OURS, BRIDGE = (
+    {"EndpointID": "e1", "IPAddress": "10.32.0.2", "IPPrefixLen": 12, "Gateway": ""},
+    {
+        "EndpointID": "e2",
+        "IPAddress": "172.17.0.2",
+        "IPPrefixLen": 16,
+        "Gateway": "172.17.0.1",
+    },
+)
+PORTS = {"80/tcp": {}, "80": {}, "8000": {}, "53/udp": {}}
+JOIN = Join("e1", "n1", "weave", True, "/run/sandbox", "/var/lib/docker")
+WEAVE = {"weave": Network("weave", is_ours=True)}
+
+
+def container(
+    state: dict[str, Any] | None = None, more: dict[str, Any] | None = None, **config: Any
+) -> DockerContainer:
+    running = {"Running": True, **(state or {})}
+    return parse_container({"Id": "c" * 64, "Name": "/one", "State": running, "Config": config, **(more or {})})
+
+
+@pytest.mark.parametrize(
+    ("inspected", "state"),
+    [
+        (container(), "ready"),
+        (container({"Health": {"Status": "starting"}}), "starting"),
+        (container({"Health": {"Status": "unhealthy"}}), "unhealthy"),
+        (container({"Health": {"Status": "healthy"}}), "ready"),
+        (container({"Paused": True}), "paused"),
+        (container({"Restarting": True}), "stopped"),
+    ],
+)
+def test_state_follows_the_health_check(inspected: Any, state: str) -> None:
+    assert DESCRIBER.describe(inspected, {}).state == state
+
+
+@pytest.mark.parametrize(
+    ("config", "field", "value"),
+    [
+        ({"Labels": {"weave.ignore-health": "true"}}, "ignores_health", True),
+        ({"Labels": {"weave.ignore-health": "false"}}, "ignores_health", False),
+        ({}, "stop_signal", 15),
+        ({}, "stop_timeout_s", 10),
+        ({"StopTimeout": 0}, "stop_timeout_s", 0),
+        ({"StopTimeout": -1}, "stop_timeout_s", -1),
+        ({"StopTimeout": 2**62}, "stop_timeout_s", -1),
+        ({"Labels": {"com.docker.compose.depends_on": ""}}, "depends_on", ()),
+        ({"Labels": {"com.docker.compose.depends_on": "db:service_healthy:false,a"}}, "depends_on", ("a", "db")),
+        ({"Labels": {"secret": "1"}}, "policy_labels", ()),
+    ],
+)
+def test_settings_are_read(config: Any, field: str, value: object) -> None:
+    assert getattr(DESCRIBER.describe(container(**config), {}), field) == value
+
+
+@pytest.mark.parametrize(
+    ("name", "number"), [("int", 2), ("3", 3), ("SIGRTMIN+3", 37), ("RTMAX-1", 63), ("RTMIN", 34), ("nonsense", 0)]
+)
+def test_stop_signal_is_read_in_all_of_dockers_forms(name: str, number: int) -> None:
+    assert stop_signal(container(StopSignal=name)) == number
+
+
+@pytest.mark.parametrize(("check", "state"), [(CHECK, "starting"), ({"Test": ["NONE"]}, "ready"), (None, "ready")])
+def test_stored_health_is_ignored_before_a_start(check: Any, state: str) -> None:
+    stored = container({"Running": False, "Health": {"Status": "unhealthy"}}, Healthcheck=check)
+    assert DESCRIBER.describe_joining(stored, {}, JOIN).state == state
+
+
+@pytest.mark.parametrize(
+    ("networks", "is_internal", "others"),
+    [
+        ({"weave": OURS}, False, [("docker_gwbridge", True)]),
+        ({"weave": OURS}, True, []),
+        ({"weave": OURS, "bridge": BRIDGE}, False, [("bridge", True)]),
+        ({"none": {"EndpointID": "e3", "IPAddress": ""}}, False, []),
+    ],
+)
+def test_other_interfaces_include_the_hidden_gateway(networks: Any, is_internal: bool, others: Any) -> None:
+    inspected = container(more={"NetworkSettings": {"Networks": networks}})
+    endpoints = DESCRIBER.describe(inspected, {"weave": Network("weave", True, is_internal)}).endpoints
+    assert [(item.network, item.has_gateway) for item in endpoints if not item.is_ours] == others
+
+
+@pytest.mark.parametrize("key", ["weave", "n1"])
+def test_joining_container_has_its_aliases_and_labels_but_no_address_of_its_last_run(key: str) -> None:
+    networks = {key: {**OURS, "EndpointID": "old", "Aliases": ["api"]}, "back": {**BRIDGE, "Links": ["/db:/one/sql"]}}
+    stored = container({"Running": False}, {"NetworkSettings": {"Networks": networks}}, Labels={"app": "web"})
+    description = DESCRIBER.describe_joining(stored, {}, JOIN)
+    back, ours = description.endpoints
+    assert (ours.network, ours.holder, ours.aliases, ours.netns) == ("weave", "endpoint-e1", ("api",), "/run/sandbox")
+    assert (back.cidr, back.links, back.has_relay) == ("", (("db", "sql"),), False)
+    assert (description.namespace, description.policy_labels) == ("default", ("app=web",))
+
+
+def test_files_do_not_say_whether_a_container_runs() -> None:
+    description = DESCRIBER.describe_stored(container(more={"NetworkSettings": {"Networks": {"weave": OURS}}}), WEAVE)
+    assert (description.state, [item.holder for item in description.endpoints]) == ("", [""])
+
+
+def test_relay_is_left_out_by_the_option_of_its_network_or_of_the_agent() -> None:
+    without_default = Describer("weave.local.", relay_on_default=False)
+    networks = (WEAVE["weave"], Network("mine", True), Network("mine", True, wants_relay=False), Network("back"))
+    assert [DESCRIBER.has_relay(network) for network in networks] == [True, True, False, False]
+    assert [without_default.has_relay(network) for network in networks] == [False, True, False, False]
+
+
+def test_description_with_null_members_is_accepted() -> None:
+    document = {"Config": None, "State": None, "HostConfig": None, "NetworkSettings": {"Networks": {"weave": None}}}
+    assert DESCRIBER.describe(parse_container(document), WEAVE).endpoints[0].holder == ""
+
+
+@pytest.mark.parametrize(
+    ("change", "has_volume"),
+    [
+        ({}, True),
+        ({"Name": "a" * 64}, False),
+        ({"RW": False}, False),
+        ({"Type": "bind"}, False),
+        ({"Driver": "x"}, False),
+    ],
+)
+def test_only_writable_named_local_volumes_count(change: Any, has_volume: bool) -> None:
+    mount = {"Type": "volume", "Name": "shop_data", "Driver": "local", "RW": True, **change}
+    assert DESCRIBER.describe(container(more={"Mounts": [mount]}), {}).has_volume == has_volume
+
+
+def test_only_labels_with_a_prefix_are_shared_and_only_while_the_container_runs() -> None:
+    describer = Describer("weave.local.", label_prefixes=("traefik.", "works."))
+    config = {"Labels": {"traefik.a": "1", "secret": "2", "works.weave.changes": "3"}, "ExposedPorts": PORTS}
+    description = describer.describe(container(**config), {})
+    assert (description.labels, description.ports) == ((("traefik.a", "1"),), ("53/udp", "80/tcp", "8000/tcp"))
+    assert describer.describe_joining(container({"Running": False}, **config), {}, JOIN).labels == ()
+    assert DESCRIBER.describe(container(**config), {}).labels is None

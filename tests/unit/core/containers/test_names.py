@@ -1,0 +1,71 @@
+"""Tests a container's aliases, group and reserved names. The tests of the Docker proxy cover its other names."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.shared.docker.container import parse_container
+from adapters.shared.docker.describer import ONE_OFF, named
+from core.containers.description import Description
+from core.containers.names import dns_names, group_of, project_names, reserved_names
+from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE
+
+DOMAIN = "weave.local."
+
+
+def container(domainname: str = "", hostname: str = "0123456789ab", **labels: str) -> Description:
+    config = {"Hostname": hostname, "Domainname": domainname, "Labels": {COMPOSE_SERVICE: "DB", **labels}}
+    return named(parse_container({"Id": "e3" * 32, "Name": "/shop-db-1", "Config": config}), DOMAIN)
+
+
+def test_aliases_join_the_group_unless_they_are_implied_or_in_another_domain() -> None:
+    aliases = ["sql", "db.other.weave.local.", "db.example.com", "db.notweave.local", "shop-db-1", "e3" * 6]
+    grouped = container("shop.weave.local")
+    added = [name for name in dns_names(grouped, DOMAIN, aliases=aliases) if name not in dns_names(grouped, DOMAIN)]
+    assert added == ["sql.shop.weave.local.", "db.other.weave.local."]
+
+
+@pytest.mark.parametrize(
+    ("domainname", "group"), [("Shop.weave.local.", "shop.weave.local."), ("weave.local", ""), ("example.com", "")]
+)
+def test_only_a_subdomain_is_a_group(domainname: str, group: str) -> None:
+    assert group_of(container(domainname), DOMAIN) == group
+
+
+def test_service_and_names_in_the_group_stay_reserved_while_the_container_is_stopped() -> None:
+    assert reserved_names(container(), DOMAIN, ["sql"]) == ("db.weave.local.",)
+    assert reserved_names(container(**{ONE_OFF: "True"}), DOMAIN) == ()
+    expected = tuple(f"{name}.shop.weave.local." for name in ("0123456789ab", "shop-db-1", "db", "sql"))
+    assert reserved_names(container("shop.weave.local"), DOMAIN, ["sql"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "host", "domain", "aliases", "names"),
+    [
+        ("/web", "0123456789ab", "", None, ["web.weave.local.", "0123456789ab.weave.local."]),
+        ("/web", "abc", "", ["abc", "01"], ["abc.weave.local.", "web.weave.local.", "01.weave.local."]),
+        ("/web", "h", "a.weave.local", ["api"], ["h.a.weave.local.", "web.weave.local.", "api.a.weave.local."]),
+        ("/web", "h", "weave.local", [], ["h.weave.local.", "web.weave.local."]),
+        ("/web", "h.weave.local", "", ["api.weave.local"], ["h.weave.local.", "web.weave.local.", "api.weave.local."]),
+        (
+            "/p_web_1",
+            "0123456789ab",
+            "",
+            ["web", "0123456789ab"],
+            ["p_web_1.weave.local.", "web.weave.local.", "0123456789ab.weave.local."],
+        ),
+        ("/web", "h", "elsewhere", ["api.weave.local."], ["web.weave.local.", "api.weave.local."]),
+    ],
+)
+def test_dns_names_are_derived_from_container_name_hostname_and_aliases(
+    name: str, host: str, domain: str, aliases: list[str] | None, names: list[str]
+) -> None:
+    document = {"Id": "0123456789ab" + "c" * 52, "Name": name, "Config": {"Hostname": host, "Domainname": domain}}
+    assert dns_names(named(parse_container(document), DOMAIN), DOMAIN, aliases=aliases or ()) == tuple(names)
+
+
+def test_names_with_dots_outside_the_domain_belong_to_the_project() -> None:
+    aliases = ("chat", "xmpp.meet.example.", "db.weave.local", "weave.local")
+    member = container(hostname="mail.example.com", **{COMPOSE_PROJECT: "shop"})
+    assert project_names(member, DOMAIN, aliases) == ("xmpp.meet.example.", "mail.example.com.")
+    assert project_names(container(hostname="mail.example.com"), DOMAIN, aliases) == ()

@@ -1,0 +1,80 @@
+"""Tests the DNS names and policy labels of containers on the plugin's networks."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.containers.description import READY, Description
+from core.containers.registration import TIMER
+from core.dns import registry
+from core.events import ContainerGone, ContainerInspected, ContainersListed, NameLookup, NameRemove
+from core.policy.workloads import workload_of
+from core.types import Instant
+from tests.unit.core.containers.docker_host import DockerHost
+from tests.unit.core.playbook import ME
+
+HOLDER = "endpoint-1"
+
+
+def web(host: DockerHost, *aliases: str) -> Description:
+    endpoints = (host.plug(HOLDER, "10.32.0.7/24", aliases=aliases),)
+    description = Description("a", "web", READY, True, endpoints, "shop", namespace="shop", policy_labels=("app=web",))
+    host.happens(ContainerInspected(description))
+    return description
+
+
+def names(host: DockerHost) -> list[str]:
+    return [entry.name.removesuffix(".weave.local.") for entry in host.replica.describe(Instant(0, 0)).names]
+
+
+def test_names_and_labels_follow_the_description_and_end_with_the_attachment() -> None:
+    host = DockerHost()
+    description = web(host, "api")
+    assert names(host) == ["api", "web"]
+    host.happens(ContainerInspected(replace(description, name="other")))
+    workload = workload_of(host.replica.facts, ME, HOLDER)
+    assert (names(host), workload.name) == (["api", "other"], "other")
+    assert (workload.namespace, workload.labels) == ("shop", ("app=web",))
+    host.happens(ContainerGone(HOLDER))
+    host.happens(ContainerInspected(description))
+    assert (names(host), workload_of(host.replica.facts, ME, HOLDER)) == ([], None)
+
+
+def test_next_agent_keeps_them_whatever_docker_lists() -> None:
+    web(host := DockerHost())
+    restarted = DockerHost(host)
+    restarted.happens(ContainersListed(()))
+    assert names(restarted) == ["web"]
+    assert workload_of(restarted.replica.facts, ME, HOLDER) is not None
+
+
+def test_repeated_description_does_not_restore_a_name_that_the_user_has_removed() -> None:
+    description = web(host := DockerHost(), "api")
+    host.command(NameRemove("", "api", ()))
+    host.happens(ContainerInspected(description))
+    assert names(host) == ["web"]
+
+
+def test_without_dns_only_the_labels_are_published() -> None:
+    web(host := DockerHost(dns=False), "api.example")
+    assert (host.replica.zone.answers("api.example."), names(host), host.relays) == (None, [], {})
+    assert workload_of(host.replica.facts, ME, HOLDER) is not None
+
+
+def test_alias_outside_the_domain_exists_only_for_its_project() -> None:
+    web(host := DockerHost(), "api.example.com")
+    assert names(host) == ["web"]
+    assert host.replica.zone.answers("api.example.com.").is_in_projects
+    lookups = [host.command(NameLookup("api.example.com", project=project)) for project in ("shop", "blog", "")]
+    assert (lookups[:2], "is not in the domain" in lookups[2]) == (["10.32.0.7", ""], True)
+
+
+def test_names_are_registered_once_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(registry, "NAMES_MAX", 0)
+        web(host := DockerHost())
+    assert names(host) == []
+    host.process(host.book.fire_timer(TIMER))
+    assert names(host) == ["web"]
