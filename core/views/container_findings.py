@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from core.containers.description import STOPPED
+from core.containers.images import UNNAMED
 from core.containers.index import all_containers
-from core.containers.shared_labels import NO_ROOM, TOO_LARGE, WHY_NOT_SHARED
+from core.containers.shared_labels import NO_ROOM, SHARED, TOO_LARGE, UNLABELLED, WHY_NOT_SHARED
+from core.defaults import COMPOSE_PREFIX
 from core.facts.index import FactIndex
-from core.facts.keys import peer_key
-from core.facts.types import PeerRecord
+from core.facts.keys import labels_key, peer_key
+from core.facts.types import ContainerRecord, LabelsRecord, PeerRecord
 from core.health.diagnostic import WARNING, Finding
 from core.ordered_set import OrderedSet
 from core.policy.bypass import REMEDY, networks_text, selected_with_bypass
@@ -18,6 +20,9 @@ from core.types import PeerName
 
 NAMES_MAX = 10
 """The number of containers or hosts that a finding names."""
+IMAGE, LABEL = "image", "label"
+Trait = tuple[str, str, str]
+"""`IMAGE` or `LABEL`, a key and a value."""
 
 
 def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[Finding]:
@@ -36,6 +41,34 @@ def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[F
             advice = (
                 f"unless that is intended, run 'docker compose rm --stop {service}' on the other hosts, and set "
                 "'scale: 0' for the service in their override files"
+            )
+            yield Finding(WARNING, "containers", result, advice)
+
+
+def differing_replicas(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[Finding]:
+    """Yield the services whose image or shared labels differ between reachable hosts. O(containers).
+
+    Reverse proxies merge the replicas of a Compose service, and other containers with the same name.
+    """
+    services: dict[tuple[str, str], dict[PeerName, OrderedSet[Trait]]] = {}
+    for peer, ident, record in all_containers(facts):
+        is_merged = record.service or (record.sharing == SHARED and not record.project)
+        # Only running containers of hosts that run 0.8.1 or later have an image.
+        if is_merged and record.image and record.state != STOPPED and peer in reached:
+            hosts = services.setdefault((record.project, record.service or record.name), {})
+            hosts.setdefault(peer, OrderedSet()).add_all(
+                _traits(record, facts.get(peer, labels_key(ident), LabelsRecord))
+            )
+    for (project, service), hosts in sorted(services.items()):
+        if differences := _differences(list(hosts.values())):
+            subject = f"service {service} of the Compose project {project}" if project else f"container {service}"
+            result = (
+                f"{subject} differs between hosts ({_listed([_nickname(facts, peer) for peer in hosts])}) in "
+                f"{differences}, but DNS and reverse proxies treat it as one"
+            )
+            advice = (
+                f"if these are unrelated, give each {'project' if project else 'container'} its own name; "
+                "otherwise update all hosts, because Traefik answers 404 for a router that has two definitions"
             )
             yield Finding(WARNING, "containers", result, advice)
 
@@ -69,6 +102,28 @@ def unshared_labels(facts: FactIndex) -> Iterator[Finding]:
             why, _, advice = WHY_NOT_SHARED[record.sharing].partition("; ")
             result = f"{record.name} on {_nickname(facts, peer)} is not listed for reverse proxies: {why}"
             yield Finding(WARNING, "discovery", result, advice)
+
+
+def _traits(record: ContainerRecord, shared: LabelsRecord | None) -> Iterator[Trait]:
+    """Yield what replicas should have in common, as far as it is known."""
+    if record.image != UNNAMED:
+        yield IMAGE, "", record.image
+    if record.sharing in (SHARED, UNLABELLED):
+        yield LABEL, "", ""
+        labels = () if shared is None else zip(shared.keys, shared.values, strict=False)
+        # Compose's own labels number the replicas.
+        yield from ((LABEL, key, value) for key, value in labels if not key.startswith(COMPOSE_PREFIX))
+
+
+def _differences(hosts: list[OrderedSet[Trait]]) -> str:
+    """Name the traits that only some hosts have, without their values. A host without any of a kind is left out."""
+    keys: dict[str, OrderedSet[str]] = {}
+    for kind in (IMAGE, LABEL):
+        known = [traits for traits in hosts if any(trait[0] == kind for trait in traits)]
+        partial = (trait for traits in known for trait in traits if not all(trait in other for other in known))
+        keys[kind] = OrderedSet(key for trait_kind, key, _ in partial if trait_kind == kind)
+    labels = _listed([ascii(key) for key in keys[LABEL]])
+    return " and ".join(filter(None, ("its image" if keys[IMAGE] else "", labels and f"the labels {labels}")))
 
 
 def _nickname(facts: FactIndex, peer: PeerName) -> str:

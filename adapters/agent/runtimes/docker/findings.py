@@ -9,7 +9,13 @@ from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route
 from core.replica import Replica
-from core.views.container_findings import policy_bypasses, split_volumes, unpublished, unshared_labels
+from core.views.container_findings import (
+    differing_replicas,
+    policy_bypasses,
+    split_volumes,
+    unpublished,
+    unshared_labels,
+)
 
 
 class ContainerFindings(AgentPart):
@@ -26,6 +32,7 @@ class ContainerFindings(AgentPart):
         replica = self._replica
         findings = (
             *split_volumes(replica.facts, replica.mesh.reached),
+            *differing_replicas(replica.facts, replica.mesh.reached),
             *policy_bypasses(replica.facts, replica.policy.tables),
             *unpublished(replica.inventory.left_out),
             *unshared_labels(replica.facts),

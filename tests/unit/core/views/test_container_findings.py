@@ -1,4 +1,4 @@
-"""Tests the report about a service whose volumes are on several hosts."""
+"""Tests the reports about a service whose replicas have their own volumes, or differ."""
 
 from __future__ import annotations
 
@@ -6,13 +6,31 @@ from dataclasses import replace
 
 import pytest
 
+from core.containers.images import UNNAMED
 from core.facts.index import FactIndex
-from core.facts.keys import container_key, inventory_key, peer_key
-from core.facts.types import InventoryRecord, PeerRecord, put
-from core.views.container_findings import split_volumes
+from core.facts.keys import container_key, inventory_key, labels_key, peer_key
+from core.facts.types import ContainerRecord, InventoryRecord, LabelsRecord, PeerRecord, put
+from core.views.container_findings import differing_replicas, split_volumes
 from crdt.fact import Fact, Origin
 from tests.unit.core.golden.record import CONTAINER
 from tests.unit.core.playbook import HIGH, LOW, ME
+
+RULE = {"traefik.rule": "secret-one", "com.docker.compose.container-number": "1"}
+
+
+def two_hosts(*containers: tuple[ContainerRecord, dict[str, str]]) -> FactIndex:
+    facts = FactIndex(Origin(ME, 1))
+    for peer, (record, labels) in zip((LOW, HIGH), containers, strict=True):
+        changes = (
+            put(peer_key(), PeerRecord(f"host{peer[-1]}", "1", 6783, 0)),
+            put(inventory_key(), InventoryRecord("1")),
+            put(container_key("c7"), record),
+            put(labels_key("c7"), LabelsRecord(tuple(labels), tuple(labels.values()), ())),
+        )
+        facts.absorb(
+            Origin(peer, 1), [Fact(seq, item.key, item.kind, item.body) for seq, item in enumerate(changes, 1)]
+        )
+    return facts
 
 
 @pytest.mark.parametrize(
@@ -20,16 +38,29 @@ from tests.unit.core.playbook import HIGH, LOW, ME
     [({}, True), ({"state": "stopped"}, False), ({"project": "blog"}, False), ({"has_volume": False}, False)],
 )
 def test_service_with_a_named_volume_on_two_hosts_is_reported(second: dict[str, object], is_reported: bool) -> None:
-    facts = FactIndex(Origin(ME, 1))
-    for peer, record in ((LOW, CONTAINER), (HIGH, replace(CONTAINER, **second))):
-        changes = (
-            put(peer_key(), PeerRecord(f"host{peer[-1]}", "1", 6783, 0)),
-            put(inventory_key(), InventoryRecord("1")),
-            put(container_key("c7"), record),
-        )
-        facts.absorb(
-            Origin(peer, 1), [Fact(seq, item.key, item.kind, item.body) for seq, item in enumerate(changes, 1)]
-        )
+    facts = two_hosts((CONTAINER, {}), (replace(CONTAINER, **second), {}))
     results = [finding.result for finding in split_volumes(facts, (LOW, HIGH))]
     assert ["(host1, host9)" in result for result in results] == [True] * is_reported
     assert not list(split_volumes(facts, (LOW,)))
+
+
+@pytest.mark.parametrize(
+    ("second", "labels", "difference"),
+    [
+        ({}, {**RULE, "com.docker.compose.container-number": "2"}, ""),
+        ({"image": "b"}, RULE, "in its image,"),
+        ({"image": UNNAMED}, RULE, ""),
+        ({}, {"traefik.rule": "secret-two"}, "in the labels 'traefik.rule',"),
+        ({"image": "b"}, {**RULE, "traefik.\n": ""}, "in its image and the labels 'traefik.\\n',"),
+        ({"sharing": "unlabelled"}, {}, "in the labels 'traefik.rule',"),
+        ({"sharing": ""}, {}, ""),
+        ({"image": ""}, {"traefik.rule": "secret-two"}, ""),
+        ({"image": "b", "project": "blog"}, RULE, ""),
+    ],
+)
+def test_replicas_that_differ_are_reported_without_values(second: dict, labels: dict, difference: str) -> None:
+    first = replace(CONTAINER, image="a", sharing="shared")
+    facts = two_hosts((first, RULE), (replace(first, **second), labels))
+    results = [finding.result for finding in differing_replicas(facts, (LOW, HIGH))]
+    assert [difference in result and "secret" not in result for result in results] == [True] * bool(difference)
+    assert not list(differing_replicas(facts, (LOW,)))
