@@ -1,7 +1,7 @@
 """The commands `weave dns-add`, `dns-remove`, `dns-lookup` and `dns-args`.
 
 Their arguments and output match Weave Net's. `dns-add` also accepts `--ttl`, `--port` and `--txt`, and
-`dns-lookup` accepts `--wait`.
+`dns-lookup` accepts `--wait` and `--project`.
 """
 
 from __future__ import annotations
@@ -88,8 +88,13 @@ def remove(args: list[str]) -> str:
 
 def lookup(args: list[str]) -> str:
     """Return the addresses of a name, one per line. Raises: UsageError, Failure."""
-    name, timeout_s = _lookup_args(args)
-    addresses = request_or_fail("GET", f"/lookup/{quoted(name)}") if timeout_s is None else _wait_for(name, timeout_s)
+    name, project, timeout_s = _lookup_args(args)
+    route = f"/lookup/{quoted(name)}"
+    options = (f"project={quoted(project)}",) if project else ()
+    if timeout_s is None:
+        addresses = request_or_fail("GET", _with_query(route, options))
+    else:
+        addresses = _wait_for(name, route, options, timeout_s)
     return f"{addresses}\n" if addresses else ""
 
 
@@ -119,8 +124,8 @@ VERBS: dict[str, Callable[[list[str]], str]] = {
 }
 
 
-def _lookup_args(args: list[str]) -> tuple[str, float | None]:
-    """Return the name and, with `--wait`, the timeout in seconds."""
+def _lookup_args(args: list[str]) -> tuple[str, str, float | None]:
+    """Return the name, the Compose project or an empty string, and, with `--wait`, the timeout in seconds."""
     rest = [part for arg in args if arg != "--wait" for part in (arg.split("=", 1) if arg.startswith("--") else [arg])]
     timeout_s = WAIT_S if "--wait" in args else None
     if timeout_s is not None and "--timeout" in rest[:-1]:
@@ -129,19 +134,29 @@ def _lookup_args(args: list[str]) -> tuple[str, float | None]:
         if not (seconds.isascii() and seconds.replace(".", "", 1).isdigit()):
             raise UsageError(f"weave dns-lookup: --timeout needs a number of seconds, not {rest[at + 1]!r}")
         timeout_s, rest[at : at + 2] = float(seconds), []
+    project = ""
+    if "--project" in rest[:-1]:
+        at = rest.index("--project")
+        project, rest[at : at + 2] = rest[at + 1], []
+        if not project:
+            raise UsageError("weave dns-lookup: --project needs the name of a Compose project")
     if len(rest) != 1 or not rest[0] or rest[0].startswith("-"):
         raise UsageError
-    return rest[0], timeout_s
+    return rest[0], project, timeout_s
 
 
-def _wait_for(name: str, timeout_s: float) -> str:
+def _with_query(route: str, options: tuple[str, ...]) -> str:
+    return f"{route}?{'&'.join(options)}" if options else route
+
+
+def _wait_for(name: str, route: str, options: tuple[str, ...], timeout_s: float) -> str:
     """Return the addresses of the ready containers with a name, once there is one. The agent may start meanwhile."""
-    route, until_s = f"/lookup/{quoted(name)}", time.monotonic() + timeout_s
+    until_s = time.monotonic() + timeout_s
     while True:
         try:
-            if addresses := query(control_socket(), f"{route}?ready=true", timeout_s=ANSWER_S):
+            if addresses := query(control_socket(), _with_query(route, ("ready=true", *options)), timeout_s=ANSWER_S):
                 return addresses
-            exists = query(control_socket(), route, timeout_s=ANSWER_S)
+            exists = query(control_socket(), _with_query(route, options), timeout_s=ANSWER_S)
             why = f"none of its containers is ready; see 'weave why {name}'" if exists else "it has no address"
         except (PermissionDenied, Refused) as error:
             raise Failure(str(error)) from error

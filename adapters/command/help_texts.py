@@ -226,9 +226,10 @@ _NETWORKING = {
 _DNS = {
     "dns-lookup": Command(
         "Resolve a DNS name, and print its addresses",
-        ("[--wait [--timeout <seconds>]] <name>",),
+        ("[--project <project>] [--wait [--timeout <seconds>]] <name>",),
         "weave dns-lookup --wait db",
         {
+            "--project <project>": "only the containers of this Compose project",
             "--wait": "wait until a container with that name is ready",
             "--timeout <seconds>": "fail after this time (60)",
         },

@@ -83,7 +83,9 @@ class NameRoutes(AgentPart):
 
     async def _lookup(self, request: web.Request) -> web.Response:
         only_ready = request.query.get("ready") == "true"
-        return await self._commands.carry_out(NameLookup(request.match_info["name"], only_ready))
+        return await self._commands.carry_out(
+            NameLookup(request.match_info["name"], only_ready, request.query.get("project", ""))
+        )
 
     async def _put(self, request: web.Request) -> web.Response:
         """Register one address for a name. A name outside the weave domain is silently ignored, as scripts expect."""

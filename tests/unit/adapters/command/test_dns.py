@@ -38,7 +38,17 @@ def test_failure_gives_its_reason(monkeypatch: pytest.MonkeyPatch, responses: tu
         dns.lookup(["--wait", "--timeout=0s", "db"])
 
 
-@pytest.mark.parametrize("args", ["--wait", "--timeout 1 db", "--wait db --timeout", "--wait --timeout nan db"])
+@pytest.mark.parametrize(
+    "args",
+    ["--wait", "--timeout 1 db", "--wait db --timeout", "--wait --timeout nan db", "--project db", "--project= db"],
+)
 def test_incomplete_arguments_are_rejected(args: str) -> None:
     with pytest.raises(UsageError):
         dns.lookup(args.split())
+
+
+def test_project_is_passed_to_the_agent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dns, "query", lambda _socket, route, timeout_s: route)
+    monkeypatch.setattr(dns, "request_or_fail", lambda _method, route: route)
+    assert dns.lookup(["--project", "a&b", "db"]) == "/lookup/db?project=a%26b\n"
+    assert dns.lookup(["db", "--wait", "--project=shop"]) == "/lookup/db?ready=true&project=shop\n"
