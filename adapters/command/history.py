@@ -93,9 +93,21 @@ def _why_in_docker(arg: str, fetch: Fetch) -> str:
     if container is None:
         return ""
     ports = unreachable_ports(container, attached.get(container.id, ()))
-    return _off_network_text(container, attached) or "\n".join(
-        f"The {port}. To change that, {REMEDY}" for port in ports
-    )
+    if text := _off_network_text(container, attached) or _off_network_owner_text(container, attached):
+        return f"{text}. The discovery socket does not list it for reverse proxies"
+    return "\n".join(f"The {port}. To change that, {REMEDY}" for port in ports)
+
+
+def _off_network_owner_text(container: DockerContainer, attached: Collection[str]) -> str:
+    """Explain why the container whose network a running sidecar shares is not attached; empty if that is not so."""
+    if not container.shares_network or not container.state.pid:
+        return ""
+    try:
+        owner = docker_queries.inspect(container.network_mode.partition(":")[2], docker_queries.NAMES_TIMEOUT_S)
+    except RequestError:
+        return ""
+    text = _off_network_text(owner, attached)
+    return text and f"Docker's container {container.name} shares the network of {owner.name}. {text}"
 
 
 def _off_network_text(container: DockerContainer, attached: Collection[str]) -> str:
