@@ -83,6 +83,7 @@ class AddressConflicts(Component):
                     self._update_holder((peer, key), tuple(addresses))
             touched.add_all(address for address in map(read_turn_key, keys) if address is not None)
         self._changed_keys.clear()
+        self._keep_holders(touched)
         changes = [address for address in touched if self._has_changed(address)]
         # If several local containers want one address, its holder may have changed.
         if changes or had_several or any(len(self._local_addresses(address)) > 1 for address in touched):
@@ -154,6 +155,16 @@ class AddressConflicts(Component):
             key = turn_key(address)
             if self._context.facts.get(self._context.me, key, TurnRecord) is not None:
                 self._context.write(gone(key, TurnRecord))
+
+    def _keep_holders(self, addresses: Iterable[Address]) -> None:
+        """Leave each address with the local container that had it first, if another has got it without a request.
+
+        That happens when a previous incarnation's record is adopted, whose container may have been lost with the disk.
+        """
+        for address in addresses:
+            keys = self._local_addresses(address)
+            if len(keys) > 1 and self._context.facts.get(self._context.me, turn_key(address), TurnRecord) is None:
+                self._write(address, 0, next(iter(keys)))
 
     def _defer(self, address: Address, holder: str = "") -> None:
         self._waiting.add(address)

@@ -269,9 +269,7 @@ class Attachments(Component):
         for container, ifname, record in covered:
             attachment = (container, ifname)
             if not (record.netns or self._is_busy(attachment) or attachment in present):
-                text = f"detached {container} ({' '.join(record.addresses)}): its interface is gone from the kernel"
-                self._context.log(LogLevel.INFO, text)
-                self._context.following.append(ContainerGone(container))
+                self._detach_vanished(container, record)
 
     def disk_failed(self, why: str) -> None:
         """Reject and roll back the requests that are waiting for the journal."""
@@ -332,6 +330,11 @@ class Attachments(Component):
         saved = self._context.saved
         facts = () if saved is None else saved.facts
         new = tuple(read_attachment_key(fact.key) for fact in facts if fact.kind == NAMES[AttachmentRecord])
+        for container, ifname, record in self._interfaces.every(new):
+            # A previous incarnation's record may arrive after the dump that would have shown its container as exited.
+            is_missing = not record.netns and self._reconciler.lacks(("pair", container, ifname))
+            if is_missing and not self._is_busy((container, ifname)):
+                self._detach_vanished(container, record)
         if new:
             self._reconciler.dirty(*new, is_awaited=True)
         self.settle()
@@ -367,6 +370,11 @@ class Attachments(Component):
 
     def _is_busy(self, attachment: AttachmentId) -> bool:
         return attachment in self._attaching or attachment in self._detaching
+
+    def _detach_vanished(self, container: str, record: AttachmentRecord) -> None:
+        text = f"detached {container} ({' '.join(record.addresses)}): its interface is gone from the kernel"
+        self._context.log(LogLevel.INFO, text)
+        self._context.following.append(ContainerGone(container))
 
     def _set_timer(self) -> None:
         if not self._is_timer_set and (self._attaching or self._detaching):

@@ -5,7 +5,7 @@ This holds from the response to the attach request, across all faults of the age
 - The container is detached, or its host is reset.
 - Another process deletes or changes the interface. The agent repairs it, unless it is on a Docker network.
 - An address that was assigned manually moves to another container (I12, I14).
-- A reinstalled first host has allocated an address that was already in use (I20).
+- A reinstalled first host replaces a provisional address (I20).
 - The last copy of the host's journal is lost, which a scenario must allow.
 
 `invariants` calls this module after each kernel operation, and periodically.
@@ -65,8 +65,6 @@ def _running(simulation: Simulation, host: Host) -> Iterator[tuple[str, User, tu
     for user in simulation.expected.users[host.index].values():
         if user.names:
             yield user.endpoint, user, user.names
-        elif host.index in simulation.reinstalled:
-            continue
         elif user.is_attached and user.addresses and all(is_managed(host, text) for text in user.addresses):
             yield user.name, user, (name_of(user.name),)
 

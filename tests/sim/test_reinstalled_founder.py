@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
 from core.config import SeedMode
 from core.ipam.allocation.reinstalled_founder import WINDOW_MS
+from core.kernel.plan import attachment_of
 from sim.actions import (
     AllocateAddresses,
     Attach,
@@ -23,6 +25,7 @@ from sim.actions import (
     Reinstall,
     Split,
     Start,
+    StartPluginContainer,
 )
 from sim.scenario import HostSpec
 from tests.sim.turnover import Network
@@ -64,6 +67,19 @@ def test_reinstalled_host_joins_the_older_ring_and_renumbers_only_conflicts(rena
     network = reinstalled(renamed=renamed)
     reconnect(network)
     assert_joined_older_ring(network)
+
+
+def test_containers_that_were_lost_with_the_disk_get_no_interface_and_no_address() -> None:
+    network = Network("pP", kernels=True, allow=("two-rings",))
+    network.do(Attach(H0, "former"), then_s=2)
+    network.do(StartPluginContainer(H0, "plugin"), Start(H1), AllocateAddresses(H1, ("far",)), then_s=10)
+    network.do(Split((H0,)), Reinstall(H0, False), Attach(H0, "keeps"), then_s=1)
+    kernel = network.run.world.hosts[H0].kernel
+    with patch.object(kernel, "execute", wraps=kernel.execute) as execute:
+        reconnect(network)
+    changed = {attachment_of(call.args[0].object) for call in execute.call_args_list}
+    assert changed == {None}
+    assert network.shows(H0, "interfaces") == ("keeps 10.32.0.1/12 up",)
 
 
 def test_reinstalled_host_joins_the_older_ring_even_after_an_agent_restart() -> None:
