@@ -234,6 +234,7 @@ class Replica:
         self._encryption_change = EncryptionChange(context, self.mesh, self._overlay, self.reconciler)
         self._ipsec_rekey = IpsecRekey(context, self.mesh, self._overlay, self.reconciler)
         self.allocator = Allocator(context, self)
+        self.allocator.removal_advice = self._lock_commands.removal_advice
         self._address_requests = AddressRequests(context, self.allocator)
         self._takeover_votes = TakeoverVotes(context)
         self.migration = Migration(context, self.allocator)
