@@ -22,7 +22,7 @@ from core.effects import Effect, Persist
 from core.events import Event
 from core.facts.index import FactIndex
 from core.formats.serialization import codec_of
-from core.formats.stored_names import stored_name
+from core.formats.stored_names import stored_field, stored_name
 from core.types import Instant
 from crdt.fact import Delta
 from crdt.store import Joined, Pool, Store
@@ -65,7 +65,8 @@ class Release:
         assert isinstance(plain, dict)
         if isinstance(value, Config):
             plain["seed"] = self._codec_of(self._find("core.config.SeedMode")).plain(self.its(value.seed))
-        return self._codec_of(kind).typed({name: plain[name] for name in kind.__slots__ if name != without})
+        names = (stored_field(name) for name in kind.__slots__ if name != without)
+        return self._codec_of(kind).typed({name: plain[name] for name in names})
 
     def of_today(self, effect: Any) -> Effect:
         """Convert an effect of the release to the current type."""
