@@ -46,9 +46,10 @@ from core.health.problems import Problem
 from core.mesh.connections.configured_targets import changes_to_name, named_targets
 from core.mesh.connections.operator_splits import separated_neighbours
 from core.mesh.connections.session import Closed, limit_of
-from core.mesh.connections.sessions import HOLD, Sessions
+from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.shared_subnets import dialable_targets
 from core.mesh.routing.topology import read_graphs, separated_peers
+from core.mesh.transports.transport_selection import HOLD
 from core.ordered_set import OrderedSet
 from core.types import HostPort, LinkId, PeerName, RequestId, host_port_of
 

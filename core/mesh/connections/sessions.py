@@ -39,7 +39,7 @@ from core.mesh.transports.allowed_transports import (
     link_policy_of,
     transports_of,
 )
-from core.mesh.transports.transport_selection import PROBER_DOWN_NOTICE_MS, PROBER_DOWN_TIMER, TransportSelection
+from core.mesh.transports.transport_selection import HOLD, PROBER_DOWN_NOTICE_MS, PROBER_DOWN_TIMER, TransportSelection
 from core.protocol.messages import (
     NOTHING,
     PROTOCOL_MAX,
@@ -79,7 +79,6 @@ CLOSED_SHOWN_MS = 600_000
 HEARTBEAT = "mesh/heartbeat"
 HANDSHAKE = "mesh/handshake/"
 ANSWER = "mesh/answer/"
-HOLD = "mesh/hold/"
 
 Handler = Callable[[Session, Any], None]  # takes the message of its key
 
@@ -565,8 +564,8 @@ class Sessions(Component):
         """Decide how long the link of a session that has ended remains.
 
         If a message arrived shortly before, the link (`link/<peer>`) is held, so an agent restart changes no
-        routes and no kernel state. If the connection had been silent, the link is down at once, and only the kernels
-        may keep using it (`core.mesh.routing.stalled_neighbours`).
+        routes and no kernel state. If the connection had been silent, the link is down at once, and only frames
+        may keep using it (`TransportSelection.session_timed_out`).
         """
         if self._silence_ms(session) < FRESH_MS:
             is_unneeded = session.own_need == session.their_need == NOTHING and self.own_links.is_private(peer)

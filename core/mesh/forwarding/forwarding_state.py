@@ -115,8 +115,8 @@ class Overlay(Component):
             host, _, _ = record.address.rpartition(":")
             if known is not None and (record.established or is_silent(record)):
                 addresses[peer] = HostPort(host.strip("[]"), known.port + 1)
-            if known is not None and record.established:
-                transports[peer] = record.transport
+                if record.transport:
+                    transports[peer] = record.transport
         if addresses != self._addresses:
             self._addresses = addresses
         if transports != self._transports:

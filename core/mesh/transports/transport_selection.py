@@ -19,7 +19,7 @@ from core.events import PathDown, PathUp
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.health.problems import Problem
-from core.kernel.objects import FASTDP, SLEEVE, STREAM
+from core.kernel.objects import FASTDP, SLEEVE, SLEEVE_TRANSPORTS, STREAM
 from core.mesh.routing.stalled_neighbours import ACKNOWLEDGED, DISCONNECTED, UNRESPONSIVE, is_silent
 from core.mesh.transports.allowed_transports import CODES, LinkPolicy
 from core.mesh.transports.own_links import OwnLinks
@@ -51,6 +51,8 @@ PROBER = "prober"
 TIMER = "mesh/path/"
 RETAIN_TIMER = "mesh/retain/"
 PROBER_DOWN_TIMER = "mesh/unprobed"
+HOLD = "mesh/hold/"
+"""The timer on which `Sessions` removes a held link."""
 NOT_PROBED = "no answer to probes yet"
 CHANGING = "encryption is being switched on or off; packets pass meanwhile"
 
@@ -96,6 +98,8 @@ class _Neighbour:
     """The kernel uses the link until then although it is not established, on the monotonic clock."""
     has_timed_out: bool = False
     """The session has ended because the neighbour was silent. Probes cannot establish the link any more."""
+    is_held_by_probes: bool = False
+    """After the timeout, the link is kept only while a userspace transport responds to probes."""
 
     def has_path(self, state: PathState) -> bool:
         return any(path.state is state for path in self.paths.values())
@@ -125,6 +129,8 @@ class TransportSelection(Component):
       restarting.
     - When the fast datapath was the last transport to work, the link stops being established, but the kernels keep
       using it for a while. The neighbour's processes may only be stalled (`core.mesh.routing.stalled_neighbours`).
+    - When the session times out while a userspace transport responds to probes, the link stops being established too,
+      but frames keep using that transport. A NAT may have dropped only the control connection.
     """
 
     timers = (TIMER, RETAIN_TIMER)
@@ -167,7 +173,7 @@ class TransportSelection(Component):
         self._link_policies = None
         if not policy.is_probed:
             paths[FASTDP].apply(PathInput.PROBING_DISABLED)
-        used = paths.get(before.transport) if before is not None and before.established else None
+        used = paths.get(before.transport) if before is not None else None
         if used is not None and used.apply(PathInput.WAS_IN_USE):
             self._context.mark("paths.believed")
         self._context.timer(TIMER + peer, ASSUMED_MS)
@@ -184,17 +190,21 @@ class TransportSelection(Component):
             neighbour.is_open = False
 
     def session_timed_out(self, peer: PeerName, until_ms: int) -> int:
-        """Keep the kernel path to a silent neighbour, at most until a time; return how much longer, or 0 for not."""
+        """Keep the data path to a silent neighbour, at most until a time; return how much longer, or 0 for not."""
         neighbour, record, now_ms = self._neighbours.get(peer), self.own_links.get(peer), self._context.at.mono_ms
-        if neighbour is None or record is None or not neighbour.policy.outlasts_silence:
+        if neighbour is None or record is None:
             return 0
-        if record.transport == FASTDP:
+        if record.transport == FASTDP and neighbour.policy.outlasts_silence:
             self._retain(peer, until_ms)
-        if neighbour.retained_until_ms <= now_ms:
+        if neighbour.retained_until_ms > now_ms:
+            until_ms = neighbour.retained_until_ms
+        elif until_ms > now_ms and _responding_in_userspace(neighbour):
+            neighbour.is_held_by_probes = True
+        else:
             return 0
         neighbour.has_timed_out = True
         self._update_link(neighbour)
-        return neighbour.retained_until_ms - now_ms
+        return until_ms - now_ms
 
     def facts_changed(self) -> None:
         """Acknowledge that a neighbour reports its link to this host as silent, or that it no longer does."""
@@ -336,13 +346,13 @@ class TransportSelection(Component):
     def silence(self, peer: PeerName, transport: str) -> str:
         """Return `LinkRecord.silence` for a link that uses a transport, or none."""
         context, neighbour = self._context, self._neighbours.get(peer)
+        if neighbour is not None and neighbour.has_timed_out:
+            return DISCONNECTED
         if transport:
             # Without a session or a probe result, this host may be the one that has just been stalled.
             is_unsure = neighbour is not None and not (neighbour.is_open and neighbour.has_path(PathState.UP))
             is_reported = is_silent(context.facts.get(peer, link_key(context.me), LinkRecord))
             return ACKNOWLEDGED if is_reported and not is_unsure else ""
-        if neighbour is not None and neighbour.has_timed_out:
-            return DISCONNECTED
         return UNRESPONSIVE if neighbour is not None and context.at.mono_ms < neighbour.retained_until_ms else ""
 
     def mtu(self, peer: PeerName) -> int:
@@ -464,7 +474,13 @@ class TransportSelection(Component):
         before = self.own_links.get(peer)
         assert before is not None, "every neighbour has a record"
         transport = "" if neighbour.has_timed_out else self._best(neighbour)
-        if transport:
+        is_established = bool(transport)
+        if neighbour.is_held_by_probes:
+            transport = _responding_in_userspace(neighbour)
+            if not transport:
+                context.timer(HOLD + peer, 0)
+                return
+        elif transport:
             neighbour.retained_until_ms = 0
         elif before.established and not neighbour.has_timed_out and self._has_just_lost_fastdp(neighbour, before):
             self._retain(peer, context.at.mono_ms + RETAIN_MS)
@@ -479,13 +495,19 @@ class TransportSelection(Component):
             context.mark("paths.lost")
         elif before.transport not in ("", transport):
             context.mark("paths.changed")
-        self.own_links.put(peer, replace(before, established=bool(transport), transport=transport, silence=silence))
+        self.own_links.put(peer, replace(before, established=is_established, transport=transport, silence=silence))
 
     def _has_just_lost_fastdp(self, neighbour: _Neighbour, before: LinkRecord) -> bool:
         """Return whether a link that is going down used the fast datapath, now or until a moment ago."""
         lost_ms = neighbour.paths[FASTDP].lost_ms
         is_recent = lost_ms is not None and self._context.at.mono_ms - lost_ms < ASSUMED_MS
         return neighbour.policy.outlasts_silence and (before.transport == FASTDP or is_recent)
+
+
+def _responding_in_userspace(neighbour: _Neighbour) -> str:
+    """Return the best userspace transport whose probes succeed; empty if there is none."""
+    up = (transport for transport, path in neighbour.paths.items() if path.state is PathState.UP)
+    return next((transport for transport in up if transport in SLEEVE_TRANSPORTS), "")
 
 
 def _path_of(why: str) -> _Path:

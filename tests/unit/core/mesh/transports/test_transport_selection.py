@@ -16,11 +16,10 @@ from core.kernel.objects import (
     Tunnel,
 )
 from core.mesh.connections.session import Session
-from core.mesh.connections.sessions import HOLD
 from core.mesh.transports.allowed_transports import (
     link_policy_of,
 )
-from core.mesh.transports.transport_selection import ASSUMED_MS, TIMER
+from core.mesh.transports.transport_selection import ASSUMED_MS, HOLD, TIMER
 from core.types import HostPort, LinkId
 from tests.unit.core.frames import NEXT_SESSION, SESSION, DatapathHost
 from tests.unit.core.playbook import HIGH, ME, config, hello, of
