@@ -65,12 +65,15 @@ PROFILE_SHAPES: dict[str, Shape] = {
     "ageing": Shape((2, 3, 4), ("observer",), (1_800_000,), 0.15, ("10.32.0.0/16", "10.32.0.0/20")),
     # As above. The hosts on these machines are invited and revoked.
     "lock": Shape((2, 3), ("observer",), (300_000, 900_000), 0.3, ("10.32.0.0/16",)),
+    # The counts are those of the machines on the LAN at home. In most runs, only they remain at the end.
+    "home": Shape((2, 2, 2, 3), ("seed",), (120_000, 240_000), universes=("10.32.0.0/16",), core=0.8),
 }
 """The profiles. `all` tests everything, and each of the others focuses on one area.
 
 These are peer removal, exposed hosts, services, network policy, mismatched ranges, Kubernetes nodes, the initial
 division of the range, the sparse graph of large networks, ephemeral hosts under all faults, many short-lived instances,
-a reinstalled first host, the purging of departed hosts, and the network lock.
+a reinstalled first host, the purging of departed hosts, the network lock, and a public server with machines on one LAN
+behind a NAT.
 """
 PROFILES = tuple(PROFILE_SHAPES)
 
@@ -122,6 +125,9 @@ WAVE_SIZE, WAVE_MS, WAVE_EVERY_MS = 25, 100_000, 300_000
 A removal completes only in a pause between waves, because a host that dies without voting must be added to it.
 """
 
+HOME, OFFICE_PROBABILITY = "home", 0.3
+"""The name of the LAN in the `home` profile, and the probability of a second site with the same private range."""
+
 
 def draw(seed: int | str, profile: str = "all") -> Scenario:
     """Return the scenario of a seed, without steps. Generators add those during the run."""
@@ -133,6 +139,8 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
         return ageing(seed, count)
     if profile == "lock":
         return replace(ageing(seed, count, profile), password=True, host_keys=True, hosts_max=SHORT_ID_MAX)
+    if profile == "home":
+        return home(seed, count)
     knows_all = (entropy.random() < 0.5 or profile == "cluster") and profile != "reinstall"
     kernels = shape.kernels == 1.0 or entropy.random() < shape.kernels
     universe = entropy.choice(shape.universes if kernels else SCARCE)
@@ -228,6 +236,23 @@ def ageing(seed: int | str, count: int, profile: str = "ageing") -> Scenario:
         purge_ms=entropy.choice(PURGES_MS),
         hosts_max=entropy.choice(HOST_LIMITS),
         is_ageing=True,
+    )
+
+
+def home(seed: int | str, count: int) -> Scenario:
+    """Return a scenario with a public server, and `count` machines on one LAN behind a NAT that have joined it."""
+    entropy, shape = random.Random(f"{seed}/home"), PROFILE_SHAPES["home"]
+    lans = (*[HOME] * count, *["office"] * (entropy.random() < OFFICE_PROBABILITY))
+    machines = (HostSpec(f"{lan}{n}", (HostIndex(0),), behind_nat=True, lan=lan) for n, lan in enumerate(lans, 1))
+    has_esp = entropy.choice((False, True))
+    return Scenario(
+        seed=str(seed),
+        hosts=tuple(replace(spec, esp=has_esp) for spec in (HostSpec("server"), *machines)),
+        universe=entropy.choice(shape.universes),
+        ring=entropy.choice(shape.rings),
+        until_ms=entropy.choice(shape.faults_ms),
+        core=tuple(map(HostIndex, range(1, count + 1))) if entropy.random() < shape.core else (),
+        password=True,
     )
 
 

@@ -74,6 +74,11 @@ def is_consistent(scenario: Scenario) -> bool:
             if target in links and is_open and not scenario.hosts[target].behind_nat:
                 links[index].append(target)
                 links[target].append(index)
+        if scenario.password and (lan := scenario.hosts[index].lan):
+            # They find each other if a host that both dial has introduced them, even if it does not remain.
+            servers = scenario.hosts[index].targets
+            neighbours = (other for other in members if scenario.hosts[other].lan == lan)
+            links[index] += (other for other in neighbours if any(t in servers for t in scenario.hosts[other].targets))
     reached: OrderedSet[HostIndex] = OrderedSet()
     todo = [*members[:1]]
     while todo:

@@ -31,11 +31,12 @@ I22 Departed hosts are purged, so the state stays bounded. No claim, service or 
 I23 A locked network gives no facts and no route to a host that it has not admitted, or has revoked. An invitation works
     only while it is valid. No lock or revocation is ever forgotten.
 I24 A running container keeps its interface, its addresses and its names.
+I25 After faults end, hosts that have met on a LAN reconnect without a third host.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
-`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, and the others here, in
-`rings` and in `replicas`.
+`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, and the
+others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -65,6 +66,7 @@ from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.cluster import ClusterChecks
 from sim.checks.dns import NameChecks
 from sim.checks.ephemeral import EphemeralChecks
+from sim.checks.lans import LanChecks
 from sim.checks.links import LinkChecks
 from sim.checks.lock import LockChecks
 from sim.checks.mobility import MobilityChecks
@@ -111,6 +113,7 @@ class Checks:
         self._ephemeral = EphemeralChecks(simulation)
         self._purge = PurgeChecks(simulation, self._store)
         self._lock = LockChecks(simulation)
+        self._lans = LanChecks(simulation)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
 
     # Checks on each event.
@@ -214,6 +217,7 @@ class Checks:
         self._ephemeral.snapshot()
         self._policies.snapshot()
         self._lock.snapshot()
+        self._lans.snapshot()
         running_containers.snapshot(self._simulation)
         by_root: dict[int, tuple[Host, Replica]] = {}
         for host in self._world.hosts:

@@ -24,6 +24,7 @@ from sim.faults import (
     docker_plugin,
     ephemeral,
     firewalls,
+    homes,
     kernels,
     links,
     lock,
@@ -95,6 +96,8 @@ class Mix:
     """Probability that hosts lose their state in a run."""
     without: tuple[str, ...] = ()
     """Kinds of fault that are never drawn."""
+    first_ms: int = 0
+    """The time before which there are no faults."""
 
 
 MIXES: dict[str, Mix] = {
@@ -106,6 +109,8 @@ MIXES: dict[str, Mix] = {
     "ageing": Mix((0, 1, 1, 2, 3), (20_000, 120_000), 0.0),
     # A permanent host that is removed and purged would need an invitation.
     "lock": Mix((0, 1, 1, 2, 3), (5_000, 60_000), 0.0, ("operators",)),
+    # The machines first need the server to meet, and an operator could separate them on purpose.
+    "home": Mix((0, 1, 1, 2, 3), (5_000, 40_000), 0.0, ("operators",), first_ms=20_000),
     "autoscaling": Mix((0,), forgetful=0.0),
     # Consensus takes less than a second, so faults must be frequent to hit it.
     "agreement": Mix((1, 2, 2, 3), (20, 1_500), 0.4),
@@ -151,6 +156,9 @@ class FaultInjector:
             schedule.every(0, lock.COMMANDS_MS, entropy, partial(lock.commands, context))
             schedule.every(0, lock.JOINS_MS, entropy, partial(lock.joins, context))
             schedule.every(0, lock.PARTITIONS_MS, entropy, partial(lock.partitions, context))
+        if profile == "home":
+            schedule.every(mix.first_ms, homes.OUTAGES_MS, entropy, partial(homes.outages, context))
+            schedule.every(mix.first_ms, homes.OUTAGES_MS, entropy, partial(firewalls.nat_faults, context))
         if profile == "reinstall":
             schedule.every(0, reinstalls.REINSTALLS_MS, entropy, partial(reinstalls.reinstalls, context))
         if profile == "takeover":
@@ -168,14 +176,14 @@ class FaultInjector:
         self.kinds = tuple(sorted(drawn))
         """The kinds of fault in this run."""
         if entropy.random() < LOSSY and not loses_state:
-            schedule.plan(0, partial(links.packet_loss, context))
+            schedule.plan(mix.first_ms, partial(links.packet_loss, context))
         for name in self.kinds:
             if name in INITIAL_GENERATORS:
-                schedule.plan(0, partial(INITIAL_GENERATORS[name], context))
+                schedule.plan(mix.first_ms, partial(INITIAL_GENERATORS[name], context))
         if "lying-fsync" in simulation.scenario.allow:
             schedule.every(0, PAUSE_MS, entropy, partial(disks.lying_disks, context))
         for name in self.kinds:
-            schedule.every(0, mix.pause_ms, entropy, partial(GENERATORS[name], context))
+            schedule.every(mix.first_ms, mix.pause_ms, entropy, partial(GENERATORS[name], context))
 
 
 def end_faults(simulation: Simulation) -> None:

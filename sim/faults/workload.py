@@ -18,7 +18,7 @@ from sim.world.host import Host
 
 PAUSE_MS = (20, 5_000)
 TAKEOVER_PAUSE_MS = (200, 15_000)
-SLOW_PROFILES = ("takeover", "ephemeral", "autoscaling", "ageing", "lock")
+SLOW_PROFILES = ("takeover", "ephemeral", "autoscaling", "ageing", "lock", "home")
 """These profiles have long runs, so their request rate is lower."""
 RUSH_MS = (100, 6_000)
 MOVE_MS = (500, 20_000)

@@ -2,23 +2,42 @@
 
 from __future__ import annotations
 
+import subprocess
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
+from bench.released_agent import Release
 from core.effects import Dial
 from core.events import Connect, Forget, Received, UnderlayChanged
-from core.facts.types import ForgottenRecord
+from core.facts.types import ForgottenRecord, SubnetPeerRecord
 from core.health.diagnostic import INFO, WARNING
 from core.health.problems import Problem
 from core.replica import Replica
 from core.views.problem_list import list_notices, list_problems
 from core.views.status import Status
-from sim.actions import Attach, Cut, Heal, HostIndex, Kill, Start, StepClock
+from sim.actions import (
+    Action,
+    Attach,
+    Cut,
+    CutPower,
+    Heal,
+    HostIndex,
+    Kill,
+    Lock,
+    RemovePeers,
+    ResetHost,
+    Revoke,
+    Split,
+    Start,
+    StepClock,
+)
 from sim.generate import draw
 from sim.run import play
 from sim.scenario import HostSpec
 from sim.world.names import address_of, peer_name
+from tests.support.releases import VERSION_0_8_0
 from tests.unit.sim.watched import SimulatedNetwork
 
 VPS, ANN, BOB, FAR, STRANGER = map(HostIndex, range(5))
@@ -105,6 +124,147 @@ def test_lan_link_returns_after_an_outage_of_the_lan() -> None:
     network.perform(Heal())
     network.wait(120_000)
     assert is_direct(network)
+
+
+def without_server(hosts: tuple[HostSpec, ...] = HOME, **fields: object) -> SimulatedNetwork:
+    """Return a network whose hosts at home have met, and whose server has failed since."""
+    network = network_of(hosts, **fields)
+    network.wait(30_000)
+    network.perform(CutPower(VPS))
+    return network
+
+
+def interrupt_lan(network: SimulatedNetwork, for_ms: int = 120_000) -> None:
+    network.perform(Split((ANN,)), Split((BOB,)))
+    network.wait(for_ms)
+    network.perform(Heal())
+    network.clear_history()
+
+
+def test_hosts_reconnect_after_a_long_outage_of_the_lan_without_the_server() -> None:
+    network = without_server()
+    interrupt_lan(network, 600_000)
+    assert not is_direct(network)
+    network.wait(25_000)
+    assert is_direct(network)
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_hosts_reconnect_without_the_server_after_both_have_rebooted(is_locked: bool) -> None:
+    network = network_of(HOME, host_keys=is_locked)
+    network.wait(30_000)
+    network.perform(*[Lock(VPS)] * is_locked)
+    network.wait(10_000)
+    network.perform(CutPower(VPS))
+    interrupt_lan(network)
+    network.perform(CutPower(ANN), CutPower(BOB), Start(ANN), Start(BOB))
+    network.wait(25_000)
+    assert is_direct(network)
+
+
+def test_hosts_that_a_third_on_the_lan_has_introduced_reconnect_without_it() -> None:
+    network = network_of((*HOME, HostSpec("third", (ANN,), behind_nat=True, lan="home")), allow=("amnesia",))
+    network.wait(30_000)
+    assert network.perform(ResetHost(FAR)) == [True]
+    network.wait(90_000)
+    network.perform(CutPower(VPS))
+    interrupt_lan(network)
+    network.wait(25_000)
+    assert is_direct(network)
+
+
+def test_hosts_of_a_large_network_reconnect_without_the_others() -> None:
+    servers = tuple(HostSpec(f"s{number}", (VPS,)) for number in range(4))
+    network = network_of((*HOME, *servers), sparse=True)
+    network.wait(60_000)
+    for _ in range(20):
+        network.world.traffic.talked[ANN] = {replica_of(network, BOB).mesh.short_ids.mine(): None}
+        network.wait(1_000)
+    interrupt_lan(network)
+    network.perform(Split((ANN, BOB)))
+    network.wait(60_000)
+    assert is_direct(network)
+
+
+def test_only_an_address_at_which_an_unreachable_peer_has_authenticated_is_dialled() -> None:
+    network = without_server(TWO_SITES, kernels=False)
+    network.perform(CutPower(BOB))
+    network.wait(120_000)
+    network.clear_history()
+    network.wait(600_000)
+    assert all(15_000 <= later - earlier < 20_000 for earlier, later in pairwise(dials(network, ANN, BOB)))
+    assert len(dials(network, ANN, BOB)) >= 30
+    assert dials(network, ANN, FAR) == dials(network, FAR, ANN) == []
+
+
+@pytest.mark.parametrize("action", [RemovePeers(ANN, (BOB,), False), Revoke(ANN, BOB), None], ids=str)
+def test_removed_revoked_or_forgotten_peer_is_no_longer_dialled(action: Action | None) -> None:
+    network = network_of(HOME, host_keys=True, core=(VPS,))
+    network.wait(30_000)
+    network.perform(Lock(VPS))
+    network.wait(10_000)
+    network.perform(CutPower(BOB))
+    network.wait(120_000)
+    assert dials(network, ANN, BOB)
+    if action is None:
+        network.simulation.operate(network.world.hosts[ANN], Forget((address_of(BOB),)))
+    else:
+        assert network.perform(action) == [True]
+    network.wait(10_000)
+    network.clear_history()
+    network.wait(120_000)
+    assert dials(network, ANN, BOB) == []
+    assert action is None or not list(replica_of(network, ANN).facts.of(peer_name(ANN), SubnetPeerRecord))
+
+
+def test_peer_that_was_reset_is_no_longer_dialled() -> None:
+    network = network_of(HOME)
+    network.wait(30_000)
+    assert network.perform(ResetHost(BOB)) == [True]
+    network.wait(90_000)
+    network.clear_history()
+    network.wait(120_000)
+    assert dials(network, ANN, BOB) == []
+
+
+@pytest.mark.parametrize(("password", "is_locked"), [(b"first", False), (b"first", True), (b"another", False)])
+def test_other_network_that_takes_a_remembered_address_stays_separate(password: bytes, is_locked: bool) -> None:
+    hosts = (*HOME, HostSpec("stranger", universe="none", lan="home"))
+    network, stranger = network_of(hosts, kernels=False, host_keys=is_locked), FAR
+    network.world.hosts[stranger].given_keys = (password,)
+    network.wait(30_000)
+    network.perform(*[Lock(VPS)] * is_locked)
+    network.wait(10_000)
+    network.perform(CutPower(VPS), CutPower(BOB))
+    network.wait(120_000)
+    network.world.network.lans.join(stranger, "home", (BOB,))
+    network.wait(20_000)
+    network.clear_history()
+    network.wait(HOUR_MS // 2)
+    assert dials(network, ANN, BOB) == []
+    assert replica_of(network, stranger).facts.peers() == (peer_name(stranger),)
+    assert peer_name(stranger) not in replica_of(network, ANN).facts.peers()
+
+
+@pytest.mark.parametrize("old", [VPS, BOB])
+def test_hosts_reconnect_and_converge_if_one_runs_0_8_0(old: HostIndex) -> None:
+    try:
+        release = Release(VERSION_0_8_0)
+    except subprocess.CalledProcessError:
+        pytest.skip(f"this copy of the repository lacks the commit {VERSION_0_8_0}")
+    network = network_of(HOME)
+    network.perform(Kill(old))
+    network.world.hosts[old].make = release.start
+    network.perform(Start(old))
+    network.wait(30_000)
+    interrupt_lan(network)
+    network.perform(Split((VPS,)))
+    network.wait(25_000)
+    assert is_direct(network)
+    network.perform(Heal())
+    network.wait(30_000)
+    assert network.links(VPS) == 2
+    assert network.are_equal()
 
 
 def test_site_with_the_same_range_is_dialled_ever_more_rarely_and_shows_no_failure() -> None:

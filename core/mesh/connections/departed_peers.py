@@ -3,8 +3,8 @@
 Both are visible in the replicated records: a reset deletes the host's membership record (`home/self`), and a removal
 adds a record. A departure is therefore still known after this agent restarts. It ends when the host rejoins.
 
-The result is used only to report status and problems. A configured address is still dialled, because a host that is
-relaunched there without peers has no other way to rejoin.
+The result is used to report status and problems, and by `subnet_peers`. A configured address is still dialled, because
+a host that is relaunched there without peers has no other way to rejoin.
 """
 
 from __future__ import annotations
@@ -32,10 +32,11 @@ class DepartedPeers:
         `last_peer` is the peer that this agent last found at the target.
         """
         peers = [*filter(None, (last_peer,)), *self._peers_by_address.get(target, ())]
-        departures = [self._departure(peer) for peer in peers]
+        departures = [self.departure(peer) for peer in peers]
         return departures[0] if departures and all(departures) else ""
 
-    def _departure(self, peer: PeerName) -> str:
+    def departure(self, peer: PeerName) -> str:
+        """Return how a peer has left; empty if it is a member, or unknown."""
         facts = self._context.facts
         record = facts.get(peer, peer_key(), PeerRecord)
         if record is None:

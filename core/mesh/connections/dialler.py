@@ -48,6 +48,7 @@ from core.mesh.connections.operator_splits import separated_neighbours
 from core.mesh.connections.session import Closed, limit_of
 from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.shared_subnets import dialable_targets
+from core.mesh.connections.subnet_peers import remembered_targets
 from core.mesh.routing.topology import read_graphs, separated_peers
 from core.mesh.transports.transport_selection import HOLD
 from core.ordered_set import OrderedSet
@@ -447,12 +448,12 @@ class Dialler(Component):
         }
 
     def _peers_on_subnets(self) -> dict[tuple[str, int], PeerName]:
-        """Return the reachable peers by the addresses at which only `subnet_dialler` dials them."""
-        facts, config = self._context.facts, self._context.config
+        """Return peers by the addresses at which only `subnet_dialler` dials them."""
+        facts, config, remembered = self._context.facts, self._context.config, remembered_targets(self._context)
         return {
             (target.host, target.port): peer
             for peer in facts.peers()
-            if self._context.network.reachable(peer)
+            if self._context.network.reachable(peer) or peer in remembered
             for target in dialable_targets(facts, config, peer)
             if not self.has_target(target)
         }

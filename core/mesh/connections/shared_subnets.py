@@ -37,9 +37,13 @@ def shared_targets(facts: FactIndex, config: Config, peer: PeerName) -> list[Hos
 
 def are_at_different_sites(facts: FactIndex, one: PeerName, other: PeerName) -> bool:
     """Return whether at least one of two hosts is behind a NAT, and other hosts see them at different addresses."""
-    seen = {peer: frozenset(_seen_at(facts, peer)) for peer in (one, other)}
-    is_translated = any(not seen[peer] <= frozenset(map(address_text, addresses_of(facts, peer))) for peer in seen)
-    return is_translated and seen[one].isdisjoint(seen[other])
+    is_translated = is_behind_nat(facts, one) or is_behind_nat(facts, other)
+    return is_translated and frozenset(_seen_at(facts, one)).isdisjoint(_seen_at(facts, other))
+
+
+def is_behind_nat(facts: FactIndex, peer: PeerName) -> bool:
+    """Return whether a neighbour sees a host at an address that is not one of its own."""
+    return not frozenset(_seen_at(facts, peer)) <= frozenset(map(address_text, addresses_of(facts, peer)))
 
 
 def is_private(host: str) -> bool:

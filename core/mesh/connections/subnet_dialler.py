@@ -4,12 +4,13 @@
 addresses that lie in a subnet of this host (`shared_subnets`). Such an address may belong to an unrelated machine,
 because sites reuse private ranges. So these rules apply:
 
-- Both hosts need a password and discovery. Only reachable peers are dialled, and only while this host has no other
-  link to them.
+- Both hosts need a password and discovery. A peer is dialled only while this host has no other link to it.
+- An unreachable peer is dialled only at an address at which it has authenticated before (`subnet_peers`). Such an
+  address has no backoff while nothing responds, because it may be the only path between the two hosts.
 - This host sends its Hello only after the expected peer has sent its own (`Sessions`). A separate network with the same
   password therefore learns nothing, and is not merged with this one.
 - An address at which anything else responds is left alone for about an hour, because each handshake lets the other end
-  test one password. If nothing responds, the interval grows to an hour.
+  test one password. At other addresses that do not respond, the interval grows to an hour.
 - The link is marked (`LinkRecord.by_shared_subnet`), so that hosts elsewhere do not dial its addresses.
 - Failures are not shown as failed connections, and share no backoff or limit with the targets of `dialler`.
 """
@@ -24,12 +25,13 @@ from core.context import Context
 from core.effects import Dial
 from core.events import DialFailed
 from core.facts.keys import forgotten_key, peer_key
-from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, UnderlayRecord
+from core.facts.types import ForgottenRecord, HomeRecord, LinkRecord, PeerRecord, RetiredRecord, UnderlayRecord
 from core.health.problems import Problem
 from core.mesh.connections.dialler import DIALS_MAX, STABLE_MS, Dialler
 from core.mesh.connections.session import Closed, limit_of
 from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.shared_subnets import are_at_different_sites, dialable_targets, is_private, shared_targets
+from core.mesh.connections.subnet_peers import remembered_targets, update_remembered
 from core.mesh.status import UnusedSubnet
 from core.types import HostPort, LinkId, PeerName, host_port_of
 
@@ -76,6 +78,8 @@ class SubnetDialler(Component):
         self._sessions = sessions
         self._dialler = dialler
         self._candidates: dict[Candidate, _Attempts] = {}
+        self._remembered: dict[PeerName, HostPort] = {}
+        """Where peers have authenticated before."""
         self._strangers: dict[Candidate, int] = {}
         """Until when each is left alone. This outlasts the candidate, whose peer may come and go."""
         self._dialling: dict[str, tuple[PeerName, ...]] = {}
@@ -89,7 +93,8 @@ class SubnetDialler(Component):
         if not context.config.dials_shared_subnets:
             return
         state = (
-            context.facts.version(UnderlayRecord, PeerRecord, ForgottenRecord),
+            context.facts.version(UnderlayRecord, PeerRecord, ForgottenRecord, HomeRecord, RetiredRecord),
+            context.excluded,
             context.facts.version_of_ours(LinkRecord),
             sessions.own_links.private_version,
             sessions.terminations,
@@ -98,6 +103,8 @@ class SubnetDialler(Component):
         )
         if state != self._state:
             self._state = state
+            update_remembered(context, sessions.own_links)
+            self._remembered = remembered_targets(context)
             self._update_candidates()
         self._dial_due()
 
@@ -131,8 +138,11 @@ class SubnetDialler(Component):
 
     def session_down(self, _link: LinkId, closed: Closed) -> None:
         """Leave a stranger alone, and dial a lost peer again without backoff."""
-        for peer in closed.expected if closed.code is Problem.UNEXPECTED_PEER else ():
-            self._met_stranger((peer, closed.remote))
+        for peer in closed.expected:
+            # The lock rejects a stranger before its Hello, and a remembered address has no other backoff.
+            is_rejected = closed.code is Problem.NOT_ADMITTED and self._remembered.get(peer) == closed.remote
+            if closed.code is Problem.UNEXPECTED_PEER or is_rejected:
+                self._met_stranger((peer, closed.remote))
         if closed.lasted_ms >= STABLE_MS:
             self._candidates = {key: value for key, value in self._candidates.items() if key[0] != closed.peer}
 
@@ -162,10 +172,11 @@ class SubnetDialler(Component):
 
     def _update_candidates(self) -> None:
         context, links = self._context, self._sessions.own_links
-        unlinked = (peer for peer in self._peers() if (link := links.get(peer)) is None or link.by_shared_subnet)
-        targets = {peer: found for peer in unlinked if (found := dialable_targets(context.facts, context.config, peer))}
+        targets = {peer: [target] for peer, target in self._remembered.items() if peer not in context.network.reached}
+        targets |= {peer: dialable_targets(context.facts, context.config, peer) for peer in self._peers()}
+        unlinked = [peer for peer in targets if (link := links.get(peer)) is None or link.by_shared_subnet]
         before, self._candidates = self._candidates, {}
-        for peer in self._not_forgotten(list(targets)):
+        for peer in self._not_forgotten([peer for peer in unlinked if targets[peer]]):
             # A link that is being held has shown that the ordinary addresses need no head start.
             for turn, target in enumerate(targets[peer], start=links.get(peer) is None):
                 due_ms = context.at.mono_ms + turn * HEAD_START_MS
@@ -190,6 +201,8 @@ class SubnetDialler(Component):
         peers = tuple(peer for peer, address in self._candidates if address == target and peer not in sessions.links)
         for peer in peers:
             attempts = self._candidates[peer, target]
+            if self._remembered.get(peer) == target:
+                attempts.wait_ms = WAIT_MIN_MS
             attempts.due_ms = self._after(attempts.wait_ms)
             attempts.wait_ms = min(attempts.wait_ms * WAIT_FACTOR, WAIT_MAX_MS)
         has_room = len(self._dialling) < min(DIALS_MAX, limit_of(self._context.config) - sessions.count())
