@@ -9,10 +9,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 
-from tests.chaos.containers import Container
+from tests.chaos.containers import PORT, Container
 from tests.chaos.faults import Outage
 from tests.chaos.hosts import EXTERNAL_NAME, Cluster
-from tests.chaos.probes import RESPONSE_TIMEOUT_S
+from tests.chaos.probes import DENIED_TIMEOUT_S, RESPONSE_TIMEOUT_S
 from tests.docker.versions.docker_pair import EXTERNAL
 
 INTERVAL_S = 0.25
@@ -44,7 +44,7 @@ def keep_busy(cluster: Cluster, victim: str, allowed: Outage) -> Iterator[list[s
             attempt.result()
     for description, outage, _ in probes:
         if (lost := sorted(errors[description])) and not outage & allowed:
-            losses.append(f"{description}: {len(lost)} lost, the first at {lost[0]}, the last at {lost[-1]}")
+            losses.append(f"{description}: {len(lost)} failures, the first at {lost[0]}, the last at {lost[-1]}")
 
 
 def _probes(cluster: Cluster, victim: str) -> Iterator[Probe]:
@@ -55,9 +55,12 @@ def _probes(cluster: Cluster, victim: str) -> Iterator[Probe]:
         names, others = (Outage.NAMES, Outage.OTHER_NAMES) if client.host == victim else (Outage.RECORDS, Outage.NONE)
         yield f"{client.name} looks up {EXTERNAL_NAME}", others, partial(_look_up, client, EXTERNAL_NAME, EXTERNAL)
         for target in busy:
+            (address,) = target.namespace.overlay_addresses()
+            if "policy" in cluster.features and client.role == target.role == "db" and target is not client:
+                yield f"{client.name} is denied by {target.name}", Outage.POLICY, partial(_be_denied, client, address)
+            # The containers of one attachment have different roles, so the policy allows their pings.
             if target.attachment != client.attachment:
                 continue
-            (address,) = target.namespace.overlay_addresses()
             outage = others if target is client else names
             yield f"{client.name} looks up {target.name}", outage, partial(_look_up, client, target.name, address)
             if target is not client:
@@ -67,6 +70,11 @@ def _probes(cluster: Cluster, victim: str) -> Iterator[Probe]:
 def _look_up(client: Container, name: str, address: str) -> None:
     if (addresses := client.namespace.resolve(name)) != [address]:
         raise OSError(f"got {addresses}")
+
+
+def _be_denied(client: Container, address: str) -> None:
+    if client.namespace.connects(address, PORT, DENIED_TIMEOUT_S):
+        raise OSError("connected")
 
 
 def _attempt(probe: Callable[[], None], errors: list[str]) -> None:

@@ -10,11 +10,9 @@ from pathlib import Path
 
 from tests.chaos.containers import ATTACHMENTS, PORT, ROLES, Container
 from tests.chaos.hosts import EXTERNAL_NAME, PROCESSES, SERVICE, SERVICE_PORT, Cluster, Host
-from tests.chaos.probes import CLOSED_PORT, RESPONSE_TIMEOUT_S, Namespace, get_json
+from tests.chaos.probes import CLOSED_PORT, DENIED_TIMEOUT_S, RESPONSE_TIMEOUT_S, Namespace, get_json
 from tests.docker.versions.docker_pair import EXTERNAL
 
-DENIED_TIMEOUT_S = 0.5
-"""A connection that is not established in this time counts as denied."""
 THREADS = 64
 
 

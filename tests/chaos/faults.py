@@ -28,9 +28,11 @@ class Outage(Flag):
     """Lookups on that host that Docker may answer: of external names, and of its own containers."""
     RECORDS = auto()
     """Lookups of that host's containers on the other host."""
+    POLICY = auto()
+    """Enforcement of the policy, because a plugin's container gets its labels only after it has restarted."""
     DNS = NAMES | OTHER_NAMES
     LINK = FASTDP | SLEEVE | NAMES | RECORDS
-    ALL = LINK | DNS
+    ALL = LINK | DNS | POLICY
 
 
 @dataclass(frozen=True, slots=True)

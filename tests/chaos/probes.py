@@ -24,6 +24,8 @@ from tests.support.timeouts import TIMEOUT_S
 CLONE_NEWNET = 0x40000000
 RESPONSE_TIMEOUT_S = 5.0
 """A packet or query is lost after this time, which is also the default of the C library's resolver."""
+DENIED_TIMEOUT_S = 0.5
+"""A connection that is not established in this time counts as denied."""
 ECHO_REQUEST = bytes((8, 0, 0, 0, 0, 0, 0, 0))
 """The kernel fills in the identifier and the checksum. Docker allows such ICMP sockets in every container."""
 CLOSED_PORT = 81

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.chaos.busy import keep_busy
 from tests.chaos.comparison import differences
-from tests.chaos.containers import run_command
+from tests.chaos.containers import ROLES, run_command
 from tests.chaos.faults import FAULTS, Outage
 from tests.chaos.hosts import Cluster, Host, boot
 from tests.chaos.plan import Plan, Round
@@ -34,10 +34,12 @@ class _Run:
         self._cluster, self._plan = cluster, plan
         self._names: set[str] = set()
         self._busy: list[str] = []
-        for host in cluster.hosts.values():
-            for attachment in plan.attachments:
+        for host_index, host in enumerate(cluster.hosts.values()):
+            for index, attachment in enumerate(plan.attachments, host_index):
                 self._busy.append(f"{host.name}-busy-{attachment}")
-                host.machine(*run_command(self._busy[-1], attachment, "web", "unless-stopped").split())
+                host.machine(
+                    *run_command(self._busy[-1], attachment, ROLES[index % len(ROLES)], "unless-stopped").split()
+                )
         self._await_agreement()
 
     def play_round(self, number: int, round_: Round) -> None:
@@ -70,10 +72,10 @@ class _Run:
             for attachment in self._plan.attachments:
                 host.machine(*run_command(f"{host.name}-last-{attachment}", attachment, "db", "no").split())
         self._await_agreement()
-        for host in self._cluster.hosts.values():
-            # It takes too long to run in every round.
-            host.weave("doctor")
-            _print(f"  the doctor finds no error on {host.name}")
+        # The doctor takes too long to run in every round.
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda host: host.weave("doctor"), self._cluster.hosts.values()))
+        _print("  the doctor finds no error")
         for host in self._cluster.hosts.values():
             host.machine("sh", "-c", "docker rm -f $(docker ps -aq)")
         self._busy.clear()
