@@ -59,6 +59,7 @@ LONG = (
     "tests/laws/test_ipam_laws.py",
     "tests/sim/test_profiles.py",
     "tests/sim/test_seeds.py",
+    "tests/docker/versions/test_comparison.py",
     "tests/docker/versions/test_compose_applications.py",
     "tests/docker/versions/test_dns_relay.py",
     "tests/compatibility/test_kernel_5_10.py",
