@@ -17,6 +17,7 @@ from sim.actions import (
     CancelInvitation,
     CutPower,
     DeleteHostKey,
+    FillDisk,
     Heal,
     HostIndex,
     Invite,
@@ -187,6 +188,15 @@ def test_revoke_names_a_member_that_is_off_even_if_it_still_seems_reachable(faul
     assert f"may still accept the revoked host:\n  b ({peer_name(B)}, " in run(network, A, RevokeHost("c"))
 
 
+def test_a_connected_member_whose_version_cannot_confirm_causes_no_warning() -> None:
+    network = Network()
+    configure(network, B, version="0.8.0")
+    network.do(Kill(B), Start(B))
+    # With a full disk it publishes no confirmation, as that version does.
+    network.do(FillDisk(B))
+    assert run(network, A, RevokeHost("c")).endswith("run version 0.8.0, which does not confirm: b\n")
+
+
 def test_a_revoked_host_reports_that_and_does_not_advise_removing_the_members() -> None:
     network = Network()
     network.do(Revoke(A, C), wait_ms=1_000)
@@ -233,6 +243,22 @@ def test_revoke_names_the_invitation_with_which_a_forgotten_host_can_return(is_r
     assert "so it cannot rejoin" in run(network, B, RevokeHost("d"))
     network.do(Start(D), wait_ms=60_000)
     assert network.neighbours(D) == ""
+
+
+def test_rmpeer_advises_revoking_a_member_and_names_its_invitation() -> None:
+    network = Network()
+    network.do(Invite(A, 1, True, DAY_MS))
+    network.do(Join(D, A, 1))
+    network.do(Revoke(A, C), CutPower(C), CutPower(D), wait_ms=100_000)
+    network.do(RemovePeers(A, (C, D), False))
+    *results, advice = network.reply(A).splitlines()
+    assert ["IPs taken over" in line for line in results] == [True, True]
+    assert "run 'weave revoke d' now" in advice
+    assert "'weave invite --cancel invitation-0'" in advice
+    network.wait(200_000)
+    network.do(RemovePeers(A, (D,), False))
+    assert "unknown peer" in network.reply(A)
+    assert "'weave invite --cancel invitation-0'" in network.reply(A)
 
 
 @pytest.mark.parametrize("first_tags", [("first",), ()], ids=["tagged", "issued by 0.8.0"])
