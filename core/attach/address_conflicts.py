@@ -64,6 +64,8 @@ class AddressConflicts(Component):
         """The addresses of the current probe."""
         self._taken_over: OrderedSet[Address] = OrderedSet()
         """Addresses taken over since the last probe started. A late response reverses the takeover."""
+        self._requested: OrderedSet[Address] = OrderedSet()
+        """Addresses that requests have assigned since the facts were last processed."""
 
     def facts_changed(self) -> None:
         """Process changed attachments, and trigger reconciliation if a local container has lost or regained an
@@ -71,6 +73,7 @@ class AddressConflicts(Component):
         if not self._changed_keys:
             return
         touched: OrderedSet[Address] = OrderedSet()
+        before: dict[Address, tuple[str, ...]] = {}
         had_several = False
         for peer, keys in self._changed_keys.items():
             for key in keys:
@@ -79,11 +82,13 @@ class AddressConflicts(Component):
                     addresses = dict.fromkeys(cidr.address for cidr in cidrs_of(record))
                     concerned = (*addresses, *self._addresses_of.get((peer, key), ()))
                     touched.add_all(concerned)
+                    for address in concerned:
+                        before.setdefault(address, tuple(self._local_addresses(address)))
                     had_several = had_several or any(len(self._local_addresses(address)) > 1 for address in concerned)
                     self._update_holder((peer, key), tuple(addresses))
             touched.add_all(address for address in map(read_turn_key, keys) if address is not None)
         self._changed_keys.clear()
-        self._keep_holders(touched)
+        self._keep_holders(before)
         changes = [address for address in touched if self._has_changed(address)]
         # If several local containers want one address, its holder may have changed.
         if changes or had_several or any(len(self._local_addresses(address)) > 1 for address in touched):
@@ -108,6 +113,7 @@ class AddressConflicts(Component):
           failed still appears reachable for a few seconds, so this host keeps probing the address (`ProbeAddresses`),
           and takes it over if nothing responds. The negative turn is saved, so probing resumes after an agent restart.
         """
+        self._requested.add(address)
         others, ours, key = self._others(address), self._local_addresses(address), attachment_key(*attachment)
         if ours and address not in self._winners:
             if any(other != key for other in ours):
@@ -156,15 +162,17 @@ class AddressConflicts(Component):
             if self._context.facts.get(self._context.me, key, TurnRecord) is not None:
                 self._context.write(gone(key, TurnRecord))
 
-    def _keep_holders(self, addresses: Iterable[Address]) -> None:
-        """Leave each address with the local container that had it first, if another has got it without a request.
+    def _keep_holders(self, before: dict[Address, tuple[str, ...]]) -> None:
+        """Leave each address with the one local container that had it `before`, unless a request has moved it.
 
-        That happens when a previous incarnation's record is adopted, whose container may have been lost with the disk.
+        A previous incarnation's records are adopted without a request, and their containers may be lost with the disk.
         """
-        for address in addresses:
+        for address, had in before.items():
             keys = self._local_addresses(address)
-            if len(keys) > 1 and self._context.facts.get(self._context.me, turn_key(address), TurnRecord) is None:
-                self._write(address, 0, next(iter(keys)))
+            is_kept = len(had) == 1 and had[0] in keys and address not in self._requested
+            if is_kept and holder_of(self._context, address, keys) != had[0]:
+                self._write(address, self._turns(address)[self._context.me], had[0])
+        self._requested.clear()
 
     def _defer(self, address: Address, holder: str = "") -> None:
         self._waiting.add(address)

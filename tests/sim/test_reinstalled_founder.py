@@ -82,6 +82,16 @@ def test_containers_that_were_lost_with_the_disk_get_no_interface_and_no_address
     assert network.shows(H0, "interfaces") == ("keeps 10.32.0.1/12 up",)
 
 
+def test_running_container_keeps_its_address_after_a_second_reinstall() -> None:
+    network = Network("pP", kernels=True, allow=("two-rings",))
+    network.do(Attach(H0, "first"), then_s=2)
+    network.do(Start(H1), AllocateAddresses(H1, ("far",)), then_s=10)
+    for name in ("second", "third"):
+        network.do(Split((H0,)), Reinstall(H0, False), Attach(H0, name), then_s=1)
+        reconnect(network)
+        assert network.shows(H0, "interfaces") == (f"{name} 10.32.0.1/12 up",)
+
+
 def test_reinstalled_host_joins_the_older_ring_even_after_an_agent_restart() -> None:
     network = reinstalled()
     network.do(Kill(H0), Start(H0))
