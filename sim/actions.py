@@ -80,6 +80,7 @@ from sim.faults.readiness import RemoveContainer, SetContainerState
 from sim.faults.reinstalls import Reinstall
 from sim.faults.removals import RemovePeers
 from sim.faults.services import BindService, Export, RemoveService, SetEndpointHealth
+from sim.faults.subnets import AllocateInSubnet
 
 # fmt: off
 __all__ = [
@@ -87,6 +88,7 @@ __all__ = [
     "Action",
     "AddName",
     "AllocateAddresses",
+    "AllocateInSubnet",
     "ApplyPolicy",
     "Attach",
     "BackUp",

@@ -1,26 +1,31 @@
-"""Checks that simulated containers' IP addresses neither conflict nor leak (parts of invariants I2, I8 and I12).
+"""Checks that simulated containers' IP addresses neither conflict nor leak (parts of invariants I2, I3, I8 and I12).
 
 I2  A host does not allocate an address that a non-weavenet device on its bridge already uses. Hosts detect such devices
     with ARP probes, so a device that appears after the probe does not count.
+I3  A host allocates no address inside a narrower subnet that it knows to be in use, unless it has no other free
+    address and logs a warning.
 I8  No host keeps an address allocated for an interface that no longer exists.
 I12 An address that users assigned manually to several containers ends up on exactly one of them.
 
-`invariants` checks I2 after each event, and the other two at the end of a run, after faults have ended.
+`invariants` checks I2 and I3 after each event, and the other two at the end of a run, after faults have ended.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
-from core.effects import Effect, Persist
+from core.effects import Effect, EmitLog, Persist
 from core.facts.causes import Cause, Mark
 from core.facts.index import FactIndex
 from core.facts.keys import read_address_key, read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord, parse
+from core.ipam.address_range import hosts_of
 from core.kernel.objects import ContainerAddress
+from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
 from core.replica import Replica
-from core.types import Address, address_text
+from core.types import Address, Cidr, Subnet, address_text
 from crdt.fact import Origin
 from sim.expected.state import ExpectedState, Violation
 from sim.simulation import Simulation
@@ -28,6 +33,8 @@ from sim.world.host import Host, is_managed
 
 QUICK_US = 5_000_000
 """Maximum time from a probe to the allocation, allowing for a paused agent or a wait for a second address."""
+FREE_CHECKED_MAX = 1024
+"""The free addresses of a host that are examined. An IPv6 range has too many."""
 AGAIN = (Mark.ADOPTED, Mark.FOUND)
 """Marks of a lease that records an earlier allocation."""
 
@@ -57,6 +64,51 @@ class ForeignAddressChecks:
                         continue
                     text = address_text(Address(record.address))
                     raise Violation(f"I2: {host.name} allocated {text}, which a foreign machine uses: {fact.key}")
+
+
+class NestedSubnetChecks:
+    """Checks that hosts do not silently allocate inside narrower subnets."""
+
+    def __init__(self) -> None:
+        self._before: dict[int, tuple[int, tuple[int, ...], OrderedSet[Cidr]]] = {}
+        """By host: its life, and the version and the addresses of all leases that it knew after its last event."""
+
+    def applied(self, host: Host, effects: Sequence[Effect]) -> None:
+        """Check the leases that a host has just taken. Raises: Violation."""
+        if not isinstance(host.replica, Replica):
+            return
+        facts = host.replica.facts
+        life, version, before = self._before.get(host.index, (-1, (), OrderedSet[Cidr]()))
+        if (life, version) == (host.life, facts.version(AddressRecord)):
+            return
+        leases = OrderedSet(Cidr(Address(record.address), record.prefix) for _, _, record in facts.all(AddressRecord))
+        self._before[host.index] = (host.life, facts.version(AddressRecord), leases)
+        # A planned crash cuts the effects short.
+        if life != host.life or host.crash_plan is not None:
+            return
+        warnings = [item.text for item in effects if isinstance(item, EmitLog) and item.level is LogLevel.WARNING]
+        for _, record in facts.of(host.config.peer, AddressRecord):
+            cidr = Cidr(Address(record.address), record.prefix)
+            is_chosen = record.why.cause is Cause.ALLOCATE and not record.why.marks
+            if cidr in before or not is_chosen:
+                continue
+            narrower = OrderedSet(other.subnet for other in before if other in leases and other.prefix > cidr.prefix)
+            if not any(cidr.address in subnet for subnet in narrower):
+                continue
+            if not any(str(cidr) in text for text in warnings):
+                raise Violation(f"I3: {host.name} allocated {cidr} inside a narrower subnet without a warning")
+            narrower.add_all(other.subnet for other in (*before, *leases) if other.prefix > cidr.prefix)
+            if _has_free_address_outside(host.replica, cidr.subnet, narrower):
+                raise Violation(f"I3: {host.name} allocated {cidr} inside a narrower subnet, but has other addresses")
+
+
+def _has_free_address_outside(replica: Replica, subnet: Subnet, narrower: OrderedSet[Subnet]) -> bool:
+    space = replica.allocator.space
+    # An address for which a foreign device has answered is free, but unusable.
+    if space is None or "probes.answered" in replica.marks:
+        return False
+    free = (Address(address) for run in space.preferred_runs(*hosts_of(subnet)) for address in range(*run))
+    return any(not any(address in other for other in narrower) for address in islice(free, FREE_CHECKED_MAX))
 
 
 def leaked_addresses(simulation: Simulation, host: Host, replica: Replica) -> list[str]:

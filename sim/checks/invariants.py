@@ -8,7 +8,7 @@ I1  A host never reuses a sequence number, and hosts relay facts unchanged even 
 I2  No address is allocated to two containers, or configured on two interfaces. If that was unavoidable, because a live
     host was declared dead or allocates from another ring, every host reports the conflict.
 I3  The ranges of a ring cover its universe, and each host allocates only from its own. There is one ring, or all hosts
-    report that they were launched with different settings.
+    report that they were launched with different settings. No host allocates inside a narrower subnet silently.
 I4  Hosts with equal digests hold equal facts, and compute equal views and equal desired kernel state.
 I5  No frame passes an unconfigured interface, arrives twice or loops.
 I6  DNS servers resolve the records of reachable hosts, and nothing else.
@@ -61,7 +61,7 @@ from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
 from sim.checks import readiness, reinstalls, running_containers
 from sim.checks import services as serving
-from sim.checks.addresses import ForeignAddressChecks, leaked_addresses, misplaced_addresses
+from sim.checks.addresses import ForeignAddressChecks, NestedSubnetChecks, leaked_addresses, misplaced_addresses
 from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.cluster import ClusterChecks
 from sim.checks.dns import NameChecks
@@ -105,6 +105,7 @@ class Checks:
         self._differs: dict[int, tuple[dict[tuple[str, ...], KernelObject], int]] = {}
         self._relayed = RelayedFacts()
         self._foreign_addresses = ForeignAddressChecks()
+        self._nested_subnets = NestedSubnetChecks()
         self._mobility = MobilityChecks(simulation)
         self._links = LinkChecks(simulation, self._facts)
         self._names = NameChecks(simulation)
@@ -197,6 +198,8 @@ class Checks:
         self._policies.applied(host)
         self._purge.applied(host, effects)
         self._lock.applied(host, effects)
+        if "allocate-in-subnet" in self._simulation.done:
+            self._nested_subnets.applied(host, effects)
         self._duplicates.record_decisions(host, effects)
         if reinstalls.is_isolated_after_reinstall(self._simulation, host):
             self._duplicates.record_isolated_founder(host)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from sim.action import Action
-from sim.faults import addresses, containers, docker_plugin, operators, policies, readiness, services
+from sim.faults import addresses, containers, docker_plugin, operators, policies, readiness, services, subnets
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -25,6 +25,10 @@ MOVE_MS = (500, 20_000)
 """Interval between moves of an address to an already attached container."""
 PLUGIN_MS, SLOW_PLUGIN_MS = (200, 12_000), (1_000, 50_000)
 """Interval between starts and exits of containers on a Docker network."""
+SUBNET_MS = (1_000, 15_000)
+"""Interval between allocations in subnets of the range."""
+SUBNET_PROFILES = ("all", "edge", "services", "policy")
+"""In these profiles, every owner of addresses returns in the end."""
 STATE_MS = (100, 4_000)
 """Interval between changes of the states of Docker containers."""
 
@@ -68,6 +72,9 @@ class Workload:
         plugin = GeneratorContext(simulation, schedule, random.Random(f"{seed}/plugin"))
         pause_ms = SLOW_PLUGIN_MS if profile in SLOW_PROFILES else PLUGIN_MS
         schedule.every(0, pause_ms, plugin.entropy, partial(docker_plugin.changes, plugin))
+        nested = GeneratorContext(simulation, schedule, random.Random(f"{seed}/subnets"))
+        if profile in SUBNET_PROFILES and nested.entropy.random() < 0.5:
+            schedule.every(0, SUBNET_MS, nested.entropy, partial(subnets.allocations, nested))
         if profile == "services":
             states = GeneratorContext(simulation, schedule, random.Random(f"{seed}/states"))
             schedule.every(0, STATE_MS, states.entropy, partial(readiness.changes, states))

@@ -91,7 +91,7 @@ def expecting(*more: dict[str, Any], **changes: Any) -> str:
             expecting({"at_ms": 9, "part": "state", "hosts": [], "shows": ""}),
             r"expect\[1\].at_ms': 9 is earlier than the previous time, 10",
         ),
-        (first_step(do="fly"), r"field 'steps\[0\].do': expected one of add-name, answer-yesterday"),
+        (first_step(do="fly"), r"field 'steps\[0\].do': expected one of add-name, allocate-in-subnet"),
         (first_step(at_ms=-1), r"field 'steps\[0\].at_ms': expected a non-negative integer, found -1"),
         (first_step(target=None), r"field 'steps\[0\].target': missing"),
         (first_step(target=2), r"field 'steps\[0\].target': expected a host from 0 to 1, found 2"),
