@@ -25,8 +25,7 @@ from core.facts.types import (
     put,
 )
 from core.ipam.ring.ring import Ring, rank_of
-from core.membership.lock.access_list import AccessList, copies_of
-from core.membership.lock.later_changes import LaterChanges
+from core.membership.lock.access_list import copies_of
 from core.policy.registry import KUBERNETES
 from core.types import Address, PeerName
 from crdt.fact import Change, Fact
@@ -75,13 +74,8 @@ def _removals(context: Context, peer: PeerName) -> Iterator[Change]:
             yield put(key, record)
 
 
-def _access_list(context: Context, peer: PeerName) -> Iterator[Change | None]:
-    """Yield the locks, revocations and admissions. Admissions that have lapsed are deleted later.
-
-    The stream of a revoked host stays while it is the evidence for an alarm.
-    """
-    if peer in context.excluded and LaterChanges(context, AccessList(context, context.config.access_list)).of(peer):
-        yield None
+def _access_list(context: Context, peer: PeerName) -> Iterator[Change]:
+    """Yield the locks, revocations and admissions. Admissions that have lapsed are deleted later."""
     entries = (key for key, _ in context.facts.of(peer, AccessRecord) if read_access_key(key)[0])
     yield from copies_of(context, entries, (record for _, record in context.facts.of(peer, AdmissionRecord)))
 

@@ -108,14 +108,12 @@ def test_a_revoked_host_that_only_keeps_running_raises_no_alarm() -> None:
     assert LATER not in problems(network, A)
 
 
-def test_a_revoked_host_is_forgotten_only_after_its_changes_are_acknowledged() -> None:
+def test_a_revoked_host_is_forgotten_although_its_changes_are_not_acknowledged() -> None:
     network = revoked_behind_the_back_of_b()
     network.do(RemovePolicy(C, 1))
     network.do(Heal(), CutPower(C), wait_ms=100_000)
-    network.do(RemovePeers(A, (C,), False), wait_ms=200_000)
     assert LATER in problems(network, A)
-    run(network, A, RevokeHost("c", acknowledges=True))
-    network.wait(60_000)
+    network.do(RemovePeers(A, (C,), False), wait_ms=200_000)
     assert peer_name(C) not in network.replica(A).facts.peers()
 
 
