@@ -213,7 +213,7 @@ class ContainerInspected:
 
 @dataclass(frozen=True, slots=True)
 class ContainerStarted:
-    """Docker is starting a container, or has started it. Its description follows."""
+    """A container has started, or is joining a network of the plugin. Its description follows."""
 
     container: str
 

@@ -30,7 +30,12 @@ from sim.faults.disks import (
     SlowDisk,
     Wipe,
 )
-from sim.faults.docker_plugin import StartPluginContainer, StopPluginContainer
+from sim.faults.docker_plugin import (
+    RenamePluginContainer,
+    SignalPluginContainer,
+    StartPluginContainer,
+    StopPluginContainer,
+)
 from sim.faults.ephemeral import ShutDown, Suspend
 from sim.faults.firewalls import Block, ExpireNatMappings, RestartNat, Unblock
 from sim.faults.kernels import (
@@ -153,6 +158,7 @@ __all__ = [
     "RemovePeers",
     "RemovePolicy",
     "RemoveService",
+    "RenamePluginContainer",
     "ReplaceMachine",
     "Reset",
     "ResetHost",
@@ -166,6 +172,7 @@ __all__ = [
     "SetEndpointHealth",
     "SetPassword",
     "ShutDown",
+    "SignalPluginContainer",
     "SlowApiServer",
     "SlowDisk",
     "Split",

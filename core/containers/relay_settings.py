@@ -43,10 +43,7 @@ class Relays(Component):
         self._context = context
         self._tracker = tracker
         self._changed_keys = context.facts.watch_keys((AttachmentRecord,))
-        self._inherited = OrderedSet(
-            read_attachment_key(key)[0] for key, _ in context.facts.of(context.me, AttachmentRecord)
-        )
-        """The attachments of the previous agent, until all containers are described."""
+        self._was_complete = False
         self._networks: dict[str, dict[str, Member]] = {}
         self._memberships: dict[str, dict[str, Member]] = {}
         """The same members, by container and network."""
@@ -69,12 +66,13 @@ class Relays(Component):
         affected = OrderedSet(tracker.changed)
         for ident in tracker.changed:
             affected.add_all(reader for network in self._index(ident) for reader in self._readers.get(network, ()))
-        if self._inherited and tracker.is_complete:
-            self._inherited.clear()
+        if tracker.is_complete and not self._was_complete:
+            self._was_complete = True
             affected.add_all(tracker.containers)
         for ident in affected:
-            if ident in tracker.containers:
-                self._push(tracker.containers[ident])
+            container = tracker.containers.get(ident)
+            if container is not None and (tracker.is_complete or container.has_started):
+                self._push(container)
 
     def _index(self, ident: str) -> list[str]:
         """Update the memberships of a container; return the networks on which they have changed."""
@@ -100,7 +98,7 @@ class Relays(Component):
 
     def _push(self, container: Container) -> None:
         for item in container.endpoints:
-            if item.holder not in container.attachments or item.holder in self._inherited:
+            if item.holder not in container.attachments:
                 continue
             if item.has_relay and not item.netns:
                 # Docker has not finished describing the start or the exit of the container.

@@ -52,6 +52,8 @@ class Container:
     """Its attachments, by identity."""
     signals: OrderedSet[int] = field(default_factory=OrderedSet)
     """The signals that Docker has sent it since it started."""
+    has_started: bool = False
+    """This agent has seen it start, or join a network."""
     damping: FlapDamping = field(default_factory=FlapDamping)
 
     @property
@@ -116,16 +118,16 @@ class Tracker(Component):
 
     def signalled(self, event: ContainerSignalled) -> None:
         """Record a signal. It needs no new description, which a daemon that is shutting down would not give."""
-        if event.container in self._containers or len(self._containers) < CONTAINERS_MAX:
-            container = self._containers.setdefault(event.container, Container())
+        if container := self._entry(event.container):
             container.signals.add(event.signal)
             is_stop = container.description is not None and container.description.stop_signal == event.signal
             self._update_state(event.container, is_signalled=is_stop)
 
     def container_started(self, event: ContainerStarted) -> None:
         """Forget the signals of a container's previous run. Its state changes with its next description."""
-        if event.container in self._containers:
-            self._containers[event.container].signals.clear()
+        if container := self._entry(event.container):
+            container.signals.clear()
+            container.has_started = True
 
     def missing(self, event: ContainerMissing) -> None:
         """Forget a container that was removed."""
@@ -172,6 +174,12 @@ class Tracker(Component):
                 self._join(ident, self._containers[ident])
         sidecars = [ident for ident, owner in self._sidecars.items() if owner in changed] if changed else ()
         self.changed = tuple(dict.fromkeys((*changed, *sidecars)))
+
+    def _entry(self, ident: str) -> Container | None:
+        """Return a container whose description may still be on its way; None at the limit."""
+        if ident not in self._containers and len(self._containers) < CONTAINERS_MAX:
+            self._containers[ident] = Container()
+        return self._containers.get(ident)
 
     def _update_state(self, ident: str, *, is_signalled: bool) -> None:
         """Derive a container's readiness. With `is_signalled`, the wait for its exit begins again."""

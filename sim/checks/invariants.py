@@ -46,7 +46,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from core.config import Recovered
-from core.effects import Answer, Effect, ListContainers, Persist
+from core.effects import Answer, Effect, ListContainers, Persist, SetRelay
 from core.events import Event
 from core.facts.index import FactIndex
 from core.facts.keys import RETIRED_PREFIX
@@ -192,7 +192,7 @@ class Checks:
         """
         self._foreign_addresses.applied(host, self._facts, effects, self._world.now_us)
         for effect in effects:
-            if isinstance(effect, ListContainers):
+            if isinstance(effect, ListContainers | SetRelay):
                 self._simulation.docker.push(host, effect)
         self._rings.applied(host)
         self._policies.applied(host)

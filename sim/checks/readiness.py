@@ -2,23 +2,27 @@
 
 The records at each DNS server must have the state and the project that Docker has for their containers, and each
 project with a container must reserve the name of its service. Each discovery socket must list exactly the attached,
-running containers with shared labels.
+running containers with shared labels. A container on a Docker network must have the names, policy labels and DNS relay
+that follow from its last description.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.containers.description import READY, STARTING, STOPPED
+from core.containers.description import READY, STARTING, STOPPED, Description
 from core.containers.listing import listed_id
+from core.defaults import ENDPOINT
 from core.facts.causes import Cause
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, NameRecord
+from core.policy.workloads import workload_of
 from core.replica import Replica
+from sim.faults.docker_plugin import BRIDGE, NEIGHBOUR, NEIGHBOUR_ADDRESS, PRIVATE_NAME, dotted_alias, running
 from sim.faults.readiness import SERVICE
 from sim.simulation import Simulation
 from sim.world.host import Host
-from sim.world.names import name_of
+from sim.world.names import name_of, netns_of
 
 
 def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
@@ -38,6 +42,8 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
                 container = docker.of(owner).get(record.container) if record.why.cause is Cause.ATTACH else None
                 state, project = (READY, "") if container is None else (container.state, container.project)
                 yield from _differences(replicas, record, (state == READY, state == STARTING, project))
+        for description in running(simulation, owner).values():
+            yield from _derived_differences(simulation, owner, replica, description)
     yield from _listing_differences(simulation, replicas)
 
 
@@ -47,21 +53,53 @@ def is_ready(simulation: Simulation, host: Host, container: str) -> bool:
     return description is None or description.state == READY
 
 
+def _derived_differences(simulation: Simulation, host: Host, replica: Replica, item: Description) -> Iterator[str]:
+    """Compare what an agent has derived for a running container on a Docker network with what Docker has."""
+    facts, me, holder = replica.facts, host.config.peer, ENDPOINT + item.id
+    attachment = facts.get(me, attachment_key(holder, "ethwe"), AttachmentRecord)
+    workload, relay = workload_of(facts, me, holder), simulation.docker.relays.get((host.index, holder))
+    names = sorted({record.name: None for _, record in facts.of(me, NameRecord) if record.container == holder})
+    private: dict[str, tuple[str, ...]] = {}
+    if len(item.endpoints) > 1:
+        others = simulation.docker.on_networks(host).values()
+        private = {other.name: () for other in others if other.endpoints[-1].network == BRIDGE}
+        private |= dict.fromkeys((NEIGHBOUR, PRIVATE_NAME), (NEIGHBOUR_ADDRESS,))
+    aspects = {
+        "names": (names, sorted(dict.fromkeys((name_of(item.id), name_of(item.name), f"{dotted_alias(item.id)}.")))),
+        "labels": (workload and (workload.name, workload.labels), (item.name, item.policy_labels)),
+        "relay": (
+            relay and (relay.netns, relay.name, relay.project, relay.cidrs, dict(relay.private_names)),
+            (netns_of(holder), item.name, item.project, attachment and attachment.addresses, private),
+        ),
+    }
+    for aspect, (found, expected) in aspects.items():
+        if attachment is not None and found != expected:
+            yield f"{item.id} on {host.name} has the {aspect} {found}, not {expected}"
+
+
 def _listing_differences(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
-    expected = {}
+    expected, docker = {}, simulation.docker
     for owner, replica in replicas:
-        for item in simulation.docker.of(owner).values():
-            attachment = replica.facts.get(owner.config.peer, attachment_key(item.id, "ethwe"), AttachmentRecord)
+        on_networks = {ENDPOINT + ident: item for ident, item in running(simulation, owner).items()}
+        for holder, item in (docker.of(owner) | on_networks).items():
+            attachment = replica.facts.get(owner.config.peer, attachment_key(holder, "ethwe"), AttachmentRecord)
             if attachment is not None and attachment.addresses and item.labels and item.state != STOPPED:
-                expected[listed_id(owner.config.peer, item.id)] = (item.state, attachment.addresses)
+                expected[listed_id(owner.config.peer, item.id)] = (item.name, item.state, attachment.addresses)
+    # These are stopping for a while, unless their agent has missed the signal.
+    signalled = [listed_id(simulation.world.hosts[index].config.peer, ident) for index, ident in docker.signalled]
     for host, replica in replicas:
         # A host that need not converge may still be running, and its containers may be listed.
         members = tuple(owner.config.peer.replace(":", "") for owner, _ in replicas)
         others = tuple(peer.replace(":", "") for peer in replica.mesh.next_hops if peer.replace(":", "") not in members)
-        if simulation.docker.of(host):
-            entries = simulation.docker.listed.get(host.index, {}).values()
+        if docker.of(host) or docker.on_networks(host):
             listed = {
-                item.id: (item.state, tuple(cidr for _, cidr in item.addresses)) for item in entries if item.labels
+                item.id: (
+                    item.name,
+                    READY if item.id in signalled else item.state,
+                    tuple(cidr for _, cidr in item.addresses),
+                )
+                for item in docker.listed.get(host.index, {}).values()
+                if item.labels
             }
             if {ident: value for ident, value in listed.items() if not ident.endswith(others)} != expected:
                 yield f"the discovery socket of {host.name} lists {listed}, not {expected}"

@@ -8,6 +8,8 @@ This holds from the response to the attach request, across all faults of the age
 - A reinstalled first host replaces a provisional address (I20).
 - The last copy of the host's journal is lost, which a scenario must allow.
 
+Its DNS relay never forgets a name of the container that it shares a network of Docker's with.
+
 `invariants` calls this module after each kernel operation, and periodically.
 """
 
@@ -22,7 +24,7 @@ from core.kernel.objects import ContainerAddress, ContainerVeth, LibnetworkVeth,
 from core.replica import Replica
 from core.types import address_of
 from sim.expected.state import User, Violation
-from sim.faults.docker_plugin import leftovers
+from sim.faults.docker_plugin import PRIVATE_NAME, leftovers
 from sim.simulation import Simulation
 from sim.world.host import Host, is_managed
 from sim.world.names import name_of
@@ -42,6 +44,10 @@ def operated(simulation: Simulation, host: Host, op: Op) -> None:
 
 def snapshot(simulation: Simulation) -> None:
     """Check that each agent that has caught up holds the records of its running containers. Raises: Violation."""
+    for host, endpoint, name in simulation.docker.forgotten_names:
+        if name == PRIVATE_NAME:
+            raise Violation(f"I24: the DNS relay of {endpoint} on {host.name} has lost the private name {name}")
+    simulation.docker.forgotten_names.clear()
     for host in simulation.world.hosts:
         replica = host.replica
         if not isinstance(replica, Replica) or not replica.may_remove:

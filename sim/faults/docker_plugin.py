@@ -4,6 +4,9 @@ The IPAM driver allocates the address under a holder name. The network driver th
 namespace path, and Docker moves the veth pair into the container, where it cannot be replaced. If a request fails or
 the agent exits, the container does not start. A periodic sweep releases whatever Docker no longer uses.
 
+The agent derives a container's names, labels and DNS relay from its descriptions. The plugin reports the first one, and
+Docker's own arrive late (`sim.world.docker`), so that of the created container may follow that of the starting one.
+
 The user in the expected state is the holder, and it exists for as long as Docker has the endpoint.
 
 Source: `adapters/docker_plugin/`.
@@ -12,14 +15,15 @@ Source: `adapters/docker_plugin/`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from core.defaults import DOCKER_IDENT_PREFIX, IFNAME
+from core.containers.description import READY, STOPPED, Description, Endpoint, Hostname
+from core.defaults import DOCKER_IDENT_PREFIX, DOCKER_NETWORK, ENDPOINT, IFNAME
 from core.effects import Answer, Ok
-from core.events import Allocate, AttachRequested, CommandReceived, ContainerGone, Free, SetNames
-from core.facts.keys import read_address_key, read_attachment_key
+from core.events import Allocate, AttachRequested, CommandReceived, ContainerGone, Free
+from core.facts.keys import name_key, read_address_key, read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
-from core.types import RequestId, is_v4
+from core.types import RequestId, address_of, is_v4
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.expected.state import User
 from sim.faults.containers import has_room
@@ -28,13 +32,21 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import name_of, netns_of
 
-ENDPOINT = "endpoint-"
+BRIDGE, NEIGHBOUR, PRIVATE_NAME = "back", "vault", "db"
+"""A network of Docker's own, the container that each host has only there, and its alias."""
+NEIGHBOUR_ADDRESS = "172.18.0.2"
+PROJECT = "stack"
+SIGTERM = 15
+DURABLE_US = 100_000
+"""Interval between checks whether the names of a new container are on disk."""
 SWEEP_US = 10_000_000
 """Interval between sweeps. It is shorter than the plugin's grace period, so that runs converge sooner."""
 CONTAINERS_MAX = 4
 """Per host. More would not add coverage."""
-STOPPED = 0.3
+EXITED = 0.3
 """Probability that a change stops a container."""
+RENAMED, SIGNALLED, ON_BRIDGE = 0.2, 0.1, 0.5
+"""Probabilities that a change also renames or signals a container, and that a new one is also on `BRIDGE`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +55,8 @@ class StartPluginContainer(HostAction):
 
     container: str
     """Each name is used only once per host, like an endpoint's ID."""
+    is_on_bridge: bool = False
+    """It is also on a network of Docker's own."""
     tone = ActionCategory.USE
     phrases = ("a container starts on a Docker network", "{} containers start on a Docker network")
 
@@ -55,10 +69,16 @@ class StartPluginContainer(HostAction):
         simulation.plugin_containers[host.index] = (*used, self.container)
         if not used:
             _sweep_later(simulation, host)
+            endpoint = Endpoint(BRIDGE, cidr=f"{NEIGHBOUR_ADDRESS}/16", aliases=(PRIVATE_NAME,))
+            simulation.docker.change_on_network(
+                host, NEIGHBOUR, Description(NEIGHBOUR, NEIGHBOUR, READY, False, (endpoint,))
+            )
         user = simulation.expected.users[host.index][holder]
         user.endpoint = ENDPOINT + self.container
         host.netns.add(netns_of(user.endpoint))
-        _Start(simulation, host, user, (name_of(self.container),)).allocate(str(subnets[0]))
+        created = _created(self.container, is_on_bridge=self.is_on_bridge)
+        simulation.docker.change_on_network(host, self.container, created)
+        _Start(simulation, host, user, created).allocate(str(subnets[0]))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -76,7 +96,7 @@ class StopPluginContainer(HostAction):
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
         user = simulation.expected.users[host.index].get(DOCKER_IDENT_PREFIX + self.container)
-        if user is None or not user.names:
+        if user is None or self.container not in running(simulation, host):
             return False
         _delete_endpoint(simulation, host, user)
         return True
@@ -86,13 +106,52 @@ class StopPluginContainer(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
+class RenamePluginContainer(HostAction):
+    """`docker rename` of a running container on a Docker network. It keeps its first name as its hostname."""
+
+    container: str
+    tone = ActionCategory.USE
+    phrases = ("a container is renamed", "containers are renamed {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        host = simulation.world.hosts[self.host]
+        if (description := running(simulation, host).get(self.container)) is None:
+            return False
+        name = f"{self.container}-{'b' if description.name.endswith('-a') else 'a'}"
+        simulation.docker.change_on_network(host, self.container, replace(description, name=name))
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"docker rename {self.container}"
+
+
+@dataclass(frozen=True, slots=True)
+class SignalPluginContainer(HostAction):
+    """A running container on a Docker network gets its stop signal, and survives it."""
+
+    container: str
+    tone = ActionCategory.USE
+    phrases = ("a container gets its stop signal", "containers get their stop signal {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        host = simulation.world.hosts[self.host]
+        if self.container not in running(simulation, host):
+            return False
+        simulation.docker.signal(host, self.container)
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"docker kill -s TERM {self.container}"
+
+
+@dataclass(frozen=True, slots=True)
 class _Start:
     """The requests that precede a container's start. Each follows the response to the previous one."""
 
     simulation: Simulation
     host: Host
     user: User
-    names: tuple[str, ...]
+    created: Description
 
     def allocate(self, subnet: str) -> None:
         request = self._request("take", self._create_endpoint)
@@ -103,11 +162,30 @@ class _Start:
         self.simulation.world.apply(self.host, AttachRequested(request, self.user.endpoint, IFNAME, "", (cidr,), True))
 
     def _join(self, _response: str) -> None:
-        request = self._request("set-names", self._run)
-        self.simulation.world.apply(self.host, CommandReceived(request, SetNames(self.user.endpoint, self.names)))
+        ours, *others = self.created.endpoints
+        ours = replace(ours, holder=self.user.endpoint, netns=netns_of(self.user.endpoint))
+        starting = replace(self.created, state=READY, endpoints=(ours, *others))
+        # The response arrives while the agent's effects are being executed.
+        self.simulation.world.schedule(0, lambda: self._run(starting))
 
-    def _run(self, _response: str) -> None:
-        self.user.names = self.names
+    def _run(self, starting: Description) -> None:
+        simulation, host = self.simulation, self.host
+        if self.user.name in simulation.expected.users[host.index]:
+            simulation.docker.join(host, starting)
+            simulation.docker.change_on_network(host, starting.id, replace(starting, labels=(("route", starting.id),)))
+            self._await_names()
+
+    def _await_names(self) -> None:
+        """Promise the container's names once they are on disk. Before that, a crash loses them until Docker is read."""
+        replica, user, name = self.host.replica, self.user, name_of(self.created.id)
+        if user.name not in self.simulation.expected.users[self.host.index]:
+            return
+        stream = replica.store.stream(replica.facts.me) if replica is not None else None
+        keys = [name_key(user.endpoint, name, address_of(text)) for text in user.addresses]
+        if stream is not None and all((fact := stream.get(key)) and fact.body for key in keys):
+            user.names = (name,)
+        else:
+            self.simulation.world.schedule(DURABLE_US, self._await_names)
 
     def _request(self, kind: str, then: Callable[[str], None]) -> RequestId:
         simulation, host, user, life = self.simulation, self.host, self.user, self.host.life
@@ -129,10 +207,14 @@ def changes(context: GeneratorContext) -> Iterator[Action]:
     """Start a container, or stop one whether or not its agent is running."""
     host = context.entropy.choice(context.simulation.world.hosts)
     containers = _containers(context.simulation, host)
-    if containers and (len(containers) >= CONTAINERS_MAX or context.entropy.random() < STOPPED):
+    if containers and (len(containers) >= CONTAINERS_MAX or context.entropy.random() < EXITED):
         yield StopPluginContainer(HostIndex(host.index), context.entropy.choice(containers))
     elif has_room(context, host):
-        yield StartPluginContainer(HostIndex(host.index), f"d{context.next('plugin container')}")
+        name = f"d{context.next('plugin container')}"
+        yield StartPluginContainer(HostIndex(host.index), name, context.entropy.random() < ON_BRIDGE)
+    for action, chance in ((RenamePluginContainer, RENAMED), (SignalPluginContainer, SIGNALLED)):
+        if containers and context.entropy.random() < chance:
+            yield action(HostIndex(host.index), context.entropy.choice(containers))
 
 
 def stop_all(simulation: Simulation) -> None:
@@ -140,6 +222,17 @@ def stop_all(simulation: Simulation) -> None:
     for host in simulation.world.hosts:
         for container in _containers(simulation, host):
             StopPluginContainer(HostIndex(host.index), container).apply(simulation)
+
+
+def running(simulation: Simulation, host: Host) -> dict[str, Description]:
+    """Return the running containers of a host, by ID, as Docker describes them."""
+    described = simulation.docker.on_networks(host)
+    return {ident: described[ident] for ident in _containers(simulation, host) if described[ident].state == READY}
+
+
+def dotted_alias(container: str) -> str:
+    """Return a container's alias outside the weave domain."""
+    return f"{container}.example"
 
 
 def leftovers(simulation: Simulation, host: Host) -> tuple[list[str], list[str]]:
@@ -158,6 +251,24 @@ def leftovers(simulation: Simulation, host: Host) -> tuple[list[str], list[str]]
     )
 
 
+def _created(container: str, *, is_on_bridge: bool) -> Description:
+    endpoints = [Endpoint(DOCKER_NETWORK, is_ours=True, aliases=(dotted_alias(container),), has_relay=True)]
+    endpoints += [Endpoint(BRIDGE)] if is_on_bridge else []
+    return Description(
+        container,
+        container,
+        STOPPED,
+        is_member=True,
+        endpoints=tuple(endpoints),
+        project=PROJECT,
+        labels=(),
+        hostname=Hostname(container),
+        namespace="default",
+        policy_labels=(f"container={container}",),
+        stop_signal=SIGTERM,
+    )
+
+
 def _containers(simulation: Simulation, host: Host) -> list[str]:
     users = simulation.expected.users[host.index].values()
     return [user.endpoint.removeprefix(ENDPOINT) for user in users if user.endpoint]
@@ -167,6 +278,14 @@ def _delete_endpoint(simulation: Simulation, host: Host, user: User) -> None:
     simulation.expected.release_all(host.index, user.name)
     simulation.world.end_netns(host, user.endpoint)
     _release(simulation, host, [user.endpoint], [user.name])
+    _remove_exited(simulation, host)
+
+
+def _remove_exited(simulation: Simulation, host: Host) -> None:
+    """Remove the containers that have no endpoint any more, also after a power cut or a reset."""
+    kept = (NEIGHBOUR, *_containers(simulation, host))
+    for ident in [ident for ident in simulation.docker.on_networks(host) if ident not in kept]:
+        simulation.docker.change_on_network(host, ident, None)
 
 
 def _release(simulation: Simulation, host: Host, endpoints: list[str], holders: list[str]) -> None:
@@ -179,6 +298,7 @@ def _release(simulation: Simulation, host: Host, endpoints: list[str], holders: 
 
 def _sweep_later(simulation: Simulation, host: Host) -> None:
     def sweep() -> None:
+        _remove_exited(simulation, host)
         if host.replica is not None and not host.is_paused:
             _release(simulation, host, *leftovers(simulation, host))
         _sweep_later(simulation, host)

@@ -1,15 +1,30 @@
-"""The Docker daemons of simulated hosts, the watchers that report their containers, and the discovery sockets."""
+"""The Docker daemons of simulated hosts, the watchers that report their containers, DNS relays and discovery."""
 
 from __future__ import annotations
 
-from core.containers.description import Description, ListedContainer
-from core.effects import ListContainers
-from core.events import ContainerInspected, ContainerMissing, ContainersListed, Event, ListingRequested
+from collections.abc import Sequence
+
+from core.containers.description import Description, ListedContainer, RelaySettings
+from core.effects import ListContainers, SetRelay
+from core.events import (
+    ContainerInspected,
+    ContainerMissing,
+    ContainerSignalled,
+    ContainersListed,
+    ContainerStarted,
+    Event,
+    ListingRequested,
+)
+from core.ordered_set import OrderedSet
 from sim.world.host import Host
 from sim.world.world import World
 
 CONNECT_US = 700_000
 """How long after its start an agent has read Docker's containers."""
+LATE_US = (1_000, 50_000, 3_000_000)
+"""The limits of the time that an inspection takes. A busy daemon takes seconds."""
+REPEATED = 0.2
+"""Probability that a container is inspected twice for one change."""
 
 
 class DockerDaemons:
@@ -18,28 +33,56 @@ class DockerDaemons:
     def __init__(self, world: World) -> None:
         self._world = world
         self._containers: dict[int, dict[str, Description]] = {}
+        self._on_networks: dict[int, dict[str, Description]] = {}
         self._connected_life: dict[int, int] = {}
+        self._due_us: dict[tuple[int, str], int] = {}
+        """When the last report about each container on a network arrives. Its reports keep their order."""
+        self.signalled: OrderedSet[tuple[int, str]] = OrderedSet()
+        """The hosts and containers that have got their stop signal."""
         self.listed: dict[int, dict[str, ListedContainer]] = {}
         """The list at each host's discovery socket, which outlasts the agent. Only hosts with Docker have one."""
         self._listed_life: dict[int, int] = {}
+        self.relays: dict[tuple[int, str], RelaySettings] = {}
+        """The DNS relay of each host and endpoint. They outlast the agent too."""
+        self.forgotten_names: list[tuple[Host, str, str]] = []
+        """The host, endpoint and name, whenever a relay has lost a private name."""
 
     def of(self, host: Host) -> dict[str, Description]:
-        """Return the containers of a host, by ID."""
+        """Return the containers of a host that are attached by their ID, if at all."""
         return self._containers.get(host.index, {})
+
+    def on_networks(self, host: Host) -> dict[str, Description]:
+        """Return the containers of a host that are on Docker networks, by ID."""
+        return self._on_networks.get(host.index, {})
 
     def change(self, host: Host, container: str, description: Description | None) -> None:
         """Change a container, or remove it. An agent that is not connected misses the event."""
-        if host.index not in self._containers:
-            self._containers[host.index], self._connected_life[host.index] = {}, host.life
-            self._world.apply(host, ListingRequested())
-        containers = self._containers[host.index]
-        if description is None:
-            del containers[container]
-        else:
-            containers[container] = description
+        self._begin(host)
+        event = _store(self._containers[host.index], container, description)
         if self._connected_life[host.index] == host.life:
-            event = ContainerMissing(container) if description is None else ContainerInspected(description)
             self._world.apply(host, event)
+
+    def change_on_network(self, host: Host, container: str, description: Description | None) -> None:
+        """Do the same for a container on Docker networks. Its description may be late, or be repeated."""
+        self._begin(host)
+        is_first = host.index not in self._on_networks
+        event = _store(self._on_networks.setdefault(host.index, {}), container, description)
+        if is_first:
+            self._resync(host, host.life)
+        else:
+            self._report_late(host, container, [event] * (1 + (host.entropy.random() < REPEATED)))
+
+    def join(self, host: Host, starting: Description) -> None:
+        """Report a starting container as the plugin does: at once, and also while Docker's API is down."""
+        for event in (ContainerStarted(starting.id), ContainerInspected(starting)):
+            self._world.apply(host, event)
+
+    def signal(self, host: Host, container: str) -> None:
+        """Send its stop signal to a container on Docker networks."""
+        self.signalled.add((host.index, container))
+        self._report_late(
+            host, container, [ContainerSignalled(container, self.on_networks(host)[container].stop_signal)]
+        )
 
     def agent_started(self, host: Host) -> None:
         """Connect a new agent to Docker, if its host has ever had a container."""
@@ -48,8 +91,11 @@ class DockerDaemons:
             self._world.later(host, 0, ListingRequested())
             self._world.schedule(CONNECT_US, lambda: self._resync(host, life))
 
-    def push(self, host: Host, effect: ListContainers) -> None:
-        """Change the list of a discovery socket. An agent's first push replaces it."""
+    def push(self, host: Host, effect: ListContainers | SetRelay) -> None:
+        """Change a relay, or the list of a discovery socket. An agent's first push replaces that list."""
+        if isinstance(effect, SetRelay):
+            self._set_relay(host, effect)
+            return
         if self._listed_life.get(host.index) != host.life:
             self._listed_life[host.index], self.listed[host.index] = host.life, {}
         listed = self.listed[host.index]
@@ -57,10 +103,42 @@ class DockerDaemons:
             del listed[ident]
         listed.update((container.id, container) for container in effect.updated)
 
+    def _begin(self, host: Host) -> None:
+        if host.index not in self._containers:
+            self._containers[host.index], self._connected_life[host.index] = {}, host.life
+            self._world.apply(host, ListingRequested())
+
+    def _set_relay(self, host: Host, effect: SetRelay) -> None:
+        before = self.relays.pop((host.index, effect.holder), None)
+        if effect.settings is not None:
+            self.relays[host.index, effect.holder] = effect.settings
+            kept = dict(effect.settings.private_names)
+            names = () if before is None else before.private_names
+            self.forgotten_names += ((host, effect.holder, name) for name, _ in names if name not in kept)
+
+    def _report_late(self, host: Host, container: str, events: Sequence[Event]) -> None:
+        world, life = self._world, host.life
+        for event in events if self._connected_life[host.index] == life else ():
+            late_us = host.entropy.randint(0, host.entropy.choice(LATE_US))
+            due_us = max(world.now_us + late_us, self._due_us.get((host.index, container), 0) + 1)
+            self._due_us[host.index, container] = due_us
+            world.later(host, due_us - world.now_us, event)
+
     def _resync(self, host: Host, life: int) -> None:
-        containers = self.of(host)
-        events: list[Event] = [ContainersListed(tuple(containers)), *map(ContainerInspected, containers.values())]
-        for event in events:
+        containers, on_networks = self.of(host), self.on_networks(host)
+        events: list[Event] = [ContainersListed((*containers, *on_networks))]
+        for event in (*events, *map(ContainerInspected, containers.values())):
             if host.life == life:
                 self._connected_life[host.index] = life
                 self._world.apply(host, event)
+        for ident, description in on_networks.items() if host.life == life else ():
+            self._report_late(host, ident, [ContainerInspected(description)])
+
+
+def _store(containers: dict[str, Description], container: str, description: Description | None) -> Event:
+    """Change or remove a container, and return what an inspection then reports."""
+    if description is None:
+        del containers[container]
+        return ContainerMissing(container)
+    containers[container] = description
+    return ContainerInspected(description)

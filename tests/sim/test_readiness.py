@@ -16,7 +16,9 @@ from sim.actions import (
     Kill,
     RemoveContainer,
     SetContainerState,
+    SignalPluginContainer,
     Start,
+    StartPluginContainer,
     Upgrade,
 )
 from sim.world.names import NEXT, TOGETHER, name_of
@@ -133,3 +135,17 @@ def test_discovery_socket_keeps_its_list_until_a_restarted_agent_has_heard_from_
         assert sorted(listed(network)) == ["a", "b", "c"]
     network.do(ExitContainer(late, "c"))
     assert sorted(listed(network)) == ["a", "b"]
+
+
+def test_container_that_survives_its_stop_signal_returns_a_minute_after_its_stop_timeout() -> None:
+    def is_ready() -> bool:
+        (record,) = network.run.world.hosts[H0].served[name_of("db")].hosts
+        return record.is_ready
+
+    network = Network("pp", kernels=True)
+    network.do(StartPluginContainer(H1, "db"), then_s=10)
+    assert is_ready()
+    network.do(SignalPluginContainer(H1, "db"), then_s=55)
+    assert not is_ready()
+    network.do(then_s=10)
+    assert is_ready()

@@ -97,7 +97,7 @@ class ContainerWatcher(EventWatcher):
             return
         if not is_running(stored):
             self._starting.add(stored.id)
-            self._report(ContainerStarted(stored.id))
+        self._report(ContainerStarted(stored.id))
         self._report(ContainerInspected(self.describer.describe_joining(stored, self._known_networks(stored), join)))
         if self.is_connected and is_running(stored):
             # The start may have ended before the plugin identified the container.

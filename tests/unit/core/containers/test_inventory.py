@@ -5,7 +5,16 @@ from __future__ import annotations
 import pytest
 
 from core.containers.description import STARTING, STOPPED, UNHEALTHY, Endpoint, Hostname
-from core.events import AttachRequested, Claim, ContainerGone, ContainersListed, NameAdd, NameLookup, SetWorkload
+from core.events import (
+    AttachRequested,
+    Claim,
+    ContainerGone,
+    ContainersListed,
+    ContainerStarted,
+    NameAdd,
+    NameLookup,
+    SetWorkload,
+)
 from core.types import Instant
 from core.views.hosts import hosts
 from tests.unit.core.containers.docker_host import DockerHost
@@ -52,6 +61,7 @@ def test_container_that_is_not_on_the_network_is_published_only_while_it_is_atta
 
 def test_late_description_of_the_previous_run_keeps_the_new_endpoint(host: DockerHost) -> None:
     endpoint = host.plug("endpoint-1", "10.32.0.7/24", aliases=("web",))
+    host.happens(ContainerStarted("a"))
     host.describe("a", STARTING, is_member=True, project="shop", endpoints=(endpoint,))
     host.describe("a", STOPPED, is_member=True, project="shop", endpoints=(Endpoint("weave", is_ours=True),))
     assert host.relays["endpoint-1"].netns == "/run/ns"

@@ -3,7 +3,16 @@
 from __future__ import annotations
 
 from core.kernel.objects import LibnetworkVeth
-from sim.actions import CutPower, DeleteKernelObject, Kill, Start, StartPluginContainer, StopPluginContainer
+from sim.actions import (
+    CutPower,
+    DeleteKernelObject,
+    Kill,
+    RenamePluginContainer,
+    SignalPluginContainer,
+    Start,
+    StartPluginContainer,
+    StopPluginContainer,
+)
 from sim.faults.docker_plugin import changes, leftovers
 from tests.unit.sim.watched import A, B, SimulatedNetwork, generated_actions
 
@@ -60,4 +69,9 @@ def test_deleted_veth_pair_is_not_recreated() -> None:
 
 
 def test_generator_starts_and_stops_containers() -> None:
-    assert {type(action) for action in generated_actions(changes)} == {StartPluginContainer, StopPluginContainer}
+    assert {type(action) for action in generated_actions(changes)} == {
+        RenamePluginContainer,
+        SignalPluginContainer,
+        StartPluginContainer,
+        StopPluginContainer,
+    }
