@@ -41,6 +41,11 @@ apt_get() {
     [ -z "$errors" ] || printf '\n%s\n' "$errors" >&2
 }
 
+# is_installed PACKAGE
+is_installed() {
+    [ "$(dpkg-query --show --showformat='${db:Status-Status}' "$1" 2>/dev/null)" = installed ]
+}
+
 # Each entry is PROGRAM:PACKAGE or PATH:PACKAGE.
 agent="ip:iproute2 ping:iputils-ping nft:nftables"
 build="clang:clang llvm-strip:llvm /usr/include/linux/bpf.h:linux-libc-dev /usr/include/bpf/bpf_helpers.h:libbpf-dev"
@@ -68,10 +73,10 @@ esac
 missing=
 for entry in $wanted; do
     need=${entry%%:*}
-    # Debian's packages conflict with those of another Docker installation. Tests that need them are then skipped.
+    # Debian's packages would replace Docker's own. Tests that need them are then skipped.
     case ${entry##*:} in
-    docker.io) ! command -v docker >/dev/null || continue ;;
-    docker-compose) ! docker compose version >/dev/null 2>&1 || continue ;;
+    docker.io) ! is_installed docker-ce-cli || continue ;;
+    docker-compose) ! is_installed docker-compose-plugin || continue ;;
     esac
     case $need in
     /*) [ -e "$need" ] ;;
