@@ -18,7 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from core.defaults import BRIDGE, DEFAULT_RANGE, DOCKER_BRIDGE
+from core.defaults import BRIDGE, DEFAULT_RANGE, DOCKER_BRIDGE, GATEWAY_NETWORK
 from core.kernel.nat_objects import NatRules
 from datapath.firewall import iptables_accept, nftables
 from datapath.firewall.nftables import Command, match
@@ -29,8 +29,6 @@ TABLE = "weave-edge"
 UNMARK = "unmark"
 ELSEWHERE, FROM_DOCKER = "elsewhere than ", "from Docker's "
 """The prefixes of two rule comments that end with a bridge name."""
-GATEWAY_BRIDGE = "docker_gwbridge"
-"""Docker gives the containers of the plugin's networks a second interface there, with their default route."""
 FORWARD_PRIORITY, UNMARK_PRIORITY, NAT_PRIORITY = -10, 10, 90
 """Other filter chains usually have priority 0, between the first two; other source NAT chains have 100."""
 LOCAL_SETS = {4: "local4", 6: "local6"}
@@ -217,7 +215,7 @@ def _rules(desired: NatRules, docker_bridge: str, *, with_marks: bool) -> list[R
         ("forward", "marks of others", (_device("iifname", bridge, "!="), _clear(FOLLOWED | VOUCHED))),
         *(
             ("forward", FROM_DOCKER + name, (_device("iifname", name), match(translated, 0), *drop))
-            for name in (docker_bridge, GATEWAY_BRIDGE)
+            for name in (docker_bridge, GATEWAY_NETWORK)
         ),
         ("forward", "known connections", (is_established, *allow)),
         ("forward", "from containers", (from_bridge, *allow)),
