@@ -62,7 +62,7 @@ def launch(args: list[str]) -> int:
 
     password, args = _password("launch", with_environment(args, os.environ))
     invitation, args = token.take_invitation(args)
-    with _as_failure():
+    with _replacing_agent():
         return start.launch(args, password, invitation)
 
 
@@ -137,7 +137,7 @@ def upgrade(args: list[str]) -> int:
     password, args = _password("upgrade", args)
     if args not in ([], ["--force"]):
         raise UsageError
-    with _as_failure():
+    with _replacing_agent():
         return upgrade.upgrade(runtime_directory(), password, force=bool(args))
 
 
@@ -146,7 +146,7 @@ def set_options(args: list[str]) -> int:
     from adapters.command.launch.set_options import set_options
 
     password, args = _password("set", args)
-    with _as_failure():
+    with _replacing_agent():
         return set_options(runtime_directory(), args, password)
 
 
@@ -158,7 +158,7 @@ def set_password(args: list[str]) -> int:
     password, args = _password("set-password", args)
     invitation, args = take_invitation(args)
     expect_no_args([arg for arg in args if arg != JOINED])
-    with _as_failure():
+    with _replacing_agent():
         return set_password(runtime_directory(), password, is_token=JOINED in args, invitation=invitation)
 
 
@@ -192,6 +192,14 @@ def _as_failure() -> Iterator[None]:
         yield
     except (agent_process.LaunchError, AgentError) as error:
         raise Failure(str(error)) from error
+
+
+@contextmanager
+def _replacing_agent() -> Iterator[None]:
+    from adapters.command.launch.exclusive import exclusive
+
+    with exclusive(runtime_directory()), _as_failure():
+        yield
 
 
 def _save_configuration(runtime: Path) -> bool:
