@@ -91,8 +91,9 @@ async def _serve(
         log.write(LogLevel.WARNING, text)
     agent = create_components(start, journal, recovered, log=log, worker=worker, migration=migration)
     parts, loop = agent.parts, agent.loop
+    host_warning = f"\nWARNING: {warning}" if warning else ""
     try:
-        await _run(parts, loop, log, config, lambda text: notify(text + agent.launch_warnings()))
+        await _run(parts, loop, log, config, lambda text: notify(text + host_warning + agent.launch_warnings()))
     finally:
         for part in reversed(parts):
             await _close(part, is_final=loop.is_final)

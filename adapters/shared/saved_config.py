@@ -46,6 +46,11 @@ UNIT_LAUNCH, UNIT_KEY = "launch", "launch.key"
 Their format must not change, because version 0.6.0 starts from them after a downgrade. That version updates them but
 not `config.json`, so they take precedence over the data directory while they exist.
 """
+UNIT_TRIAL = "launch.trial"
+"""The launch that `weave set` tries, in the volatile directory. It has the format of `UNIT_LAUNCH`, and no key.
+
+Only the agent that the command waits for reads it. If that one fails, systemd starts the next with `UNIT_LAUNCH`.
+"""
 UNIT_DIRECTORY = Path("/etc/weave")
 """On the file system that records whether the unit is enabled, so that neither is lost without the other."""
 VOLATILE_UNIT_DIRECTORY = Path(RUNTIME_DIRECTORY)
@@ -224,13 +229,19 @@ def pointed_to(default: Path) -> Path:
 
 def unit_launch() -> Launch | None:
     """Return the launch that the unit runs; None if there is none. Raises: LaunchError."""
-    file = _unit_directory() / UNIT_LAUNCH
-    try:
-        return _launch_from(json.loads(file.read_text()))
-    except FileNotFoundError:
-        return None
-    except (OSError, ValueError, TypeError) as error:
-        raise LaunchError(f"{file} cannot be read: {error}; stop and launch again with --resume") from error
+    return _read_launch(_unit_directory() / UNIT_LAUNCH)
+
+
+def write_unit_trial(launch: Launch | None) -> None:
+    """Pass a launch to the unit for one start; None withdraws it. Raises: OSError."""
+    _replace_files({VOLATILE_UNIT_DIRECTORY / UNIT_TRIAL: launch and json.dumps(_launch_to(launch)).encode()})
+
+
+def take_unit_trial() -> Launch | None:
+    """Return the launch of `write_unit_trial`, if there is one, and withdraw it. Raises: LaunchError, OSError."""
+    launch = _read_launch(VOLATILE_UNIT_DIRECTORY / UNIT_TRIAL)
+    write_unit_trial(None)
+    return launch
 
 
 def unit_key_file() -> Path:
@@ -350,6 +361,15 @@ def _launch_from(values: dict[str, Any]) -> Launch:  # JSON of any kind
     variables = dict(launch.variables)
     newer = newer_options.known(shlex.split(variables.pop(newer_options.VARIABLE, "")))
     return launch._replace(words=[*newer, *launch.words], variables=variables)
+
+
+def _read_launch(file: Path) -> Launch | None:
+    try:
+        return _launch_from(json.loads(file.read_text()))
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, TypeError) as error:
+        raise LaunchError(f"{file} cannot be read: {error}; stop and launch again with --resume") from error
 
 
 def _password_in(token: str) -> str:

@@ -222,6 +222,38 @@ def test_set_changes_one_option_of_the_unit_or_restores_the_previous_ones(host: 
     assert TOKEN.partition("@")[0] in run(host, "weave", "token")
 
 
+def kill_set_and_its_child(host: SystemdHost, *options: str) -> None:
+    """Run `weave set`, and kill all its processes once the new agent has taken the options."""
+    script = """weave set "$@" &
+    for test in -e '! -e'; do until [ $test /run/weave/launch.trial ]; do kill -0 $!; sleep 0.01; done; done
+    kill -9 $! $(cat /proc/$!/task/$!/children)"""
+    run(host, "sh", "-ec", script, "sh", *options)
+
+
+def test_unit_recovers_from_a_killed_set_by_itself(host: SystemdHost) -> None:
+    def runs_as(nickname: str) -> bool:
+        return host.do("weave", "report", "-f", "{{.Router.NickName}}").stdout.strip() == nickname
+
+    launch(host, *NO_DOCKER, "--nickname", "shop", "--join", TOKEN)
+    kill_set_and_its_child(host, "--nickname", "other", "--host", "198.18.9.9")
+    eventually(lambda: runs_as("shop"))
+    kill_set_and_its_child(host, "--nickname", "blog")
+    eventually(lambda: runs_as("blog"))
+    kill_set_and_its_child(host, "--nickname", "other", "--host", "198.18.9.9")
+    reboot(host)
+    assert (report(host)["NickName"], targets(host)) == ("blog", [PEER])
+    assert key_in_use(host) == fingerprints(stretched(PASSWORD))
+
+
+def test_overlapping_commands_take_turns(host: SystemdHost) -> None:
+    launch(host, *NO_DOCKER)
+    script = "weave set --nickname blog & a=$!; weave upgrade --force & b=$!; weave set --dns-ttl 7; wait $a; wait $b"
+    run(host, "sh", "-ec", script)
+    status = run(host, "weave", "status")
+    assert "--nickname blog" in status
+    assert "--dns-ttl 7" in status
+
+
 def test_another_data_directory_keeps_the_key_until_a_reset(host: SystemdHost) -> None:
     launch(host, *NO_DOCKER, "--join", TOKEN)
     run(host, "weave", "stop")

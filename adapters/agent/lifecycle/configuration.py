@@ -79,6 +79,7 @@ class Configuration(AgentPart):
         if self._start.saved is None:
             return
         # Write synchronously: the launching command must not see the agent as ready before this is on disk.
+        self._keep_trial()
         self._has_new_peers = self._update(self._after_start)
         while not self._is_in_sync():
             await asyncio.sleep(SYNC_POLL_S)
@@ -89,10 +90,23 @@ class Configuration(AgentPart):
         if self._is_in_sync():
             self._confirm_peers()
 
+    def _keep_trial(self) -> None:
+        """Make the options of `weave set` permanent, because that command may have been killed."""
+        start = self._start
+        if start.trial is None:
+            return
+        try:
+            warning = saved_config.write_unit_launch(start.trial, start.key if start.saves_key else None)
+        except OSError as error:
+            warning = saved_config.unsaved_warning(saved_config.UNIT_DIRECTORY, error)
+        if warning:
+            self._log(LogLevel.WARNING, warning)
+
     def _after_start(self, saved: SavedConfig) -> SavedConfig:
         start = self._start
         if start.is_moved and start.saved is not None:
             saved = replace(start.saved, docker_tls=saved.docker_tls or start.saved.docker_tls)
+        saved = replace(saved, launch=start.trial or saved.launch)
         if start.requires_encryption and start.key is not None:
             saved = replace(saved, encryption=Encryption.REQUIRED)
         saved = saved.after_start(start.key, is_saved=start.saves_key, is_new_launch=start.is_new_launch)

@@ -69,6 +69,8 @@ class Start:
     """The data directory from which that configuration comes, if it is another one."""
     invitation: Invitation | None = None
     """The invitation in the token that a supervisor passes at every start. `weave launch` saves its own."""
+    trial: Launch | None = None
+    """The launch that `weave set` is trying, which becomes the unit's once this agent has started."""
 
 
 def split_internal(args: Sequence[str]) -> tuple[dict[str, str], list[str]]:
@@ -110,7 +112,8 @@ def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[st
 
     `is_awaited`: a command is waiting for the result. Raises: Failure, LaunchError, PasswordError, OSError.
     """
-    inputs, replaces = _gather(args, internal, env, is_awaited=is_awaited)
+    trial = saved_config.take_unit_trial() if is_awaited and is_unit(env) else None
+    inputs, replaces = _gather(args, internal, env, trial, is_awaited=is_awaited)
     decision = decide_or_fail(inputs)
     if decision.restored is not None:
         env.update(decision.restored.variables)
@@ -139,17 +142,20 @@ def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[st
         alarms=alarms,
         previous_data=decision.stored.directory if decision.stored.has_config and is_elsewhere else None,
         invitation=None if decision.saves_key else invitation,
+        trial=trial,
     )
     return _completed(start, resumes=decision.resumes)
 
 
 def _gather(
-    args: list[str], internal: Mapping[str, str], env: Mapping[str, str], *, is_awaited: bool
+    args: list[str], internal: Mapping[str, str], env: Mapping[str, str], trial: Launch | None, *, is_awaited: bool
 ) -> tuple[Inputs, int | None]:
     """Return the inputs of the decision, and the PID of the agent to replace. Raises: as `resolve`."""
     unit = None
     if is_unit(env):
-        unit = UnitInputs(etc_default_weave.read(), saved_config.unit_launch())
+        # An agent that a command waits for keeps its peers only if the launch resumes.
+        unit_launch = trial._replace(resume=True) if trial else saved_config.unit_launch()
+        unit = UnitInputs(etc_default_weave.read(), unit_launch)
         starter, args = Starter.UNIT, unit.defaults.without_comment(args, value_options())
         replaces = running_pid(runtime_directory(env)) if is_awaited else None
     else:

@@ -2,6 +2,9 @@
 
 An agent's settings are immutable, so a new agent replaces it, as in `weave upgrade`. If the new agent does not start,
 one with the previous options does. The options of a stopped agent are only saved.
+
+The new options are saved only after an agent has started with them. A detached process replaces the agent, so killing
+the command changes nothing. Under systemd, the previous options return even if that process is killed too.
 """
 
 from __future__ import annotations
@@ -15,13 +18,15 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from adapters.command.common import UsageError
+from adapters.command.common import UsageError, control_socket
 from adapters.command.launch import container, daemon, docker_tls, running_agent, systemd
+from adapters.command.launch.detached import run_detached
 from adapters.command.launch.plan import check_defaults, split_defaults, with_defaults
+from adapters.command.launch.summary import problem_lines
 from adapters.command.launch.upgrade import fetch_agent_state, key_of_successor, wait_for_reconnect
 from adapters.shared import agent_process, etc_default_weave, saved_config
 from adapters.shared.agent_process import LaunchError
-from adapters.shared.command_line import Failure, protect_files, warn
+from adapters.shared.command_line import Failure, print_stderr, protect_files, warn
 from adapters.shared.docker.client import DockerError
 from adapters.shared.etc_default_weave import Defaults
 from adapters.shared.last_launch import data_directory, describe, unsaved_variables, with_detected
@@ -35,7 +40,7 @@ from adapters.shared.saved_config import Launch, SavedConfig
 
 RECONNECT_TIMEOUT_S = 15.0
 """Shorter than for an upgrade, because a change such as that of the port keeps hosts apart until all have made it."""
-START_ERRORS = (LaunchError, DockerError, OSError)
+START_ERRORS = (Failure, LaunchError, DockerError, OSError)
 
 
 def set_options(runtime: Path, args: list[str], secret: str) -> int:
@@ -105,10 +110,22 @@ def _defaults_for(launch: Launch, change: Change, pid: int | None) -> Defaults:
 
 
 def _replace_agent(runtime: Path, pid: int, secret: str, stored: Stored, new: Launch) -> None:
-    """Replace the agent with one that has the new options, or else with one that has the old ones. Raises: Failure."""
-    before, old = fetch_agent_state(), stored.config.launch
-    assert old is not None
+    """Replace the agent, and report how the new one is doing. Raises: Failure, AgentError."""
+    before = fetch_agent_state()
     key, _ = key_of_successor(secret, stored, before, pid)
+    print("weave: restarting the agent; the kernel keeps forwarding ...", file=sys.stderr, flush=True)
+    run_detached(partial(_start_or_restore, runtime, pid, key, stored, new))
+    after = wait_for_reconnect(before, RECONNECT_TIMEOUT_S)
+    print(f"this host now has {_shown(new)}; {after.established} of {before.established} connections are back")
+    if not after.is_back(before):
+        warn("some hosts have not reconnected yet; see 'weave status connections'")
+    print_stderr("\n".join(problem_lines(control_socket(), is_connected=after.established > 0)))
+
+
+def _start_or_restore(runtime: Path, pid: int, key: bytes | None, stored: Stored, new: Launch) -> None:
+    """Replace the agent with one that has the new options, or else with one that has the old ones. Raises: Failure."""
+    old = stored.config.launch
+    assert old is not None
     start: Callable[[Launch], None]
     restore: Callable[[], None]
     if systemd.runs(pid):
@@ -117,8 +134,10 @@ def _replace_agent(runtime: Path, pid: int, secret: str, stored: Stored, new: La
         start = partial(_start_container if container.find(runtime) else _start_daemon, runtime, key=key)
         restore = partial(start, old)
     running_agent.save(stored.directory, stored.config)
-    print("weave: restarting the agent; the kernel keeps forwarding ...", file=sys.stderr, flush=True)
     try:
+        if key not in (None, stored.config.key) and systemd.runs(pid):
+            # The saved key was lost, and the user has passed the password. Both the old and the new options need it.
+            saved_config.write_unit_launch(old, key)
         start(new)
     except START_ERRORS as error:
         text = f"the agent did not start with these options: {error}"
@@ -130,10 +149,6 @@ def _replace_agent(runtime: Path, pid: int, secret: str, stored: Stored, new: La
             raise Failure(f"{text}\nIt did not start with the previous ones either: {again}\n{advice}") from error
         raise Failure(f"{text}\nIt is running with the previous options.") from error
     _save(stored.directory, new)
-    after = wait_for_reconnect(before, RECONNECT_TIMEOUT_S)
-    print(f"this host now has {_shown(new)}; {after.established} of {before.established} connections are back")
-    if not after.is_back(before):
-        warn("some hosts have not reconnected yet; see 'weave status connections'")
 
 
 def _start_daemon(runtime: Path, launch: Launch, key: bytes | None) -> None:

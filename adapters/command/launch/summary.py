@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from adapters.command.launch import token
 from adapters.shared.agent_client import AgentError
@@ -53,6 +54,20 @@ def greeting(settings: Settings, join_line: str) -> str:
     return "\n".join((*lines, f"  {sudo()}weave ls", ""))
 
 
+def problem_lines(control: Path, *, is_connected: bool) -> Iterator[str]:
+    """Yield the errors of the agent at a control socket, and why it is not connected. Raises: AgentError."""
+    problems = [
+        problem
+        for problem in fetch_problems(control)
+        if problem.verdict == ERROR or (problem.what == "peers" and not is_connected)
+    ]
+    if problems:
+        is_waiting = not is_connected and any(problem.what in ("peers", "peer name") for problem in problems)
+        yield "It is not connected yet, and keeps retrying:" if is_waiting else "Problems:"
+    for problem in problems[:SHOWN_MAX]:
+        yield f"  {problem.result}" + (f"\n  → {problem.advice}" if problem.advice else "")
+
+
 def _connections(settings: Settings) -> Iterator[str]:
     """Yield the peers that this host is connected to, or why it is not connected. Raises: AgentError."""
     end_s = time.monotonic() + CONNECT_S
@@ -67,13 +82,7 @@ def _connections(settings: Settings) -> Iterator[str]:
     if names:
         more = f" and {len(names) - SHOWN_MAX} more" if names[SHOWN_MAX:] else ""
         yield f"It is connected to {', '.join(names[:SHOWN_MAX])}{more}."
-    problems = fetch_problems(settings.socket)
-    problems = [problem for problem in problems if problem.verdict == ERROR or (problem.what == "peers" and not names)]
-    if problems:
-        is_waiting = not names and any(problem.what in ("peers", "peer name") for problem in problems)
-        yield "It is not connected yet, and keeps retrying:" if is_waiting else "Problems:"
-    for problem in problems[:SHOWN_MAX]:
-        yield f"  {problem.result}" + (f"\n  → {problem.advice}" if problem.advice else "")
+    yield from problem_lines(settings.socket, is_connected=bool(names))
 
 
 def _neighbours(report: Peers) -> list[str]:

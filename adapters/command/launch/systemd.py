@@ -59,11 +59,15 @@ def launch(launch: Launch, key: bytes | None) -> int:
 
 
 def relaunch(launch: Launch, key: bytes | None) -> None:
-    """Restart the running unit with another launch. Raises: LaunchError, OSError, after restoring the unit's files."""
+    """Restart the running unit with another launch and its current key. Raises: LaunchError, OSError.
+
+    The unit's files change only once the agent has started, so systemd falls back to them without our help.
+    """
     with saved_config.unit_launch_rollback():
-        # An agent that a command waits for keeps its peers only if the launch resumes.
-        saved_config.write_unit_launch(launch._replace(resume=True), key)
-        _run_and_wait("restart")
+        _run_and_wait("restart", trial=launch._replace(has_key=key is not None))
+    if saved_config.take_unit_trial() is not None:
+        raise LaunchError("the unit runs an older version of weave than this command; see 'systemctl cat weave'")
+    # Unlike the agent, this process cannot be confined by a drop-in file of the unit.
     warn(saved_config.write_unit_launch(launch, key))
 
 
@@ -121,10 +125,11 @@ def restart(pid: int) -> None:
 # Helpers.
 
 
-def _run_and_wait(verb: str) -> None:
+def _run_and_wait(verb: str, *, trial: Launch | None = None) -> None:
     """Start or restart the unit, and wait until its agent is ready. Raises: LaunchError, OSError."""
     pipe = unit.RUNTIME / unit.ANSWER
     pipe.unlink(missing_ok=True)
+    saved_config.write_unit_trial(trial)
     os.mkfifo(pipe, 0o600)
     read_fd = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     try:

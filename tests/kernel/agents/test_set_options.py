@@ -87,6 +87,25 @@ def test_an_option_changes_under_traffic_and_a_failed_change_is_undone(lab: Lab)
     assert "--log-level debug" in weave(lab, "B", "status")
 
 
+def test_previous_options_return_after_the_command_was_killed(lab: Lab) -> None:
+    before, pid = described(lab), running_pid(RUNTIME)
+    script = f"""setsid weave set --nickname=other --host=198.18.9.9 &
+    while grep -qs '^{pid} ' {RUNTIME}/weave.pid; do sleep 0.01; done; kill -9 -$!"""
+    assert lab.run("B", "sh", "-ec", script, timeout_s=SLOW_TIMEOUT_S).returncode == 0
+    # This waits for the lock, which the detached process holds until the agent is back.
+    assert "already runs" in weave(lab, "B", "upgrade")
+    assert running_pid(RUNTIME) != pid
+    assert described(lab) == before
+
+
+def test_problems_of_the_new_agent_are_printed(lab: Lab) -> None:
+    assert lab.run("B", "ip", "route", "add", "10.60.0.0/24", "via", lab.address("A", "B")).returncode == 0
+    result = lab.run("B", "weave", "set", "--ipalloc-range=10.60.0.0/16", timeout_s=SLOW_TIMEOUT_S)
+    assert result.returncode == 0
+    assert "overlaps with existing route on host: 10.60.0.0/24" in result.stderr
+    assert RANGE in result.stderr, "the peer's range"
+
+
 def test_a_renamed_host_keeps_its_peers(lab: Lab) -> None:
     weave(lab, "B", "stop")
     args = ("--name", peer_name(NAME, "B"), "--docker-api=", "--resolv-conf=/dev/null", f"--ipalloc-range={RANGE}")

@@ -24,12 +24,15 @@ class FakeSystemd:
         self.failing_verb = ""
         self.is_active = self.is_enabled = False
         self.started_with: Launch | None = None
+        self.saved_at_start: Launch | None = None
+        self.knows_trials = True
 
     def systemctl(self, verb: str, *_: str) -> subprocess.CompletedProcess[str]:
         if verb == self.failing_verb:
             return subprocess.CompletedProcess((), 1, "", "Read-only file system")
         if verb in ("start", "restart"):
-            self.is_active, self.started_with = True, saved_config.unit_launch()
+            self.is_active, self.saved_at_start = True, saved_config.unit_launch()
+            self.started_with = (saved_config.take_unit_trial() if self.knows_trials else None) or self.saved_at_start
             (systemd_unit.RUNTIME / systemd_unit.ANSWER).write_text(self.report)
         self.is_active &= verb != "stop"
         self.is_enabled |= verb == "enable"
@@ -70,6 +73,19 @@ def test_agent_keeps_running_if_the_unit_cannot_be_enabled(
     assert "will not start at boot: Read-only file system" in capsys.readouterr().err
 
 
-def test_relaunch_resumes_once_without_saving_that_option(unit: FakeSystemd) -> None:
+def test_relaunch_saves_the_options_only_after_the_start(unit: FakeSystemd) -> None:
     systemd.relaunch(NEW, None)
-    assert (unit.started_with, saved_config.unit_launch()) == (NEW._replace(resume=True), NEW)
+    assert (unit.started_with, unit.saved_at_start, saved_config.unit_launch()) == (NEW, OLD, NEW)
+
+
+def test_relaunch_fails_if_the_agent_ignores_the_new_options(unit: FakeSystemd) -> None:
+    unit.knows_trials = False
+    with pytest.raises(LaunchError, match="older version"):
+        systemd.relaunch(NEW, None)
+    assert saved_config.unit_launch() == OLD
+
+
+def test_launch_ignores_the_options_of_a_killed_relaunch(unit: FakeSystemd) -> None:
+    saved_config.write_unit_trial(OLD)
+    systemd.launch(NEW, None)
+    assert unit.started_with == NEW
