@@ -72,7 +72,8 @@ class ContainerSockets(HostSockets):
 
     While the port stays, conntrack keeps the flow's first NAT decision, such as the port of an embedded DNS server that
     Docker has since replaced. A broken flow must therefore not keep the socket busy: if a server's port is closed, all
-    its exchanges fail, and if a server is silent for a whole timeout, the pending queries move to a new port.
+    its exchanges fail after at most one more attempt, and if a server is silent for a whole timeout, the pending
+    queries move to a new port.
     """
 
     def __init__(self, poll: select.epoll, udp: socket.socket, tcp: Sequence[socket.socket]) -> None:
@@ -127,6 +128,8 @@ class ContainerSockets(HostSockets):
                 exchange.delivered = message
                 yield exchange
         for server in refusing:
+            if self._repeat_refused(server):
+                continue
             self._unconfirmed.pop(server, None)
             for exchange in tuple(self._by_id.values()):
                 if exchange.server == server and self._by_id.get(exchange.id) is exchange:
@@ -151,6 +154,19 @@ class ContainerSockets(HostSockets):
                 if any(int.from_bytes(data[:4], sys.byteorder) == errno.ECONNREFUSED for _, _, data in details):
                     servers.append(server_at(destination))
         return list(dict.fromkeys(servers))
+
+    def _repeat_refused(self, server: tuple[str, int]) -> bool:
+        """Repeat a server's queries once from a new port, and return whether that was done.
+
+        A random port can match an earlier flow that conntrack still translates to a closed port. Queries to other
+        servers would lose their responses if the port changed, so none may be pending.
+        """
+        if any(exchange.server != server or exchange.was_refused for exchange in self._by_id.values()):
+            return False
+        for exchange in self._by_id.values():
+            exchange.was_refused = True
+        self._change_port()
+        return True
 
     def _change_port(self) -> None:
         _disconnect(self._udp)

@@ -225,3 +225,17 @@ def test_truncated_response_without_a_question_makes_the_client_use_tcp(forwarde
     server.sendto(query[:2] + TRUNCATED + bytes(8), source)
     forwarder.handle_events()
     assert client.response == client.query[:2] + TRUNCATED + client.query[4:]
+
+
+def test_refused_query_is_repeated_once_from_a_new_port(forwarder: Forwarder) -> None:
+    """Conntrack can translate one source port to a server that is gone, while all others reach its successor."""
+    closed = forwarder.server()
+    address = closed.getsockname()
+    closed.close()
+    client = forwarder.forward("stale.example", address)
+    server = forwarder.server(address)
+    forwarder.handle_events()
+    assert forwarder.upstream.has_exchanges
+    respond(server)
+    forwarder.handle_events()
+    assert result_of(client.response) == "NOERROR"
