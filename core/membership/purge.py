@@ -241,6 +241,7 @@ class Purge(Component):
         """
         context = self._context
         space.merge_superseded()
+        space.merge_taken_over()
         if all(context.network.reachable(peer) or is_ephemeral(context.facts, peer) for peer in members):
             self._connected_ms += self._check_ms
         if self._connected_ms >= max(context.config.purge_ms, 2 * HELD_LINKS_MS):

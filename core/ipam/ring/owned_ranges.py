@@ -239,7 +239,8 @@ class Space:
             joined = tuple(self._merged_grants())
             if joined:
                 self._context.mark("ipam.joined-notes")
-            self._rewrite_claims((*joined, *self._merged_takeovers()))
+            groups = _adjacent_groups(run for run in self.ranges() if run.generation)
+            self._rewrite_claims((*joined, *self._merged_takeovers(groups)))
         return bool(received)
 
     def adopt(self, claims: Iterable[RingClaim]) -> None:
@@ -265,6 +266,11 @@ class Space:
         if additions:
             self._rewrite_claims(self._within_room(additions))
             self._rewrite_claims(tuple(self._merged_grants()))
+
+    def merge_taken_over(self) -> None:
+        """Replace our claims within one range by one. They differ only in the removed host that they name."""
+        if additions := tuple(self._merged_takeovers([run] for run in self.ranges() if run.generation)):
+            self._rewrite_claims(additions)
 
     def merge_owned(self, earlier: tuple[OwnedRange, ...]) -> None:
         """Merge adjacent ranges that this host had `earlier` too, raising each group to its highest generation.
@@ -411,10 +417,10 @@ class Space:
             group, floor = ([claim], here) if is_grant else ([], _NO_FLOOR)
         yield from _merge(group)
 
-    def _merged_takeovers(self) -> Iterator[Addition]:
+    def _merged_takeovers(self, groups: Iterable[list[OwnedRange]]) -> Iterator[Addition]:
         """Yield one claim in place of adjacent ones that takeovers have left; each ephemeral host would leave one."""
         own, why = self._claims(), "taken over from several removed hosts"
-        for group in _adjacent_groups(run for run in self.ranges() if run.generation):
+        for group in groups:
             lo, hi = group[0].lo, group[-1].hi
             if bisect_left(own, int(hi), key=_claim_lo) - bisect_left(own, int(lo), key=_claim_lo) > 1:
                 highest = max(run.epoch for run in group)
