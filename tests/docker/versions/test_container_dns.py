@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from adapters.shared.docker.dns_names import GENERATED
+from core.containers.names import GENERATED
 from core.defaults import DNS_SERVER, DOCKER_DNS_SERVER
 from tests.docker.versions.both_dockers import DOCKERS, docker_host
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
