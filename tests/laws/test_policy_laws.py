@@ -121,7 +121,8 @@ changes = st.lists(
 def apply_change(tables: Tables, what: str, key: object, value: object) -> None:
     match what:
         case "policy":
-            tables.set_policy(key, value)
+            # A policy's key follows from its name, so two policies never have the same.
+            tables.set_policy(key, value and replace(value, name=f"{value.name}{key}"))
         case "container":
             tables.set_workload(key, value, is_local=True)
         case "elsewhere":
