@@ -8,8 +8,11 @@ import pytest
 from tests.support import other_docker
 from tests.targets import LONG, TARGETS, target_of
 
-# How long an example takes depends on the machine's load more than on the code.
-hypothesis.settings.register_profile("weave", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
+# How long an example takes depends on the machine's load more than on the code. A run must be repeatable, so the
+# examples are fixed; `pytest --hypothesis-profile=fresh` draws new ones.
+fresh = hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
+hypothesis.settings.register_profile("fresh", fresh)
+hypothesis.settings.register_profile("weave", fresh, derandomize=True)
 hypothesis.settings.load_profile("weave")
 
 
