@@ -100,7 +100,8 @@ class Registration(Component):
         problem = ""
         for workload, names, in_project, addresses in identities:
             why = self._context.excess() or self._workloads.why_refused(workload)
-            if not why:
+            # A description from before the container joined has no namespace and no labels.
+            if workload.namespace and not why:
                 self._workloads.write(workload)
             problem = self._names.set_names(workload.container, names, addresses, in_project) or why or problem
         self._registered[ident] = identities

@@ -78,3 +78,9 @@ def test_names_are_registered_once_there_is_room(monkeypatch: pytest.MonkeyPatch
     assert names(host) == []
     host.process(host.book.fire_timer(TIMER))
     assert names(host) == ["web"]
+
+
+def test_late_description_from_before_the_container_joined_keeps_its_labels() -> None:
+    web(host := DockerHost())
+    host.happens(ContainerInspected(Description("a", "web", READY)))
+    assert workload_of(host.replica.facts, ME, HOLDER).labels == ("app=web",)
