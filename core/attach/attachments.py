@@ -53,7 +53,7 @@ from core.kernel.scope import EVERYTHING
 from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
 from core.persistence.saved_container_settings import KeptForRestart
-from core.policy.workloads import Workloads
+from core.policy.workloads import Workloads, workload_of
 from core.types import Address, Cidr, RequestId, cidr_of
 
 REQUESTS_MAX = 1024
@@ -372,7 +372,9 @@ class Attachments(Component):
         return attachment in self._attaching or attachment in self._detaching
 
     def _detach_vanished(self, container: str, record: AttachmentRecord) -> None:
-        text = f"detached {container} ({' '.join(record.addresses)}): its interface is gone from the kernel"
+        workload = workload_of(self._context.facts, self._context.me, container)
+        name = container if workload is None else workload.name
+        text = f"detached {name} ({' '.join(record.addresses)}): its interface is gone from the kernel"
         self._context.log(LogLevel.INFO, text)
         self._context.following.append(ContainerGone(container))
 
