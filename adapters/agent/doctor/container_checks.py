@@ -21,8 +21,11 @@ from adapters.shared.problems import TIMEOUT_S
 from core.health.diagnostic import ERROR, WARNING, Finding
 
 
-def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Finding]:
-    """Yield the findings for the running agent at a control socket. Raises: AgentError."""
+def container_findings(control: Path, proxy: ProxyOptions | None, *, has_proxy: bool = True) -> Iterator[Finding]:
+    """Yield the findings for the running agent at a control socket. Raises: AgentError.
+
+    `proxy` has Docker's address. Without `has_proxy`, only the containers on the plugin's networks are checked.
+    """
     yield from _shared_names(control)
     yield from fetch_container_findings(control)
     if proxy is None:
@@ -31,7 +34,7 @@ def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Fi
     if kind == "unix" and SocketHolders(path).is_daemon_stopped():
         return
     try:
-        yield from _docker(control, proxy)
+        yield from _docker(control, proxy, has_proxy=has_proxy)
     except (OSError, DockerError, ProxyError, ValueError, LookupError, TypeError) as error:
         yield Finding(
             WARNING, "containers", f"cannot list the containers of Docker at {proxy.docker}: {error}", "see 'docker ps'"
@@ -56,7 +59,7 @@ def _attached(control: Path) -> dict[str, list[str]]:
     return {container: cidrs for container, _mac, *cidrs in lines}
 
 
-def _docker(control: Path, proxy: ProxyOptions) -> Iterator[Finding]:
+def _docker(control: Path, proxy: ProxyOptions, *, has_proxy: bool) -> Iterator[Finding]:
     """Yield containers that are unintentionally not attached, and published ports that refuse connections."""
 
     def get(path: str) -> Any:  # JSON of any kind
@@ -67,9 +70,13 @@ def _docker(control: Path, proxy: ProxyOptions) -> Iterator[Finding]:
     # A container may have started since the agent was asked.
     attached = _attached(control)
     for stray in strays:
-        if not stray.is_intended and stray.lost_holder not in attached:
-            verdict = ERROR if stray.lost_holder else WARNING
-            yield Finding(verdict, "containers", f"{stray.name} is not on the network: {stray.why}", stray.remedy)
+        result = f"{stray.name} is not on the network: {stray.why}"
+        if stray.lost_holder and stray.lost_holder not in attached:
+            yield Finding(ERROR, "containers", result, stray.remedy)
+        elif has_proxy and not stray.is_intended and not stray.lost_holder:
+            yield Finding(WARNING, "containers", result, stray.remedy)
+    if not has_proxy:
+        return
     publishing = [
         item["Id"]
         for item in get("/containers/json")

@@ -30,6 +30,7 @@ from adapters.shared.dns.resolv_conf import servers_of
 from adapters.shared.dns.sockets import socket_address
 from adapters.shared.launch.arguments import NO_RESTART, in_effect
 from adapters.shared.launch.dropped_options import relaunch_command
+from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
 from adapters.shared.problems import TIMEOUT_S, fetch_problems
@@ -112,7 +113,8 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
         yield Finding(OK, "agent", f"version {report['Version']} is running with no alarms")
     listen = _proxy_addresses(settings)
     yield from _sockets(listen, is_running=True)
-    yield from container_findings(settings.socket, settings.proxy if listen else None)
+    uses_docker = bool(listen) or settings.of(PluginOptions) is not None
+    yield from container_findings(settings.socket, settings.proxy if uses_docker else None, has_proxy=bool(listen))
     if not settings.config.is_node and not (settings.runtime / MARKER).exists():
         yield from _next_boot(settings)
 

@@ -56,6 +56,6 @@ def test_running_container_that_has_lost_one_interface_on_our_networks_is_an_err
         canned_server(control, {"/ps": "endpoint-front 02:00:00:00:00:01 10.32.0.7/24\n"}),
         canned_server(daemon, docker),
     ):
-        (finding,) = container_findings(control, replace(OPTIONS, docker=f"unix://{daemon}"))
+        (finding,) = container_findings(control, replace(OPTIONS, docker=f"unix://{daemon}"), has_proxy=False)
     assert (finding.verdict, finding.advice) == ("wrong", "run 'docker restart app'")
     assert "on the network back, but its interface there is gone" in finding.result
