@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -51,6 +52,34 @@ def settings(inspected: dict[str, Any]) -> Any:
     """Return the settings from `docker inspect` output, with the container ID masked."""
     text = json.dumps([inspected[name] for name in ("Path", "Args", "Config", "HostConfig", "Mounts")])
     return json.loads(text.replace(inspected["Id"][:12], "ID"))
+
+
+def test_doctor_reports_a_running_container_whose_interface_is_gone(host: DockerHost) -> None:
+    host("docker", "run", "-d", "--name=cut", "--net=weave", *SLEEPING)
+    netns = host("docker", "inspect", "-f", "--net=/proc/{{.State.Pid}}/ns/net", "cut")
+    host("nsenter", netns, "ip", "link", "del", "ethwe0")
+    eventually(lambda: "detached cut (" in host("cat", "/run/weave/weave.log"))
+    doctor = host.try_run("weave", "doctor")
+    assert (doctor.returncode, "run 'docker restart cut'" in doctor.stdout) == (1, True)
+
+
+def test_replica_leaves_its_name_when_docker_shuts_down(host: DockerHost) -> None:
+    def lookup() -> str:
+        return host.try_run("weave", "dns-lookup", "--wait", "--timeout=0", "slow").stdout
+
+    # Its first process ignores the stop signal, so it runs until the test kills it.
+    host("docker", "run", "-d", "--name=slow", "--net=weave", "--stop-timeout=600", *SLEEPING)
+    pid = host("docker", "inspect", "-f", "{{.State.Pid}}", "slow")
+    eventually(lookup)
+    with ThreadPoolExecutor(1) as pool:
+        stopping = pool.submit(host.stop_docker)
+        try:
+            eventually(lambda: not lookup())
+            assert host("weave", "dns-lookup", "slow"), "it is still attached"
+        finally:
+            host("sh", "-c", f"kill -KILL {pid}")
+            stopping.result()
+            host.start_docker()
 
 
 def test_inspect_through_the_proxy_hides_the_proxys_changes(host: DockerHost) -> None:
