@@ -84,6 +84,9 @@ def _upgrade(host: Host, _: int) -> None:
 
 def _restart_docker(host: Host, duration_s: int) -> None:
     host.machine.stop_docker()
+    if "--live-restore" not in host.machine.dockerd_options:
+        # Docker 28 leaves the task of a container that starts during its shutdown, and can never start that one again.
+        host.kill_containers()
     time.sleep(duration_s)
     host.machine.start_docker()
 

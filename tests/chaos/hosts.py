@@ -106,6 +106,15 @@ class Host:
             for group in [path for top in ("", "*/") for path in CONTROL_GROUPS.glob(f"{top}docker/{container.name}")]:
                 eventually(partial(_remove_cgroup, group), f"the removal of {group}")
 
+    def kill_containers(self) -> None:
+        """Kill the processes of all containers."""
+        names = [path.name for path in self.directory.glob("disk/docker/containers/*")]
+        for directory in (self.namespace.root / "proc").glob("[0-9]*"):
+            with suppress(FileNotFoundError, ProcessLookupError):
+                groups = (directory / "cgroup").read_text()
+                if any(name in groups for name in names):
+                    self.machine.try_run("sh", "-c", f"kill -KILL {directory.name}")
+
     def pids(self, process: str) -> list[str]:
         """Return the IDs, on this host, of one of `PROCESSES`."""
         pids = []
