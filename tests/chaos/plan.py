@@ -31,7 +31,7 @@ class Step:
     """For a new container."""
     seed: int
 
-    def command(self, containers: Sequence[Container], round_number: int) -> str:
+    def command(self, containers: Sequence[Container], round_number: int, *, is_previous_release: bool) -> str:
         """Return a command that is valid for the container in this slot, or that creates one."""
         rng, prefix = Random(self.seed), f"{self.host}-slot{self.slot}-"
         new_name = f"{prefix}{round_number}"
@@ -47,7 +47,9 @@ class Step:
         elif container.status == "running":
             choices += [f"{verb} {name}" for verb in ("stop", "kill", "restart", "restart", "pause")]
             choices += [f"network {'disconnect' if 'local' in container.networks else 'connect'} local {name}"]
-            choices += [f"network disconnect {attachment.network} {name}"] if attachment.network else []
+            # Version 0.8.0 gives no labels to a running container that is connected again.
+            if attachment.network and not is_previous_release:
+                choices.append(f"network disconnect {attachment.network} {name}")
         else:
             choices += [f"start {name}"] * 4
         return f"{attachment.client} {rng.choice(choices)}"

@@ -50,10 +50,11 @@ class _Run:
         containers = cluster.containers()
         with keep_busy(cluster, victim.name, Outage.ALL if stops_containers else fault.outage) as losses:
             with ThreadPoolExecutor(len(round_.steps)) as pool:
-                results = [
-                    pool.submit(_run_command, cluster.hosts[step.host], step.command(containers, number), step.delay_s)
-                    for step in round_.steps
-                ]
+                results = []
+                for step in round_.steps:
+                    host = cluster.hosts[step.host]
+                    command = step.command(containers, number, is_previous_release=host.has_previous_release)
+                    results.append(pool.submit(_run_command, host, command, step.delay_s))
                 # A machine dies with the thread that booted it, so the fault runs in this one.
                 time.sleep(round_.delay_s)
                 _print("  the fault begins")
