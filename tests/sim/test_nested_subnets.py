@@ -13,7 +13,7 @@ from core.types import address_of, subnet_of
 from core.views.problem_list import list_problems
 from sim.actions import Action, AllocateAddresses, Attach, CutPower, Expose, HostIndex, Pause
 from sim.scenario import HostSpec
-from sim.world.names import netns_of
+from sim.world.names import name_of, netns_of
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
 PRIVATE = subnet_of("10.40.1.0/24")
@@ -31,7 +31,7 @@ class Network(SimulatedNetwork):
             self.simulation.new_user(self.world.hosts[host], name, is_attached=True)
             self.world.hosts[host].netns.add(netns_of(name))
             request = self.simulation.new_request(self.world.hosts[host], name, "attach")
-            event = AttachRequested(request, name, "ethwe", netns_of(name), (f"net:{PRIVATE}",), True)
+            event = AttachRequested(request, name, "ethwe", netns_of(name), (f"net:{PRIVATE}",), True, (name_of(name),))
             self.world.apply(self.world.hosts[host], event)
             self.wait(2_000)
         assert self.is_inside()
