@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from core.containers.description import READY, STOPPED, Description, Endpoint, Hostname
 from core.defaults import DOCKER_IDENT_PREFIX, DOCKER_NETWORK, ENDPOINT, IFNAME
 from core.effects import Answer, Ok
-from core.events import Allocate, AttachRequested, CommandReceived, ContainerGone, Free
+from core.events import Allocate, AttachRequested, CommandReceived, ContainerGone, Event, Free
 from core.facts.keys import name_key, read_address_key, read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
 from core.types import RequestId, address_of, is_v4
@@ -154,12 +154,14 @@ class _Start:
     created: Description
 
     def allocate(self, subnet: str) -> None:
-        request = self._request("take", self._create_endpoint)
-        self.simulation.world.apply(self.host, CommandReceived(request, Allocate(self.user.name, subnet)))
+        command = Allocate(self.user.name, subnet)
+        self._send("take", lambda request: CommandReceived(request, command), self._create_endpoint)
 
     def _create_endpoint(self, cidr: str) -> None:
-        request = self._request("create-endpoint", self._join)
-        self.simulation.world.apply(self.host, AttachRequested(request, self.user.endpoint, IFNAME, "", (cidr,), True))
+        name = self.user.endpoint
+        self._send(
+            "create-endpoint", lambda request: AttachRequested(request, name, IFNAME, "", (cidr,), True), self._join
+        )
 
     def _join(self, _response: str) -> None:
         ours, *others = self.created.endpoints
@@ -187,7 +189,7 @@ class _Start:
         else:
             self.simulation.world.schedule(DURABLE_US, self._await_names)
 
-    def _request(self, kind: str, then: Callable[[str], None]) -> RequestId:
+    def _send(self, kind: str, event_of: Callable[[RequestId], Event], then: Callable[[str], None]) -> None:
         simulation, host, user, life = self.simulation, self.host, self.user, self.host.life
 
         def answered(answer: Answer | None) -> None:
@@ -198,9 +200,12 @@ class _Start:
             else:
                 _delete_endpoint(simulation, host, user)
 
+        if host.replica is None:
+            answered(None)
+            return
         request: RequestId = simulation.new_request(host, user.name, kind)
         simulation.on_reply[host.index, request] = answered
-        return request
+        simulation.world.apply(host, event_of(request))
 
 
 def changes(context: GeneratorContext) -> Iterator[Action]:
