@@ -1,7 +1,7 @@
 """The agent's one view of this host's Docker containers: their descriptions, joined with their attachments.
 
 The agent describes all of Docker's containers. Everything else in this directory is derived from this view: the facts
-about containers (`inventory`), their DNS names and policy labels (`registration`), and their relays (`relays`).
+about containers (`inventory`), their DNS names and policy labels (`registration`), and relays (`relay_settings`).
 
 Descriptions may be late, repeated, or missed while the agent restarts. Two rules make that harmless:
 
