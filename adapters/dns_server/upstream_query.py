@@ -42,8 +42,8 @@ class Exchange:
         self.server = server_at(target[0])
         self.delivered: bytes | OSError | None = None
         """What has arrived for this exchange on a shared socket."""
-        self.was_refused = False
-        """Whether it has already been repeated because the server's port was closed."""
+        self.refusals = 0
+        """How often it has been repeated because the server's port was closed."""
         self.rank = rank
         self.sent_ms = now_ms
         self.id = os.urandom(2)

@@ -21,6 +21,8 @@ _ERROR_SIZE = 128
 """Room for `struct sock_extended_err`, which begins with the error number, and the address that follows it."""
 READS_MAX = 256
 """The datagrams or errors read per event. More than a batch of queries, so that responses do not pile up."""
+REFUSALS_MAX = 4
+"""Repetitions of a refused query. After Docker's restart, ten queries per second leave about 1 % of the ports stale."""
 
 
 class HostSockets:
@@ -72,7 +74,7 @@ class ContainerSockets(HostSockets):
 
     While the port stays, conntrack keeps the flow's first NAT decision, such as the port of an embedded DNS server that
     Docker has since replaced. A broken flow must therefore not keep the socket busy: if a server's port is closed, all
-    its exchanges fail after at most one more attempt, and if a server is silent for a whole timeout, the pending
+    its exchanges fail after a few more attempts, and if a server is silent for a whole timeout, the pending
     queries move to a new port.
     """
 
@@ -156,15 +158,15 @@ class ContainerSockets(HostSockets):
         return list(dict.fromkeys(servers))
 
     def _repeat_refused(self, server: tuple[str, int]) -> bool:
-        """Repeat a server's queries once from a new port, and return whether that was done.
+        """Repeat a server's queries from a new port, and return whether that was done.
 
         A random port can match an earlier flow that conntrack still translates to a closed port. Queries to other
         servers would lose their responses if the port changed, so none may be pending.
         """
-        if any(exchange.server != server or exchange.was_refused for exchange in self._by_id.values()):
+        if any(it.server != server or it.refusals >= REFUSALS_MAX for it in self._by_id.values()):
             return False
         for exchange in self._by_id.values():
-            exchange.was_refused = True
+            exchange.refusals += 1
         self._change_port()
         return True
 

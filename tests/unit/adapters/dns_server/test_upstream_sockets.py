@@ -102,6 +102,10 @@ class Forwarder:
             for fd, events in ready:
                 self.upstream.handle(fd, events)
 
+    def handle_one_event(self) -> None:
+        ((fd, events),) = self._poll.poll(UNIT_TIMEOUT_S)
+        self.upstream.handle(fd, events)
+
     def wait(self, ms: int) -> None:
         self.clock.now_ms += ms
         self.upstream.expire()
@@ -227,12 +231,15 @@ def test_truncated_response_without_a_question_makes_the_client_use_tcp(forwarde
     assert client.response == client.query[:2] + TRUNCATED + client.query[4:]
 
 
-def test_refused_query_is_repeated_once_from_a_new_port(forwarder: Forwarder) -> None:
-    """Conntrack can translate one source port to a server that is gone, while all others reach its successor."""
+@pytest.mark.parametrize("stale_ports", [1, 2, 4])
+def test_refused_query_is_repeated_from_new_ports(forwarder: Forwarder, stale_ports: int) -> None:
+    """Conntrack can translate some source ports to a server that is gone, while all others reach its successor."""
     closed = forwarder.server()
     address = closed.getsockname()
     closed.close()
     client = forwarder.forward("stale.example", address)
+    for _ in range(stale_ports - 1):
+        forwarder.handle_one_event()
     server = forwarder.server(address)
     forwarder.handle_events()
     assert forwarder.upstream.has_exchanges
