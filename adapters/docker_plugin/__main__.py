@@ -89,11 +89,13 @@ class Plugin:
             # The agent of the managed plugin does not follow Docker's containers.
             if options.docker:
                 joins = Joins(docker, agent, networks, _write_log, is_api_up=lambda: watch.is_connected)
-                joins.daemon_pid = lambda: servers[-1].client_pid
         else:
             asyncio.get_running_loop().set_exception_handler(JobFailures(_write_log).handle)
         servers = self._servers(agent, docker, networks, watch, default, joins)
         for server, listener in zip(servers, listeners.values(), strict=True):
+            server.on_unanswered = watch.on_unanswered
+            if joins is not None:
+                server.on_client = joins.set_daemon_pid
             await server.start(listener)
         tasks: list[Coroutine[Any, Any, object]] = [self._ending.wait()]
         if service is not None:

@@ -30,6 +30,8 @@ from core.ordered_set import OrderedSet
 
 RESTART_PAUSES_S = (0.0, 2.0, 10.0, YOUNG_S, YOUNG_S)
 """The delay before each attempt to start failed containers. The sweep may have to release a static address first."""
+SWEEP_AGAIN_S = YOUNG_S + 2
+"""The delay of a further sweep. It also covers what the agent allocated just after the previous one."""
 
 
 class Watch(EventWatcher):
@@ -47,6 +49,7 @@ class Watch(EventWatcher):
         self._default = default
         self._missing_since_s: Mapping[str, float] = {}
         self._now_s = time.time
+        self._has_unanswered = False
         self.is_set_up = asyncio.Event()
         """Set when the default network was created, or the first attempt has failed."""
         self.on_alarm: Callable[[str], None] = lambda _: None
@@ -59,6 +62,11 @@ class Watch(EventWatcher):
         # The first resync sweeps anyway, and there is nothing to sweep without Docker.
         if self.is_set_up.is_set():
             self.begin(self._sweep)
+
+    def on_unanswered(self) -> None:
+        """Sweep twice, because the agent may yet allocate for a failed request. Docker never releases that."""
+        self._has_unanswered = True
+        self.free_later()
 
     def on_new_agent(self) -> None:
         """Sweep again, because a new agent may have missed changes."""
@@ -131,8 +139,9 @@ class Watch(EventWatcher):
             await self._agent.free(lease.holder, lease.address)
             self._log(LogLevel.INFO, f"released {lease.address}, which Docker no longer uses")
         self._networks.clear_pending_releases(failed)
-        if not leftovers.is_complete:
-            asyncio.get_running_loop().call_later(YOUNG_S, self.free_later)
+        if self._has_unanswered or not leftovers.is_complete:
+            self._has_unanswered = False
+            asyncio.get_running_loop().call_later(SWEEP_AGAIN_S, self.free_later)
 
 
 def in_use_on(networks: Iterable[Mapping[str, Any]]) -> tuple[OrderedSet[str], OrderedSet[str]]:

@@ -40,12 +40,15 @@ class Joins:
         self._log = log
         self._is_api_up = is_api_up
         self._searches: dict[str, asyncio.Task[None]] = {}
-        self.daemon_pid: Callable[[], int] = lambda: 0
-        """Returns the PID of the Docker daemon; 0 if it is unknown."""
+        self._daemon_pid = 0
+
+    def set_daemon_pid(self, pid: int) -> None:
+        """Record the PID of the Docker daemon; 0 if it is unknown."""
+        self._daemon_pid = pid
 
     async def join(self, network: str, endpoint: str, sandbox: str) -> None:
         """Report an endpoint that is about to enter a container. A failure does not stop its start."""
-        networks, pid = self._networks, self.daemon_pid()
+        networks, pid = self._networks, self._daemon_pid
         join = Join(
             endpoint,
             network,

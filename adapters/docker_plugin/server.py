@@ -85,8 +85,10 @@ class PluginServer:
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
         self._inode = 0
-        self.client_pid = 0
-        """The process that sent the latest request, which is the Docker daemon; 0 if it is not visible."""
+        self.on_client: Callable[[int], None] = lambda _: None
+        """Called with the process that sent a request, which is the Docker daemon; 0 if it is not visible."""
+        self.on_unanswered: Callable[[], None] = lambda: None
+        """Called when a request to the agent has failed or was cancelled. It may have been executed all the same."""
 
     async def start(self, listener: socket.socket) -> None:
         """Serve requests on a socket that listens at `path`."""
@@ -135,7 +137,7 @@ class PluginServer:
         if (connection := request.get_extra_info("socket")) is not None:
             with contextlib.suppress(OSError):
                 # It fails if the client has disconnected.
-                self.client_pid = peer_pid(connection)
+                self.on_client(peer_pid(connection))
         try:
             async with asyncio.timeout(READ_S):
                 body = _parse(await request.read())
@@ -145,6 +147,7 @@ class PluginServer:
             return _failure(error)
         except AgentError as error:
             self._log(LogLevel.WARNING, f"{name}: {error}")
+            self.on_unanswered()
             # Docker interprets 404 as an unimplemented method.
             return _failure(PluginError(str(error), UNAVAILABLE if error.status == UNAVAILABLE else 400))
         except web.HTTPRequestEntityTooLarge:

@@ -106,6 +106,7 @@ class PluginHarness:
         )
         ipam = IpamDriver(agent, subnet, self.to_be_freed.append, self.networks)
         self.server = PluginServer(self.path, methods_of(network, ipam), self.write_log)
+        self.server.on_unanswered = lambda: self.notes.append("sweep")
 
     async def __aenter__(self) -> PluginHarness:
         await self.start()

@@ -7,9 +7,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from adapters.docker_plugin import event_watcher
 from adapters.docker_plugin.event_watcher import YOUNG_S, in_use_on
 from adapters.shared.docker.client import DockerEvent
 from core.defaults import ENDPOINT
+from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.docker_plugin.watch_harness import WatchHarness
 
 
@@ -27,6 +31,25 @@ def test_sweep_frees_leaked_addresses_and_endpoints_after_a_grace_period(tmp_pat
         await harness.watch._sweep()
         assert list(harness.agent.addresses) == ["10.32.0.1", "10.32.0.8", "10.32.0.9"]
         assert list(harness.agent.interfaces) == ["used"]
+
+    asyncio.run(scenario())
+
+
+def test_address_that_the_agent_allocates_after_a_request_timed_out_is_released(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(event_watcher, "SWEEP_AGAIN_S", 0.01)
+
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        harness.watch.is_set_up.set()
+        harness.watch.on_unanswered()
+        await harness.watch.settle()
+        await harness.agent.claim("docker-late", "10.32.0.3/12")
+        harness.agent.now_s += YOUNG_S
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
+            while harness.agent.addresses:
+                await asyncio.sleep(0.01)
 
     asyncio.run(scenario())
 

@@ -106,6 +106,7 @@ def test_release_is_deferred_while_the_agent_is_down(tmp_path: Path) -> None:
             plugin.agent.is_down = True
             status, response = await plugin.call("IpamDriver.ReleaseAddress", {"PoolID": POOL, "Address": "10.44.0.7"})
             assert (status, "weave launch" in response["Err"]) == (503, True)
+            assert plugin.notes[-1] == "sweep"
             body = {"NetworkID": "n1", "EndpointID": "e1"}
             assert (await plugin.call("NetworkDriver.DeleteEndpoint", body))[0] == 503
             assert plugin.to_be_freed == ["10.44.0.7", "e1"]
