@@ -16,6 +16,7 @@ from core.defaults import (
     ESP_REKEY_BYTES,
     ESP_REKEY_MS,
     MTU_DEFAULT,
+    NETWORK_RANGE,
     PORT,
 )
 from core.ipam.address_range import Universe
@@ -151,6 +152,8 @@ class Config:
     """The host key of the issuer of this host's invitation; empty without an invitation."""
     access_list: SavedAccessList = field(default_factory=SavedAccessList)
     """What the last agent has saved with `SaveAccessList`."""
+    network_range: str = field(default=NETWORK_RANGE, repr=False)
+    """The IPv4 CIDR from which named networks get their subnets, which is the same on every host (`core.networks`)."""
 
     @property
     def vxlan_port(self) -> int:

@@ -1,6 +1,10 @@
 """The default IP allocation range, and the pseudo container IDs for addresses and DNS records without a container."""
 
 DEFAULT_RANGE = "10.32.0.0/12"
+NETWORK_RANGE = "10.48.0.0/12"
+"""The range from which named networks (`core.networks`) get their subnets."""
+NETWORK_PREFIX = 22
+"""The prefix length of each of these subnets."""
 
 DOCKER_IDENT_PREFIX = "docker-"
 """Prefix of the names under which addresses are allocated to Docker's networks. Each address has a name of its own."""

@@ -36,6 +36,7 @@ OMITTED_AT_DEFAULT = frozenset(
         "image",
         "listen_address",
         "needs",
+        "network",
         "networks",
         "password",
         "passwords",
@@ -208,6 +209,8 @@ class AttachmentRecord:
     """The last command that changed it, for people: `attach`, `expose`, or `detach` if addresses were removed."""
     at_ms: int
     """When it was last changed, on the writer's wall clock; for display."""
+    network: str = ""
+    """The name of its Docker network, if that spans hosts by name. It claims the subnet for that network."""
 
 
 @dataclass(frozen=True, slots=True)
