@@ -35,8 +35,9 @@ STATE_ESN = 128
 ALGORITHM = b"rfc4106(gcm(aes))"
 KEY_SIZE, SALT_SIZE = 32, 4
 ICV_BITS = 128
-REPLAY_WINDOW = 1024
-"""In packets. 256 would be enough for one ordered flow, but multiple CPUs and paths reorder packets by more."""
+REPLAY_WINDOW = 4096
+"""In packets; the kernel's maximum. All flows to a neighbour share one SA, and a fair queue (`fq`, `fq_codel`) at the
+sender lets one flow's packets overtake thousands of others."""
 INFINITE = (1 << 64) - 1
 
 SELECTOR = struct.Struct("=16s16s4s4sHBBB3xiI")

@@ -33,8 +33,8 @@ def test_security_association_is_encoded_in_the_kernel_layout() -> None:
     info += bytes.fromhex("00000000 801a6577 0200 00 00 80 00000000000000")
     assert body[:224] == info
     aead = b"rfc4106(gcm(aes))".ljust(64, b"\0") + struct.pack("<II", 288, 128) + KEY
-    replay = struct.pack("<6I", 32, 0, 0, 0, 0, 1024) + bytes(128)
-    assert body[224:] == struct.pack("<HH", 112, 18) + aead + struct.pack("<HH", 156, 23) + replay
+    replay = struct.pack("<6I", 128, 0, 0, 0, 0, 4096) + bytes(512)
+    assert body[224:] == struct.pack("<HH", 112, 18) + aead + struct.pack("<HH", 540, 23) + replay
 
 
 def test_security_association_id_consists_of_destination_and_spi() -> None:
