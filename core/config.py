@@ -106,6 +106,10 @@ class Config:
     """The kernel can encrypt VXLAN."""
     esp_ipv6: bool = False
     """The kernel can also encrypt VXLAN over IPv6."""
+    esp_chacha20: bool = False
+    """The kernel can also encrypt VXLAN with ChaCha20-Poly1305."""
+    has_aes: bool = True
+    """The CPU has AES instructions."""
     dns: bool = True
     """Run a DNS server."""
     domain: str = DNS_DOMAIN

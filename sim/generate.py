@@ -179,6 +179,7 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
     universe = _families(random.Random(f"{seed}/families"), universe, kernels=kernels)
     frames = random.Random(f"{seed}/frames")
     hosts, has_password, firewalls = _data_plane(frames, hosts)
+    hosts = _ciphers(random.Random(f"{seed}/ciphers"), hosts)
     return Scenario(
         seed=str(seed),
         hosts=hosts,
@@ -307,6 +308,16 @@ def _data_plane(
     pairs = [(one, other) for one in range(len(hosts)) for other in range(len(hosts)) if one != other]
     blocked = [pair for pair in pairs if entropy.random() < slow]
     return specs, has_password, tuple((HostIndex(one), HostIndex(other)) for one, other in blocked)
+
+
+def _ciphers(entropy: random.Random, hosts: tuple[HostSpec, ...]) -> tuple[HostSpec, ...]:
+    """Draw which hosts with ESP have ChaCha20-Poly1305 and AES instructions."""
+    return tuple(
+        replace(host, esp_chacha20=entropy.choice((False, True, True)), has_aes=entropy.choice((False, True)))
+        if host.esp
+        else host
+        for host in hosts
+    )
 
 
 def _tcp_only(entropy: random.Random, count: int) -> tuple[Pair, ...]:

@@ -110,6 +110,10 @@ class HostSpec:
     """The name of its LAN, whose hosts reach each other without NAT; empty for none."""
     also_at: tuple[HostIndex, ...] = ()
     """Hosts at other sites whose private addresses this host has on its own LAN."""
+    esp_chacha20: bool = False
+    """Whether its kernel's ESP also supports ChaCha20-Poly1305."""
+    has_aes: bool = True
+    """Whether its CPU has AES instructions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +195,8 @@ class Scenario:
                 has_password=self.password,
                 trusted=EVERYWHERE if host.trusts else (),
                 esp=host.esp,
+                esp_chacha20=host.esp and host.esp_chacha20,
+                has_aes=host.has_aes,
                 rotate_ms=self.rotate_ms,
                 rotate_bytes=self.rotate_bytes,
                 is_node=self.cluster and host.cluster != "none",

@@ -46,6 +46,9 @@ _STORED_FIELDS = {
 }
 DROPPED_FIELDS = {"Description": ("group", "reserved")}
 """Fields that earlier versions have recorded, and that are now derived from the others. They are skipped."""
+ADDED_FIELDS = {"EspAssociation": ("cipher",)}
+"""Fields of effects that earlier versions lacked. They are omitted while they have their default value, so that the
+hashes in earlier recordings still match."""
 
 
 def stored_name(kind: type) -> str:

@@ -272,6 +272,13 @@ class EspPolicy:
         return ("seal", self.address)
 
 
+class EspCipher(Enum):
+    """The AEAD algorithm of a security association. The value is its name in `weave report`."""
+
+    AES_GCM = "aes-256-gcm"
+    CHACHA20_POLY1305 = "chacha20-poly1305"
+
+
 @dataclass(frozen=True, slots=True)
 class EspAssociation:
     """An ESP security association (an XFRM state): the key for one direction."""
@@ -292,6 +299,8 @@ class EspAssociation:
     """It protects traffic sent by the side that dialled the session's connection. Each direction has its own keys."""
     size_bytes: int = field(default=0, compare=False)
     """Its byte counter when it was observed. It is 0 in the desired state, and comparisons ignore it."""
+    cipher: EspCipher = EspCipher.AES_GCM
+    """The cipher of its session. Like the session, it is unknown for the association of a previous agent."""
 
     stage = Stage.FIREWALL
 

@@ -9,6 +9,7 @@ import errno
 import os
 from collections.abc import Callable
 
+from core.kernel.objects import EspCipher
 from datapath.bpf import syscall
 from datapath.devices import bridge_and_vxlan, tap
 from datapath.firewall import overlay_firewall
@@ -70,6 +71,15 @@ def has_esp_ipv6() -> bool:
     return True
 
 
+def has_esp_chacha20() -> bool:
+    """Return whether a kernel that can encrypt VXLAN also has ChaCha20-Poly1305. In FIPS mode, it does not."""
+    try:
+        _try_association("127.0.0.1", "127.0.0.2", EspCipher.CHACHA20_POLY1305)
+    except OSError:
+        return False
+    return True
+
+
 def why_no_esp() -> str:
     """Return why this kernel cannot encrypt VXLAN, and what to do; empty when it can."""
     try:
@@ -84,12 +94,12 @@ def why_no_esp() -> str:
     return ""
 
 
-def _try_association(source: str, destination: str) -> None:
+def _try_association(source: str, destination: str, cipher: EspCipher = EspCipher.AES_GCM) -> None:
     """Add an ESP association between two addresses and remove it again. Raises: OSError."""
     selector = Selector(source, None, TRIAL_PORT)
     trial = SecurityAssociation(selector, source, destination, TRIAL_SPI, overlay_firewall.reqid_of(TRIAL_PORT))
     xfrm.remove_association(trial)
-    xfrm.add_association(trial, os.urandom(KEY_SIZE + SALT_SIZE))
+    xfrm.add_association(trial, cipher, os.urandom(KEY_SIZE + SALT_SIZE))
     xfrm.remove_association(trial)
 
 

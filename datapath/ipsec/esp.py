@@ -95,8 +95,9 @@ class Esp:
         destination = self._own_address(item) if item.is_inbound else item.address
         if destination is None:
             raise OSError(errno.ENETUNREACH, f"no route to {item.address}")
+        association = SecurityAssociation(selector, source, destination, item.spi, self._reqid)
         try:
-            xfrm.add_association(SecurityAssociation(selector, source, destination, item.spi, self._reqid), key)
+            xfrm.add_association(association, item.cipher, key)
         except FileExistsError as error:
             raise ObjectConflict(
                 f"SPI {item.spi:#x} for {destination} is in use by another security association"

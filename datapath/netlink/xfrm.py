@@ -7,7 +7,7 @@ or sessions.
 The functions operate in the network namespace of the calling thread. Messages are packed by hand in host byte order,
 because pyroute2 does not support XFRM.
 
-Source: linux/xfrm.h, linux/netlink.h; RFC 4303 (ESP), RFC 4106 (AES-GCM in ESP).
+Source: linux/xfrm.h, linux/netlink.h; RFC 4303 (ESP), RFC 4106 (AES-GCM in ESP), RFC 7634 (ChaCha20-Poly1305).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import struct
 import sys
 from dataclasses import dataclass
 
+from core.kernel.objects import EspCipher
 from datapath.netlink import client
 from datapath.netlink.client import CREATE, EXCLUSIVE, attribute, attributes
 
@@ -32,7 +33,8 @@ BLOCK = 1
 ESP = socket.IPPROTO_ESP
 TRANSPORT = 0
 STATE_ESN = 128
-ALGORITHM = b"rfc4106(gcm(aes))"
+ALGORITHMS = {EspCipher.AES_GCM: b"rfc4106(gcm(aes))", EspCipher.CHACHA20_POLY1305: b"rfc7539esp(chacha20,poly1305)"}
+"""The kernel's names. Both take keys and salts of the same sizes, and add the same number of bytes to a packet."""
 KEY_SIZE, SALT_SIZE = 32, 4
 ICV_BITS = 128
 REPLAY_WINDOW = 4096
@@ -122,9 +124,9 @@ class FilterPolicy:
     """Bits that must be set in a packet's mark."""
 
 
-def add_association(association: SecurityAssociation, key: bytes) -> None:
+def add_association(association: SecurityAssociation, cipher: EspCipher, key: bytes) -> None:
     """Add an SA; `key` is a 32-byte key and a 4-byte salt. Raises: OSError (FileExistsError: the SPI is in use)."""
-    client.do(NETLINK_XFRM, NEW_STATE, CREATE | EXCLUSIVE, encode_association(association, key))
+    client.do(NETLINK_XFRM, NEW_STATE, CREATE | EXCLUSIVE, encode_association(association, cipher, key))
 
 
 def remove_association(association: SecurityAssociation) -> bool:
@@ -194,10 +196,10 @@ def family_of(address: str) -> int:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-def encode_association(association: SecurityAssociation, key: bytes) -> bytes:
+def encode_association(association: SecurityAssociation, cipher: EspCipher, key: bytes) -> bytes:
     """Return the payload of NEW_STATE."""
     assert len(key) == KEY_SIZE + SALT_SIZE, "a key and a salt"
-    aead = struct.pack("=64sII", ALGORITHM, len(key) * 8, ICV_BITS) + key
+    aead = struct.pack("=64sII", ALGORITHMS[cipher], len(key) * 8, ICV_BITS) + key
     words = REPLAY_WINDOW // 32
     replay = ESN.pack(words, 0, 0, 0, 0, REPLAY_WINDOW) + bytes(4 * words)
     family = family_of(association.destination)

@@ -13,10 +13,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache
-from pathlib import Path
 from typing import Any, NamedTuple
 
 from nacl._sodium import ffi, lib
+
+from datapath.cpu_features import has_aes_instructions
 
 PLAIN, AEGIS, CHACHA = 0, 1, 2
 """The cipher IDs in datagram headers."""
@@ -30,7 +31,6 @@ KEY_SIZES = {PLAIN: TOKEN_SIZE, AEGIS: 16, CHACHA: 32}
 """The key size in bytes, by cipher."""
 CHACHA_NONCE_AT = 4
 """Offset of ChaCha20's nonce: the last 12 bytes of the header, which contain the counter. All 16 are authenticated."""
-CPU_INFO = Path("/proc/cpuinfo")
 
 # Without this call, libsodium uses its portable implementations, which makes AEGIS sixty times slower.
 if lib.sodium_init() < 0:
@@ -105,13 +105,7 @@ def make(cipher: int, key: bytes) -> Aead:
 @cache
 def is_aegis_fast() -> bool:
     """Return whether the CPU has AES instructions and libsodium supports AEGIS. Otherwise ChaCha20 is faster."""
-    if not hasattr(lib, "crypto_aead_aegis128l_encrypt"):
-        return False
-    for line in CPU_INFO.read_text(errors="replace").splitlines():
-        name, _, flags = line.partition(":")
-        if name.strip() in ("flags", "Features"):
-            return "aes" in flags.split()
-    return False
+    return hasattr(lib, "crypto_aead_aegis128l_encrypt") and has_aes_instructions()
 
 
 def _wiper(key_buffer: Pointer) -> Callable[[], None]:

@@ -2,7 +2,7 @@
 
 On a host that uses encryption, the firewall drops VXLAN by default. Plaintext is allowed with trusted hosts. With a
 host for which an IPsec policy exists, only ESP is allowed, and nothing is sent until there is a security association.
-Nothing is really encrypted: a packet is accepted if the receiver has an association with the same SPI and the same key
+Nothing is really encrypted: a packet is accepted if the receiver has an association with the same SPI, cipher and key
 derivation inputs. `tests/kernel/firewall/test_overlay_firewall.py` and `tests/kernel/ipsec` test these rules on
 real kernels.
 """
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer
+from core.kernel.objects import EspAssociation, EspCipher, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer
 from core.ordered_set import OrderedSet
 
 CLEAR = "clear"
@@ -49,9 +49,9 @@ class VxlanRules:
         return address not in self.seals and (not self.has_guard or address in self.trusted)
 
 
-def _secret(key: EspAssociation) -> tuple[str, int, bool]:
-    """Return the inputs from which an association's key is derived."""
-    return key.session, key.epoch, key.from_dialler
+def _secret(key: EspAssociation) -> tuple[str, int, bool, EspCipher]:
+    """Return the inputs from which an association's key is derived, and its cipher."""
+    return key.session, key.epoch, key.from_dialler, key.cipher
 
 
 def vxlan_rules_of(objects: Iterable[KernelObject]) -> VxlanRules:

@@ -15,7 +15,8 @@ from core.defaults import MTU_OVERHEAD
 from core.health.diagnostic import Finding
 from core.kernel.desired_interfaces import dns_server_addresses
 from core.types import IPV6
-from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
+from datapath.checks.kernel_features import has_esp_chacha20, has_esp_ipv6, has_ipv6, missing_features, why_no_esp
+from datapath.cpu_features import has_aes_instructions
 from datapath.devices import host_addresses
 from datapath.devices.routes import overlapping_route, underlay_mtu
 from datapath.firewall import agent_ports
@@ -57,7 +58,12 @@ def adapted_to_host(settings: Settings) -> Settings:
     """Return the settings with the values that depend on the host: whether it has ESP, and the MTU."""
     has_esp = settings.config.has_password and not why_no_esp()
     config = replace(
-        settings.config, fastdp_ipv6=has_ipv6(), esp=has_esp, esp_ipv6=has_esp and has_ipv6() and has_esp_ipv6()
+        settings.config,
+        fastdp_ipv6=has_ipv6(),
+        esp=has_esp,
+        esp_ipv6=has_esp and has_ipv6() and has_esp_ipv6(),
+        esp_chacha20=has_esp and has_esp_chacha20(),
+        has_aes=has_aes_instructions(),
     )
     if settings.mtu_is_default:
         config = replace(

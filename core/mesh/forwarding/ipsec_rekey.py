@@ -235,6 +235,7 @@ class IpsecRekey(Component):
             session=policy.session,
             epoch=epoch,
             from_dialler=policy.outbound != is_inbound,
+            cipher=policy.esp_cipher,
         )
 
     # The steps from one epoch to the next.

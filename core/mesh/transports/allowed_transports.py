@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from core.config import Config
 from core.events import LinkUp
 from core.health.problems import Problem
-from core.kernel.objects import FASTDP, SLEEVE, STREAM
+from core.kernel.objects import FASTDP, SLEEVE, STREAM, EspCipher
 from core.mesh.connections.session import Session
 from core.protocol.messages import Hello
 from core.types import HostPort
@@ -47,6 +47,9 @@ SILENT_LINKS = "silent-links"
 does not."""
 SHARED_SUBNET = "shared-subnet"
 """A further flag: the sender has dialled over a shared subnet (`core.mesh.connections.subnet_dialler`)."""
+ESP_CHACHA20, NO_AES = "esp-chacha20", "no-aes"
+"""Flags that select the cipher of ESP: the sender's kernel has ChaCha20-Poly1305, and its CPU has no AES instructions.
+Versions up to 0.8.1 ignore them and never send them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +80,8 @@ class LinkPolicy:
     """The kernel still protects VXLAN as in the session before (`core.mesh.forwarding.encryption_change`)."""
     outlasts_silence: bool = False
     """The kernels keep using VXLAN for a while if the neighbour falls silent."""
+    esp_cipher: EspCipher = EspCipher.AES_GCM
+    """The cipher for both directions, if `has_esp`."""
 
     @property
     def is_probed(self) -> bool:
@@ -116,6 +121,7 @@ def link_policy_of(config: Config, hello: Hello, connection: Session) -> LinkPol
         no_stream=no_stream,
         stream_port=remote.port if outbound and not no_stream else 0,
         outlasts_silence=SILENT_LINKS in offered and not (no_transport or no_fastdp),
+        esp_cipher=_esp_cipher(config, offered),
     )
 
 
@@ -134,6 +140,8 @@ def transports_of(config: Config, *, by_shared_subnet: bool = False) -> str:
         (FASTDP_IPV6, config.fastdp and config.fastdp_ipv6),
         (ESP_IPV6, config.fastdp and config.esp_ipv6),
         (SILENT_LINKS, config.fastdp),
+        (ESP_CHACHA20, config.fastdp and config.esp_chacha20),
+        (NO_AES, config.fastdp and config.esp_chacha20 and not config.has_aes),
         (SHARED_SUBNET, by_shared_subnet),
     )
     return " ".join(name for name, is_on in offers if is_on)
@@ -184,6 +192,16 @@ def _why_no_esp(config: Config, hello: Hello, offered: list[str], *, is_ipv4: bo
     if is_ipv4 or (config.esp_ipv6 and ESP_IPV6 in offered):
         return ""
     return (NO_REMOTE_ESP if config.esp_ipv6 else NO_LOCAL_ESP) + FOR_IPV6
+
+
+def _esp_cipher(config: Config, offered: list[str]) -> EspCipher:
+    """Return the cipher that both ends derive from their Hellos, which the connection has authenticated.
+
+    Without AES instructions, AES-GCM takes about three times as many instructions as ChaCha20-Poly1305.
+    """
+    is_supported = config.esp_chacha20 and ESP_CHACHA20 in offered
+    is_faster = not config.has_aes or NO_AES in offered
+    return EspCipher.CHACHA20_POLY1305 if is_supported and is_faster else EspCipher.AES_GCM
 
 
 def _missing(transport: str, offered: list[str], *, is_here: bool) -> str:

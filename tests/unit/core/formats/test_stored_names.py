@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from pathlib import Path
 from typing import get_args, get_type_hints
@@ -12,6 +12,7 @@ from core.effects import Effect
 from core.formats.recording import Record
 from core.formats.serialization import codec_of
 from core.formats.stored_names import DROPPED_FIELDS, stored_field, stored_name
+from core.kernel.objects import EspAssociation, EspCipher
 
 
 def stored_names() -> set[str]:
@@ -47,3 +48,12 @@ def test_description_of_0_8_0_is_read_without_its_dropped_fields() -> None:
         "reserved": ["web.weave.local."],
     }
     assert codec_of(Description).typed(recorded) == Description("c", "web", "ready", service="web")
+
+
+def test_aes_gcm_association_is_recorded_as_in_0_8_0() -> None:
+    codec = codec_of(EspAssociation)
+    aes = EspAssociation("10.0.0.9", True, 0x1000, 6784, "s", 0, from_dialler=True)
+    recorded = {"address": "10.0.0.9", "is_inbound": True, "spi": 0x1000, "port": 6784, "session": "s", "epoch": 0}
+    assert codec.plain(aes) == {**recorded, "from_dialler": True, "size_bytes": 0}
+    chacha = replace(aes, cipher=EspCipher.CHACHA20_POLY1305)
+    assert codec.typed(codec.plain(chacha)) == chacha

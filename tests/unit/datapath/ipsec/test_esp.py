@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.kernel.objects import EspAssociation
+from core.kernel.objects import EspAssociation, EspCipher
 from datapath.ipsec.esp import Esp
 from datapath.netlink import interfaces, xfrm
 from datapath.netlink.xfrm import SecurityAssociation
@@ -19,7 +19,7 @@ class FakeXfrm:
     def __init__(self) -> None:
         self.added: list[SecurityAssociation] = []
 
-    def add_association(self, state: SecurityAssociation, _: bytes) -> None:
+    def add_association(self, state: SecurityAssociation, _cipher: EspCipher, _key: bytes) -> None:
         self.added.append(state)
 
     def associations(self) -> tuple[SecurityAssociation, ...]:

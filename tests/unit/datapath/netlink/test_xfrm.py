@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from core.protocol import key_derivation
+from core.kernel.objects import EspCipher
 from datapath.netlink import client, xfrm
 from datapath.netlink.xfrm import IN, OUT, FilterPolicy, Policy, SecurityAssociation, Selector
 
@@ -25,7 +26,7 @@ KEY = bytes(range(36))
 
 
 def test_security_association_is_encoded_in_the_kernel_layout() -> None:
-    body = xfrm.encode_association(INBOUND, KEY)
+    body = xfrm.encode_association(INBOUND, EspCipher.AES_GCM, KEY)
     info = INBOUND_SELECTOR
     info += bytes([10, 9, 9, 9]) + bytes(12) + bytes.fromhex("12345678 32 000000")
     info += NEIGHBOUR + LIFETIME + bytes(32) + bytes(12)
@@ -35,6 +36,11 @@ def test_security_association_is_encoded_in_the_kernel_layout() -> None:
     aead = b"rfc4106(gcm(aes))".ljust(64, b"\0") + struct.pack("<II", 288, 128) + KEY
     replay = struct.pack("<6I", 128, 0, 0, 0, 0, 4096) + bytes(512)
     assert body[224:] == struct.pack("<HH", 112, 18) + aead + struct.pack("<HH", 540, 23) + replay
+
+
+def test_chacha20_poly1305_differs_only_in_the_name_of_the_algorithm() -> None:
+    aes, chacha = (xfrm.encode_association(INBOUND, cipher, KEY) for cipher in EspCipher)
+    assert chacha == aes[:228] + b"rfc7539esp(chacha20,poly1305)".ljust(64, b"\0") + aes[292:]
 
 
 def test_security_association_id_consists_of_destination_and_spi() -> None:
@@ -82,7 +88,7 @@ def test_filter_policy_has_no_esp_template_and_round_trips() -> None:
 def test_ipv6_security_association_uses_af_inet6_in_selector_and_addresses() -> None:
     neighbour = socket.inet_pton(socket.AF_INET6, "2001:db8::3")
     state = SecurityAssociation(Selector("2001:db8::3", None, 6784), "2001:db8::3", "2001:db8::9", 0x12345678, 7)
-    body = xfrm.encode_association(state, KEY)
+    body = xfrm.encode_association(state, EspCipher.AES_GCM, KEY)
     assert body[:56] == ANY_ADDRESS + neighbour + bytes.fromhex(
         "1a80ffff 00000000 0a00 00 80 11 000000 00000000 00000000"
     )
@@ -96,7 +102,7 @@ def test_security_associations_and_policies_round_trip(remote: str, local: str) 
         SecurityAssociation(Selector(remote, None, 6784), remote, local, 0x12345678, 0x77651A80),
         SecurityAssociation(Selector(None, remote, 6784), None, remote, 0x12345678, 0x77651A80),
     ):
-        assert xfrm.decode_association(xfrm.encode_association(state, KEY)) == state
+        assert xfrm.decode_association(xfrm.encode_association(state, EspCipher.AES_GCM, KEY)) == state
     policy = Policy(Selector(None, remote, 6784), OUT, 7, 0x1001)
     assert xfrm.decode_policy(xfrm.encode_policy(policy)) == policy
 
@@ -115,7 +121,7 @@ def test_security_associations_and_policies_round_trip(remote: str, local: str) 
     ],
 )
 def test_security_associations_with_unexpected_properties_are_ignored(at: int, value: int) -> None:
-    body = bytearray(xfrm.encode_association(INBOUND, KEY))
+    body = bytearray(xfrm.encode_association(INBOUND, EspCipher.AES_GCM, KEY))
     assert body[at] != value
     body[at] = value
     assert xfrm.decode_association(bytes(body)) is None
@@ -125,7 +131,7 @@ def test_decoding_corrupted_or_truncated_messages_never_raises() -> None:
     rng = random.Random(4)
     policy = FilterPolicy(INBOUND.selector, IN, 7, is_open=True, mark=1 << 28)
     valid = [
-        xfrm.encode_association(INBOUND, KEY),
+        xfrm.encode_association(INBOUND, EspCipher.AES_GCM, KEY),
         xfrm.encode_policy(Policy(INBOUND.selector, IN, 7)),
         xfrm.encode_filter_policy(policy),
     ]

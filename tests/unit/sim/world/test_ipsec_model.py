@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer
+from core.kernel.objects import EspAssociation, EspCipher, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer
 from sim.world.ipsec_model import CLEAR, Form, vxlan_rules_of
 
 PEER = "10.0.0.2"
@@ -39,4 +39,5 @@ def test_esp_packet_needs_a_policy_and_an_association_with_the_same_key() -> Non
     assert rules.lets_in(PEER, OUTBOUND)
     for difference in ({"spi": 8}, {"session": "other"}, {"epoch": 2}, {"from_dialler": False}):
         assert not rules.lets_in(PEER, replace(OUTBOUND, **difference))
+    assert not rules.lets_in(PEER, replace(OUTBOUND, cipher=EspCipher.CHACHA20_POLY1305))
     assert not vxlan_rules_of((FIREWALL, INBOUND)).lets_in(PEER, OUTBOUND)
