@@ -9,8 +9,8 @@ import sys
 
 import pytest
 
-from core.protocol import key_derivation
 from core.kernel.objects import EspCipher
+from core.protocol import key_derivation
 from datapath.netlink import client, xfrm
 from datapath.netlink.xfrm import IN, OUT, FilterPolicy, Policy, SecurityAssociation, Selector
 
