@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
+from adapters.command.arguments import Arguments
 from adapters.command.common import (
     Container,
     UsageError,
@@ -28,29 +29,13 @@ ADDRESS_LIKE = r"(?i)(ip:|net:)?(\d+(\.\d+){1,}|[0-9a-f]*:[0-9a-f:.]*)(/\w*)?|(i
 """Matches arguments that the user probably intended as an address."""
 
 
-class _AttachArgs:
-    """The parsed arguments that follow the addresses."""
-
-    def __init__(self) -> None:
-        self.containers: list[str] = []
-        """Exactly one in a valid command."""
-        self.hosts: list[str] = []
-        """The values of `--add-host`, as `NAME:ADDRESS`."""
-        self.multicast = True
-        """Give the container a multicast route into the network."""
-        self.names = True
-        """Register its name in DNS."""
-        self.mac = ""
-        """MAC address of its interface; if empty, the agent chooses one."""
-        self.rewrite = False
-        """Whether to write the container's overlay addresses to its `/etc/hosts`."""
-
-
 def attach(args: list[str]) -> str:
     """Attach a container, and return its addresses without prefix lengths. Raises: UsageError, Failure."""
     addresses, rest = leading_addresses(args)
-    parsed = _parse_args(rest)
-    container = container_of(parsed.containers[0])
+    parsed = Arguments("attach", rest)
+    hosts = [_checked_host_entry(text) for text in parsed.values("--add-host")]
+    [name] = _operands(parsed, "<container>")
+    container = container_of(name)
     for address in addresses:
         from adapters.shared.host_network import overlap
 
@@ -59,15 +44,15 @@ def attach(args: list[str]) -> str:
         route = overlap(cidr)
         if route:
             print(f"Network {cidr} overlaps with existing route {route} on host", file=sys.stderr)
-    if parsed.rewrite:
-        _rewrite_hosts(container, addresses, parsed.hosts)
-    multicast = str(parsed.multicast).lower()
+    if parsed.has("--rewrite-hosts"):
+        _rewrite_hosts(container, addresses, hosts)
+    multicast = str(not parsed.has("--no-multicast-route")).lower()
     form = [("container", container.name), ("ifname", IFNAME), ("netns", container.netns), ("multicast", multicast)]
     form += [("hand", "true"), *container.workload]
-    if container.fqdn and parsed.names:
+    if container.fqdn and not parsed.has("--without-dns"):
         form.append(("name", container.fqdn))
-    if parsed.mac:
-        form.append(("mac", parsed.mac))
+    if mac := "".join(parsed.values("--mac")[-1:]):
+        form.append(("mac", mac.lower()))
     with WaitReporter(container.name):
         assigned = request_or_fail("POST", "/attach", [*form, *(("address", address) for address in addresses)])
     return f"{bare(' '.join(in_order(addresses, assigned.split())))}\n"
@@ -81,39 +66,10 @@ def in_order(requested: Sequence[str], assigned: Sequence[str]) -> list[str]:
 def detach(args: list[str]) -> str:
     """Remove addresses from a container, and its interface with the last one. Return the addresses. Raises: Failure."""
     addresses, rest = leading_addresses(args)
-    if len(rest) != 1 or rest[0].startswith("-"):
-        raise usage_error("detach", rest)
-    container = container_of(rest[0], must_exist=False)
+    [name] = _operands(Arguments("detach", rest), "<container>")
+    container = container_of(name, must_exist=False)
     form = [("container", container.name), ("ifname", IFNAME), *(("address", address) for address in addresses)]
     return f"{bare(request_or_fail('POST', '/detach', form))}\n"
-
-
-def _parse_args(args: Sequence[str]) -> _AttachArgs:
-    parsed, rest = _AttachArgs(), list(args)
-    while rest:
-        arg = rest.pop(0)
-        name, equals, value = arg.partition("=")
-        if name == "--add-host":
-            if not equals and not rest:
-                raise UsageError("--add-host: NAME:ADDRESS is missing")
-            parsed.hosts.append(_checked_host_entry(value if equals else rest.pop(0)))
-        elif name == "--mac":
-            if not equals and not rest:
-                raise UsageError("--mac: the address is missing")
-            parsed.mac = (value if equals else rest.pop(0)).lower()
-        elif arg == "--no-multicast-route":
-            parsed.multicast = False
-        elif arg == "--without-dns":
-            parsed.names = False
-        elif arg == "--rewrite-hosts":
-            parsed.rewrite = True
-        elif arg.startswith("-"):
-            raise UsageError(f"weave attach: unknown option {arg}")
-        else:
-            parsed.containers.append(arg)
-    if len(parsed.containers) != 1:
-        raise usage_error("attach", parsed.containers)
-    return parsed
 
 
 def _checked_host_entry(text: str) -> str:
@@ -171,16 +127,12 @@ def expose(args: list[str]) -> str:
     """Assign overlay addresses to this host, and return them without prefix lengths. Raises: UsageError, Failure."""
     addresses, rest = leading_addresses(args)
     form = [("address", address) for address in addresses]
-    has_name = False
-    while rest:
-        if rest[0] == "--without-masquerade":
-            form.append(("masquerade", "false"))
-            rest = rest[1:]
-        elif rest[0] == "-h" and len(rest) > 1 and not has_name:
-            form.append(("name", rest[1]))
-            has_name, rest = True, rest[2:]
-        else:
-            raise usage_error("expose", rest)
+    parsed = Arguments("expose", rest)
+    _operands(parsed)
+    if (name := parsed.value("-h")) is not None:
+        form.append(("name", name))
+    if parsed.has("--without-masquerade"):
+        form.append(("masquerade", "false"))
     return f"{bare(request_or_fail('POST', '/expose', form))}\n"
 
 
@@ -190,30 +142,30 @@ def hide(args: list[str]) -> str:
     Raises: UsageError, Failure.
     """
     addresses, rest = leading_addresses(args)
-    if rest:
-        raise usage_error("hide", rest)
+    _operands(Arguments("hide", rest))
     hidden = bare(request_or_fail("POST", "/hide", [("address", address) for address in addresses]))
     return f"{hidden}\n" if hidden else ""
 
 
-VERBS: dict[str, Callable[[list[str]], str]] = {"attach": attach, "detach": detach, "expose": expose, "hide": hide}
-
-
-def usage_error(verb: str, args: Sequence[str]) -> UsageError:
-    """Return a usage error for leftover arguments. It has a message if one of them looks like an address.
+def _operands(parsed: Arguments, *required: str) -> list[str]:
+    """Return the operands that follow the addresses. Raises: UsageError.
 
     Addresses must come first and have a prefix length. Any other argument would be mistaken for a second container, so
     this checks whether the user meant an address.
     """
-    return UsageError(next((_problem(verb, arg) for arg in args if re.fullmatch(ADDRESS_LIKE, arg)), ""))
+    if len(parsed.operands) > len(required):
+        for arg in parsed.operands:
+            if re.fullmatch(ADDRESS_LIKE, arg):
+                raise parsed.error(_problem(arg))
+    return parsed.expect(*required)
 
 
-def _problem(verb: str, arg: str) -> str:
+def _problem(arg: str) -> str:
     if is_address(arg):
-        return f"weave {verb}: {arg} is in the wrong position; addresses must come first"
+        return f"{arg} is in the wrong position; addresses must come first"
     if "/" in arg or not arg.rpartition("net:")[2].removeprefix("ip:"):
-        return f"weave {verb}: {arg} is not an address; use a form such as 10.2.1.5/24, net:10.2.1.0/24 or net:default"
-    return f"weave {verb}: {arg} has no prefix length; try {arg}/{64 if _is_ipv6(arg) else 24}"
+        return f"{arg} is not an address; use a form such as 10.2.1.5/24, net:10.2.1.0/24 or net:default"
+    return f"{arg} has no prefix length; try {arg}/{64 if _is_ipv6(arg) else 24}"
 
 
 def _is_ipv6(arg: str) -> bool:

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
-from adapters.command.common import UsageError, expect_no_args, request_or_fail
+from adapters.command.arguments import Arguments
+from adapters.command.common import request_or_fail
 from adapters.shared.command_line import Failure, warn
 from core.defaults import BRIDGE, DOCKER_BRIDGE
 from core.health.guest_mtu import guest_mtu_finding
@@ -22,7 +23,7 @@ NO_BRIDGE = "Weave bridge not found. Please run 'weave launch' and try again"
 
 def docker_bridge_ip(args: list[str]) -> str:
     """Return the IPv4 address of Docker's bridge, without a trailing newline. Raises: UsageError, Failure."""
-    expect_no_args(args)
+    Arguments("docker-bridge-ip", args).expect()
     from adapters.shared.host_network import ipv4_of
 
     name = docker_bridge(os.environ)
@@ -34,7 +35,7 @@ def docker_bridge_ip(args: list[str]) -> str:
 
 def bridge_type(args: list[str]) -> str:
     """Return the Weave Net bridge type that matches our bridge, with or without VXLAN. Raises: UsageError, Failure."""
-    expect_no_args(args)
+    Arguments("bridge-type", args).expect()
     return f"{type_of(DEVICES.read_text())}\n"
 
 
@@ -48,11 +49,10 @@ def type_of(devices: str) -> str:
 
 def attach_bridge(args: list[str]) -> str:
     """Connect our bridge to another one, by default Docker's, with a veth pair. Raises: UsageError, Failure."""
-    if len(args) > 1 or any(arg.startswith("-") for arg in args):
-        raise UsageError
+    named = Arguments("attach-bridge", args).expect(optional=1)
     from adapters.shared.host_network import mtu_of
 
-    other = args[0] if args else docker_bridge(os.environ)
+    other = named[0] if named else docker_bridge(os.environ)
     request_or_fail("POST", "/attach-bridge", [("bridge", other)])
     bridge = json.loads(request_or_fail("GET", "/report"))["Router"]["Interface"].split()[0]
     if finding := guest_mtu_finding(other, mtu_of(other), mtu_of(bridge)):
@@ -63,10 +63,3 @@ def attach_bridge(args: list[str]) -> str:
 def docker_bridge(env: Mapping[str, str]) -> str:
     """Return the name of Docker's bridge."""
     return env.get("DOCKER_BRIDGE") or DOCKER_BRIDGE
-
-
-VERBS: dict[str, Callable[[list[str]], str]] = {
-    "docker-bridge-ip": docker_bridge_ip,
-    "bridge-type": bridge_type,
-    "attach-bridge": attach_bridge,
-}

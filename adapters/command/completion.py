@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from adapters.command.common import UsageError, control_socket
+from adapters.command.arguments import Arguments
+from adapters.command.common import control_socket
 from adapters.command.help import synopsis_of
-from adapters.command.help_texts import COMMANDS
+from adapters.command.table import COMMANDS
 from adapters.shared.agent_client import AgentError, query
 
 NAMES_TIMEOUT_S = 1.0
@@ -77,9 +78,11 @@ def run(args: list[str]) -> str:
     """Return a shell's script, or with `--words` the candidates for the last word, one per line. Raises: UsageError."""
     if args[:1] == [ASK]:
         return "".join(f"{arg}\t{description}\n" for arg, description in candidates(args[1:]))
-    if len(args) != 1 or args[0] not in SCRIPTS:
-        raise UsageError
-    return SCRIPTS[args[0]]
+    parsed = Arguments("completion", args)
+    [shell] = parsed.expect("the shell")
+    if shell not in SCRIPTS:
+        raise parsed.error(f"there is no script for '{shell}'; use {' | '.join(SCRIPTS)}")
+    return SCRIPTS[shell]
 
 
 def candidates(args: list[str]) -> list[Word]:

@@ -9,13 +9,12 @@ from __future__ import annotations
 import ipaddress
 import sys
 import time
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from itertools import takewhile
 from urllib.parse import urlencode
 
+from adapters.command.arguments import Arguments
 from adapters.command.common import (
     Container,
-    UsageError,
     container_of,
     control_socket,
     request_or_fail,
@@ -25,60 +24,40 @@ from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 from core.defaults import DNS_DOMAIN, EXTERN
 
-OPTIONS = {"-h": "names", "--ttl": "ttls", "--port": "ports", "--txt": "texts"}
 WAIT_S, POLL_S, ANSWER_S = 60.0, 0.2, 5.0
 """For `dns-lookup --wait`: the default timeout, the interval between requests, and the timeout of each."""
 
 
-@dataclass(slots=True)
-class _RecordArgs:
-    """The parsed arguments of `dns-add` or `dns-remove`."""
-
-    addresses: list[str] = field(default_factory=list)
-    """Leading IP addresses."""
-    containers: list[str] = field(default_factory=list)
-    """The remaining positional arguments. A valid command has at most one."""
-    names: list[str] = field(default_factory=list)
-    """The values of `-h`."""
-    ttls: list[str] = field(default_factory=list)
-    """The values of `--ttl`."""
-    ports: list[str] = field(default_factory=list)
-    """The values of `--port`."""
-    texts: list[str] = field(default_factory=list)
-    """The values of `--txt`."""
-
-
 def add(args: list[str]) -> str:
     """Register a name. Raises: UsageError, Failure."""
-    parsed = _parse_args(args)
-    container = container_of(parsed.containers[0]) if parsed.containers else Container(EXTERN)
-    name = parsed.names[0] if parsed.names else container.fqdn
+    parsed = Arguments("dns-add", args)
+    name, ttl, ports, texts = parsed.value("-h"), parsed.value("--ttl"), parsed.values("--port"), parsed.values("--txt")
+    addresses, named = _subject(parsed, is_optional=name is not None and bool(ports or texts))
+    container = Container(EXTERN) if named is None else container_of(named)
+    name = container.fqdn if name is None else name
     if not name:
         what = (
-            f"{container.name} has no host name with a domain"
-            if parsed.containers
-            else "a name is required for an address"
+            "a name is required for an address" if named is None else f"{container.name} has no host name with a domain"
         )
         raise Failure(f"{what}: set one with -h")
-    addresses = parsed.addresses
-    if not addresses and parsed.containers:
+    if not addresses and named is not None:
         addresses = _addresses_of(container.name)
-    if not addresses and not parsed.ports and not parsed.texts:
+    if not addresses and not ports and not texts:
         raise Failure(f"{container.name} has no address on the network; attach it first, or pass an address")
-    form = [("fqdn", name), *(("address", address) for address in addresses), *(("ttl", ttl) for ttl in parsed.ttls)]
-    form += [*(("port", port) for port in parsed.ports), *(("txt", text) for text in parsed.texts)]
+    form = [("fqdn", name), *(("address", address) for address in addresses), *([] if ttl is None else [("ttl", ttl)])]
+    form += [*(("port", port) for port in ports), *(("txt", text) for text in texts)]
     print(request_or_fail("POST", f"/name/{quoted(container.name)}", form), end="", file=sys.stderr)
     return ""
 
 
 def remove(args: list[str]) -> str:
     """Remove DNS records. Raises: UsageError, Failure."""
-    parsed = _parse_args(args)
-    if parsed.ttls or parsed.ports or parsed.texts:
-        raise UsageError
-    container = container_of(parsed.containers[0], must_exist=False).name if parsed.containers else EXTERN
-    query = urlencode([*(("fqdn", name) for name in parsed.names), ("remark", "true")])
-    parts = [f"/{quoted(address)}" for address in parsed.addresses] or [""]
+    parsed = Arguments("dns-remove", args)
+    name = parsed.value("-h")
+    addresses, named = _subject(parsed)
+    container = EXTERN if named is None else container_of(named, must_exist=False).name
+    query = urlencode([*([] if name is None else [("fqdn", name)]), ("remark", "true")])
+    parts = [f"/{quoted(address)}" for address in addresses] or [""]
     hints = [request_or_fail("DELETE", f"/name/{quoted(container)}{part}?{query}") for part in parts]
     if all(hints):
         # Scripts remove names defensively, so a missing name is not an error.
@@ -116,33 +95,23 @@ def args(_args: list[str]) -> str:
         raise Failure(str(error)) from error
 
 
-VERBS: dict[str, Callable[[list[str]], str]] = {
-    "dns-add": add,
-    "dns-remove": remove,
-    "dns-lookup": lookup,
-    "dns-args": args,
-}
-
-
 def _lookup_args(args: list[str]) -> tuple[str, str, float | None]:
     """Return the name, the Compose project or an empty string, and, with `--wait`, the timeout in seconds."""
-    rest = [part for arg in args if arg != "--wait" for part in (arg.split("=", 1) if arg.startswith("--") else [arg])]
-    timeout_s = WAIT_S if "--wait" in args else None
-    if timeout_s is not None and "--timeout" in rest[:-1]:
-        at = rest.index("--timeout")
-        seconds = rest[at + 1].removesuffix("s")
+    parsed = Arguments("dns-lookup", args)
+    project, timeout = parsed.value("--project"), parsed.value("--timeout")
+    if project == "":
+        raise parsed.error("--project needs the name of a Compose project")
+    timeout_s = WAIT_S if parsed.has("--wait") else None
+    if timeout is not None:
+        if timeout_s is None:
+            raise parsed.error("--timeout requires --wait")
+        seconds = timeout.removesuffix("s")
         if not (seconds.isascii() and seconds.replace(".", "", 1).isdigit()):
-            raise UsageError(f"weave dns-lookup: --timeout needs a number of seconds, not {rest[at + 1]!r}")
-        timeout_s, rest[at : at + 2] = float(seconds), []
-    project = ""
-    if "--project" in rest[:-1]:
-        at = rest.index("--project")
-        project, rest[at : at + 2] = rest[at + 1], []
-        if not project:
-            raise UsageError("weave dns-lookup: --project needs the name of a Compose project")
-    if len(rest) != 1 or not rest[0] or rest[0].startswith("-"):
-        raise UsageError
-    return rest[0], project, timeout_s
+            raise parsed.error(f"--timeout needs a number of seconds, not {timeout!r}")
+        timeout_s = float(seconds)
+    [name] = parsed.expect("<name>")
+    parsed.refuse_empty()
+    return name, project or "", timeout_s
 
 
 def _with_query(route: str, options: tuple[str, ...]) -> str:
@@ -167,26 +136,13 @@ def _wait_for(name: str, route: str, options: tuple[str, ...], timeout_s: float)
         time.sleep(POLL_S)
 
 
-def _parse_args(args: list[str]) -> _RecordArgs:
-    parsed, rest = _RecordArgs(), list(args)
-    while rest:
-        arg = rest.pop(0)
-        if arg in OPTIONS:
-            if not rest:
-                raise UsageError
-            getattr(parsed, OPTIONS[arg]).append(rest.pop(0))
-        elif arg.startswith("-"):
-            raise UsageError
-        elif not parsed.containers and _is_address(arg):
-            parsed.addresses.append(arg)
-        else:
-            parsed.containers.append(arg)
-    has_no_subject = not parsed.containers and not (
-        parsed.addresses or (parsed.names and (parsed.ports or parsed.texts))
-    )
-    if len(parsed.containers) > 1 or len(parsed.names) > 1 or len(parsed.ttls) > 1 or has_no_subject:
-        raise UsageError
-    return parsed
+def _subject(parsed: Arguments, *, is_optional: bool = False) -> tuple[list[str], str | None]:
+    """Return the leading IP addresses, and the container if one follows them. Raises: UsageError."""
+    addresses = list(takewhile(_is_address, parsed.operands))
+    if not parsed.operands and not is_optional:
+        raise parsed.error("<container> or <ip> is missing")
+    operands = parsed.expect(optional=len(addresses) + 1)
+    return addresses, next(iter(operands[len(addresses) :]), None)
 
 
 def _is_address(arg: str) -> bool:

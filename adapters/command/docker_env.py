@@ -12,6 +12,8 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from adapters.command.arguments import Arguments
+from adapters.command.common import control_socket
 from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused, send_request
 from adapters.shared.docker.proxy_addresses import published
 from adapters.shared.http_client import connected
@@ -24,21 +26,24 @@ NOTHING = (
 NO_PROXY = "the agent has no Docker proxy: start Docker, then run 'weave set --proxy=true --plugin=true'"
 
 
-def env(control: Path, *, is_undoing: bool) -> int:
-    """Print the line for `eval`, nothing without a proxy; return the exit status. `control` is the agent's socket."""
-    if is_undoing:
+def env(args: list[str]) -> int:
+    """Print the line for `eval`, nothing without a proxy; return the exit status. Raises: UsageError."""
+    parsed = Arguments("env", args)
+    parsed.expect()
+    if parsed.has("--restore"):
         line = restored(os.environ)
         print(line or NOTHING, file=sys.stdout if line else sys.stderr)
         return 0 if line else 1
-    address = _proxy_or_warn(control)
+    address = _proxy_or_warn(control_socket())
     if address:
         print(exports(address, os.environ))
     return 0
 
 
-def config(control: Path) -> int:
+def config(args: list[str]) -> int:
     """Print the option that points a Docker client at the proxy; return 1 if there is no proxy."""
-    address = _proxy_or_warn(control)
+    Arguments("config", args).expect()
+    address = _proxy_or_warn(control_socket())
     if address:
         print(f"-H={address}")
     return 0 if address else 1

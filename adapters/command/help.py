@@ -1,6 +1,6 @@
 """Formats `weave help`: the list of all commands, and the usage, options and example of each.
 
-It is imported only for help and usage errors, because `weave` must start quickly. `help_texts.py` has the texts.
+It is imported only for help and usage errors, because `weave` must start quickly. `table.py` has the texts.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Mapping
 
-from adapters.command.help_texts import COMMANDS, GROUPS, PLACEHOLDERS
+from adapters.command.table import COMMANDS, GROUPS, PLACEHOLDERS
 
 WIDTH = 100
 NAME_WIDTH_MAX = 24

@@ -16,6 +16,8 @@ from collections.abc import Callable, Collection, Sequence
 from urllib.parse import urlencode
 
 from adapters.command import docker_queries
+from adapters.command.arguments import Arguments, subcommand
+from adapters.command.common import UsageError
 from adapters.command.ps_lines import ps_lines
 from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused
 from adapters.shared.command_line import AGENT, is_terminal
@@ -25,7 +27,7 @@ from adapters.shared.http_message import RequestError
 
 Fetch = Callable[[str, str], str]
 ID_PREFIX_MIN = 6
-VERBOSE = ("-v", "--verbose")
+SUBJECT = "the address or name to explain"
 
 
 class BadArguments(Exception):
@@ -37,33 +39,34 @@ class QueryFailed(Exception):
 
 
 def at(args: list[str], fetch: Fetch) -> str:
-    """Return the output of `at TIME status|report|ps|why …`. Raises: BadArguments, QueryFailed."""
+    """Return the output of `at TIME status|report|ps|why …`. Raises: UsageError, QueryFailed."""
     if args[1:2] == ["ago"] or (len(args) > 1 and re.fullmatch(r"\d\d?:\d\d(:\d\d)?", args[1])):
         args = [f"{args[0]} {args[1]}", *args[2:]]
-    if len(args) < 2:
-        raise BadArguments
-    when, what, *rest = args
-    form, rest = _why_format(rest) if what == "why" else ("", rest)
+    if not args:
+        raise UsageError("weave at: <time> is missing")
+    when, what = args[0], subcommand("at", args[1:], ("status", "report", "ps", "why"))
+    parsed = Arguments(f"at {what}", args[2:])
+    for option, owner in (("-f", "report"), ("--verbose", "why")):
+        if parsed.has(option) and what != owner:
+            raise parsed.error(f"{option} applies only to {owner}")
+    form = _why_format(parsed) if what == "why" else ""
     if what == "ps":
-        argument, containers = "", rest
-    elif what == "report" and len(rest) == 2 and rest[0] == "-f":
-        argument, containers = rest[1], []
-    elif (what == "status" and len(rest) <= 1) or (what == "report" and not rest) or (what == "why" and len(rest) == 1):
-        argument, containers = "".join(rest), []
+        argument = ""
+    elif what == "report":
+        parsed.expect()
+        argument = parsed.value("-f") or ""
     else:
-        raise BadArguments
+        argument = "".join(parsed.expect(SUBJECT) if what == "why" else parsed.expect(optional=1))
     query = {"time": when, "what": what, "argument": argument, **({"format": form} if form else {})}
     answer = _query(fetch, f"/at?{urlencode(query)}", ("at", when, what, argument, *filter(None, [form])))
-    return "".join(f"{line}\n" for line in ps_lines(answer, containers)) if what == "ps" else answer
+    return "".join(f"{line}\n" for line in ps_lines(answer, parsed.operands)) if what == "ps" else answer
 
 
 def why(args: list[str], fetch: Fetch) -> str:
-    """Return the output of `why [-v] [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: BadArguments, QueryFailed."""
-    is_json = "--json" in args
-    form, rest = _why_format([arg for arg in args if arg != "--json"])
-    if len(rest) != 1 or rest[0].startswith("-"):
-        raise BadArguments
-    what = rest[0]
+    """Return the output of `why [-v] [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: UsageError, QueryFailed."""
+    parsed = Arguments("why", args)
+    is_json, form = parsed.has("--json"), _why_format(parsed)
+    [what] = parsed.expect(SUBJECT)
     line = _why_in_docker(what, fetch)
     if not line:
         return _why(what, fetch, "json" if is_json else form)
@@ -136,10 +139,9 @@ def _docker_container(arg: str, fetch: Fetch) -> tuple[DockerContainer | None, d
 VERBS: dict[str, Callable[[list[str], Fetch], str]] = {"at": at, "why": why}
 
 
-def _why_format(args: list[str]) -> tuple[str, list[str]]:
-    """Return the text format of `why`, which is short only at a terminal, and the other arguments."""
-    rest = [arg for arg in args if arg not in VERBOSE]
-    return "brief" if rest == args and is_terminal() else "", rest
+def _why_format(parsed: Arguments) -> str:
+    """Return the text format of `why`, which is short only at a terminal."""
+    return "brief" if not parsed.has("--verbose") and is_terminal() else ""
 
 
 def _why(what: str, fetch: Fetch, form: str) -> str:

@@ -18,7 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from adapters.command.common import UsageError, docker_state, request_or_fail
+from adapters.command.arguments import Arguments, subcommand
+from adapters.command.common import docker_state, request_or_fail
 from adapters.command.container_names import with_names
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import DOCKER_ID
@@ -42,12 +43,16 @@ class Verdict:
     """A human-readable reason."""
 
 
+def ipam(args: list[str]) -> str:
+    """Run the subcommand that the first argument names. Raises: UsageError, Failure."""
+    subcommand("ipam", args, ["gc"])
+    return gc(args[1:])
+
+
 def gc(args: list[str]) -> str:
     """Free the leases of holders that are gone; return a line for each holder without an interface. Raises: Failure."""
-    is_dry = "--dry-run" in args
-    named = [arg for arg in args if arg != "--dry-run"]
-    if any(arg.startswith("-") for arg in named):
-        raise UsageError
+    parsed = Arguments("ipam gc", args)
+    is_dry, named = parsed.has("--dry-run"), parsed.operands
     idle = json.loads(request_or_fail("GET", "/ipam/idle"))
     unknown = [name for name in named if not any(entry["Ident"] == name for entry in idle)]
     if unknown:

@@ -11,10 +11,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from adapters.command.arguments import Arguments
 from adapters.command.common import (
-    UsageError,
     control_socket,
-    expect_no_args,
     request_best_effort,
     request_or_fail,
     runtime_directory,
@@ -83,7 +82,7 @@ def stop(args: list[str]) -> int:
     """Stop the agent and its helper processes."""
     from adapters.command.launch import container, systemd
 
-    expect_no_args(args)
+    Arguments("stop", args).expect()
     runtime = runtime_directory()
     _warn_of_attached(agent_process.last_options(runtime))
     _remind_of_shells()
@@ -108,8 +107,9 @@ def reset(args: list[str]) -> int:
     """Stop the agent, and remove all of weave's state from this host. Raises: Failure."""
     from adapters.command.launch import container, running_agent, systemd
 
-    if args not in ([], ["--force"]):
-        raise UsageError
+    parsed = Arguments("reset", args)
+    parsed.expect()
+    is_forced = parsed.has("--force")
     runtime = runtime_directory()
     pid = agent_process.running_pid(runtime)
     settings = last_settings()
@@ -117,10 +117,10 @@ def reset(args: list[str]) -> int:
         text = "Weave Net is running on this host, and a reset would disconnect its containers"
         raise Failure(f"{text}; migrate it with 'weave import'")
     has_journal = (settings.data / JOURNAL_FILE).exists()
-    if pid is None and has_journal and not args:
+    if pid is None and has_journal and not is_forced:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
-    if pid is not None and not args:
+    if pid is not None and not is_forced:
         request_or_fail("DELETE", "/peer")
     _remind_of_shells()
     if not container.end(runtime) and pid is not None:
@@ -135,10 +135,10 @@ def upgrade(args: list[str]) -> int:
     from adapters.command.launch import upgrade
 
     password, args = _password("upgrade", args)
-    if args not in ([], ["--force"]):
-        raise UsageError
+    parsed = Arguments("upgrade", args)
+    parsed.expect()
     with _replacing_agent():
-        return upgrade.upgrade(runtime_directory(), password, force=bool(args))
+        return upgrade.upgrade(runtime_directory(), password, force=parsed.has("--force"))
 
 
 def set_options(args: list[str]) -> int:
@@ -157,7 +157,7 @@ def set_password(args: list[str]) -> int:
 
     password, args = _password("set-password", args)
     invitation, args = take_invitation(args)
-    expect_no_args([arg for arg in args if arg != JOINED])
+    Arguments("set-password", [arg for arg in args if arg != JOINED]).expect()
     with _replacing_agent():
         return set_password(runtime_directory(), password, is_token=JOINED in args, invitation=invitation)
 
@@ -279,9 +279,3 @@ def _show_options(verb: str) -> int:
 
     print(framed(verb, help_text(verb)), end="")
     return 0
-
-
-VERBS = {
-    verb.__name__.replace("_", "-"): verb for verb in (launch, agent, stop, reset, upgrade, set_password, token, invite)
-}
-VERBS["set"] = set_options

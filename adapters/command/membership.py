@@ -5,37 +5,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from adapters.command.arguments import Arguments
+from adapters.command.common import request_or_fail
 
-from adapters.command.common import UsageError, expect_no_args, request_or_fail
-
-KEEP_INVITATION, FORCE, ACKNOWLEDGE = REVOKE_OPTIONS = ("--keep-invitation", "--force", "--acknowledge")
+KEEP_INVITATION, FORCE, ACKNOWLEDGE = ("--keep-invitation", "--force", "--acknowledge")
 
 
 def lock(args: list[str]) -> str:
     """Admit new hosts only by invitation; return the list of members. Raises: UsageError, Failure."""
-    expect_no_args(args)
+    Arguments("lock", args).expect()
     return request_or_fail("PUT", "/lock")
 
 
 def unlock(args: list[str]) -> str:
     """Admit every host that has the password again. Raises: UsageError, Failure."""
-    expect_no_args(args)
+    Arguments("unlock", args).expect()
     return request_or_fail("DELETE", "/lock")
 
 
 def revoke(args: list[str]) -> str:
     """Exclude a host permanently, or acknowledge its later changes; return a report. Raises: UsageError, Failure."""
-    names = [arg for arg in args if arg not in REVOKE_OPTIONS]
-    if len(names) != 1 or not names[0] or names[0].startswith("-"):
-        raise UsageError
-    if ACKNOWLEDGE in args:
-        if KEEP_INVITATION in args or FORCE in args:
-            raise UsageError
+    parsed = Arguments("revoke", args)
+    [name] = parsed.expect("<nickname>")
+    parsed.refuse_empty()
+    parsed.refuse_with(ACKNOWLEDGE, KEEP_INVITATION, FORCE)
+    if parsed.has(ACKNOWLEDGE):
         # This has its own route, because an older agent would ignore a parameter, and revoke the host.
-        return request_or_fail("POST", "/revocations/acknowledgements", [("host", names[0])])
-    form = [("host", names[0]), ("keep-invitation", str(KEEP_INVITATION in args).lower())]
-    return request_or_fail("POST", "/revocations", [*form, ("force", "true")] if FORCE in args else form)
-
-
-VERBS: dict[str, Callable[[list[str]], str]] = {"lock": lock, "unlock": unlock, "revoke": revoke}
+        return request_or_fail("POST", "/revocations/acknowledgements", [("host", name)])
+    form = [("host", name), ("keep-invitation", str(parsed.has(KEEP_INVITATION)).lower())]
+    return request_or_fail("POST", "/revocations", [*form, ("force", "true")] if parsed.has(FORCE) else form)

@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable
 
+from adapters.command.arguments import Arguments, subcommand
 from adapters.command.common import UsageError, control_socket, request_or_fail
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, warn
@@ -23,9 +24,7 @@ DROPS_SHOWN = 50
 
 def policy(args: list[str]) -> str:
     """Run the subcommand that the first argument names. Raises: UsageError, Failure."""
-    if not args or args[0] not in _ACTIONS:
-        raise UsageError
-    return _ACTIONS[args[0]](args[1:])
+    return _ACTIONS[subcommand("policy", args, _ACTIONS)](args[1:])
 
 
 def may_reach(source: str, target: str) -> str:
@@ -39,17 +38,13 @@ def may_reach(source: str, target: str) -> str:
     return request_or_fail("GET", f"/policies/why?from={quoted(source)}&to={quoted(host)}&port={quoted(port)}")
 
 
-VERBS: dict[str, Callable[[list[str]], str]] = {"policy": policy}
-
-
 def _apply(args: list[str]) -> str:
     from adapters.command.policy_file import documents
 
-    if not args or any(arg.startswith("-") and arg != "-" for arg in args):
-        raise UsageError
-    parsed = [document for path in args for document in documents(path)]
+    paths = Arguments("policy apply", args).expect("<file>", optional=None)
+    parsed = [document for path in paths for document in documents(path)]
     if not parsed:
-        raise Failure(f"there is no policy in {', '.join(args)}")
+        raise Failure(f"there is no policy in {', '.join(paths)}")
     form = [("document", json.dumps(document, separators=(",", ":"))) for document in parsed]
     request_or_fail("POST", "/policies", [*form, ("author", _author())])
     _warn_about_bypasses()
@@ -57,28 +52,26 @@ def _apply(args: list[str]) -> str:
 
 
 def _ls(args: list[str]) -> str:
-    if args not in ([], ["--json"]):
-        raise UsageError
-    return request_or_fail("GET", "/policies?format=json" if args else "/policies")
+    parsed = Arguments("policy ls", args)
+    parsed.expect()
+    return request_or_fail("GET", "/policies?format=json" if parsed.has("--json") else "/policies")
 
 
 def _rm(args: list[str]) -> str:
-    if not args or any(arg.startswith("-") for arg in args):
-        raise UsageError
-    request_or_fail("POST", "/policies/remove", [*(("name", arg) for arg in args), ("author", _author())])
+    names = Arguments("policy rm", args).expect("<policy>", optional=None)
+    request_or_fail("POST", "/policies/remove", [*(("name", name) for name in names), ("author", _author())])
     return ""
 
 
 def _drops(args: list[str]) -> str:
-    names = [arg for arg in args if arg != "--all"]
-    if len(names) > 1 or any(name.startswith("-") for name in names):
-        raise UsageError
+    parsed = Arguments("policy drops", args)
+    names = parsed.expect(optional=1)
     lines = request_or_fail("GET", "/policies/drops").splitlines(keepends=True)
     if names:
         # A name is a whole word, or either half of NAMESPACE/NAME.
         word = re.compile(rf"[ /]{re.escape(names[0])}(?:[/,; ]|$)")
         lines = [line for line in lines if word.search(line)]
-    if "--all" in args or len(lines) <= DROPS_SHOWN:
+    if parsed.has("--all") or len(lines) <= DROPS_SHOWN:
         return "".join(lines)
     rest = f"{len(lines) - DROPS_SHOWN} older lines are not shown: name a container, namespace or policy, or pass --all"
     return "".join(lines[:DROPS_SHOWN]) + f"{rest}\n"

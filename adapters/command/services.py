@@ -10,68 +10,39 @@ import ipaddress
 import json
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Any
 
-from adapters.command.common import UsageError, container_of, request_or_fail, send_request_raw
+from adapters.command.arguments import Arguments, subcommand
+from adapters.command.common import container_of, request_or_fail, send_request_raw
 from adapters.shared.agent_client import AgentError, RouteNotFound
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 from core.defaults import EXPORT_HOLDER
 
-OPTIONS = {"--on": "hosts", "--to": "targets", "--check": "checks", "--port": "ports"}
-
-
-@dataclass(slots=True)
-class _ServiceArgs:
-    """The parsed arguments."""
-
-    plain: list[str] = field(default_factory=list)
-    """The positional arguments."""
-    hosts: list[str] = field(default_factory=list)
-    """The values of `--on`."""
-    targets: list[str] = field(default_factory=list)
-    """The values of `--to`."""
-    checks: list[str] = field(default_factory=list)
-    """The values of `--check`."""
-    ports: list[str] = field(default_factory=list)
-    """The values of `--port`."""
-
 
 def service(args: list[str]) -> str:
     """Run the subcommand that the first argument names. Raises: UsageError, Failure."""
-    if not args or args[0] not in _ACTIONS:
-        raise UsageError
-    return _ACTIONS[args[0]](args[1:])
-
-
-VERBS: dict[str, Callable[[list[str]], str]] = {"service": service}
+    return _ACTIONS[subcommand("service", args, _ACTIONS)](args[1:])
 
 
 def _export(args: list[str]) -> str:
-    parsed = _parse_args(args, "--on", "--to", "--check")
-    if len(parsed.plain) != 2:
-        raise UsageError
-    name, port = parsed.plain
-    _set(name, "export", port, parsed, [_resolve_target(target) for target in parsed.targets])
+    parsed = _parsed("export", args)
+    name, port = parsed.expect("<service>", "<port>")
+    _set(name, "export", port, parsed, [_resolve_target(target) for target in parsed.values("--to")])
     return ""
 
 
 def _import(args: list[str]) -> str:
-    parsed = _parse_args(args, "--on", "--check", "--port")
-    if len(parsed.plain) < 2:
-        raise UsageError
-    name, *targets = parsed.plain
-    _set(name, "import", "".join(parsed.ports), parsed, targets)
+    parsed = _parsed("import", args)
+    name, *targets = parsed.expect("<service>", "<host>:<port>", optional=None)
+    _set(name, "import", parsed.value("--port") or "", parsed, targets)
     return ""
 
 
 def _route(args: list[str]) -> str:
     """Export an imported service, so that external clients of some hosts reach a server behind other hosts."""
-    parsed = _parse_args(args, "--on")
-    if len(parsed.plain) != 3:
-        raise UsageError
-    name, port, other = parsed.plain
+    parsed = _parsed("route", args)
+    name, port, other = parsed.expect("<service>", "<port>", "<import>")
     imported = _fetch_service(other)
     if imported["Kind"] != "import":
         raise Failure(
@@ -84,10 +55,7 @@ def _route(args: list[str]) -> str:
 
 
 def _bind(args: list[str]) -> str:
-    parsed = _parse_args(args)
-    if len(parsed.plain) < 2:
-        raise UsageError
-    name, *targets = parsed.plain
+    name, *targets = _parsed("bind", args).expect("<service>", "<target>", optional=None)
     if _fetch_service(name)["Kind"] == "export":
         targets = [_resolve_target(target) for target in targets]
     request_or_fail("POST", f"/services/{quoted(name)}/targets", [("target", target) for target in targets])
@@ -95,18 +63,14 @@ def _bind(args: list[str]) -> str:
 
 
 def _ls(args: list[str]) -> str:
-    is_json = "--json" in args
-    names = [arg for arg in args if arg != "--json"]
-    if len(names) > 1 or any(name.startswith("-") for name in names):
-        raise UsageError
+    parsed = Arguments("service ls", args)
+    is_json, names = parsed.has("--json"), parsed.expect(optional=1)
     where = "".join(f"/{quoted(name)}" for name in names)
     return request_or_fail("GET", f"/services{where}{'?format=json' if is_json else ''}")
 
 
 def _rm(args: list[str]) -> str:
-    names = _parse_args(args).plain
-    if not names:
-        raise UsageError
+    names = _parsed("rm", args).expect("<service>", optional=None)
     problems = []
     for name in names:
         try:
@@ -128,29 +92,16 @@ _ACTIONS: dict[str, Callable[[list[str]], str]] = {
 }
 
 
-def _parse_args(args: list[str], *allowed: str) -> _ServiceArgs:
-    parsed, rest = _ServiceArgs(), list(args)
-    while rest:
-        arg = rest.pop(0)
-        option, equals, value = arg.partition("=")
-        if option in allowed:
-            if not equals and not rest:
-                raise UsageError(f"weave service: {option} requires a value")
-            getattr(parsed, OPTIONS[option]).append(value if equals else rest.pop(0))
-        elif arg.startswith("-"):
-            raise UsageError(f"weave service: unknown option {arg} for this command")
-        elif not arg:
-            raise UsageError("weave service: an argument is empty")
-        else:
-            parsed.plain.append(arg)
-    if len(parsed.checks) > 1 or len(parsed.ports) > 1:
-        raise UsageError("weave service: --check and --port can each be used only once")
+def _parsed(action: str, args: list[str]) -> Arguments:
+    parsed = Arguments(f"service {action}", args)
+    parsed.refuse_empty()
     return parsed
 
 
-def _set(name: str, kind: str, port: str, parsed: _ServiceArgs, targets: list[str]) -> None:
-    form = [("kind", kind), ("port", port), *(("host", host) for host in parsed.hosts)]
-    form += [*(("target", target) for target in targets), *(("check", check) for check in parsed.checks)]
+def _set(name: str, kind: str, port: str, parsed: Arguments, targets: list[str]) -> None:
+    check = parsed.value("--check")
+    form = [("kind", kind), ("port", port), *(("host", host) for host in parsed.values("--on"))]
+    form += [*(("target", target) for target in targets), *([] if check is None else [("check", check)])]
     print(request_or_fail("POST", f"/services/{quoted(name)}", form), end="", file=sys.stderr)
 
 

@@ -64,7 +64,7 @@ def facts() -> str:
 
 def cli() -> str:
     """Return `cli.md`."""
-    from adapters.command.help_texts import GROUPS, PLACEHOLDERS
+    from adapters.command.table import GROUPS, PLACEHOLDERS
 
     lines = ["# The weave command line", "", "| Group | Commands |", "|---|---|"]
     for title, group in GROUPS.items():
@@ -82,8 +82,8 @@ def cli() -> str:
 def _section(verb: str) -> str:
     """Return a command's section of `cli.md`."""
     from adapters.command.help import description_of, options_of, synopsis_of
-    from adapters.command.help_texts import COMMANDS
     from adapters.command.lab.command import help_text as lab_help_text
+    from adapters.command.table import COMMANDS
     from sim.cli import help_text as sim_help_text
 
     description = re.sub(r"(?<!\w)'([^']+)'|(<\w+>)", lambda match: f"`{match[1] or match[2]}`", description_of(verb))
@@ -111,7 +111,7 @@ def metrics() -> str:
 def man() -> str:
     """Return `weave.1`, the manual page, in the language of man(7)."""
     from adapters.command.help import description_of, synopsis_of
-    from adapters.command.help_texts import GROUPS, PLACEHOLDERS
+    from adapters.command.table import GROUPS, PLACEHOLDERS
     from core.version import VERSION
 
     commands = ""

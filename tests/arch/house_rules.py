@@ -36,7 +36,7 @@ COMMAND = "adapters/command/cli.py"
 """May import the simulator, but only lazily, to run the simulator's command."""
 SHARED = "shared"
 """The directory in `adapters` for code that several programs share. Every other directory is one program."""
-ENTRY_POINTS = (COMMAND, "adapters/command/common.py", "adapters/command/container_names.py")
+ENTRY_POINTS = (COMMAND, *(f"adapters/command/{name}.py" for name in ("common", "container_names", "table")))
 """These must start in milliseconds, so at module level they import only the standard library and each other.
 
 The agent client modules in `AGENT_CLIENT` are allowed too.

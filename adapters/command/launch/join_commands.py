@@ -9,7 +9,8 @@ import os
 import re
 import secrets
 
-from adapters.command.common import UsageError, check_utf8, request_or_fail
+from adapters.command.arguments import Arguments
+from adapters.command.common import check_utf8, request_or_fail
 from adapters.command.launch import running_agent, systemd, token
 from adapters.command.launch.plan import split_defaults
 from adapters.command.launch.start import agent_environment
@@ -48,9 +49,10 @@ password) to a file OLD. Then run the first command on every host, and after tha
 
 def token_command(args: list[str]) -> str:
     """Return the output of `weave token`. Raises: UsageError, Failure, LaunchError, AgentError."""
-    address = _address_in([arg for arg in args if arg != ROTATE])
+    parsed = Arguments("token", args)
+    address = "".join(parsed.expect(optional=1))
     settings, saved = _last_launch()
-    if ROTATE in args:
+    if parsed.has(ROTATE):
         if not saved.expects_password:
             raise Failure("this host has no password to rotate; to set one, use 'weave set-password'")
         new_token = token.token_for(settings, token.new_password(), address)
@@ -71,23 +73,19 @@ def token_command(args: list[str]) -> str:
 def invite_command(args: list[str], password: str) -> str:
     """Return the output of `weave invite`. `password` is a result of `password.split`. Raises: as `token_command`."""
     check_utf8(args)
-    args = [part for arg in args for part in (arg.split("=", 1) if arg.startswith("--") else (arg,))]
-    if args == [LIST]:
+    parsed = Arguments("invite", args)
+    parsed.refuse_with(LIST, CANCEL, REUSABLE, EXPIRES)
+    parsed.refuse_with(CANCEL, REUSABLE, EXPIRES)
+    if parsed.has(LIST):
+        parsed.expect()
         return request_or_fail("GET", "/invitations")
-    if len(args) == 2 and args[0] == CANCEL:
-        if not re.fullmatch("[0-9a-f]+", args[1]):
+    if (invitation_id := parsed.value(CANCEL)) is not None:
+        parsed.expect()
+        if not re.fullmatch("[0-9a-f]+", invitation_id):
             raise Failure(f"{CANCEL} needs the ID of an invitation; see 'weave invite {LIST}'")
-        return request_or_fail("DELETE", f"/invitations/{quoted(args[1])}")
-    is_reusable, lifetime, rest = False, DEFAULT_LIFETIME, []
-    remaining = iter(args)
-    for arg in remaining:
-        if arg == REUSABLE:
-            is_reusable = True
-        elif arg == EXPIRES:
-            lifetime = next(remaining, "")
-        else:
-            rest.append(arg)
-    return _invite(_address_in(rest), password, lifetime, is_reusable=is_reusable)
+        return request_or_fail("DELETE", f"/invitations/{quoted(invitation_id)}")
+    lifetime = [DEFAULT_LIFETIME, *parsed.values(EXPIRES)][-1]
+    return _invite("".join(parsed.expect(optional=1)), password, lifetime, is_reusable=parsed.has(REUSABLE))
 
 
 def _invite(address: str, password: str, lifetime: str, *, is_reusable: bool) -> str:
@@ -135,12 +133,6 @@ def _why_no_token(saved: SavedConfig) -> str:
     if saved.token or saved.encryption is Encryption.REQUIRED:
         return PASSWORD_CHANGED if saved.has_key else NOT_SAVED
     return NOT_SAVED if saved.expects_password else NO_PASSWORD
-
-
-def _address_in(args: list[str]) -> str:
-    if args[1:] or any(arg.startswith("-") for arg in args):
-        raise UsageError
-    return "".join(args)
 
 
 def _last_launch() -> tuple[Settings, SavedConfig]:

@@ -48,7 +48,7 @@ def set_options(runtime: Path, args: list[str], secret: str) -> int:
     if not args and secret:
         raise Failure("weave set: to change the password, use 'weave set-password'")
     if not args:
-        raise UsageError
+        raise UsageError("weave set: name an option to change, or to reset with --unset")
     protect_files()
     change = parse_change(args, os.getcwd())
     pid, data = agent_process.running_pid(runtime), data_directory(os.environ).absolute()

@@ -11,7 +11,8 @@ import os
 from collections.abc import Iterator, MutableMapping
 from pathlib import Path
 
-from adapters.command.common import UsageError, runtime_directory
+from adapters.command.arguments import Arguments
+from adapters.command.common import runtime_directory
 from adapters.command.migration import finish, from_files, gateway, leftovers, move, revert
 from adapters.command.migration.checklist import FORCE
 from adapters.command.migration.report_files import read_ps, read_report, report_text
@@ -25,14 +26,11 @@ STEPS = ("--first", "--finish", "--clean", "--revert", "--names", "--connect")
 
 def run(args: list[str]) -> int:
     """Run the command; return the exit status. Raises: Failure, UsageError."""
-    is_dry, is_forced = "--dry-run" in args, FORCE in args
-    args = [arg for arg in args if arg not in ("--dry-run", FORCE)]
-    step, operands = (args[0], args[1:]) if args and args[0] in STEPS else ("", args)
-    if is_forced and (operands or step not in ("", "--first")):
-        raise UsageError
+    parsed = Arguments("import", args)
+    step = _checked_step(parsed, args)
     bypass_proxy(os.environ)
     try:
-        return _run_step(step, operands, is_dry=is_dry, is_forced=is_forced)
+        return _run_step(step, parsed)
     except (DockerError, RouterError, OSError) as error:
         raise Failure(f"weave import: {error}") from error
 
@@ -46,32 +44,46 @@ def bypass_proxy(env: MutableMapping[str, str]) -> None:
             env["DOCKER_HOST"] = original
 
 
-def _run_step(step: str, operands: list[str], *, is_dry: bool, is_forced: bool) -> int:
-    is_plain = not any(arg.startswith("-") for arg in operands)
-    if step == "--names" and len(operands) == 1 and not is_dry:
-        return from_files.add_names(read_report(Path(operands[0])))
-    if not step and len(operands) == 2 and is_plain:
+def _checked_step(parsed: Arguments, args: list[str]) -> str:
+    """Return the option that selects the step; empty for the migration itself. Raises: UsageError."""
+    step = next((option for option in parsed.options if option in STEPS), "")
+    parsed.refuse_with(step, *(other for other in STEPS if other != step))
+    parsed.refuse_with(FORCE, *(other for other in STEPS if other != "--first"))
+    parsed.refuse_with("--dry-run", "--names", "--connect")
+    if parsed.has("--dead"):
+        if step not in ("--finish", "--revert"):
+            raise parsed.error("--dead requires --finish or --revert")
+        if parsed.expect("the <host> after --dead", optional=None)[0] in args[: args.index("--dead")]:
+            raise parsed.error("the hosts must follow --dead")
+    elif not step and parsed.operands and not parsed.has(FORCE):
+        parsed.expect("<report>", "<ps>")
+    elif step != "--connect":
+        parsed.expect()
+    return step
+
+
+def _run_step(step: str, parsed: Arguments) -> int:
+    operands, is_dry = parsed.operands, parsed.has("--dry-run")
+    if (report := parsed.value("--names")) is not None:
+        return from_files.add_names(read_report(Path(report)))
+    if not step and operands:
         return from_files.take_over(report_text(Path(operands[0])), read_ps(Path(operands[1])), is_dry=is_dry)
-    if step == "--connect" and is_plain and not is_dry:
+    if step == "--connect":
         ensure_root()
         gateway.connect(operands)
         return 0
-    dead = [arg for arg in operands if arg != "--dead"]
-    has_dead = operands[:1] == ["--dead"] and bool(dead) and not any(arg.startswith("-") for arg in dead)
-    if step in ("--names", "--connect") or (operands and not (has_dead and step in ("--finish", "--revert"))):
-        raise UsageError
     ensure_root()
     protect_files()
     with _alone():
         match step:
             case "--finish":
-                finish.finish(dead, is_dry=is_dry)
+                finish.finish(operands, is_dry=is_dry)
             case "--clean":
                 leftovers.clean(is_dry=is_dry)
             case "--revert":
-                revert.revert(dead, is_dry=is_dry)
+                revert.revert(operands, is_dry=is_dry)
             case _:
-                return move.move(is_first=step == "--first", is_dry=is_dry, is_forced=is_forced)
+                return move.move(is_first=step == "--first", is_dry=is_dry, is_forced=parsed.has(FORCE))
     return 0
 
 

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from adapters.command import cli
-from adapters.command.attach import _parse_args
+from adapters.command.arguments import Arguments
 from adapters.command.help import usage_of
+from adapters.command.table import COMMANDS
 from adapters.shared.options.go_flags import REFUSED_FLAGS, REFUSED_VALUES
 from adapters.shared.options.settings import parse
 from adapters.shared.options.values import SettingsError
@@ -36,19 +37,19 @@ def test_command_table_matches_the_implemented_and_removed_commands() -> None:
     listed = {name: status for names, status in rows("Commands") for name in names}
     assert set(cli.REMOVED) <= set(listed)
     for name, status in listed.items():
-        known = name in cli._VERBS or name in cli.REMOVED or name in ("help", "--help", "--local")
+        known = name in COMMANDS or name in cli.REMOVED or name in ("help", "--help", "--local")
         assert known, f"{name}: {status}"
     new = re.search("^New: (.*)\\.$", PARITY.read_text(), re.M)
     assert new is not None
     named = {text.split()[0] for text in re.findall("`([^`]+)`", new[1])}
-    assert set(cli._VERBS) - set(listed) == named, "parity.md must list every command"
+    assert set(COMMANDS) - set(listed) == named, "parity.md must list every command"
 
 
 def test_command_options_in_the_table_are_accepted_and_appear_in_the_usage() -> None:
     listed = [name.split() for names, _ in rows("Options of commands") for name in names]
     flags = [argv[1] for argv in listed if argv[0] == "attach"]
     for flag in flags:
-        _parse_args([flag, *(["a:10.0.0.1"] if flag == "--add-host" else []), "container"])
+        Arguments("attach", [flag, *(["a:10.0.0.1"] if flag == "--add-host" else []), "container"])
     for verb, option in (argv for argv in listed if argv[1].startswith("-")):
         assert f"[{option}" in usage_of(verb), (verb, option)
 

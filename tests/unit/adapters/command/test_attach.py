@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.attach import _parse_args, attach, detach, expose, hide, in_order
+from adapters.command.attach import attach, detach, expose, hide, in_order
 from adapters.command.common import UsageError
+from adapters.shared.command_line import Failure
 from adapters.shared.host_network import overlap
+from tests.unit.adapters.command.fake_servers import FakeHost
 
 ROUTES = """Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
 eth0\t00000000\t0100A8C0\t0003\t0\t0\t0\t00000000\t0\t0\t0
@@ -22,13 +24,13 @@ eth1\t0000030A\t00000000\t0000\t0\t0\t0\t0000FFFF\t0\t0\t0
 """Little-endian routes: the default, 192.168.0.0/16, a VPN's 0.0.0.0/1, the overlay, and 10.3.0.0/16 (down)."""
 
 
-def test_options_before_the_container_name_are_parsed() -> None:
-    parsed = _parse_args(
-        ["--without-dns", "--add-host", "a:10.0.0.1", "--add-host=b:fd00::1", "--rewrite-hosts", "web"]
-    )
-    assert (parsed.containers, parsed.hosts) == (["web"], ["a:10.0.0.1", "b:fd00::1"])
-    assert (parsed.names, parsed.rewrite, parsed.multicast) == (False, True, True)
-    assert not _parse_args(["--no-multicast-route", "web"]).multicast
+def test_options_before_the_container_name_are_sent(fake_host: FakeHost, tmp_path: Path) -> None:
+    (tmp_path / "web").touch()
+    fake_host.agent.responses["POST /attach"] = "10.32.0.1/12"
+    attach(["--no-multicast-route", "--mac", "02:00:00:00:00:01", "--mac=02:00:00:00:00:AB", str(tmp_path / "web")])
+    assert "&multicast=false&hand=true&mac=02:00:00:00:00:ab" in fake_host.agent.changes[0]
+    with pytest.raises(Failure, match="--rewrite-hosts works only with Docker containers"):
+        attach(["--add-host", "a:10.0.0.1", "--add-host=b:fd00::1", "--rewrite-hosts", str(tmp_path / "web")])
 
 
 @pytest.mark.parametrize(
@@ -37,9 +39,9 @@ def test_options_before_the_container_name_are_parsed() -> None:
 )
 def test_invalid_arguments_are_a_usage_error(command_line: str) -> None:
     with pytest.raises(UsageError):
-        _parse_args(command_line.split())
+        attach(command_line.split())
     with pytest.raises(UsageError):
-        _parse_args(["--add-host", "a\nb:10.0.0.1", "c"])
+        attach(["--add-host", "a\nb:10.0.0.1", "c"])
 
 
 @pytest.mark.parametrize(
@@ -53,7 +55,7 @@ def test_invalid_arguments_are_a_usage_error(command_line: str) -> None:
         (attach, "10.2.1.5/ web", "10.2.1.5/ is not an address"),
         (attach, "net: web", "net: is not an address"),
         (attach, "--add-host a:b web", "'b' is not an IP address"),
-        (attach, "web shop", "^$"),
+        (attach, "web shop", "unexpected argument 'shop'"),
         (detach, "10.2.1.5 web", "weave detach: 10.2.1.5 has no prefix length"),
         (expose, "10.2.1.5", "weave expose: 10.2.1.5 has no prefix length"),
         (expose, "-h gw 10.2.1.5/24", "addresses must come first"),

@@ -13,6 +13,7 @@ import pytest
 from adapters.command import cli
 from adapters.command.cli import main
 from adapters.command.help import help_of, overview, usage_of
+from adapters.command.table import COMMANDS, Trait
 from adapters.shared.password import from_pipe
 from tests.unit.adapters.command.no_exec import ExecCalled
 
@@ -83,15 +84,13 @@ def test_an_agent_gets_its_password_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -
         ("env", 0, "", f"this shell's Docker client does not use weave: {NOT_RUNNING}"),
         ("config", 1, "", f"this shell's Docker client does not use weave: {NOT_RUNNING}"),
         ("dns-add 10.0.0.1", 1, "", "a name is required for an address: set one with -h\n"),
-        ("doctor --jsno", 1, "", usage_of("doctor")),
+        ("doctor --jsno", 1, "", f"weave doctor: unknown option --jsno (did you mean --json?)\n{usage_of('doctor')}"),
         ("stauts", 1, "", "Unknown weave command 'stauts'\nDid you mean 'weave status'? See 'weave help'.\n"),
         ("zzzz", 1, "", "Unknown weave command 'zzzz'\nSee 'weave help'.\n"),
         ("help zzzz", 1, "", "Unknown weave command 'zzzz'\nSee 'weave help'.\n"),
         ("help", 0, overview(), ""),
         ("--help", 0, overview(), ""),
         ("", 1, "", overview()),
-        ("completion", 1, "", usage_of("completion")),
-        ("completion csh", 1, "", usage_of("completion")),
         ("status --json", 1, "", NOT_RUNNING),
         ("status --json zzz", 1, "", f"Invalid 'weave status' sub-command: zzz\n{usage_of('status')}"),
         ("ps --json", 1, "", NOT_RUNNING),
@@ -102,7 +101,7 @@ def test_an_agent_gets_its_password_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -
         ("ps -h", 0, help_of("ps"), ""),
         ("help ps", 0, help_of("ps"), ""),
         ("service export --help", 0, help_of("service"), ""),
-        ("attach", 1, "", f"\n{usage_of('attach')}".lstrip()),
+        ("attach", 1, "", f"weave attach: <container> is missing\n{usage_of('attach')}"),
         ("status a b", 1, "", usage_of("status")),
     ],
 )
@@ -128,7 +127,7 @@ def test_non_utf_8_argument_is_reported_with_escaped_bytes(capfd: pytest.Capture
         assert "\\xff" in err
 
 
-@pytest.mark.parametrize("verb", [*cli.ROOT_COMMANDS, "launch"])
+@pytest.mark.parametrize("verb", [*(verb for verb in COMMANDS if Trait.ROOT in COMMANDS[verb].traits), "launch"])
 def test_privileged_commands_require_root(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], verb: str
 ) -> None:
@@ -146,7 +145,7 @@ def test_permission_denied_on_the_control_socket_is_reported_as_needing_root(tmp
         # Import this now, because the unprivileged user may be unable to read the source directory.
         "import adapters.command.history, adapters.shared.read_only_port; os.setuid(65534)\n"
         "for verb in ('ps', 'why'):\n"
-        "    try: v.VERBS[verb](['x'])\n"
+        "    try: getattr(v, verb)(['x'])\n"
         "    except v.Failure as error: print(error)"
     )
     env = {**os.environ, "PYTHONPATH": str(ROOT), "WEAVE_HTTP_ADDR": ""}
@@ -195,7 +194,7 @@ def test_control_characters_are_replaced_only_on_a_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     text = "büro\t\x1b[31mred\x07\nnext\n"
-    monkeypatch.setattr("adapters.command.status.VERBS", {"report": lambda _args: text})
+    monkeypatch.setattr("adapters.command.status.report", lambda _args: text)
     assert main(["report"]) == 0
     assert capsys.readouterr().out == text, "output for scripts is unchanged"
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)

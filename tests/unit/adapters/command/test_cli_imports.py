@@ -32,9 +32,9 @@ sys.exit(status)
     [
         (("status",), "Version: 0.6.0", ("status",)),
         (("status", "peers"), "aa:bb:cc:dd:ee:ff(here)", ("status",)),
-        (("attach", "/run/netns/there"), "10.32.0.1/12", ("attach", "progress")),
-        (("detach", "/run/netns/there"), "10.32.0.1/12", ("attach", "progress")),
-        (("expose",), "10.32.0.1/12", ("attach", "progress")),
+        (("attach", "/run/netns/there"), "10.32.0.1/12", ("arguments", "attach", "progress")),
+        (("detach", "/run/netns/there"), "10.32.0.1/12", ("arguments", "attach", "progress")),
+        (("expose",), "10.32.0.1/12", ("arguments", "attach", "progress")),
     ],
 )
 def test_query_commands_import_only_the_allowed_modules(
@@ -66,7 +66,7 @@ def test_query_commands_import_only_the_allowed_modules(
     assert not LARGE & set(loaded.split())
     project_modules = {name for name in loaded.split() if name.startswith(("adapters.", "core.", "datapath."))}
     shared = {f"shared.{name}" for name in ("agent_client", "command_line", "http_client", "http_message")}
-    cli_modules = {f"command.{name}" for name in ("cli", "common", "container_names", *command_modules)}
+    cli_modules = {f"command.{name}" for name in ("cli", "table", "common", "container_names", *command_modules)}
     packages = {"command", "shared"}
     subjects = ("device_names", "dns", "docker", "ip_range", "ipsec_rekey", "mtu", "paths", "ports")
     defaults = {"core.defaults", *(f"core.defaults.{name}" for name in subjects)}

@@ -10,6 +10,7 @@ import pytest
 
 from adapters.command import cli
 from adapters.command.common import without_file_marks
+from adapters.command.table import COMMANDS
 from adapters.shared.options.settings import parse
 from adapters.shared.options.values import SettingsError
 from core.events import NameAdd, ServiceSet
@@ -94,7 +95,7 @@ def test_peers_from_a_windows_file_reach_the_command_without_its_marks(
     monkeypatch: pytest.MonkeyPatch, verb: str
 ) -> None:
     received = list[str]()
-    monkeypatch.setitem(cli._VERBS, verb, received.extend)
+    monkeypatch.setattr(COMMANDS[verb].handler.replace(":", "."), lambda args: received.extend(args) or 0)
     assert cli.main([verb, "\ufeffhost1\r", "192.0.2.2:6783\r", "\r"]) == 0
     assert received == ["host1", "192.0.2.2:6783"]
 

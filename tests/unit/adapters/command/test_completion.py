@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command import cli, completion
+from adapters.command import completion
 from adapters.command.common import UsageError
 from adapters.command.completion import candidates, run
-from adapters.command.help_texts import COMMANDS
+from adapters.command.table import COMMANDS
 
 ROOT = Path(__file__).parents[4]
 
@@ -29,7 +29,7 @@ def offered(*args: str) -> list[str]:
 
 
 def test_every_subcommand_is_offered_with_its_description() -> None:
-    assert set(offered("")) == {*cli._VERBS, "help"}
+    assert set(offered("")) == {*COMMANDS, "help"}
     assert candidates(["stat"]) == [("status", COMMANDS["status"].summary)]
 
 

@@ -19,6 +19,6 @@ def test_error_messages_replace_container_ids_with_names(
     def fail(_args: list[str]) -> str:
         raise common.Failure(f"{web} and endpoint-{endpoint} have what {other} wants")
 
-    monkeypatch.setattr("adapters.command.status.VERBS", {"why": fail})
+    monkeypatch.setattr("adapters.command.status.why", fail)
     assert main(["why", "x"]) == 1
     assert capsys.readouterr().err == f"web and db? have what {other[:12]} wants\n"

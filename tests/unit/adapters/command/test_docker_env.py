@@ -34,13 +34,13 @@ def test_second_env_keeps_the_original_docker_host_for_the_restore() -> None:
 
 def test_config_prints_the_first_address_of_the_proxy(fake_host: FakeHost, capsys: pytest.CaptureFixture[str]) -> None:
     fake_host.agent.responses["GET /proxyaddrs"] = f"{PROXY}\ntcp://0.0.0.0:12375\n"
-    assert docker_env.config(fake_host.runtime / "control.sock") == 0
+    assert docker_env.config([]) == 0
     assert capsys.readouterr() == (f"-H={PROXY}\n", "")
 
 
 def test_env_without_a_proxy_gives_eval_nothing_to_run(fake_host: FakeHost, capsys: pytest.CaptureFixture[str]) -> None:
     fake_host.agent.responses["GET /proxyaddrs"] = Refusal(400, "no proxy")
-    assert docker_env.env(fake_host.runtime / "control.sock", is_undoing=False) == 0
+    assert docker_env.env([]) == 0
     out, err = capsys.readouterr()
     assert out == ""
     assert "weave set --proxy=true" in err

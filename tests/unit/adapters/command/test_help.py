@@ -8,12 +8,12 @@ import pytest
 
 from adapters.command import cli
 from adapters.command.help import overview, usage_of
-from adapters.command.help_texts import COMMANDS
+from adapters.command.table import COMMANDS
 
 
 def test_overview_has_one_line_for_each_command_and_fits_a_terminal() -> None:
     listed = re.findall(r"^  (\S+) +[A-Z]", overview(), re.MULTILINE)
-    assert sorted(listed) == sorted(cli._VERBS)
+    assert sorted(listed) == sorted(COMMANDS)
     assert listed[:4] == ["launch", "status", "ls", "doctor"]
     assert max(map(len, overview().splitlines())) <= 90
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from adapters.command import membership
 from adapters.command.common import UsageError
-from adapters.command.membership import VERBS
 from tests.unit.adapters.command.fake_servers import FakeHost
 
 
@@ -14,7 +14,7 @@ from tests.unit.adapters.command.fake_servers import FakeHost
 )
 def test_revoke_keeps_the_invitation_only_on_request(fake_host: FakeHost, args: str, keeps: str) -> None:
     fake_host.agent.responses["POST /revocations"] = "h7 is revoked\n"
-    assert VERBS["revoke"](args.split()) == "h7 is revoked\n"
+    assert membership.revoke(args.split()) == "h7 is revoked\n"
     assert fake_host.agent.changes == [f"POST /revocations host=h7&keep-invitation={keeps}"]
 
 
@@ -27,7 +27,7 @@ def test_revoke_keeps_the_invitation_only_on_request(fake_host: FakeHost, args: 
 )
 def test_revoke_is_forced_or_acknowledged(fake_host: FakeHost, option: str, route: str, form: str) -> None:
     fake_host.agent.responses[f"POST {route}"] = "done\n"
-    VERBS["revoke"]([option, "h7"])
+    membership.revoke([option, "h7"])
     assert fake_host.agent.changes == [f"POST {route} host=h7{form}"]
 
 
@@ -45,5 +45,5 @@ def test_revoke_is_forced_or_acknowledged(fake_host: FakeHost, option: str, rout
 )
 def test_invalid_arguments_change_nothing(fake_host: FakeHost, args: list[str]) -> None:
     with pytest.raises(UsageError):
-        VERBS[args[0]](args[1:])
+        getattr(membership, args[0])(args[1:])
     assert fake_host.agent.changes == []

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from adapters.command import peers
 from adapters.command.common import UsageError
-from adapters.command.peers import VERBS
 from tests.unit.adapters.command.fake_servers import FakeHost
 
 
@@ -22,7 +22,7 @@ from tests.unit.adapters.command.fake_servers import FakeHost
 )
 def test_all_peers_are_sent_in_one_request(fake_host: FakeHost, command_line: str, sent: str) -> None:
     verb, *args = command_line.split()
-    VERBS[verb](args)
+    getattr(peers, verb)(args)
     assert fake_host.agent.changes == [sent]
 
 
@@ -32,5 +32,5 @@ def test_all_peers_are_sent_in_one_request(fake_host: FakeHost, command_line: st
 )
 def test_invalid_arguments_change_nothing(fake_host: FakeHost, args: list[str]) -> None:
     with pytest.raises(UsageError):
-        VERBS[args[0]](args[1:])
+        getattr(peers, args[0])(args[1:])
     assert fake_host.agent.changes == []

@@ -11,7 +11,8 @@ import pytest
 from adapters.agent.http.history_text import QueryError, UnknownSection, at, why, why_json, why_text
 from adapters.agent.storage.history import History
 from adapters.command import history
-from adapters.command.history import BadArguments, QueryFailed
+from adapters.command.common import UsageError
+from adapters.command.history import QueryFailed
 from adapters.shared.agent_client import NotRunning, Refused
 from adapters.shared.agent_process import write_options
 from core.config import Config, SeedMode
@@ -239,13 +240,13 @@ def test_at_and_why_arguments_are_encoded_as_query_parameters() -> None:
     [(), ("-5m",), ("-5m", "sing"), ("-5m", "status", "a", "b"), ("-5m", "report", "-f"), ("-5m", "why"), ("ago",)],
 )
 def test_at_rejects_invalid_arguments(args: tuple[str, ...]) -> None:
-    with pytest.raises(BadArguments):
+    with pytest.raises(UsageError):
         history.at(list(args), lambda *_: "")
 
 
 @pytest.mark.parametrize("args", [(), ("a", "b"), ("--yaml",), ("--json",)])
 def test_why_requires_exactly_one_subject(args: tuple[str, ...]) -> None:
-    with pytest.raises(BadArguments):
+    with pytest.raises(UsageError):
         history.why(list(args), lambda *_: "")
 
 

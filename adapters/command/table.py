@@ -1,36 +1,71 @@
-"""The help text of every command. `weave help`, shell completion, `cli.md` and the man page are generated from it."""
+"""The table of commands: each one's handler, options and help.
+
+Dispatch, argument parsing, `weave help`, shell completion, `cli.md` and the man page all read this table. It names the
+handlers instead of importing them, so a command loads only its own code.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from enum import Flag, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
 
-class Command(NamedTuple):
-    """The help text of one command."""
+class Trait(Flag):
+    """How a command line is treated before its handler gets it."""
 
+    NONE = 0
+    ROOT = auto()
+    """The command requires root. Commands that validate their options first check this themselves."""
+    PASSWORD = auto()
+    """Its arguments may contain a password, which need not be UTF-8, or a join token."""
+    TOKEN = auto()
+    """Its arguments may contain a join token. Other commands would pass one to the log, the status or a recording."""
+    VERBATIM = auto()
+    """Its arguments are file names and other programs' arguments, which are never changed."""
+    OWN_HELP = auto()
+    """It is parsed by argparse, which describes its options."""
+    SUBCOMMANDS = auto()
+    """Its first argument is a subcommand, which `--help` may follow."""
+    HINT = auto()
+    """It succeeds even if there is nothing to do, as scripts expect, and adds a hint on standard error."""
+    HINT_AT_TERMINAL = auto()
+    """It adds a hint only at a terminal."""
+
+
+class Command(NamedTuple):
+    """One command."""
+
+    handler: str
+    """`MODULE:FUNCTION`, or `IN_AGENT`. The function takes the arguments, and returns its output or an exit status."""
     summary: str
     """Its line in `weave help`, without a full stop."""
     usage: tuple[str, ...]
     """Each form of its arguments. A form that starts with a space continues the previous one."""
     example: str
     options: Mapping[str, str] = MappingProxyType({})
-    """The meaning of each option and subcommand. Commands that are parsed by argparse describe theirs there."""
+    """The meaning of each subcommand and option, as in `-v, --verbose` or `--mac <address>`. No other is accepted."""
     details: str = ""
+    traits: Trait = Trait.NONE
 
 
+IN_AGENT = "agent's program"
+"""The handler of commands that need the agent's code. They take only flags, which are passed on."""
 _SECTIONS = "[targets | connections | peers | dns | ipam | services]"
 _JSON = {"--json": "print JSON"}
 _OTHER_ADDRESS = "Pass an address if other hosts reach this one at another address than its own, as behind NAT."
 
 _COMMON = {
     "launch": Command(
+        "adapters.command.lifecycle:launch",
         "Start the agent on this host, and connect it to other hosts",
         ("[options] [<peer> ...]",),
         "weave launch --secure",
+        traits=Trait.PASSWORD | Trait.OWN_HELP,
     ),
     "status": Command(
+        "adapters.command.status:status",
         "Show whether this host is healthy, and its connections and addresses",
         (f"{_SECTIONS} [--json]",),
         "weave status connections",
@@ -43,8 +78,10 @@ _COMMON = {
             "services": "all services, with their endpoints",
             "--json": "print the full report, or one section of it, as JSON",
         },
+        traits=Trait.HINT_AT_TERMINAL,
     ),
     "ls": Command(
+        "adapters.command.ls:ls",
         "List all hosts and their containers",
         ("[<nickname> | <name> | <ip> ...] [--json]",),
         "weave ls web",
@@ -52,6 +89,7 @@ _COMMON = {
         "Arguments select the hosts and containers whose names or addresses match.",
     ),
     "doctor": Command(
+        IN_AGENT,
         "Diagnose problems on this host, and suggest fixes",
         ("[--json]",),
         "weave doctor",
@@ -59,6 +97,7 @@ _COMMON = {
         "The exit status is 1 if there is an error, and 0 if there are only warnings.",
     ),
     "why": Command(
+        "adapters.command.status:why",
         "Explain an address, name, host, container, service or policy verdict",
         ("[-v] [--json] <address> | <name> | <peer> | <container> | <service>", "<container> <target>:<port>[/udp]"),
         "weave why 10.32.0.7",
@@ -66,51 +105,67 @@ _COMMON = {
         "With two arguments, show whether network policies allow that connection.",
     ),
     "stop": Command(
+        "adapters.command.lifecycle:stop",
         "Stop the agent; containers stay connected",
         ("",),
         "weave stop",
         details="The kernel keeps forwarding packets. 'weave launch --resume' starts the agent with its saved options.",
+        traits=Trait.ROOT,
     ),
 }
 _HOSTS = {
     "token": Command(
+        "adapters.command.lifecycle:token",
         "Print the command that joins another host to this one",
         ("[--rotate] [<peer>]",),
         "weave token 203.0.113.7",
         {"--rotate": "print a token with a new password, for 'weave set-password'"},
         _OTHER_ADDRESS,
+        traits=Trait.ROOT,
     ),
     "connect": Command(
+        "adapters.command.peers:connect",
         "Add peers to connect to",
         ("[--replace] [<peer> ...]",),
         "weave connect host3",
         {"--replace": "forget all other peers"},
     ),
     "forget": Command(
-        "Stop reconnecting to a peer", ("<peer> ...",), "weave forget host3", details="Existing connections stay open."
+        "adapters.command.peers:forget",
+        "Stop reconnecting to a peer",
+        ("<peer> ...",),
+        "weave forget host3",
+        details="Existing connections stay open.",
+        traits=Trait.HINT,
     ),
     "rmpeer": Command(
+        "adapters.command.peers:rmpeer",
         "Remove failed hosts, and reclaim their address ranges",
         ("[--force] <nickname> ...",),
         "weave rmpeer host3",
         {"--force": "complete after ten minutes even if some hosts have not responded; can cause duplicate addresses"},
     ),
     "reset": Command(
+        "adapters.command.lifecycle:reset",
         "Remove this host from the network, and delete its state",
         ("[--force]",),
         "weave reset",
         {"--force": "do not hand this host's addresses over to another host; works without a running agent"},
         "This deletes the host's interfaces, journal and saved configuration.",
+        traits=Trait.ROOT,
     ),
 }
 _ADMISSION = {
     "lock": Command(
+        "adapters.command.membership:lock",
         "Admit new hosts only by invitation",
         ("",),
         "weave lock",
         details="Run it once, on any host. From then on, the password alone admits no host.",
+        traits=Trait.ROOT,
     ),
     "invite": Command(
+        "adapters.command.lifecycle:invite",
         "Print a join command for a locked network",
         ("[--reusable] [--expires <duration>] [--password-file <file>] [<peer>]", "--list | --cancel <id>"),
         "weave invite --reusable --expires 30d",
@@ -122,8 +177,10 @@ _ADMISSION = {
             "--cancel <id>": "cancel an invitation",
         },
         _OTHER_ADDRESS,
+        traits=Trait.ROOT | Trait.PASSWORD,
     ),
     "revoke": Command(
+        "adapters.command.membership:revoke",
         "Permanently exclude a host from a locked network",
         ("[--keep-invitation] [--force] <nickname>", "--acknowledge <nickname>"),
         "weave revoke host3",
@@ -132,17 +189,27 @@ _ADMISSION = {
             "--force": "also revoke the hosts that have the same key, such as the original of a clone",
             "--acknowledge": "clear the alarm about what the host has changed since its revocation",
         },
+        traits=Trait.ROOT,
     ),
-    "unlock": Command("Admit every host that has the password again", ("",), "weave unlock"),
+    "unlock": Command(
+        "adapters.command.membership:unlock",
+        "Admit every host that has the password again",
+        ("",),
+        "weave unlock",
+        traits=Trait.ROOT,
+    ),
 }
 _CONTAINERS = {
     "ps": Command(
+        "adapters.command.status:_ps",
         "List the attached containers of this host",
         ("[<container> ...] [--json]",),
         "weave ps web",
         {"--json": "print a list of objects with the fields Container, MAC and Addresses"},
+        traits=Trait.HINT,
     ),
     "attach": Command(
+        "adapters.command.attach:attach",
         "Connect a running container to the network, and print its addresses",
         (
             "[<addr> ...] [--no-multicast-route] [--without-dns] [--mac <address>]",
@@ -156,22 +223,32 @@ _CONTAINERS = {
             "--rewrite-hosts": "write the container's addresses to its /etc/hosts; Docker only",
             "--add-host <name>:<ip>": "with --rewrite-hosts, add this entry too; may be repeated",
         },
+        traits=Trait.ROOT,
     ),
     "detach": Command(
-        "Disconnect a container, or remove some of its addresses", ("[<addr> ...] <container>",), "weave detach web"
+        "adapters.command.attach:detach",
+        "Disconnect a container, or remove some of its addresses",
+        ("[<addr> ...] <container>",),
+        "weave detach web",
+        traits=Trait.ROOT,
     ),
     "env": Command(
+        "adapters.command.docker_env:env",
         "Print shell commands that point the Docker client at weave's proxy",
         ("[--restore]",),
         "eval $(weave env)",
         {"--restore": "print the commands that undo this"},
     ),
     "config": Command(
-        "Print the option that points one Docker command at weave's proxy", ("",), "docker $(weave config) run nginx"
+        "adapters.command.docker_env:config",
+        "Print the option that points one Docker command at weave's proxy",
+        ("",),
+        "docker $(weave config) run nginx",
     ),
 }
 _NETWORKING = {
     "expose": Command(
+        "adapters.command.attach:expose",
         "Assign this host an address, so that it can reach containers",
         ("[<addr> ...] [-h <name>] [--without-masquerade]",),
         "weave expose",
@@ -179,9 +256,17 @@ _NETWORKING = {
             "-h <name>": "register this DNS name for the address",
             "--without-masquerade": "do not masquerade traffic that this host routes to and from containers",
         },
+        traits=Trait.ROOT,
     ),
-    "hide": Command("Remove the address that 'weave expose' assigned", ("[<addr> ...]",), "weave hide"),
+    "hide": Command(
+        "adapters.command.attach:hide",
+        "Remove the address that 'weave expose' assigned",
+        ("[<addr> ...]",),
+        "weave hide",
+        traits=Trait.ROOT | Trait.HINT,
+    ),
     "service": Command(
+        "adapters.command.services:service",
         "Forward a port to containers, or from containers to an external server",
         (
             "export <service> <port>[/udp] [--on <host>|all ...] [--to <target> ...] [--check <how>]",
@@ -205,8 +290,10 @@ _NETWORKING = {
             "--check <how>": "the health check (tcp, or none for UDP)",
             **_JSON,
         },
+        traits=Trait.SUBCOMMANDS,
     ),
     "policy": Command(
+        "adapters.command.policy:policy",
         "Restrict traffic between containers with Kubernetes network policies",
         ("apply <file> ...", "ls [--json]", "rm <policy> ...", "drops [--all] [<name>]"),
         "weave policy apply shop.yaml",
@@ -218,13 +305,19 @@ _NETWORKING = {
             "--all": "list all denied connections, not only the newest 50",
             **_JSON,
         },
+        traits=Trait.SUBCOMMANDS,
     ),
     "attach-bridge": Command(
-        "Attach another bridge, by default Docker's, to the network", ("[<bridge>]",), "weave attach-bridge docker0"
+        "adapters.command.bridge:attach_bridge",
+        "Attach another bridge, by default Docker's, to the network",
+        ("[<bridge>]",),
+        "weave attach-bridge docker0",
+        traits=Trait.ROOT,
     ),
 }
 _DNS = {
     "dns-lookup": Command(
+        "adapters.command.dns:lookup",
         "Resolve a DNS name, and print its addresses",
         ("[--project <project>] [--wait [--timeout <seconds>]] <name>",),
         "weave dns-lookup --wait db",
@@ -233,8 +326,10 @@ _DNS = {
             "--wait": "wait until a container with that name is ready",
             "--timeout <seconds>": "fail after this time (60)",
         },
+        traits=Trait.HINT,
     ),
     "dns-add": Command(
+        "adapters.command.dns:add",
         "Add a DNS record for a container or for addresses",
         (
             "[<ip> ...] <container> [-h <name>] | <ip> ... -h <name>",
@@ -249,12 +344,14 @@ _DNS = {
         },
     ),
     "dns-remove": Command(
+        "adapters.command.dns:remove",
         "Remove DNS records",
         ("[<ip> ...] <container> [-h <name>] | <ip> ... [-h <name>]",),
         "weave dns-remove web -h shop.weave.local",
         {"-h <name>": "remove only the records with this name"},
     ),
     "dns-args": Command(
+        "adapters.command.dns:args",
         "Print the options that make a Docker container use weave's DNS server",
         ("",),
         "docker run $(weave dns-args) nginx",
@@ -262,13 +359,16 @@ _DNS = {
 }
 _MAINTENANCE = {
     "set": Command(
+        "adapters.command.lifecycle:set_options",
         "Change some options of 'weave launch', and keep the others",
         ("[options] [--unset <option>] ...",),
         "weave set --log-level debug --unset mtu",
         {"--unset <option>": "reset an option to its default; may be repeated"},
         "The peers and the password are kept too. 'weave help launch' lists the options.",
+        traits=Trait.ROOT | Trait.PASSWORD,
     ),
     "set-password": Command(
+        "adapters.command.lifecycle:set_password",
         "Set or rotate the password without interrupting containers",
         (
             "[--password <text> | --password-file <file> | --join <token> | --join-file <file>]",
@@ -283,8 +383,10 @@ _MAINTENANCE = {
             "--join-file <file>": "read --join from a file",
             "--old-password-file <file>": "read --old-password from a file",
         },
+        traits=Trait.ROOT | Trait.PASSWORD,
     ),
     "upgrade": Command(
+        "adapters.command.lifecycle:upgrade",
         "Replace the running agent with the installed version",
         ("[--force] [--password <text>] [--old-password <text>]",),
         "weave upgrade",
@@ -294,43 +396,58 @@ _MAINTENANCE = {
             "--old-password <text>": "the other password, during a rotation (WEAVE_OLD_PASSWORD)",
         },
         "Containers are not interrupted. The passwords can also be given as for 'weave set-password'.",
+        traits=Trait.ROOT | Trait.PASSWORD,
     ),
     "at": Command(
+        "adapters.command.status:at",
         "Show this host's view of the network at an earlier time",
         (f"<time> status {_SECTIONS}", "<time> report [-f <format>] | ps [<container> ...] | why [-v] <...>"),
         "weave at -5m status connections",
         {"-f <format>": "as for 'weave report'", "-v, --verbose": "as for 'weave why'"},
     ),
     "report": Command(
+        "adapters.command.status:report",
         "Print the agent's full state as JSON",
         ("[-f <format>]",),
         "weave report -f '{{.Router.Name}}'",
         {"-f <format>": "format the report with a Go template"},
     ),
     "ipam": Command(
+        "adapters.command.ipam:ipam",
         "Release addresses whose containers or processes no longer exist",
         ("gc [--dry-run] [<ident> ...]",),
         "weave ipam gc --dry-run",
         {"--dry-run": "only print what would be released"},
         "The addresses of a holder that cannot be identified are released only if you name it.",
+        traits=Trait.SUBCOMMANDS,
     ),
-    "version": Command("Show the version of the command and of the running agent", ("",), "weave version"),
+    "version": Command(
+        "adapters.command.status:version",
+        "Show the version of the command and of the running agent",
+        ("",),
+        "weave version",
+    ),
 }
 _SETUP = {
-    "setup": Command("Check whether this host has everything that 'weave launch' needs", ("",), "weave setup"),
+    "setup": Command(
+        IN_AGENT, "Check whether this host has everything that 'weave launch' needs", ("",), "weave setup"
+    ),
     "setup-cni": Command(
+        IN_AGENT,
         "Install the CNI plugin for containerd, CRI-O and Podman 4",
         ("[--remove]",),
         "weave setup-cni",
         {"--remove": "uninstall the plugin and its configuration"},
     ),
     "setup-podman": Command(
+        IN_AGENT,
         "Install the plugin and the network 'weave' for Podman 5",
         ("[--remove]",),
         "weave setup-podman",
         {"--remove": "uninstall the plugin and the network"},
     ),
     "import": Command(
+        "adapters.command.migration.command:run",
         "Migrate this host from Weave Net while its containers keep running",
         (
             "[--dry-run] [--first] [--force]",
@@ -353,26 +470,50 @@ _SETUP = {
         },
         "<report> and <ps> are files with the output of Weave Net's 'weave report' and 'weave ps'.",
     ),
-    "completion": Command("Print a shell completion script", ("bash | zsh | fish",), "source <(weave completion bash)"),
+    "completion": Command(
+        "adapters.command.completion:run",
+        "Print a shell completion script",
+        ("bash | zsh | fish",),
+        "source <(weave completion bash)",
+        traits=Trait.VERBATIM,
+    ),
 }
 _SCRIPTS = {
     "agent": Command(
+        "adapters.command.lifecycle:agent",
         "Run the agent in the foreground, for systemd or another supervisor",
         ("[options] [<peer> ...]",),
         "weave agent host1",
+        traits=Trait.PASSWORD | Trait.OWN_HELP,
     ),
-    "prime": Command("Wait until this host can allocate IP addresses", ("",), "weave prime"),
-    "docker-bridge-ip": Command("Print the address of Docker's bridge", ("",), "weave docker-bridge-ip"),
-    "bridge-type": Command("Print the bridge type, for scripts written for Weave Net", ("",), "weave bridge-type"),
+    "prime": Command(
+        "adapters.command.peers:prime", "Wait until this host can allocate IP addresses", ("",), "weave prime"
+    ),
+    "docker-bridge-ip": Command(
+        "adapters.command.bridge:docker_bridge_ip",
+        "Print the address of Docker's bridge",
+        ("",),
+        "weave docker-bridge-ip",
+    ),
+    "bridge-type": Command(
+        "adapters.command.bridge:bridge_type",
+        "Print the bridge type, for scripts written for Weave Net",
+        ("",),
+        "weave bridge-type",
+    ),
     "lab": Command(
+        "adapters.command.lab.command:main",
         "Run a network of several hosts on this machine",
         ("up <file> | down | exec <host> -- <command> | launch <host> | cut <a> <b> | heal <a> <b> | status",),
         "weave lab up docs/tutorial/first-network.toml",
+        traits=Trait.TOKEN | Trait.VERBATIM | Trait.OWN_HELP,
     ),
     "sim": Command(
+        "sim.cli:main",
         "Run whole networks in the simulator",
         ("explore --seeds <a>:<b> | shrink <file> | replay <file> | timeline <file> | record <file> <seed>",),
         "weave sim explore --seeds 0:100",
+        traits=Trait.VERBATIM | Trait.OWN_HELP,
     ),
 }
 GROUPS = {

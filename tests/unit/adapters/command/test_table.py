@@ -1,17 +1,18 @@
-"""Tests that the help texts describe every option."""
+"""Tests that the table of commands names real handlers, and describes every option."""
 
 from __future__ import annotations
 
 import argparse
 import ast
+import pkgutil
 import re
 from pathlib import Path
 
 import pytest
 
-from adapters.command import cli
+from adapters.agent.__main__ import VERBS as AGENT_VERBS
 from adapters.command.help import help_of, synopsis_of
-from adapters.command.help_texts import COMMANDS
+from adapters.command.table import COMMANDS, IN_AGENT, Trait
 from adapters.shared.options import settings
 
 ROOT = Path(__file__).parents[4]
@@ -25,10 +26,16 @@ PARSERS = (
 """The modules that parse arguments without argparse, and run no other programs with options."""
 
 
-@pytest.mark.parametrize("verb", [verb for verb in COMMANDS if verb not in cli.OWN_HELP])
+@pytest.mark.parametrize("verb", [verb for verb in COMMANDS if Trait.OWN_HELP not in COMMANDS[verb].traits])
 def test_every_option_in_a_usage_line_is_described(verb: str) -> None:
     described = OPTION.findall(" ".join(COMMANDS[verb].options))
     assert set(OPTION.findall(synopsis_of(verb))) == set(described) - {"--verbose"}
+
+
+@pytest.mark.parametrize("verb", COMMANDS)
+def test_every_handler_exists(verb: str) -> None:
+    handler = COMMANDS[verb].handler
+    assert verb in AGENT_VERBS if handler == IN_AGENT else callable(pkgutil.resolve_name(handler))
 
 
 @pytest.mark.parametrize("module", PARSERS)
