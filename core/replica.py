@@ -16,7 +16,7 @@ request through them.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, get_args
 
 from core.attach.address_conflicts import AddressConflicts
@@ -115,12 +115,15 @@ from core.events import (
 )
 from core.facts.index import FactIndex
 from core.facts.purge_list import PurgeList
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.ipam.allocation.address_requests import AddressRequests
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.allocation.reinstalled_founder import Founder
 from core.ipam.removal.quorum import required_voters
 from core.ipam.removal.takeover_votes import TakeoverVotes
 from core.ipam.removal.unreachable_peers import Absences
+from core.ipam.status import IpamStatus
 from core.kernel.desired_interfaces import in_order
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED, AttachmentId
@@ -601,13 +604,6 @@ class Replica:
         context = self._context
         context.at = at
         ipam = self.allocator.describe(self._ephemeral_hosts.warnings())
-        alarms = self.mesh.alarms() + (() if ipam is None else (*ipam.alarms, *ipam.conflicts))
-        alarms += self.cluster_nodes.alarms() + self.admission.alarms()
-        alarms += tuple(self._mac_owners.alarms())
-        if self._incarnations.alarm:
-            alarms = (self._incarnations.alarm, *alarms)
-        if self._context.journal_error:
-            alarms = (f"cannot write to the journal: {self._context.journal_error}", *alarms)
         return Status(
             config=context.config,
             incarnation=context.facts.me.incarnation,
@@ -621,9 +617,19 @@ class Replica:
             origins=len(context.store.origins()),
             facts=context.store.fact_count(),
             digest=f"{context.store.digest.root:032x}",
-            alarms=alarms,
+            problems=tuple(self._problems(ipam)),
             kept=self.attachments.kept.containers(),
             policy=self.policy.describe(),
             workloads=workload_names(context.facts),
             membership=self.admission.describe(),
         )
+
+    def _problems(self, ipam: IpamStatus | None) -> Iterator[ReportedProblem]:
+        if self._context.journal_error:
+            yield alarm(Problem.JOURNAL_UNWRITABLE, f"cannot write to the journal: {self._context.journal_error}")
+        yield from self._incarnations.problems()
+        yield from self.mesh.problems()
+        yield from () if ipam is None else ipam.problems
+        yield from self.cluster_nodes.problems()
+        yield from self.admission.problems()
+        yield from self._mac_owners.problems()

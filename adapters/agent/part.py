@@ -17,6 +17,8 @@ from typing import Any, NamedTuple
 from aiohttp import web
 
 from core.effects import Effect
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 Row = tuple[str, str, Handler]
@@ -83,9 +85,9 @@ class AgentPart:
         """Return the component's HTTP routes."""
         return ()
 
-    def alarm(self) -> str:
-        """Return the component's alarm for `weave status`, or an empty string if it has none."""
-        return ""
+    def problems(self) -> Iterable[ReportedProblem]:
+        """Return the component's current problems. This is called for every status, so it must not block."""
+        return ()
 
     def entry(self) -> Entry | None:
         """Return the component's entry for `weave status`, or None."""
@@ -109,11 +111,24 @@ class AgentPart:
 
 
 class Alarm(AgentPart):
-    """Reports the alarm of an object that is not itself a component."""
+    """Raises the error message of an object that is not itself a component, such as a kernel table, as an alarm."""
 
-    def __init__(self, read: Callable[[], str]) -> None:
+    def __init__(self, kind: Problem, read: Callable[[], str]) -> None:
+        self._kind = kind
         self._read = read
 
-    def alarm(self) -> str:
-        """Return the object's alarm; empty if it has none."""
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the object's alarm, unless its message is empty."""
+        if message := self._read():
+            yield alarm(self._kind, message)
+
+
+class Reporter(AgentPart):
+    """Reports the problems of an object that is not itself a component."""
+
+    def __init__(self, read: Callable[[], Iterable[ReportedProblem]]) -> None:
+        self._read = read
+
+    def problems(self) -> Iterable[ReportedProblem]:
+        """Return the object's problems."""
         return self._read()

@@ -1,4 +1,4 @@
-"""Builds the agent's status from its state machine (`core/replica.py`) and the alarms of its other components."""
+"""Builds the agent's status from its state machine (`core/replica.py`) and the problems of its other components."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ from adapters.agent.link_figures import LinkFigures
 from adapters.agent.part import AgentPart, Entry
 from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
+from core.health.diagnostic import alarm
 from core.health.link_quality import LinkQuality
+from core.health.problems import Problem
 from core.replica import Replica
 from core.types import PeerName
-from core.views import problem_list
 from core.views.hosts import Item, hosts
 from core.views.shared_dns_names import shared_names
 from core.views.status import Status
@@ -64,8 +65,11 @@ class StatusReader:
             status = replace(status, server=self._dns_server.status)
         if self._links is not None:
             status = replace(status, link_quality=self._links.quality(), traffic=self._links.traffic())
-        alarms = (self._journal.history_error, *(part.alarm() for part in self._parts))
-        return replace(status, alarms=(*problem_list.alarms(status), *filter(None, alarms)))
+        problems = list(status.problems)
+        if self._journal.history_error:
+            problems.append(alarm(Problem.HISTORY_UNWRITABLE, self._journal.history_error))
+        problems += (problem for part in self._parts for problem in part.problems())
+        return replace(status, problems=tuple(problems))
 
     async def snapshot(self) -> Snapshot:
         """Return a status that is read after this call. Callers that wait at the same time share it."""

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Sequence
 from adapters.command.common import control_socket
 from adapters.command.host_list import LOCKED, NOT_CONNECTED, Item, fetch_hosts
 from adapters.shared.agent_client import AgentError
-from adapters.shared.problems import LEVELS, fetch_problems, finding_text
-from core.health.diagnostic import ERROR, WARNING, ReportedProblem
+from adapters.shared.problems import fetch_problems, finding_text
+from core.health.diagnostic import ERROR, LEVELS, WARNING, ReportedProblem
 
 PROBLEMS_MAX = 10
 """More would push the verdict off the screen."""

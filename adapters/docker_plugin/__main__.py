@@ -85,7 +85,7 @@ class Plugin:
         if parent is not None and setup is not None:
             service = HelperService(parent, setup, lambda: listeners, watch.on_new_agent)
             service.report_job_failures(_write_log)
-            watch.on_alarm = service.set_alarm
+            watch.on_problems = service.set_problems
             # The agent of the managed plugin does not follow Docker's containers.
             if options.docker:
                 joins = Joins(docker, agent, networks, _write_log, is_api_up=lambda: watch.is_connected)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from adapters.docker_plugin.failed_starts import start_failed
-from adapters.docker_plugin.ipam_alarm import ipam_alarm
+from adapters.docker_plugin.ipam_alarm import ipam_alarms
 from adapters.docker_plugin.ipam_driver import HOLDER
 from adapters.docker_plugin.networks import NAME, DefaultNetwork, Networks
 from adapters.shared.agent_client import Agent
@@ -25,6 +25,7 @@ from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.events import EventWatcher
 from core.containers.docker_leftovers import YOUNG_S, DockerResources, find_leftovers
 from core.defaults import ENDPOINT
+from core.health.diagnostic import ReportedProblem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
@@ -52,8 +53,8 @@ class Watch(EventWatcher):
         self._has_unanswered = False
         self.is_set_up = asyncio.Event()
         """Set when the default network was created, or the first attempt has failed."""
-        self.on_alarm: Callable[[str], None] = lambda _: None
-        """Called with the current alarm, which may be empty, whenever the networks have been read."""
+        self.on_problems: Callable[[Iterable[ReportedProblem]], None] = lambda _: None
+        """Called with the current problems whenever the networks have been read."""
 
     def free_later(self, resource: str = "") -> None:
         """Schedule a sweep. `resource` is an endpoint or address that could not be freed. Raises: PluginError."""
@@ -102,7 +103,7 @@ class Watch(EventWatcher):
         default = next((network for network in networks if network.get("Name") == NAME), None)
         outdated = self._default.outdated = default if default and self._default.is_outdated(default) else None
         self._networks.set_descriptions(networks)
-        self.on_alarm(". Also, ".join(filter(None, (self._default.remedy(), ipam_alarm(networks)))))
+        self.on_problems((*self._default.problems(default), *ipam_alarms(networks)))
         if outdated and not outdated.get("Containers"):
             # The event of its removal has the new one created.
             await self._docker.remove_network(str(outdated["Id"]))

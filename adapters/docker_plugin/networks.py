@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +22,8 @@ from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.client import Docker, DockerError
 from adapters.shared.docker.networks import DNS, FALSE, TRUE, network_of
 from core.defaults import DNS_SERVER_SUBNET, DOCKER_NETWORK
+from core.health.diagnostic import ReportedProblem, alarm, warning
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
@@ -231,6 +233,20 @@ class DefaultNetwork:
         problem = f"the Docker network {NAME} still has the subnet {_subnet_of(network)} of an earlier --ipalloc-range"
         remedy = f"stop its containers ({shown or 'none left'}), and start them again once it is replaced automatically"
         return f"{problem}, so no container can start on it: {remedy}"
+
+    def problems(self, network: Mapping[str, Any] | None) -> Iterator[ReportedProblem]:
+        """Yield what is wrong with the Docker network that has the default network's name, if there is one."""
+        if message := self.remedy():
+            yield alarm(Problem.DOCKER_NETWORK_OUTDATED, message, subject=NAME)
+        elif self._subnet and network is not None and network.get("Driver") not in self._drivers:
+            yield warning(
+                Problem.DOCKER_NETWORK_FOREIGN,
+                "containers",
+                f"the Docker network {NAME} has the driver {network.get('Driver')}, so its containers are not on "
+                "weavenet's network",
+                f"remove its containers, and run 'docker network rm {NAME}': the plugin then creates the right one",
+                subject=NAME,
+            )
 
     async def create(self) -> None:
         """Create the network if Docker does not have it. Raises: DockerError."""

@@ -15,10 +15,12 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
@@ -89,7 +91,7 @@ def causes_of(error: BaseException) -> list[BaseException]:
 
 @dataclass(frozen=True, slots=True)
 class _Failure:
-    alarm: str
+    problem: ReportedProblem | None
     recovery: asyncio.TimerHandle
 
 
@@ -97,15 +99,15 @@ class JobFailures:
     """Logs the failures of one process's jobs, and keeps their alarms. Used on the asyncio thread."""
 
     def __init__(self, log: WriteLog, on_change: Callable[[], None] = lambda: None) -> None:
-        """`on_change` is called whenever the result of `alarm` may have changed."""
+        """`on_change` is called whenever the result of `problems` may have changed."""
         self._log = log
         self._on_change = on_change
         self._failing: dict[str, _Failure] = {}
         self._logged: OrderedSet[object] = OrderedSet()
 
-    def alarm(self) -> str:
-        """Return one line about all jobs that are failing; empty if there are none."""
-        return ". Also, ".join(failure.alarm for failure in self._failing.values() if failure.alarm)
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm for each job that is failing."""
+        return (failure.problem for failure in self._failing.values() if failure.problem)
 
     def handle(self, loop: asyncio.AbstractEventLoop, context: Mapping[str, Any]) -> None:  # as asyncio defines it
         """Handle an exception. This has the signature of an asyncio exception handler."""
@@ -121,21 +123,22 @@ class JobFailures:
             # One such error is ordinary, for example when an interface is deleted while it is being read.
             text = f"{name} failed, and is being retried: {error}"
             self._log(LogLevel.WARNING, text)
-            alarm = "" if previous is None else text
+            problem = None if previous is None else alarm(Problem.JOB_FAILING, text, subject=name)
         else:
             text = f"{name} failed unexpectedly: {type(error).__name__}: {str(error)[:ERROR_LENGTH_MAX]!r}"
             if self._is_new(name, error):
                 self._log(LogLevel.ERROR, f"{text}; {_traceback_line(error)}")
             elif previous is None:
                 self._log(LogLevel.ERROR, text)
-            retried = "It is being retried. " if "job" in context else ""
-            alarm = f"{text}. {retried}Report a bug with the traceback from the agent's log"
+            message = f"{text}. It is being retried." if "job" in context else f"{text}."
+            advice = "Report a bug with the traceback from the agent's log"
+            problem = alarm(Problem.JOB_FAILING, message, advice, subject=name)
         recovery = loop.call_later(context.get("retry_s", 0.0) + RECOVERY_S, self._recover, name)
-        self._failing[name] = _Failure(alarm, recovery)
+        self._failing[name] = _Failure(problem, recovery)
         self._on_change()
 
     def _recover(self, name: str) -> None:
-        if self._failing.pop(name).alarm:
+        if self._failing.pop(name).problem:
             self._log(LogLevel.INFO, f"resolved: {name} no longer fails")
             self._on_change()
 

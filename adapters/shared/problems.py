@@ -13,18 +13,17 @@ from pathlib import Path
 
 from adapters.shared.agent_client import query
 from adapters.shared.command_line import is_terminal, sudo
-from core.health.diagnostic import ERROR, PEER_NAME, WARNING, Finding, ReportedProblem
+from core.health.diagnostic import LEVELS, PEER_NAME, Finding, ReportedProblem
 
 TIMEOUT_S = 20.0
 """An agent that does not respond within this time is a problem in itself."""
-LEVELS = {WARNING: "warning", ERROR: "error"}
-"""How a terminal shows each verdict. Scripts read the verdicts themselves."""
 
 
 def fetch_problems(control: Path) -> list[ReportedProblem]:
     """Return the problems of the agent at a control socket. Raises: AgentError."""
     problems = [
-        ReportedProblem(**item) for item in json.loads(query(control, "/troubles?code=true", timeout_s=TIMEOUT_S))
+        ReportedProblem(**item)
+        for item in json.loads(query(control, "/troubles?code=true&kind=true", timeout_s=TIMEOUT_S))
     ]
     others = [problem for problem in problems if problem.what != PEER_NAME]
     clone = next((problem for problem in problems if problem.what == PEER_NAME), None)

@@ -17,6 +17,8 @@ from core.component import Component
 from core.context import Context
 from core.facts.keys import attachment_key, peer_key, read_attachment_key
 from core.facts.types import AttachmentRecord, PeerRecord
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.kernel.anti_spoofing import ReservedMacs
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
@@ -82,7 +84,7 @@ class MacOwners(Component):
     def desired_objects(self) -> Iterable[KernelObject]:
         return [item for item in self._objects.values() if item.macs and self._context.config.guards_macs]
 
-    def alarms(self) -> Iterator[str]:
+    def problems(self) -> Iterator[ReportedProblem]:
         """Yield an alarm for each MAC address with several owners on reachable hosts. O(addresses)."""
         owners: dict[str, list[Owner]] = {}
         shared = {octet: None for octet, macs in self._groups.items() if len(macs) > len(self._objects[octet].macs)}
@@ -91,7 +93,8 @@ class MacOwners(Component):
                 owners.setdefault(mac, []).append(owner)
         for mac in sorted(mac for mac, holders in owners.items() if len(holders) > 1)[:SHOWN_MAX]:
             claimants = " and ".join(self._describe(*owner) for owner in sorted(owners[mac])[:SHOWN_MAX])
-            yield f"{claimants} have the same MAC address {mac}, so each loses packets: give each container its own"
+            message = f"{claimants} have the same MAC address {mac}, so each loses packets:"
+            yield alarm(Problem.MAC_CONFLICT, message, "give each container its own", subject=mac)
 
     def _read(self, peer: PeerName, key: str) -> str:
         """Return the MAC address that a fact assigns, or an empty string."""

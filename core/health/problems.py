@@ -1,4 +1,4 @@
-"""Codes for the problems that an agent reports.
+"""The kinds of problems that an agent reports.
 
 The code is assigned where the cause is known: at the socket, in the handshake, in the path probes. It is passed along
 with the message for users, and `core.views.advice` selects the advice by the code alone. Recordings (`--record`) and
@@ -75,7 +75,7 @@ class Problem(StrEnum):
 
     # Other parts of the agent.
     ALARM = "alarm"
-    """An alarm whose text includes its advice."""
+    """The code of every alarm below, and the kind of one from a helper process of version 0.8."""
     KERNEL_OPERATION = "kernel-operation"
     DNS_SERVER_FAILED = "dns-server-failed"
     DNS_LISTENER = "dns-listener"
@@ -86,6 +86,51 @@ class Problem(StrEnum):
     SERVICE = "service"
     POLICY_INVALID = "policy-invalid"
     POLICY_STRICTER = "policy-stricter"
+
+    # Alarms.
+    JOURNAL_UNWRITABLE = "journal-unwritable"
+    HISTORY_UNWRITABLE = "history-unwritable"
+    ACCESS_LIST_UNWRITABLE = "access-list-unwritable"
+    INVALID_FACTS = "invalid-facts"
+    NETWORK_FULL = "network-full"
+    PASSWORD_CHANGING = "password-changing"
+    PASSWORD_LOST = "password-lost"
+    HOST_REVOKED = "host-revoked"
+    HOST_KEY_SHARED = "host-key-shared"
+    CHANGED_AFTER_REVOCATION = "changed-after-revocation"
+    IPAM_SPLIT = "ipam-split"
+    IPAM_NO_QUORUM = "ipam-no-quorum"
+    PEER_REMOVAL = "peer-removal"
+    ADDRESS_CONFLICT = "address-conflict"
+    MAC_CONFLICT = "mac-conflict"
+    BRIDGE_LOOP = "bridge-loop"
+    NEIGHBOUR_CACHE = "neighbour-cache"
+    FIREWALL = "firewall"
+    DNS_RELAY = "dns-relay"
+    JOB_FAILING = "job-failing"
+    CONFIGURATION = "configuration"
+    DOCKER_PROXY_DOWN = "docker-proxy-down"
+    DOCKER_PROXY_ACCESS = "docker-proxy-access"
+    DOCKER_NETWORK_OUTDATED = "docker-network-outdated"
+    DOCKER_IPAM = "docker-ipam"
+    KUBERNETES_API = "kubernetes-api"
+    KUBERNETES_NODE = "kubernetes-node"
+    KUBERNETES_CNI = "kubernetes-cni"
+    SERVICE_RANGE_OVERLAP = "service-range-overlap"
+    MIGRATION = "migration"
+
+    # Warnings about other hosts and applications.
+    PEER_UNREACHABLE = "peer-unreachable"
+    CONTAINER_UNHEALTHY = "container-unhealthy"
+    CONTAINER_UNPUBLISHED = "container-unpublished"
+    VOLUME_SPLIT = "volume-split"
+    """A Compose service with a named volume, such as a database, runs on several hosts."""
+    REPLICAS_DIFFER = "replicas-differ"
+    DNS_NAME_SHARED = "dns-name-shared"
+    LABELS_NOT_SHARED = "labels-not-shared"
+    POLICY_BYPASS = "policy-bypass"
+    DOCKER_PLUGIN_OFF = "docker-plugin-off"
+    DOCKER_NETWORK_FOREIGN = "docker-network-foreign"
 
 
 _BY_ERRNO = {

@@ -16,6 +16,8 @@ from core.facts.causes import Mark
 from core.facts.keys import home_key, read_address_key, read_retired_key
 from core.facts.removed_peers import removals, removed_peers
 from core.facts.types import NOBODY, AddressRecord, HomeRecord, RetiredRecord
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.ipam.address_range import Universe, sizes_of
 from core.ipam.allocation.delayed_release import DelayedRelease, unattached
 from core.ipam.allocation.leases import Leases
@@ -160,9 +162,9 @@ class IpamStatus:
     disputed: tuple[tuple[Address, Address], ...]
     """The range that each of `conflicts` is about, in the same order: first address, and one past the last."""
     is_removing: bool
-    """A host is removing peers, see `alarms`; until that is over, requests for addresses may wait."""
-    alarms: tuple[str, ...]
-    """Problems that need the operator, and notices about removed peers, one line each."""
+    """A host is removing peers, see `problems`; until that is over, requests for addresses may wait."""
+    problems: tuple[ReportedProblem, ...]
+    """The alarms about the ring, removed peers and `conflicts`."""
     warnings: tuple[str, ...] = ()
     """Problems for `weave doctor` that may be transient or may get worse, one line each, with advice."""
 
@@ -182,9 +184,9 @@ def describe(
     assert universe is not None, "allocation is on"
     view = None if bootstrap.ring is None else bootstrap.ring.view()
     labels = PeerLabels(context)
-    general = tuple(alarm for alarm in (bootstrap.membership.alarm(), bootstrap.deadlock()) if alarm)
     conflicts = _conflicts(context, labels, view)[:CONFLICTS_SHOWN_MAX]
     owners = () if view is None else _owners(context, universe, labels, view)
+    removal_lines = _removals(context, labels, takeover) + ([] if view is None else _returns(context, labels, view))
     return IpamStatus(
         universe=str(universe),
         parts=_parts(context, universe, leases, space),
@@ -206,10 +208,10 @@ def describe(
         conflicts=tuple(line for _, line in conflicts),
         disputed=tuple(span for span, _ in conflicts),
         is_removing=bool(takeovers(context)),
-        alarms=(
-            *general,
-            *_removals(context, labels, takeover),
-            *(() if view is None else _returns(context, labels, view)),
+        problems=(
+            *bootstrap.problems(),
+            *(alarm(Problem.PEER_REMOVAL, line) for line in removal_lines),
+            *(alarm(Problem.ADDRESS_CONFLICT, line, subject=address_text(lo)) for (lo, _), line in conflicts),
         ),
         warnings=(*_lost_space(context, labels, universe, owners), *_renumbered(context)),
     )

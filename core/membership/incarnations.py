@@ -16,6 +16,7 @@ object may still be missing.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from core.attach.attachments import Attachments
@@ -25,6 +26,8 @@ from core.context import Context
 from core.dns.registry import Registry
 from core.facts.keys import peer_key
 from core.facts.types import NAMES, AttachmentRecord, LinkRecord, PeerRecord, TargetList, TargetRecord, put
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.ipam.allocation.allocator import Allocator
 from core.log_level import LogLevel
 from core.mesh.mesh import Mesh
@@ -79,16 +82,16 @@ class Incarnations(Component):
         """
         return self._context.in_sync and self.is_settled
 
-    @property
-    def alarm(self) -> str:
-        """Return an alarm if another host seems to use our peer name, or an empty string."""
-        if self._rollbacks < ROLLBACKS_SUSPECT:
-            return ""
-        return (
-            f"peers have reported facts under this host's name {self._context.me} that it never wrote "
-            f"({self._rollbacks} times since the agent started): another host uses the same name, possibly from a "
-            "copy of this disk. On that host, run 'weave reset --force' and then 'weave launch' with another --name"
-        )
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm if another host seems to use our peer name."""
+        if self._rollbacks >= ROLLBACKS_SUSPECT:
+            yield alarm(
+                Problem.NAME_IN_USE,
+                f"peers have reported facts under this host's name {self._context.me} that it never wrote "
+                f"({self._rollbacks} times since the agent started): another host uses the same name, possibly from a "
+                "copy of this disk.",
+                "On that host, run 'weave reset --force' and then 'weave launch' with another --name",
+            )
 
     def start_new_if_rolled_back(self) -> None:
         """Start a new incarnation if neighbours have a newer version of our stream than we do.

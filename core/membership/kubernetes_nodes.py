@@ -21,6 +21,8 @@ from core.events import ClusterNode, NodesListed
 from core.facts.keys import node_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import NodeRecord, put
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.quorum import TARGETS_MAX, required_voters, waits_indefinitely
@@ -71,7 +73,7 @@ class ClusterNodes(Component):
     - The peer has been unreachable for `GONE_MS`. A cloud provider deletes the node first, and terminates the machine
       shortly after.
     - In a small network, all hosts that must agree to the removal are reachable. In a large network, the removal starts
-      without the unreachable hosts, and completes once each has returned and agreed. `alarms` reports the wait.
+      without the unreachable hosts, and completes once each has returned and agreed. `problems` reports the wait.
     """
 
     timers = (TIMER,)
@@ -86,10 +88,10 @@ class ClusterNodes(Component):
         """When that came, on the monotonic clock."""
         self._lost_ms: dict[PeerName, int] = {}
         """Deleted nodes out of reach, and since when they are, on the monotonic clock."""
-        self._address_alarms: tuple[str, ...] = ()
+        self._address_alarms: tuple[ReportedProblem, ...] = ()
         self._named: OrderedSet[PeerName] = OrderedSet()
         """Deleted nodes whose removal this host has begun."""
-        self._logged: tuple[str, ...] = ()
+        self._logged: tuple[ReportedProblem, ...] = ()
         """The alarms at the last look."""
         self._retry_at_ms = 0
         self._retry_ms = RETRY_MS
@@ -144,25 +146,26 @@ class ClusterNodes(Component):
         """Check whether a deleted node must be removed."""
         if self._list is not None:
             self._check_deleted(self._list)
-        alarms = self.alarms()
-        for alarm in alarms:
-            if alarm not in self._logged:
-                self._context.log(LogLevel.WARNING, alarm)
-        self._logged = alarms
+        problems = self.problems()
+        for problem in problems:
+            if problem not in self._logged:
+                self._context.log(LogLevel.WARNING, problem.text)
+        self._logged = problems
         self._context.timer(TIMER, CHECK_MS)
 
-    def alarms(self) -> tuple[str, ...]:
-        """Return the alarms about nodes, one line each."""
+    def problems(self) -> tuple[ReportedProblem, ...]:
+        """Return the alarms about nodes."""
         event = self._list
         if event is None:
             return ()
         if self._own(event) is None:
-            return (f"the API server lists no node named {event.node}: set HOSTNAME to this host's node name",)
+            message = f"the API server lists no node named {event.node}:"
+            return (alarm(Problem.KUBERNETES_NODE, message, "set HOSTNAME to this host's node name"),)
         return (*self._address_alarms, *self._removal_alarm(), *self._placeholder_alarm(event))
 
     # Internal.
 
-    def _shared_addresses(self, event: NodesListed) -> Iterator[str]:
+    def _shared_addresses(self, event: NodesListed) -> Iterator[ReportedProblem]:
         """Return which nodes report one address, as all machines of Vagrant do."""
         names: dict[str, list[str]] = {}
         for node in event.nodes:
@@ -170,21 +173,28 @@ class ClusterNodes(Component):
         for address, nodes in names.items():
             if address and len(nodes) > 1:
                 more = f" and {len(nodes) - SHOWN_MAX} more" if nodes[SHOWN_MAX:] else ""
-                yield (
+                yield alarm(
+                    Problem.KUBERNETES_NODE,
                     f"the nodes {', '.join(nodes[:SHOWN_MAX])}{more} report the same address, {address}, so they "
-                    "cannot be reached by it: start each kubelet with its own --node-ip, or delete nodes that are gone"
+                    "cannot be reached by it:",
+                    "start each kubelet with its own --node-ip, or delete nodes that are gone",
+                    subject=address,
                 )
 
-    def _removal_alarm(self) -> tuple[str, ...]:
+    def _removal_alarm(self) -> tuple[ReportedProblem, ...]:
         """Return an alarm if a deleted node cannot be removed until other peers respond."""
         lost = tuple(self._lost_ms)
         waits_for = self._unreached(lost) if lost else ()
         if not waits_for:
             return ()
         return (
-            f"the nodes of {self._labels.listed(lost)} were deleted, but their addresses cannot be reclaimed until "
-            f"{self._labels.listed(waits_for)} responds: start it or, if it is also gone, delete its node or run "
-            f"'weave rmpeer {self._labels.typed((*lost, *waits_for))}'{removal_caveat(self._context, waits_for)}",
+            alarm(
+                Problem.PEER_REMOVAL,
+                f"the nodes of {self._labels.listed(lost)} were deleted, but their addresses cannot be reclaimed until "
+                f"{self._labels.listed(waits_for)} responds:",
+                "start it or, if it is also gone, delete its node or run "
+                f"'weave rmpeer {self._labels.typed((*lost, *waits_for))}'{removal_caveat(self._context, waits_for)}",
+            ),
         )
 
     def _has_stale_placeholder(self, event: NodesListed) -> bool:
@@ -204,15 +214,16 @@ class ClusterNodes(Component):
         present = {record.uid: None for peer, record in records.items() if peer == me or self._mesh.reachable(peer)}
         return [node.name for node in event.nodes if node.uid not in present]
 
-    def _placeholder_alarm(self, event: NodesListed) -> tuple[str, ...]:
+    def _placeholder_alarm(self, event: NodesListed) -> tuple[ReportedProblem, ...]:
         absent = self._absent_nodes(event) if self._has_stale_placeholder(event) else []
         if not absent:
             return ()
         more = f" and {len(absent) - SHOWN_MAX} more" if absent[SHOWN_MAX:] else ""
-        return (
+        message = (
             "the migration from Weave Net has finished, but this node has no record of who owns the pod addresses, and "
-            f"waits for {', '.join(absent[:SHOWN_MAX])}{more}: connect those nodes, or delete them if they are gone",
+            f"waits for {', '.join(absent[:SHOWN_MAX])}{more}:"
         )
+        return (alarm(Problem.MIGRATION, message, "connect those nodes, or delete them if they are gone"),)
 
     def _own(self, event: NodesListed) -> ClusterNode | None:
         return next((node for node in event.nodes if node.name == event.node), None)

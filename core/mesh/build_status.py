@@ -55,7 +55,6 @@ def describe(
         next_hops=tuple(sorted(topology.next_hops.items())),
         trees=tuple((source, *topology.trees[source]) for source in sorted(topology.trees)),
         terminations=sessions.terminations,
-        name_clashes=sessions.duplicate_peers.clashes(),
     )
 
 
@@ -146,7 +145,17 @@ def _dial_state(context: Context, entry: DialTarget, address: str) -> Connection
     reason = entry.reason or "not tried yet"
     named_as = entry.target if entry.is_named else ""
     line = ConnectionStatus(
-        address, True, "failed", None, "", reason, (("error", reason),), None, code=entry.code, named_as=named_as
+        address,
+        True,
+        "failed",
+        None,
+        "",
+        reason,
+        (("error", reason),),
+        None,
+        code=entry.code,
+        named_as=named_as,
+        expected=entry.peer,
     )
     if entry.state == "dialling":
         return replace(line, state="connecting", info=entry.reason, attributes=())

@@ -8,16 +8,19 @@ their stores converge even if several hosts take the last place at the same time
 from __future__ import annotations
 
 from core.config import Config
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 
 REMEDY = "run 'weave rmpeer' for hosts that are gone for good; their records are dropped about ten minutes later"
 WARNING_PERCENT = 80
 
 
-def full_alarm(config: Config, streams: int) -> str:
-    """Return the alarm of a member of a full network; empty if there is room."""
+def full_alarms(config: Config, streams: int) -> tuple[ReportedProblem, ...]:
+    """Return the alarm of a member of a full network; none if there is room."""
     if streams < config.hosts_max:
-        return ""
-    return f"the network is full, so new hosts cannot join: {_usage(config, streams)}; {REMEDY}"
+        return ()
+    message = f"the network is full, so new hosts cannot join: {_usage(config, streams)}"
+    return (alarm(Problem.NETWORK_FULL, message, REMEDY),)
 
 
 def refusal(config: Config, streams: int) -> str:

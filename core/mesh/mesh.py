@@ -15,7 +15,7 @@ The components manage control connections, dialling, gossip, transports, routes 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from core.component import Component
@@ -23,10 +23,12 @@ from core.context import Context
 from core.events import DialFailed, KernelDumped, Started
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import Body, LinkRecord, PeerRecord, parse, put
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.kernel.objects import Identity, Tunnel
 from core.kernel.scope import EVERYTHING
 from core.mesh.build_status import describe
-from core.mesh.capacity import full_alarm
+from core.mesh.capacity import full_alarms
 from core.mesh.connections.configured_targets import targets_in
 from core.mesh.connections.dialler import Dialler
 from core.mesh.connections.passwords import password_alarms
@@ -202,13 +204,16 @@ class Mesh(Component):
         """The next hop of frames for each reachable destination. A new object after each change."""
         return self.topology.next_hops
 
-    def alarms(self) -> tuple[str, ...]:
-        """Return the current alarms, one line each."""
-        of_passwords = password_alarms(self._context.config, self.sessions.all())
-        of_names = tuple(clash.alarm for clash in self.sessions.duplicate_peers.clashes())
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the current alarms."""
         context = self._context
-        full = context.rejection if context.is_shut_out else full_alarm(context.config, context.store.count)
-        return self.gossip.alarms + of_names + of_passwords + ((full,) if full else ())
+        yield from self.gossip.problems()
+        yield from self.sessions.duplicate_peers.problems()
+        yield from password_alarms(context.config, self.sessions.all())
+        if context.is_shut_out:
+            yield alarm(Problem.NETWORK_FULL, context.rejection)
+        else:
+            yield from full_alarms(context.config, context.store.count)
 
     def describe(self) -> MeshStatus:
         """Return the status of the mesh. O(facts of peers and links)."""

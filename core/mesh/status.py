@@ -44,17 +44,8 @@ class ConnectionStatus:
     """The codes for `why`: one for each transport that is not used, fastest first."""
     named_as: str = ""
     """The target as the operator typed it; empty if the operator did not name it, or a connection is open."""
-
-
-@dataclass(frozen=True, slots=True)
-class NameClash:
-    """Two hosts have the same peer name."""
-
-    code: Problem
-    """`NAME_IN_USE` or `NAME_CONFLICT`."""
-    summary: str
-    alarm: str
-    """The summary with the remedy, as it appears among the alarms."""
+    expected: PeerName | None = None
+    """The peer that a target without a connection belongs to, if that is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,5 +120,4 @@ class MeshStatus:
     """For each broadcast tree: its source, and this host's parent and children in it."""
     terminations: int
     """The number of connections that have ended since the agent started."""
-    name_clashes: tuple[NameClash, ...] = ()
     unused_subnets: tuple[UnusedSubnet, ...] = ()

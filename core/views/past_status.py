@@ -93,7 +93,7 @@ class Past:
             origins=len(context.store.origins()),
             facts=context.store.fact_count(),
             digest=f"{context.store.digest.root:032x}",
-            alarms=() if ipam is None else (*ipam.alarms, *ipam.conflicts),
+            problems=() if ipam is None else ipam.problems,
             workloads=workload_names(context.facts),
         )
 

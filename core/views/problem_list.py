@@ -17,7 +17,7 @@ from core.health.diagnostic import ERROR, INFO, PEER_NAME, WARNING, ReportedProb
 from core.health.link_quality import loss_text
 from core.health.problems import Problem
 from core.mesh.capacity import REMEDY, nearly_full_warning
-from core.mesh.status import ConnectionStatus, NameClash, PeerLink, UnusedSubnet
+from core.mesh.status import ConnectionStatus, PeerLink, UnusedSubnet
 from core.views.advice import advice_for
 from core.views.advice import ports_text as ports_text
 from core.views.status import Status
@@ -27,33 +27,25 @@ NOT_LISTED = (Problem.OWN_ADDRESS, Problem.NAME_IN_USE, Problem.NAME_CONFLICT)
 
 
 def alarms(status: Status) -> tuple[str, ...]:
-    """Return the alarms of a status, and those that follow from its links and its DNS server.
-
-    A problem with the verdict `wrong` is shown as an alarm unless the status has a section for it.
-    """
+    """Return the lines of `weave status` and `weave report`: the errors that have no section of their own there."""
     problems = (problem for problem in (*_dns_server(status), *_connections(status)) if problem.verdict == ERROR)
     tables = (f"{item.what}: {item.why}" for item in status.kernel if item.is_alarm)
     return tuple(dict.fromkeys((*status.alarms, *tables, *(problem.result for problem in problems))))
 
 
 def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
-    """Return all problems, those with the verdict `wrong` first."""
-    problems = [*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
-    problems += (problem for problem in _unused_subnets(status) if problem.verdict != INFO)
-    problems += _lossy_links(status)
+    """Return the problems that the status alone shows, errors first."""
+    problems = [_with_clone_advice(problem, status.config) for problem in status.problems]
+    problems += (
+        ReportedProblem(ERROR, "agent", f"{item.what}: {item.why}", item.hint, code=Problem.KERNEL_OPERATION)
+        for item in status.kernel
+    )
+    problems += (*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status))
+    problems += (*_unused_subnets(status), *_lossy_links(status))
     if warning := nearly_full_warning(status.config, status.origins):
         problems.append(ReportedProblem(WARNING, "peers", warning, REMEDY, code=Problem.NEARLY_FULL))
-    known = {problem.result: None for problem in problems}
-    known |= {f"{item.what}: {item.why}": None for item in status.kernel}
-    clashes = {clash.alarm: clash for clash in status.mesh.name_clashes}
-    problems[:0] = [
-        *(_alarm(status, text, clashes.get(text)) for text in status.alarms if text not in known),
-        *(
-            ReportedProblem(ERROR, "agent", f"{item.what}: {item.why}", item.hint, code=Problem.KERNEL_OPERATION)
-            for item in status.kernel
-        ),
-    ]
-    return tuple(sorted(problems, key=lambda problem: problem.verdict != ERROR))
+    listed = dict.fromkeys(problem for problem in problems if problem.verdict != INFO)
+    return tuple(sorted(listed, key=lambda problem: problem.verdict != ERROR))
 
 
 def list_notices(status: Status) -> tuple[ReportedProblem, ...]:
@@ -68,13 +60,14 @@ def _unlocked(status: Status) -> Iterator[ReportedProblem]:
         yield ReportedProblem(INFO, "encryption", text, advice, code=Problem.NOT_LOCKED)
 
 
-def _alarm(status: Status, text: str, clash: NameClash | None) -> ReportedProblem:
-    if clash is None or status.config.is_node:
-        return ReportedProblem(ERROR, "agent", text, code=Problem.ALARM if clash is None else clash.code)
-    if clash.code is Problem.NAME_CONFLICT:
-        advice = "'weave doctor' on the refused host prints the command that renames it"
-        return ReportedProblem(ERROR, "agent", clash.summary, advice, code=clash.code)
-    return ReportedProblem(ERROR, PEER_NAME, clash.summary, code=clash.code)
+def _with_clone_advice(problem: ReportedProblem, config: Config) -> ReportedProblem:
+    """Refer to `weave doctor`, which completes the advice for a duplicate peer name except on a Kubernetes node."""
+    if config.is_node or problem.code not in (Problem.NAME_IN_USE, Problem.NAME_CONFLICT):
+        return problem
+    problem = replace(problem, result=problem.result.removesuffix(":"))
+    if problem.code is Problem.NAME_IN_USE:
+        return replace(problem, what=PEER_NAME)
+    return replace(problem, advice="'weave doctor' on the refused host prints the command that renames it")
 
 
 def _dns_server(status: Status) -> Iterator[ReportedProblem]:

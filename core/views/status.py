@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from core.attach.status import AttachmentStatus
 from core.config import Config
 from core.dns.status import DnsServerStatus, NameStatus
+from core.health.diagnostic import ERROR, ReportedProblem
 from core.health.link_quality import LinkQuality
 from core.ipam.status import IpamStatus
 from core.kernel.reconciler import FailingOperation
@@ -48,8 +49,8 @@ class Status:
     """Number of live facts."""
     digest: str
     """Fingerprint of the whole store in hex; equal on hosts that have converged."""
-    alarms: tuple[str, ...]
-    """Problems that need an operator's attention, one line each."""
+    problems: tuple[ReportedProblem, ...]
+    """What the components report. `core.views.problem_list` adds what follows from the other fields."""
     kept: tuple[str, ...] = ()
     """Exited Docker containers with state to restore at their next start; see
     `core.persistence.saved_container_settings`."""
@@ -65,3 +66,8 @@ class Status:
     """The measurements of the links to neighbours, as far as they are known. The I/O layer fills them in."""
     traffic: Mapping[PeerName, tuple[int, int]] = field(default_factory=dict)
     """The bytes sent to and received from other hosts, over any route. The I/O layer fills them in."""
+
+    @property
+    def alarms(self) -> tuple[str, ...]:
+        """The errors among `problems`, one line each."""
+        return tuple(problem.text for problem in self.problems if problem.verdict == ERROR)

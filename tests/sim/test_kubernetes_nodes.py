@@ -29,6 +29,7 @@ from sim.scenario import Scenario
 from sim.world.api_server import CLUSTER
 from sim.world.names import peer_name
 from tests.sim.rare import A, B, C, D, build_scenario
+from tests.support.problems import problem_lines
 
 
 def cluster(count: int, until_s: int, *steps: tuple[int, Action]) -> Scenario:
@@ -129,7 +130,7 @@ def test_migrated_cluster_that_has_lost_all_state_reclaims_its_range_once_every_
     run.until(55_000)
     replica = run.world.hosts[B].replica
     assert unclaimed(replica.allocator.ring)
-    assert "waits for node-2" in " ".join(replica.cluster_nodes.alarms())
+    assert "waits for node-2" in " ".join(problem_lines(replica.cluster_nodes))
     run.until(190_000)
     assert not unclaimed(replica.allocator.ring)
-    assert replica.cluster_nodes.alarms() == ()
+    assert problem_lines(replica.cluster_nodes) == ()

@@ -10,6 +10,7 @@ import pytest
 from core.kernel.objects import SLEEVE, STREAM, PlaintextPeer
 from sim.actions import Block, HostIndex, KillSleeve, SetPassword
 from sim.scenario import HostSpec, Scenario
+from tests.support.problems import problem_lines
 from tests.unit.sim.lossless import LosslessNetwork
 from tests.unit.sim.watched import THREE, TWO, A, B
 
@@ -82,11 +83,11 @@ def test_alarm_is_raised_until_the_old_password_is_no_longer_accepted(old: str, 
     for host, state in ((A, "not changed yet: b"), (B, "all neighbours use the new password")):
         network.perform(SetPassword(host, "new", old))
         network.wait(20_000)
-        (alarm,) = network.replica(A).mesh.alarms()
+        (alarm,) = problem_lines(network.replica(A).mesh)
         assert warning in alarm
         assert state in alarm
     set_everywhere(network, "new")
-    assert network.replica(A).mesh.alarms() == ()
+    assert problem_lines(network.replica(A).mesh) == ()
     del network.run.checks.operated
     network.perform(SetPassword(B, old))
     network.wait(70_000)

@@ -15,15 +15,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from adapters.agent.children.handover import PersistentProcess, TakeoverError, stop_processes
 from adapters.agent.children.supervisor import Supervisor
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.children.control_socket import ALARM, ALARM_SIZE_MAX
+from adapters.shared.children.problem_lines import decode_problems
 from adapters.shared.docker.plugin_listener import ListenError
 from adapters.shared.docker.proxy import ProxyError
+from core.health.diagnostic import ReportedProblem
 from core.log_level import WriteLog
 
 ORPHAN_TIMEOUT_S = 600.0
@@ -41,7 +44,7 @@ class DockerProcess(AgentPart):
         self._process = process
         self._sockets: Sockets = {}
         self._is_ready = asyncio.Event()
-        self._alarm = ""
+        self._problems: Sequence[ReportedProblem] = ()
         self._supervisor = Supervisor(
             process, name, log, connect=lambda: process.connect(self._sockets), follow=self._follow
         )
@@ -50,9 +53,9 @@ class DockerProcess(AgentPart):
         """Return the listening sockets; `inherited` holds those of a previous process. May block."""
         raise NotImplementedError
 
-    def alarm(self) -> str:
-        """Return the alarm that the process has sent."""
-        return self._alarm and f"in {self.name}, {self._alarm}"
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the problems that the process has sent."""
+        return (replace(problem, result=f"in {self.name}, {problem.result}") for problem in self._problems)
 
     async def start(self) -> None:
         """Open the listening sockets, and start the process. Raises: StartError."""
@@ -85,13 +88,13 @@ class DockerProcess(AgentPart):
                 for line in lines:
                     await self._on_line(line)
         self._is_ready.clear()
-        self._alarm = ""
+        self._problems = ()
         return "its process died"
 
     async def _on_line(self, line: bytes) -> None:
         """Handle `ALARM` or `READY`, the only messages of such a process."""
         if line.startswith(ALARM):
-            self._alarm = line.removeprefix(ALARM).decode(errors="replace")
+            self._problems = decode_problems(line)
         else:
             await asyncio.to_thread(self._process.retire_predecessors)
             self._is_ready.set()

@@ -13,7 +13,7 @@ import contextlib
 import os
 import socket
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -30,6 +30,8 @@ from adapters.shared.docker.tls import Tls, running_daemon
 from adapters.shared.options.docker_access import alarm_of
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.options.settings import Settings
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 
 SHIMS = Path(__file__).parents[2] / "shared/docker/shim"
@@ -60,7 +62,7 @@ class DockerProxy(DockerProcess):
         self._runtime = runtime
         self._data = data
         self._log = log
-        self._problem = ""
+        self._problem: ReportedProblem | None = None
 
     async def run(self) -> None:
         """Track the daemon's socket permissions and TLS settings."""
@@ -72,9 +74,13 @@ class DockerProxy(DockerProcess):
         """Return the route from which `weave env` reads the proxy's addresses."""
         return (Route("GET", "/proxyaddrs", self._show_addresses, Audience.READERS),)
 
-    def alarm(self) -> str:
-        """Return an alarm if the proxy is down, exposes Docker to unauthenticated clients, or has a failing job."""
-        return ". Also, ".join(filter(None, (self._problem or alarm_of(self._options), super().alarm())))
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm if the proxy is down, exposes Docker to unauthenticated clients, or has a failing job."""
+        if self._problem is not None:
+            yield self._problem
+        elif message := alarm_of(self._options):
+            yield alarm(Problem.DOCKER_PROXY_ACCESS, message)
+        yield from super().problems()
 
     def entry(self) -> Entry | None:
         """Return the status entry with the proxy's addresses."""
@@ -157,8 +163,9 @@ class DockerProxy(DockerProcess):
         try:
             await self.start()
         except StartError as error:
-            self._problem = f"the Docker proxy is down: {error}; fix this, then run 'weave upgrade --force'"
-            self._log(LogLevel.ERROR, self._problem)
+            advice = "fix this, then run 'weave upgrade --force'"
+            self._problem = alarm(Problem.DOCKER_PROXY_DOWN, f"the Docker proxy is down: {error}", advice)
+            self._log(LogLevel.ERROR, self._problem.text)
 
 
 def install_shims(directory: Path, *, is_waiting: bool) -> None:

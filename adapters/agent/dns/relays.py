@@ -16,7 +16,7 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
@@ -36,6 +36,8 @@ from adapters.shared.docker.sandbox import is_namespace
 from adapters.shared.options.settings import Settings
 from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
 from core.effects import Effect, SetRelay
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
@@ -97,14 +99,12 @@ class Relays(AgentPart):
         rows = [("POST", path, self._post), ("DELETE", path, self._delete)]
         return routes_for(Audience.ROOT, rows)
 
-    def alarm(self) -> str:
-        """Return an alarm about the relays that could not be opened."""
-        problems = [entry.problem for entry in self._entries.values() if entry.problem]
-        if not problems:
-            return ""
-        effect = f"{len(problems)} container(s) on Docker networks cannot resolve the names on other hosts"
-        remedy = "enable nftables in the kernel and restart them, or run 'weave set --plugin-dns=false'"
-        return f"{effect}, because the DNS relay cannot be installed: {problems[0]}; {remedy}"
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm about the relays that could not be opened."""
+        if errors := [entry.problem for entry in self._entries.values() if entry.problem]:
+            effect = f"{len(errors)} container(s) on Docker networks cannot resolve the names on other hosts"
+            advice = "enable nftables in the kernel and restart them, or run 'weave set --plugin-dns=false'"
+            yield alarm(Problem.DNS_RELAY, f"{effect}, because the DNS relay cannot be installed: {errors[0]}", advice)
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
         """Handle `SetRelay`."""

@@ -104,7 +104,9 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
         if problem.host_to_ping in reachable:
             result += ", but the host responds to ping: a firewall rejects the connection"
             advice = f"open {ports_text(settings.config.port)} on that host"
-        yield Finding(problem.verdict, problem.what, result, advice, code=problem.code)
+        yield Finding(
+            problem.verdict, problem.what, result, advice, code=problem.code, kind=problem.kind, subject=problem.subject
+        )
     yield from _notices(settings)
     if not any(problem.what == "peers" for problem in problems):
         count = sum(item["State"] == "established" for item in report["Router"]["Connections"])

@@ -15,6 +15,7 @@ from core.health.problems import Problem
 from core.ipam.status import IpamStatus
 from core.mesh.status import ConnectionStatus
 from core.mesh.transports.transport_selection import TRANSPORTS
+from core.views.problem_list import alarms
 from core.views.status import Status
 
 TRAILING_ZERO = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)
@@ -152,7 +153,7 @@ def _host_samples(status: Status) -> Iterator[Sample]:
         yield "weave_connections", ("", state, kind), plain
         yield "weave_connections", ("yes", state, kind), encrypted
     yield "weave_connection_terminations_total", (), status.mesh.terminations
-    yield "weave_alarms", (), len(status.alarms)
+    yield "weave_alarms", (), len(alarms(status))
     yield "weave_kernel_troubles", (), len(status.kernel)
     yield "weave_facts", (), status.facts
     yield "weave_dns_entries", (), sum(entry.peer == status.config.peer for entry in status.names)

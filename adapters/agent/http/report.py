@@ -17,6 +17,7 @@ from core.health.drop_counters import Counters
 from core.ipam.status import PendingStatus
 from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN
 from core.types import EXACT_MAX, address_text
+from core.views.problem_list import alarms
 from core.views.status import Status
 
 OPTIONAL = ("IPAM", "DNS", "Proxy", "Plugin")
@@ -177,7 +178,7 @@ def _weavenet_section(status: Status) -> dict[str, Any]:
         "Streams": status.origins,
         "Facts": status.facts,
         "Disk": status.disk or "ok",
-        "Alarms": list(status.alarms),
+        "Alarms": list(alarms(status)),
         "Attachments": [
             {
                 "Container": item.container,

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 
 from adapters.shared.agent_queries import Link, Peer, Peers, Waiting
+from core.views.problem_list import alarms
 from core.views.status import Status
 
 
@@ -55,4 +56,4 @@ def waiting_json(status: Status) -> str:
 
 def alarms_json(status: Status) -> str:
     """Return the response of `/alarms`."""
-    return json.dumps({"Weavenet": {"Alarms": list(status.alarms)}})
+    return json.dumps({"Weavenet": {"Alarms": list(alarms(status))}})

@@ -156,12 +156,13 @@ class StatusRoutes(AgentPart):
         return web.json_response(dict((await self._status.snapshot()).status.workloads))
 
     async def _show_problems(self, request: web.Request) -> web.Response:
-        """Include the codes only on request: the `weave` command of 0.6.0 rejects unknown fields."""
-        omitted = "" if request.query.get("code") == "true" else "code"
+        """Include newer fields only on request: older `weave` commands reject unknown fields."""
+        omitted = [key for key in ("code", "kind") if request.query.get(key) != "true"]
+        omitted += ["subject"] if "kind" in omitted else []
 
         def as_json(status: Status) -> str:
             problems = map(asdict, list_problems(status))
-            return json.dumps([{key: problem[key] for key in problem if key != omitted} for problem in problems])
+            return json.dumps([{key: problem[key] for key in problem if key not in omitted} for problem in problems])
 
         text = await (await self._status.snapshot()).text(f"troubles/{omitted}", as_json)
         return web.json_response(text=text)

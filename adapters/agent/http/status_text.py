@@ -20,6 +20,7 @@ from core.mesh.status import ConnectionStatus
 from core.policy.status import PolicyStatus
 from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN
 from core.types import address_text
+from core.views.problem_list import alarms
 from core.views.status import Status
 
 STATES = ("established", "pending", "retrying", "failed", "connecting", "departed")
@@ -29,8 +30,8 @@ LABEL_WIDTH = 15
 def status_text(status: Status, parts: Iterable[Entry] = ()) -> str:
     """Return `weave status` without the surrounding blank lines. `parts` are the entries of the agent's components."""
     blocks = [_block(("Version", f"{status.config.version} (version check update disabled)"))]
-    if status.alarms:
-        blocks.append(_block(("Service", "alarms"), *(("Alarm", alarm) for alarm in status.alarms)))
+    if lines := alarms(status):
+        blocks.append(_block(("Service", "alarms"), *(("Alarm", alarm) for alarm in lines)))
     blocks.append(_router(status))
     if status.ipam is not None:
         blocks.append(
@@ -49,7 +50,7 @@ def status_text(status: Status, parts: Iterable[Entry] = ()) -> str:
     if status.policy is not None:
         blocks.append(_block(*_policies(status.policy)))
     if status.kernel:
-        lines = [f"{item.what}: {item.why}{f'; {item.hint}' if item.hint else ''}" for item in status.kernel]
+        lines = tuple(f"{item.what}: {item.why}{f'; {item.hint}' if item.hint else ''}" for item in status.kernel)
         blocks.append(_block(("Service", "kernel"), *(("Trouble", line) for line in lines)))
     return "\n".join(blocks)
 
@@ -107,7 +108,7 @@ def ipam_text(status: Status) -> str:
         for entry in status.ipam.idle
         if entry.left
     ]
-    notes += [*status.ipam.foreign_addresses, *status.ipam.alarms, *status.ipam.conflicts, *status.ipam.warnings]
+    notes += [*status.ipam.foreign_addresses, *(item.text for item in status.ipam.problems), *status.ipam.warnings]
     return lines_of([*lines, *([""] if lines and notes else []), *notes])
 
 

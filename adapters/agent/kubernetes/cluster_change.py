@@ -19,7 +19,7 @@ import asyncio
 import json
 import os
 import sqlite3
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -36,6 +36,8 @@ from adapters.shared.options.settings import Settings
 from adapters.shared.peer_name import JOURNAL_FILE
 from core.facts.keys import node_key
 from core.facts.types import NodeRecord, parse
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.membership.kubernetes_cluster import ClusterMembership
 from crdt.fact import Origin
@@ -87,22 +89,25 @@ class ClusterChange(AgentPart):
         self._access = access
         self._identity = identity
         self._log = log
-        self._alarm = ""
+        self._alarm: ReportedProblem | None = None
 
-    def alarm(self) -> str:
-        return self._alarm
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the alarm about another cluster."""
+        if self._alarm is not None:
+            yield self._alarm
 
     async def run(self) -> None:
         """Compare the identities once."""
         cluster, saved = await self._identity(), _load(self._data)
         if saved is not None and saved.has_moved_to(cluster):
-            self._alarm = (
+            self._alarm = alarm(
+                Problem.FORMER_CLUSTER,
                 f"this node has joined another Kubernetes cluster ({cluster}), but still allocates from the IPAM ring "
-                f"of its previous cluster ({saved.cluster}), so pod addresses may be duplicated. Remove all pods from "
-                "this node, run 'weave reset' on it, and restart its agent. If the cluster was only rebuilt around "
-                f"the same nodes, delete {self._data / CLUSTER_FILE} and restart the agent"
+                f"of its previous cluster ({saved.cluster}), so pod addresses may be duplicated.",
+                "Remove all pods from this node, run 'weave reset' on it, and restart its agent. If the cluster was "
+                f"only rebuilt around the same nodes, delete {self._data / CLUSTER_FILE} and restart the agent",
             )
-            self._log(LogLevel.WARNING, self._alarm)
+            self._log(LogLevel.WARNING, self._alarm.text)
             return
         current = ClusterMembership(cluster, self._access.fingerprint(), saved.former_peers if saved else ())
         if current != saved and (warning := await asyncio.to_thread(_try_to_save, self._data, current)):

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -40,6 +40,8 @@ from adapters.shared.jobs import keep_running
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
 from core.events import Command, Event, NodesListed, SetWorkload
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 from core.policy.workloads import workloads_of
@@ -168,12 +170,18 @@ class NodeAgent(AgentPart):
             on_error=lambda why: self._set_error("pods", why),
         )
 
-    def alarm(self) -> str:
-        """Return why requests to the API server are failing; empty if they succeed."""
-        why = next(iter(self._errors.values()), "")
-        if not why:
-            return ". Also, ".join(filter(None, (self._division.problem, self._policies.alarm())))
-        return f"the API server at {self._client.url} is unreachable: {why}. Pod networking keeps working without it"
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield why requests to the API server are failing."""
+        if self._errors:
+            yield self._unreachable_alarm()
+            return
+        if self._division.problem:
+            yield alarm(Problem.KUBERNETES_API, self._division.problem)
+        yield from self._policies.problems()
+
+    def _unreachable_alarm(self) -> ReportedProblem:
+        message = f"the API server at {self._client.url} is unreachable: {next(iter(self._errors.values()))}."
+        return alarm(Problem.KUBERNETES_API, message, "Pod networking keeps working without it")
 
     async def run(self) -> None:
         """Run until cancelled. A job that fails does not affect the others."""
@@ -369,10 +377,10 @@ class NodeAgent(AgentPart):
             self._errors[what] = why
         else:
             self._errors.pop(what, None)
-        if bool(self._errors) != was_unreachable:
-            self._log(
-                *((LogLevel.WARNING, self.alarm()) if self._errors else (LogLevel.INFO, "the API server answers again"))
-            )
+        if self._errors and not was_unreachable:
+            self._log(LogLevel.WARNING, self._unreachable_alarm().text)
+        elif was_unreachable and not self._errors:
+            self._log(LogLevel.INFO, "the API server answers again")
 
 
 def _title(item: Json) -> str:

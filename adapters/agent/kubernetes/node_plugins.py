@@ -19,6 +19,8 @@ from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni import install
 from adapters.agent.runtimes.cni.install import NETWORK, OTHER_PLUGINS, PLUGIN, InstallError
 from adapters.shared.options.settings import runtime_directory
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.ordered_set import OrderedSet
 
 HOST = "/host"
@@ -48,13 +50,15 @@ class NodePlugins(AgentPart):
         self._problem = self._port_problem = self._version_problem = ""
         self._is_offered = asyncio.Event()
 
-    def alarm(self) -> str:
-        """Return why pod networking or `hostPort` does not work; empty if both do."""
-        pods = self._with_host_port()
-        if self._problem or not pods or not self._port_problem:
-            return self._problem
-        more = f" and of {len(pods) - 1} more pods" if len(pods) > 1 else ""
-        return f"the hostPort of {min(pods)}{more} does nothing: {self._port_problem}, and restart the pods"
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield why pod networking or `hostPort` does not work."""
+        if self._problem:
+            yield alarm(Problem.KUBERNETES_CNI, self._problem)
+        elif self._port_problem and (pods := self._with_host_port()):
+            more = f" and of {len(pods) - 1} more pods" if len(pods) > 1 else ""
+            message = f"the hostPort of {min(pods)}{more} does nothing:"
+            advice = f"{self._port_problem}, and restart the pods"
+            yield alarm(Problem.KUBERNETES_CNI, message, advice, subject=min(pods))
 
     async def offer(self) -> None:
         """Write the files for the first time, which lets pods start. Raises: InstallError."""

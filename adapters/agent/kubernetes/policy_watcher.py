@@ -14,7 +14,7 @@ import asyncio
 import json
 import random
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
@@ -24,6 +24,8 @@ from adapters.agent.kubernetes.api_objects import string_fields
 from adapters.agent.kubernetes.watcher import Watcher
 from core.events import PoliciesListed
 from core.facts.keys import policy_key
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.policy.parse_network_policy import ACCEPTED_VERSIONS, API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY, policy_of
 from core.policy.registry import NAMESPACE
 from core.policy.strict_reader import PolicyError
@@ -89,15 +91,16 @@ class PolicyWatch:
         self._missing_since_s: float | None = None
         self._watcher = cache(self._new_watcher)
 
-    def alarm(self) -> str:
-        """Return an alarm if the cluster serves an unknown version; otherwise an empty string."""
-        if self._version in VERSIONS:
-            return ""
-        known = " or ".join(VERSIONS)
-        return (
-            f"the cluster serves {CLUSTER_POLICY} as {self._version}, and this agent knows only {known}: policies "
-            f"that it cannot read stay as they were, or become stricter. Upgrade weavenet, or serve {known} again"
-        )
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm if the cluster serves an unknown version."""
+        if self._version not in VERSIONS:
+            known = " or ".join(VERSIONS)
+            yield alarm(
+                Problem.KUBERNETES_API,
+                f"the cluster serves {CLUSTER_POLICY} as {self._version}, and this agent knows only {known}: policies "
+                "that it cannot read stay as they were, or become stricter.",
+                f"Upgrade weavenet, or serve {known} again",
+            )
 
     async def run(self) -> None:
         """Watch all kinds until cancelled."""
@@ -119,7 +122,7 @@ class PolicyWatch:
     async def _follow_extension(self) -> None:
         """Watch ClusterNetworkPolicy in the version that the server serves, if any.
 
-        If the server has only versions that this agent does not know, `alarm` reports that, and the policies are parsed
+        If the server has only versions that this agent does not know, that raises an alarm, and the policies are parsed
         as if they had a known version.
         """
         while True:

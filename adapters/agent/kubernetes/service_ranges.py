@@ -6,12 +6,14 @@ server's own service, which is the first address of the service CIDR.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_network
 
 from adapters.agent.kubernetes.api_client import DENIED_STATUSES, MISSING, ApiClient, ApiError, pause
 from adapters.agent.kubernetes.api_objects import ranges_of
 from adapters.agent.part import AgentPart
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 
 PATH = "/apis/networking.k8s.io/v1/servicecidrs"
 CHECK_S, RETRY_S = 300.0, 10.0
@@ -27,17 +29,18 @@ class ServiceRanges(AgentPart):
         self._first = env.get("KUBERNETES_SERVICE_HOST", "")
         self._listed: list[str] = []
 
-    def alarm(self) -> str:
-        """Return an alarm that names the overlapping ranges; empty if there are none."""
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm that names the first overlapping ranges."""
         for services in self._listed or [self._first]:
             for pods in self._pods:
                 if _overlap(pods, services):
-                    return (
+                    yield alarm(
+                        Problem.SERVICE_RANGE_OVERLAP,
                         f"the range of pods, {pods}, overlaps that of services ({services}), so pods do not reach "
-                        "services, and may get their addresses: remove weavenet, set IPALLOC_RANGE to the cluster's "
-                        "range of pods, and install it again"
+                        "services, and may get their addresses:",
+                        "remove weavenet, set IPALLOC_RANGE to the cluster's range of pods, and install it again",
                     )
-        return ""
+                    return
 
     async def run(self) -> None:
         """Poll the service CIDRs until cancelled."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 from aiohttp import web
@@ -24,11 +24,14 @@ from adapters.shared.last_launch import is_resume, record_data_directory
 from adapters.shared.launch.arguments import VARIABLES
 from adapters.shared.options.settings import split_peers
 from adapters.shared.saved_config import Encryption, SavedConfig
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 
-PASSWORD_LOST = (
-    "this host had a password but was launched without one, so its traffic is not encrypted and anyone can join; "
-    "run 'weave set-password' with the password, or stop and launch again without it to confirm the change"
+PASSWORD_LOST = alarm(
+    Problem.PASSWORD_LOST,
+    "this host had a password but was launched without one, so its traffic is not encrypted and anyone can join",
+    "run 'weave set-password' with the password, or stop and launch again without it to confirm the change",
 )
 SYNC_POLL_S = 0.2
 
@@ -43,19 +46,20 @@ class Configuration(AgentPart):
         self._log = log
         self._has_new_peers = False
         is_lost = start.saved is not None and self._after_start(start.saved).encryption is Encryption.LOST
-        self._warnings = [*start.alarms, *([PASSWORD_LOST] if is_lost else [])]
+        self._alarms = [alarm(Problem.CONFIGURATION, text) for text in start.alarms]
+        self._alarms += [PASSWORD_LOST] if is_lost else []
 
     def launch_warnings(self) -> str:
         """Return the warnings for the launching command to print, each preceded by a newline."""
-        return "".join(f"\nWARNING: {warning}" for warning in self._warnings)
+        return "".join(f"\nWARNING: {problem.text}" for problem in self._alarms)
 
     def routes(self) -> Iterable[Route]:
         """Return the route with which commands check a password against the running agent."""
         return (Route("GET", "/key-fingerprints", self._show_fingerprints, Audience.ROOT),)
 
-    def alarm(self) -> str:
-        """Return the warnings of this start."""
-        return "; ".join(self._warnings)
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the alarms of this start."""
+        yield from self._alarms
 
     def entry(self) -> Entry:
         """Return the options in effect. The peers are left out, because `weave status targets` has the current ones."""
@@ -74,8 +78,8 @@ class Configuration(AgentPart):
 
     async def run(self) -> None:
         """Record the start, which has succeeded by now, and later that the journal has the peers."""
-        for warning in self._warnings:
-            self._log(LogLevel.WARNING, warning)
+        for problem in self._alarms:
+            self._log(LogLevel.WARNING, problem.text)
         if self._start.saved is None:
             return
         # Write synchronously: the launching command must not see the agent as ready before this is on disk.

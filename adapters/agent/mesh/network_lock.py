@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from hashlib import blake2b
@@ -38,6 +38,8 @@ from core.events import (
     RevokeHost,
     UnlockNetwork,
 )
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.membership.lock.saved_state import SavedAccessList
 
@@ -112,9 +114,10 @@ class NetworkLock(AgentPart):
             ],
         )
 
-    def alarm(self) -> str:
-        """Return why the access list is not saved."""
-        return self._error
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield why the access list is not saved."""
+        if self._error:
+            yield alarm(Problem.ACCESS_LIST_UNWRITABLE, self._error)
 
     async def run(self) -> None:
         """Retry a write that has failed."""

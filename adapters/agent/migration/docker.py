@@ -9,6 +9,7 @@ from adapters.agent.part import AgentPart, StartError
 from adapters.agent.watchers.underlay_watch import PeriodicJob
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net.handover import await_turn
+from core.health.problems import Problem
 from core.log_level import WriteLog
 
 
@@ -24,4 +25,4 @@ def import_parts(settings: Settings, keep_dns_rules: Callable[[str], str], log: 
     if not config.seed.is_imported or not config.dns or config.is_node:
         return []
     check = partial(keep_dns_rules, settings.dns_server.docker_bridge)
-    return [PeriodicJob("keeping Weave Net's firewall rules for DNS", check, 30, log)]
+    return [PeriodicJob("keeping Weave Net's firewall rules for DNS", Problem.MIGRATION, check, 30, log)]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from aiohttp import web
@@ -29,6 +29,8 @@ from core.effects import Refusal
 from core.events import Command, FinishMigration, NameAdd, NameRemove, Prime, SetRemainingHosts
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.membership.migration import conflicting_routers, remaining, unclaimed
 from core.membership.record_copies import RecordCopies
@@ -84,31 +86,23 @@ class MigrationPart(AgentPart):
         lines = (("Service", "migration"), ("Gateway", gateway), ("OnWeaveNet", left))
         return Entry(lines, "Migration", {"Gateway": gateway, "Remaining": record.remaining, "Count": record.count})
 
-    def alarm(self) -> str:
+    def problems(self) -> Iterator[ReportedProblem]:
         """Report a gateway that fails, and ranges that both sides allocate from."""
         if not self._is_active:
-            return ""
+            return
+        ring, report = self._replica.allocator.ring, self._report
         if self._failure:
-            log = (
-                "kubectl -n kube-system logs ds/weave-net-gateway"
-                if self._config.is_node
-                else "docker logs weave-gateway"
+            is_node = self._config.is_node
+            log = "kubectl -n kube-system logs ds/weave-net-gateway" if is_node else "docker logs weave-gateway"
+            message = f"the migration gateway is not working, so hosts on Weave Net are unreachable: {self._failure}"
+            yield alarm(Problem.MIGRATION, message, f"see '{log}'")
+        elif report is not None and ring is not None and (peers := conflicting_routers(report.peers, unclaimed(ring))):
+            yield alarm(
+                Problem.MIGRATION,
+                f"{', '.join(peer.label for peer in peers)} on Weave Net owns ranges of migrated hosts, probably after "
+                "'weave rmpeer' there, so addresses may be allocated twice",
+                "start no containers on it, and migrate it now",
             )
-            return (
-                f"the migration gateway is not working, so hosts on Weave Net are unreachable: {self._failure}; "
-                f"see '{log}'"
-            )
-        ring = self._replica.allocator.ring
-        if (
-            self._report is None
-            or ring is None
-            or not (peers := conflicting_routers(self._report.peers, unclaimed(ring)))
-        ):
-            return ""
-        return (
-            f"{', '.join(peer.label for peer in peers)} on Weave Net owns ranges of migrated hosts, probably after "
-            "'weave rmpeer' there, so addresses may be allocated twice; start no containers on it, and migrate it now"
-        )
 
     async def run(self) -> None:
         """Serve the gateway until the migration is finished."""

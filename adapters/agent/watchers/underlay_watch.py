@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from typing import Protocol
@@ -20,6 +20,8 @@ from adapters.agent.part import AgentPart
 from adapters.shared.clock import until_tick_s
 from adapters.shared.options.settings import MTU_OVERHEAD
 from core.events import UnderlayChanged
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.mesh.transports.underlay_and_mtu import ADDRESSES_MAX
 from core.replica import Replica
@@ -81,16 +83,18 @@ class UnderlayWatch(AgentPart):
 class PeriodicJob(AgentPart):
     """Runs a periodic job that returns a problem or an empty string. A problem is logged and raised as an alarm."""
 
-    def __init__(self, name: str, check: Callable[[], str], pause_s: float, log: WriteLog) -> None:
+    def __init__(self, name: str, kind: Problem, check: Callable[[], str], pause_s: float, log: WriteLog) -> None:
         self.job = name
+        self._kind = kind
         self._check = check
         self._pause_s = pause_s
         self._log = log
         self._problem = ""
 
-    def alarm(self) -> str:
-        """Return the job's latest result."""
-        return self._problem
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the job's latest result."""
+        if self._problem:
+            yield alarm(self._kind, self._problem)
 
     async def run(self) -> None:
         """Run the job now, and then at each interval."""

@@ -22,7 +22,7 @@ from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.network_lock import load_identity
 from adapters.agent.mesh.transport import Transport
 from adapters.agent.migration.startup import Migration
-from adapters.agent.part import AgentPart, Alarm
+from adapters.agent.part import AgentPart, Alarm, Reporter
 from adapters.agent.runtimes.bridges import RuntimeBridges
 from adapters.agent.storage.journal import Journal
 from adapters.agent.storage.recorder import RecordedReplica, Recorder, Recording
@@ -36,6 +36,7 @@ from adapters.shared.log import Log
 from adapters.shared.options.recording import RecordingOptions
 from adapters.shared.options.settings import Settings
 from core.config import Recovered
+from core.health.problems import Problem
 from core.replica import Replica
 from datapath.devices.duplicate_address_detection import Prober
 from datapath.devices.neighbour_table import raise_limits
@@ -84,11 +85,13 @@ def create_components(
         dns_redirect.remove()
     loop = Loop(state_machine, journal, driver, log=log.write)
     jobs = [
-        PeriodicJob("the check for bridge loops", driver.loops.check, 1, log.write),
-        PeriodicJob("raising the neighbour cache limits", raise_limits, 5, log.write),
-        PeriodicJob("removing the firewall tables of older versions", retired_tables.check, 60, log.write),
-        Alarm(loop.job_failures.alarm),
-        Alarm(driver.udp_flows.alarm),
+        PeriodicJob("the check for bridge loops", Problem.BRIDGE_LOOP, driver.loops.check, 1, log.write),
+        PeriodicJob("raising the neighbour cache limits", Problem.NEIGHBOUR_CACHE, raise_limits, 5, log.write),
+        PeriodicJob(
+            "removing the firewall tables of older versions", Problem.FIREWALL, retired_tables.check, 60, log.write
+        ),
+        Reporter(loop.job_failures.problems),
+        Alarm(Problem.FIREWALL, driver.udp_flows.alarm),
     ]
     links = LinkFigures(replica.mesh, sleeve.link_quality, driver.traffic)
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)

@@ -47,6 +47,7 @@ from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared.log import Log
 from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.settings import Settings
+from core.health.problems import Problem
 from core.replica import Replica
 from datapath.devices import host_addresses
 from datapath.driver import KernelDriver
@@ -68,7 +69,7 @@ def user_facing_parts(
 ) -> list[AgentPart]:
     """Return the components that serve local users and programs. They stop responding before the others are closed.
 
-    `more` are further components whose alarms appear in the status.
+    `more` are further components whose problems appear in the status.
     """
     config, report, write_log = settings.config, loop.report, log.write
     requests, kernel = Requests(report), KernelAccess(loop, driver)
@@ -87,8 +88,8 @@ def user_facing_parts(
     others = [
         docker_proxy(settings, write_log),
         docker_plugin(settings, write_log),
-        Alarm(redirect.alarm),
-        Alarm(ports.alarm),
+        Alarm(Problem.FIREWALL, redirect.alarm),
+        Alarm(Problem.FIREWALL, ports.alarm),
     ]
     others += [*more, *container_parts(settings, replica, report, write_log, relays)]
     node = None

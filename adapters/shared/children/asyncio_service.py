@@ -10,12 +10,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any
 
 from adapters.shared.children.control_socket import (
-    ALARM,
-    ALARM_SIZE_MAX,
     CHECK_S,
     END,
     LEAVE,
@@ -26,7 +24,9 @@ from adapters.shared.children.control_socket import (
     ControlSocket,
     Setup,
 )
+from adapters.shared.children.problem_lines import encode_problems
 from adapters.shared.jobs import JobFailures
+from core.health.diagnostic import ReportedProblem
 from core.log_level import WriteLog
 
 
@@ -53,7 +53,7 @@ class HelperService:
         self._on_data = on_data
         self._agent: socket.socket | None = None
         self._failures: JobFailures | None = None
-        self._own_alarm = ""
+        self._own_problems: tuple[ReportedProblem, ...] = ()
         self.leaving = asyncio.Event()
         """Set when this process must stop accepting clients, drain its requests and exit."""
         self.ending = asyncio.Event()
@@ -70,14 +70,14 @@ class HelperService:
         return not self.ending.is_set() and not self.is_abandoned
 
     def report_job_failures(self, log: WriteLog) -> None:
-        """Log the failures of this process's jobs from now on, and send their alarm to the agent."""
-        self._failures = JobFailures(log, self._send_alarm)
+        """Log the failures of this process's jobs from now on, and send their alarms to the agent."""
+        self._failures = JobFailures(log, self._send_problems)
         self._loop.set_exception_handler(self._failures.handle)
 
-    def set_alarm(self, text: str) -> None:
-        """Raise an alarm of this process in the agent's status. An empty text clears it."""
-        self._own_alarm = text
-        self._send_alarm()
+    def set_problems(self, problems: Iterable[ReportedProblem]) -> None:
+        """Replace the problems that the agent lists for this process."""
+        self._own_problems = tuple(problems)
+        self._send_problems()
 
     def begin(self) -> None:
         """Report readiness to the agent, which then instructs the previous process to drain and exit."""
@@ -110,16 +110,14 @@ class HelperService:
 
     def _report_ready(self) -> None:
         self._send(READY)
-        if self._alarm():
-            self._send_alarm()
+        if self._problems():
+            self._send_problems()
 
-    def _alarm(self) -> str:
-        of_jobs = "" if self._failures is None else self._failures.alarm()
-        return ". Also, ".join(filter(None, (self._own_alarm, of_jobs)))
+    def _problems(self) -> tuple[ReportedProblem, ...]:
+        return (*self._own_problems, *(() if self._failures is None else self._failures.problems()))
 
-    def _send_alarm(self) -> None:
-        text = " ".join(self._alarm().split())
-        self._send(ALARM + text.encode(errors="replace")[:ALARM_SIZE_MAX] + b"\n")
+    def _send_problems(self) -> None:
+        self._send(encode_problems(self._problems()))
 
     def _send(self, line: bytes) -> None:
         if self._agent is not None and self._control.state == SERVING:

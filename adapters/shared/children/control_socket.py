@@ -27,7 +27,7 @@ STARTING, SERVING, LEAVING = "starting", "serving", "leaving"
 READY = b"ready\n"
 """Sent to the agent when the process starts serving clients. The DNS server sends its own message instead."""
 ALARM, ALARM_SIZE_MAX = b"alarm ", 4096
-"""Begins a line to the agent with the process's alarm; the rest of the line is empty if it has none."""
+"""Begins a line to the agent with the process's problems; see `problem_lines.py`."""
 SOCKETS_MAX = 250
 """Maximum sockets in a greeting; the kernel passes at most 253. The successor opens any others itself."""
 CLIENTS_MAX = 16

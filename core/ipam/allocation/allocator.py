@@ -682,7 +682,7 @@ class Allocator(Component):
     def _general_delay(self) -> Delay:
         """Return why no request at all can be served now."""
         if self.bootstrap is not None and self.bootstrap.ring is None:
-            disagreement = self.bootstrap.deadlock() or self.bootstrap.membership.alarm()
+            disagreement = any(self.bootstrap.problems())
             return Delay(Obstacle.DISAGREED, NO_RING.why) if disagreement else NO_RING
         return CATCHING_UP if self.bootstrap is not None and self._ready() is None else NO_DELAY
 

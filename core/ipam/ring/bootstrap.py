@@ -12,11 +12,14 @@ Source: Lamport, "Paxos Made Simple" (2001). Weave Net's `ipam/paxos` does the s
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import lru_cache
 
 from core.context import Context
 from core.facts.keys import accepted_key, decided_key, is_decided_key, peer_key, promise_key, proposal_key, ring_prefix
 from core.facts.types import PeerRecord, RingClaim, SeedAccepted, SeedPromise, SeedProposal, gone, put
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.ipam.address_range import Universe
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring.ring import Ring
@@ -178,25 +181,27 @@ class Bootstrap:
             return "priming"
         return f"awaiting consensus (quorum: {self.quorum()}, known: {len(self._acceptors())})"
 
-    def deadlock(self) -> str:
-        """Return an alarm if the known hosts can never reach a quorum; otherwise an empty string.
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the alarm of a split ring, and one if the known hosts can never reach a quorum.
 
         A host that has lost its journal never votes again, because it may already have voted for another value.
         """
+        yield from self.membership.problems()
         if self.ring is not None or not self._is_needed or not self._is_voter():
-            return ""
+            return
         peers = self._context.facts.peers()
         non_voters = [peer for peer in peers if not self._may_vote(peer)]
         quorum = self.quorum()
         if not non_voters or len(peers) - len(non_voters) >= quorum:
-            return ""
+            return
         listed = PeerLabels(self._context).listed(non_voters)
         names = ",".join(peers[:NAMES_MAX])
-        return (
+        yield alarm(
+            Problem.IPAM_NO_QUORUM,
             f"the hosts cannot agree how to divide {self.universe}: the quorum is {quorum}, and these hosts lost "
-            f"their journal and can no longer vote: {listed}. Start hosts that still have their journal; if there are "
-            f"none, run 'weave set --ipalloc-init seed={names}' on one host: all others will "
-            "follow"
+            f"their journal and can no longer vote: {listed}.",
+            "Start hosts that still have their journal; if there are none, run "
+            f"'weave set --ipalloc-init seed={names}' on one host: all others will follow",
         )
 
     def other_ring_ids(self) -> list[tuple[str, ...]]:

@@ -8,13 +8,15 @@ reports which host is in which ring, and how to recover.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 
 from core.context import Context
 from core.facts.keys import decided_key, home_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import FounderRecord, HomeRecord, RetiredRecord, SeedAccepted, gone, put
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.ipam.address_range import Universe, universe_of
 from core.ipam.peer_names import PeerLabels
 from core.types import PeerName
@@ -88,11 +90,11 @@ class RingMembership:
         every = self._context.facts.all(HomeRecord)
         return sum(1 for _, _, record in every if (record.universe, record.ring) == (self._universe, ring))
 
-    def alarm(self) -> str:
-        """Return an alarm that describes the sides of a split and the remedy; empty if all hosts share one ring."""
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm that describes the sides of a split, unless all hosts share one ring."""
         peers_on_other_rings = self.peers_on_other_rings()
         if not peers_on_other_rings:
-            return ""
+            return
         ours = (self._universe, self.ring)
         sides: dict[tuple[str, str], list[PeerName]] = {ours: sorted((self._context.me, *self.other_members()))}
         for peer, record in peers_on_other_rings.items():
@@ -118,10 +120,11 @@ class RingMembership:
             remedy = (
                 "'weave reset' and, once all of them are reset, 'weave launch' with the options of the correct side"
             )
-        return (
+        yield alarm(
+            Problem.IPAM_SPLIT,
             f"IP allocation is split, {cause}: {'; '.join(texts)}. Neither side gets addresses from the other, and "
-            "the same address may be in use on both. Decide which side is correct, and on every host of the other "
-            f"side run {remedy}"
+            "the same address may be in use on both.",
+            f"Decide which side is correct, and on every host of the other side run {remedy}",
         )
 
     def _lone_founder(self, sides: dict[tuple[str, str], list[PeerName]]) -> PeerName | None:

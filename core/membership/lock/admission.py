@@ -20,6 +20,7 @@ from core.effects import SaveAccessList, Send
 from core.events import LinkUp, Persisted, Received
 from core.facts.keys import admission_key, host_key_key
 from core.facts.types import AccessRecord, AdmissionRecord, HostKeyRecord, InvitationRecord, PeerRecord, gone, put
+from core.health.diagnostic import ReportedProblem
 from core.log_level import LogLevel
 from core.membership.lock.access_list import AccessList, copies_of
 from core.membership.lock.alarms import LockAlarms
@@ -118,9 +119,9 @@ class Admission(Component):
         link = LinkId(int(name.removeprefix(WAIT)))
         self._review_waiting(link, is_final=True)
 
-    def alarms(self) -> tuple[str, ...]:
+    def problems(self) -> tuple[ReportedProblem, ...]:
         """Return the alarms about keys and revocations."""
-        return tuple(self._alarms.describe(self.access_list()))
+        return tuple(self._alarms.problems(self.access_list()))
 
     def describe(self) -> MembershipStatus | None:
         """Return the status; None on a host without a key in a network that has never been locked."""

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from core.context import Context
 from core.defaults import DATA_DIRECTORY
 from core.facts.types import HostKeyRecord
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.ipam.peer_names import SHOWN_MAX, PeerLabels
 from core.ipam.removal.unreachable_peers import HELD_LINKS_MS
 from core.membership.lock.access_list import AccessList
@@ -16,10 +18,15 @@ from core.mesh.connections.sessions import Sessions
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 
-NO_PASSWORD = "the network is locked, but this host has no password; run 'weave set-password' with the password"
-THIS_HOST_REVOKED = (
-    "this host was revoked, so the members of the network reject it; to join again, run 'weave invite' on a member, "
-    "and here 'weave reset --force' and the printed command"
+NO_PASSWORD = alarm(
+    Problem.PASSWORD_LOST,
+    "the network is locked, but this host has no password",
+    "run 'weave set-password' with the password",
+)
+THIS_HOST_REVOKED = alarm(
+    Problem.HOST_REVOKED,
+    "this host was revoked, so the members of the network reject it",
+    "to join again, run 'weave invite' on a member, and here 'weave reset --force' and the printed command",
 )
 
 
@@ -65,7 +72,7 @@ class LockAlarms:
         if len(self._revokers) < SHOWN_MAX:
             self._revokers.add(key)
 
-    def describe(self, access: AccessList) -> Iterator[str]:
+    def problems(self, access: AccessList) -> Iterator[ReportedProblem]:
         """Yield the alarms."""
         config = self._context.config
         if access.has(REVOKED, config.credentials.host_key) or not all(map(access.excludes, self._revokers)):
@@ -77,14 +84,16 @@ class LockAlarms:
                 text = (
                     f"these hosts have the same host key, so revoking one revokes all: {self._labels.listed(running)}"
                 )
-                yield f"{text}; {new_key_advice(is_locked=access.is_locked)}"
+                yield alarm(Problem.HOST_KEY_SHARED, text, new_key_advice(is_locked=access.is_locked))
         for peer, changes in LaterChanges(self._context, access).by_peer().items():
             name = self._labels.of(peer)
             more = f", and {len(changes) - SHOWN_MAX} more" if len(changes) > SHOWN_MAX else ""
-            yield (
+            yield alarm(
+                Problem.CHANGED_AFTER_REVOCATION,
                 f"changes that {name} made after it was revoked, or that were unknown then, have reached the network: "
-                f"{', '.join(changes[:SHOWN_MAX])}{more}; undo those that you do not want, then run 'weave revoke "
-                f"--acknowledge {name}'"
+                f"{', '.join(changes[:SHOWN_MAX])}{more}",
+                f"undo those that you do not want, then run 'weave revoke --acknowledge {name}'",
+                subject=name,
             )
 
     def _is_running(self, peer: PeerName) -> bool:

@@ -11,9 +11,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from core.context import Context
+from core.health.diagnostic import ERROR, ReportedProblem
 from core.health.problems import Problem
 from core.log_level import LogLevel
-from core.mesh.status import NameClash
 from core.protocol.messages import Hello
 from core.types import HostPort, PeerName
 
@@ -147,7 +147,7 @@ class DuplicatePeers:
         """Whether any peer refuses this host."""
         return bool(self._refused_by)
 
-    def clashes(self) -> tuple[NameClash, ...]:
+    def problems(self) -> tuple[ReportedProblem, ...]:
         """Return the current disputes, those about this host's own name first."""
         disputes = ((peer, self._dispute(peer)) for peer in tuple(self._disputes))
         duplicate = self._duplicate
@@ -163,9 +163,12 @@ class DuplicatePeers:
             if dispute is not None
         )
         return tuple(
-            NameClash(code, alarm.removesuffix(REMEDY).rstrip(":; "), alarm)
-            for code, alarms in ((Problem.NAME_IN_USE, own), (Problem.NAME_CONFLICT, others))
-            for alarm in alarms
+            # The reason for a rejection arrives from the other host as one text, with or without the remedy.
+            ReportedProblem(
+                ERROR, "agent", text.removesuffix(REMEDY).rstrip("; "), REMEDY * text.endswith(REMEDY), code=code
+            )
+            for code, texts in ((Problem.NAME_IN_USE, own), (Problem.NAME_CONFLICT, others))
+            for text in texts
         )
 
     def _dispute(self, peer: PeerName) -> _Dispute | None:

@@ -13,6 +13,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from core.config import Config
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.mesh.connections.session import Session
 
 Keys = tuple[bytes | None, ...]
@@ -52,7 +54,7 @@ def with_passwords(config: Config, keys: Keys) -> Config:
     return replace(config, has_password=any(keys), has_two_passwords=has_two, accepts_none=has_two and None in keys)
 
 
-def password_alarms(config: Config, sessions: Iterable[Session]) -> tuple[str, ...]:
+def password_alarms(config: Config, sessions: Iterable[Session]) -> tuple[ReportedProblem, ...]:
     """Return the alarm of a host with two passwords."""
     if not config.has_two_passwords:
         return ()
@@ -64,4 +66,4 @@ def password_alarms(config: Config, sessions: Iterable[Session]) -> tuple[str, .
     if late:
         more = f" and {len(late) - NAMED_MAX} more" if len(late) > NAMED_MAX else ""
         state = f"not changed yet: {', '.join(late[:NAMED_MAX])}{more}"
-    return (f"the password is being changed, and {accepted}; {state}",)
+    return (alarm(Problem.PASSWORD_CHANGING, f"the password is being changed, and {accepted}", state),)

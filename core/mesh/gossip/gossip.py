@@ -31,6 +31,8 @@ from core.effects import Send
 from core.events import Persisted, ProtocolViolated
 from core.facts.keys import link_key, read_link_key
 from core.facts.types import NAMES, LinkRecord, parse
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel
 from core.mesh.connections.dialler import Dialler
 from core.mesh.connections.session import Closed
@@ -104,10 +106,9 @@ class Gossip(Component):
         self.rolled_back_to: int | None = None
         """The incarnation of this host of which others hold more than it does; None if there is none."""
 
-    @property
-    def alarms(self) -> tuple[str, ...]:
-        """Descriptions of received messages that no correct peer could have sent, one line each."""
-        return tuple(self._alarms)
+    def problems(self) -> tuple[ReportedProblem, ...]:
+        """Return alarms about received messages that no correct peer could have sent."""
+        return tuple(alarm(Problem.INVALID_FACTS, text) for text in self._alarms)
 
     def started(self) -> None:
         """Start to compare digests regularly, and drop the purged streams that an older version has saved."""

@@ -17,6 +17,7 @@ from core.mesh.status import ConnectionStatus
 from core.types import EXACT_MAX, Address, PeerName, address_of, address_text
 from core.views.membership import admitter_of, is_locked, members_by_peer
 from core.views.past_status import NOT_IN_HISTORY
+from core.views.problem_list import alarms
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
 from core.views.topology_map.snapshot import Item, Section, Value
@@ -307,7 +308,7 @@ def _ranges(ipam: IpamStatus) -> Iterator[tuple[str, Item]]:
 
 
 def _alarms(status: Status) -> Iterator[tuple[str, Item]]:
-    for text in status.alarms:
+    for text in alarms(status):
         yield text, {"text": text, "hint": ""}
     for failure in status.kernel:
         text = f"{failure.what}: {failure.why}"

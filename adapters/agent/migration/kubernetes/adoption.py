@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 
 from adapters.agent.kubernetes.api_client import ApiError, pause
@@ -30,6 +30,8 @@ from core.effects import Refusal
 from core.events import ContainerGone
 from core.facts.keys import node_key
 from core.facts.types import NodeRecord
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.kernel.plan import EXPOSED
 from core.log_level import LogLevel, WriteLog
 from core.replica import Replica
@@ -63,12 +65,12 @@ class Adoption(AgentPart):
         self._started_s = time.monotonic()
         self._obstacle = ""
 
-    def alarm(self) -> str:
+    def problems(self) -> Iterator[ReportedProblem]:
         """Report a switch that is stuck."""
-        if not self._obstacle or time.monotonic() < self._started_s + QUIET_S:
-            return ""
-        blocked = "" if self._state.is_switched else ", and its pods are blocked"
-        return f"this node's migration from Weave Net is incomplete{blocked}: {self._obstacle}"
+        if self._obstacle and time.monotonic() >= self._started_s + QUIET_S:
+            blocked = "" if self._state.is_switched else ", and its pods are blocked"
+            message = f"this node's migration from Weave Net is incomplete{blocked}: {self._obstacle}"
+            yield alarm(Problem.MIGRATION, message)
 
     async def run(self) -> None:
         """Run the remaining steps."""

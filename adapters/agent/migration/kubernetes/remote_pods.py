@@ -9,7 +9,7 @@ address as one of these pods, that container takes precedence.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 
 from adapters.agent.kubernetes.api_client import ApiClient, Json, metadata_of
 from adapters.agent.kubernetes.api_objects import pod_address, pod_of
@@ -17,6 +17,8 @@ from adapters.agent.kubernetes.node_agent import PODS
 from adapters.agent.kubernetes.watcher import Watcher
 from adapters.agent.part import AgentPart
 from core.events import Event, RemotePod, RemotePodsListed
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 
 CHECK_S = 5.0
 
@@ -54,9 +56,11 @@ class RemotePods(AgentPart):
         """By address and UID."""
         self._failure = ""
 
-    def alarm(self) -> str:
+    def problems(self) -> Iterator[ReportedProblem]:
         """Report that the labels may be out of date."""
-        return self._failure and f"cannot watch the pods on Weave Net, so policies may deny new ones: {self._failure}"
+        if self._failure:
+            message = f"cannot watch the pods on Weave Net, so policies may deny new ones: {self._failure}"
+            yield alarm(Problem.MIGRATION, message)
 
     async def run(self) -> None:
         """Watch the pods until the migration is finished."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import asdict
 
 from aiohttp import web
 
@@ -16,6 +15,9 @@ from core.views.container_findings import (
     unpublished,
     unshared_labels,
 )
+
+FIELDS = ("verdict", "what", "result", "advice", "code")
+"""The `weave` command of version 0.8 rejects other fields."""
 
 
 class ContainerFindings(AgentPart):
@@ -37,4 +39,4 @@ class ContainerFindings(AgentPart):
             *unpublished(replica.inventory.left_out),
             *unshared_labels(replica.facts),
         )
-        return web.json_response([asdict(finding) for finding in findings])
+        return web.json_response([{key: getattr(finding, key) for key in FIELDS} for finding in findings])

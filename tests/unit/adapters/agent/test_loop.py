@@ -51,6 +51,7 @@ from core.events import (
     Started,
     TimerFired,
 )
+from core.health.problems import Problem
 from core.ipam.address_range import universe_of
 from core.kernel.objects import Done, Identity, Op, Refused, RetryLater, Verb
 from core.log_level import LogLevel
@@ -59,6 +60,7 @@ from core.replica import Replica
 from core.types import Instant, PeerName, RequestId, ShortId, Ticket
 from crdt.fact import Change, Origin
 from crdt.store import Store
+from tests.support.problems import problem_text
 from tests.unit.adapters.agent.loop_harness import (
     BRIDGE,
     LOOPBACK,
@@ -347,11 +349,11 @@ def test_failed_job_raises_an_alarm_and_does_not_stop_the_loop(tmp_path: Path, e
 
         async with loop_harness(tmp_path, {}) as (harness, _):
             harness.start()
-            job = PeriodicJob("the check", check, 1, harness._write_log)
+            job = PeriodicJob("the check", Problem.FIREWALL, check, 1, harness._write_log)
             running = asyncio.create_task(keep_running(job.job, job.run))
-            while not harness.loop.job_failures.alarm():
+            while not problem_text(harness.loop.job_failures):
                 await asyncio.sleep(0.001)
-            assert harness.loop.job_failures.alarm().startswith("the check failed unexpectedly")
+            assert problem_text(harness.loop.job_failures).startswith("the check failed unexpectedly")
             running.cancel()
             harness.loop.stop()
             await harness.loop.run()
@@ -373,7 +375,7 @@ def test_agent_restarts_a_failed_component(tmp_path: Path, monkeypatch: pytest.M
                     harness.loop.stop()
 
             await main._run((Watch(),), harness.loop, Log(None, io.StringIO()), host(1), print)
-            assert harness.loop.job_failures.alarm().startswith("Watch failed unexpectedly")
+            assert problem_text(harness.loop.job_failures).startswith("Watch failed unexpectedly")
 
     run(test)
 
@@ -383,7 +385,7 @@ def test_exception_in_a_callback_does_not_stop_the_loop(tmp_path: Path) -> None:
         async with loop_harness(tmp_path, {}) as (harness, _):
             asyncio.get_running_loop().call_soon({}.pop, "missing")
             await asyncio.sleep(0)
-            assert "KeyError" in harness.loop.job_failures.alarm()
+            assert "KeyError" in problem_text(harness.loop.job_failures)
             harness.loop.stop()
             await harness.loop.run()
 
@@ -422,7 +424,7 @@ def test_input_that_a_parser_in_core_rejects_does_not_stop_the_loop(tmp_path: Pa
         async with loop_harness(tmp_path, {}) as (harness, _):
             running = asyncio.create_task(keep_running("a job", parse))
             await asyncio.sleep(0)
-            assert "a job failed" in harness.loop.job_failures.alarm()
+            assert "a job failed" in problem_text(harness.loop.job_failures)
             running.cancel()
             harness.loop.stop()
             await harness.loop.run()
@@ -439,7 +441,7 @@ def test_unexpected_exception_in_the_driver_fails_only_its_operation(tmp_path: P
             assert isinstance(result, Refused)
             await replica.next(KernelDumped)
             await harness.loop.run_on_kernel_thread(int)
-            alarm = harness.loop.job_failures.alarm()
+            alarm = problem_text(harness.loop.job_failures)
             assert "a kernel operation failed" in alarm
             assert "deferred kernel work failed" in alarm
 
@@ -454,7 +456,7 @@ def test_exception_in_the_history_does_not_stop_the_journal(tmp_path: Path, monk
         replica = ScriptedReplica({Started: [Persist(Ticket(1), (), (), sync=True)]})
         loop = Loop(replica, journal, Driver(), log=lambda *_: None)
         loop.begin(())
-        while not loop.job_failures.alarm():
+        while not problem_text(loop.job_failures):
             await asyncio.sleep(0.01)
         replica._script[KernelChanged] = [Persist(Ticket(2), (), (), sync=True)]
         loop.report(KernelChanged())

@@ -9,6 +9,7 @@ from typing import Any
 from adapters.agent.part import Alarm
 from adapters.agent.status_reader import StatusReader
 from core.health.link_quality import LinkQuality
+from core.health.problems import Problem
 from core.types import PeerName
 from tests.unit.adapters.agent.http.sample_hosts import host_with_web
 from tests.unit.core.playbook import HIGH
@@ -18,11 +19,15 @@ def test_alarms_of_the_history_and_of_components_are_read_again_each_time() -> N
     journal: Any = SimpleNamespace(history_error="")
     alarms = ["", "the proxy is down"]
     reader = StatusReader(
-        host_with_web().book.replica, journal, None, [Alarm(lambda: alarms[0]), Alarm(lambda: alarms[1])]
+        host_with_web().book.replica,
+        journal,
+        None,
+        [Alarm(Problem.FIREWALL, lambda: alarms[0]), Alarm(Problem.DOCKER_PROXY_DOWN, lambda: alarms[1])],
     )
     assert reader.read().alarms == ("the proxy is down",)
     journal.history_error, alarms[:] = "the disk is full", ["no nftables", ""]
     assert reader.read().alarms == ("the disk is full", "no nftables")
+    assert [problem.kind for problem in reader.read().problems] == ["history-unwritable", "firewall"]
 
 
 def test_snapshot_has_the_link_quality_that_was_measured_for_it() -> None:

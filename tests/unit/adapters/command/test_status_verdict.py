@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.status_reader import StatusReader
+from core.health.diagnostic import alarm
+from core.health.problems import Problem
 from core.kernel.reconciler import FailingOperation
 from tests.unit.adapters.command.served_network import (
     Host,
@@ -47,7 +49,13 @@ def test_status_names_each_problem_once_with_its_advice(weave: Weave) -> None:
 def test_alarms_and_kernel_failures_are_errors_and_come_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     read, failure = StatusReader.read, FailingOperation("the bridge", "no memory", "free some", 1)
     alarms = ("the disk is full", "the bridge: no memory")
-    monkeypatch.setattr(StatusReader, "read", lambda self: replace(read(self), alarms=alarms, kernel=(failure,)))
+    monkeypatch.setattr(
+        StatusReader,
+        "read",
+        lambda self: replace(
+            read(self), problems=tuple(alarm(Problem.FIREWALL, text) for text in alarms), kernel=(failure,)
+        ),
+    )
     with serving(troubled_host(), tmp_path) as weave:
         out = weave.at_terminal("status").out
     assert out.splitlines()[:5] == [
@@ -62,7 +70,11 @@ def test_alarms_and_kernel_failures_are_errors_and_come_first(tmp_path: Path, mo
 
 def test_status_counts_the_problems_that_it_has_no_room_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     read, alarms = StatusReader.read, tuple(f"alarm {number}" for number in range(25))
-    monkeypatch.setattr(StatusReader, "read", lambda self: replace(read(self), alarms=alarms))
+    monkeypatch.setattr(
+        StatusReader,
+        "read",
+        lambda self: replace(read(self), problems=tuple(alarm(Problem.FIREWALL, text) for text in alarms)),
+    )
     with serving(healthy_host(), tmp_path) as weave:
         lines = weave.at_terminal("status").out.splitlines()
     assert lines[0].startswith("host1 has 25 errors.")

@@ -123,7 +123,8 @@ def test_incomplete_network_descriptions_mark_no_address_as_in_use() -> None:
 def test_default_network_of_an_earlier_range_is_removed_when_its_last_container_leaves(tmp_path: Path) -> None:
     async def scenario() -> None:
         harness, alarms = WatchHarness(tmp_path), list[str]()
-        daemon, harness.watch.on_alarm = harness.daemon, alarms.append
+        daemon = harness.daemon
+        harness.watch.on_problems = lambda problems: alarms.append("".join(problem.text for problem in problems))
         await daemon.create_network("weave", "weavemesh", "10.99.0.0/16", {})
         network = daemon.all["weave"]
         network |= {"Id": "weave", "Name": "weave", "Containers": {"c": {"Name": "web"}}}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.docker_plugin.ipam_alarm import ipam_alarm
+from adapters.docker_plugin.ipam_alarm import ipam_alarms
 
 
 @pytest.mark.parametrize(
@@ -20,4 +20,6 @@ from adapters.docker_plugin.ipam_alarm import ipam_alarm
 def test_alarm_names_networks_on_which_hosts_would_assign_the_same_addresses(
     driver: str, ipam: object, has_alarm: bool
 ) -> None:
-    assert ("on the network shop," in ipam_alarm([{"Name": "shop", "Driver": driver, "IPAM": ipam}])) == has_alarm
+    assert [item.subject for item in ipam_alarms([{"Name": "shop", "Driver": driver, "IPAM": ipam}])] == [
+        "shop"
+    ] * has_alarm

@@ -8,6 +8,7 @@ import pytest
 
 from adapters.shared import jobs
 from adapters.shared.jobs import JobFailures, keep_running, report_failure
+from tests.support.problems import problem_text
 from tests.unit.adapters.shared.failing_jobs import run, until
 
 
@@ -23,7 +24,7 @@ def test_failing_job_is_logged_once_and_retried_with_backoff(monkeypatch: pytest
 
     async def test(failures: JobFailures) -> None:
         await keep_running("the check", job)
-        assert failures.alarm().startswith(r"the check failed unexpectedly: TypeError: 'line\nnumber 6'")
+        assert problem_text(failures).startswith(r"the check failed unexpectedly: TypeError: 'line\nnumber 6'")
 
     monkeypatch.setattr(asyncio, "sleep", sleep)
     (line,) = run(test)
@@ -36,8 +37,8 @@ def test_alarm_clears_on_recovery_and_a_relapse_repeats_no_traceback(monkeypatch
     async def test(failures: JobFailures) -> None:
         for _ in range(2):
             report_failure("the check", KeyError("odd"))
-            assert failures.alarm()
-            await until(lambda: not failures.alarm())
+            assert problem_text(failures)
+            await until(lambda: not problem_text(failures))
 
     monkeypatch.setattr(jobs, "RECOVERY_S", 0.001)
     log = run(test)
@@ -48,8 +49,8 @@ def test_alarm_clears_on_recovery_and_a_relapse_repeats_no_traceback(monkeypatch
 def test_os_error_raises_an_alarm_only_if_it_recurs() -> None:
     async def test(failures: JobFailures) -> None:
         report_failure("the check", OSError("no such device"))
-        assert not failures.alarm()
+        assert not problem_text(failures)
         report_failure("the check", OSError("no such device"))
-        assert failures.alarm() == "the check failed, and is being retried: no such device"
+        assert problem_text(failures) == "the check failed, and is being retried: no such device"
 
     assert not any("Traceback" in line for line in run(test))

@@ -13,6 +13,7 @@ from adapters.shared import jobs
 from adapters.shared.docker import events
 from adapters.shared.docker.client import DockerEvent
 from adapters.shared.jobs import JobFailures
+from tests.support.problems import problem_text
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
@@ -26,7 +27,7 @@ def alarm_after(watch: Coroutine[None, None, None], is_done: asyncio.Event) -> s
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             await is_done.wait()
         assert not running.done()
-        return failures.alarm()
+        return problem_text(failures)
 
     return asyncio.run(main())
 

@@ -28,7 +28,7 @@ def test_all_hosts_report_a_returned_removed_peer_and_its_address_conflicts() ->
             "restart all but one of them",
         ), host.name
         expected = "another host now owns this host's ranges" if host is dead else "and it has come back"
-        (alarm,) = status.alarms
+        (alarm,) = alarms_of(host)
         assert expected in alarm
         assert alarm.endswith("its containers still use 2 addresses that other hosts now own, until they exit")
 
@@ -57,4 +57,4 @@ def test_takeover_alarm_clears_once_the_returned_peer_is_no_longer_affected() ->
 def alarms_of(host: Host) -> tuple[str, ...]:
     status = host.allocator.describe()
     assert status is not None
-    return status.alarms
+    return tuple(item.text for item in status.problems if item.kind != "address-conflict")

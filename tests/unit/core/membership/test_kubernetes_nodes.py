@@ -16,6 +16,7 @@ from core.protocol.messages import Deltas, Digest
 from core.types import PeerName, RequestId
 from crdt.fact import Origin
 from crdt.stream import Stream
+from tests.support.problems import problem_lines
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, of
 
 MINE = ClusterNode("me", "u-me", ("10.0.0.5",))
@@ -143,7 +144,7 @@ def test_host_replaced_under_the_same_node_name_is_treated_as_deleted() -> None:
     host = Node()
     host.receive_node(PeerName("02:00:00:00:00:08"), "right", uid="new", version=15)
     host.happens(replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))))
-    (alarm,) = host.replica.cluster_nodes.alarms()
+    (alarm,) = problem_lines(host.replica.cluster_nodes)
     assert "the nodes of n9 were deleted, but their addresses cannot be reclaimed until n8 responds" in alarm
 
 
@@ -158,7 +159,7 @@ def test_a_deleted_node_that_can_be_reached_keeps_its_addresses() -> None:
 def test_host_missing_from_the_node_list_raises_an_alarm() -> None:
     host = Node()
     host.happens(replace(LIST, node="typo"))
-    (alarm,) = host.replica.cluster_nodes.alarms()
+    (alarm,) = problem_lines(host.replica.cluster_nodes)
     assert alarm.startswith("the API server lists no node named typo: set HOSTNAME")
 
 
@@ -195,7 +196,7 @@ def test_isolated_node_waits_longer_before_proposing_a_division() -> None:
 def test_missing_node_alarm_is_logged_only_once() -> None:
     host = Node()
     host.happens(replace(LIST, node="typo"))
-    (alarm,) = host.replica.cluster_nodes.alarms()
+    (alarm,) = problem_lines(host.replica.cluster_nodes)
     assert [note.text for note in of(host.fire_timer(TIMER), EmitLog)] == [alarm]
     assert of(host.fire_timer(TIMER), EmitLog) == []
 
@@ -203,8 +204,8 @@ def test_missing_node_alarm_is_logged_only_once() -> None:
 def test_duplicate_node_address_raises_an_alarm_until_it_is_fixed() -> None:
     host = Node()
     host.happens(replace(LIST, nodes=(LEFT, MINE, replace(RIGHT, addresses=MINE.addresses))))
-    (alarm,) = host.replica.cluster_nodes.alarms()
+    (alarm,) = problem_lines(host.replica.cluster_nodes)
     assert "the nodes me, right report the same address, 10.0.0.5" in alarm
     assert "--node-ip" in alarm
     host.happens(LIST)
-    assert not host.replica.cluster_nodes.alarms()
+    assert not problem_lines(host.replica.cluster_nodes)

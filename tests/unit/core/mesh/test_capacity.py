@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.mesh.capacity import full_alarm, nearly_full_warning
+from core.mesh.capacity import full_alarms, nearly_full_warning
 from tests.unit.core.playbook import config
 
 
@@ -17,4 +17,4 @@ def test_warning_begins_at_80_percent_and_gives_way_to_the_alarm(
 ) -> None:
     settings = config(hosts_max=100)
     assert bool(nearly_full_warning(settings, hosts)) == has_warning
-    assert bool(full_alarm(settings, hosts)) == has_alarm
+    assert bool(full_alarms(settings, hosts)) == has_alarm

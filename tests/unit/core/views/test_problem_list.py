@@ -65,7 +65,7 @@ def test_problem_is_listed_once_and_is_an_alarm_only_if_severe(
     statuses: list[ConnectionStatus], verdict: str, text: str
 ) -> None:
     status = status_with(*statuses)
-    (reported,) = list_problems(replace(status, alarms=alarms(status)))
+    (reported,) = list_problems(status)
     assert reported.verdict == verdict
     assert text in f"{reported.result}; {reported.advice}"
     assert alarms(status) == ((reported.result,) if verdict == ERROR else ())

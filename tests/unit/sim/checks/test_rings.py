@@ -50,6 +50,6 @@ def test_grant_to_a_host_of_another_ring_violates_i3() -> None:
 def test_ring_conflict_without_an_alarm_violates_i3(monkeypatch: pytest.MonkeyPatch) -> None:
     network = SimulatedNetwork(TWO_RINGS, allow=("two-rings",))
     network.wait(20_000)
-    monkeypatch.setattr("core.ipam.ring.ring_membership.RingMembership.alarm", lambda self: "")
+    monkeypatch.setattr("core.ipam.ring.ring_membership.RingMembership.problems", lambda self: ())
     with pytest.raises(Violation, match=r"I3: b is in ring .*, a in .*, but a does not report it"):
         network.settle()

@@ -18,6 +18,7 @@ from adapters.shared.dns.control import unpacker
 from adapters.shared.dns.relay import Relay, RelayClient
 from core.containers.description import RelaySettings
 from core.effects import SetRelay
+from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import call
 from tests.unit.adapters.agent.loop_harness import run
@@ -83,9 +84,9 @@ def test_relay_that_cannot_be_installed_raises_an_alarm_until_it_is_not_needed(t
         part, relay = relays_in(tmp_path), replace(DESCRIPTION, address="127.0.0.11")
         await connected(part, "172.17.0.1")
         assert await call(part, "POST /dns-relays/web", [("settings", relay.to_text())]) == (409, "no nftables\n")
-        assert part.alarm().startswith("1 container(s) on Docker networks cannot resolve")
+        assert problem_text(part).startswith("1 container(s) on Docker networks cannot resolve")
         assert await part.set("web", replace(relay, unless_ours=("172.17.0.1",))) == ""
-        assert part.alarm() == ""
+        assert problem_text(part) == ""
         await part.close()
 
     run(test)

@@ -17,7 +17,9 @@ from core.effects import Answer, Ok
 from core.events import Allocate, Claim, Command, CommandReceived, Prime
 from core.facts.keys import endpoint_key, peer_key
 from core.facts.types import EndpointRecord, PeerRecord, put
+from core.health.diagnostic import alarm
 from core.health.drop_counters import Counters
+from core.health.problems import Problem
 from core.ipam.address_range import universe_of
 from core.ipam.status import PendingStatus
 from core.services.status import EndpointStatus, ServiceStatus
@@ -86,7 +88,14 @@ def test_status_ipam_lists_pending_allocations_alarms_and_conflicts() -> None:
     status = snapshot()
     assert status.ipam is not None
     waits = (PendingStatus("web", ("10.32.0.0/24",), False, "no free address: wait for h2"),)
-    ipam = replace(status.ipam, pending=waits, alarms=("h3 is removing h2",), conflicts=("10.32.0.9 is used by two",))
+    ipam = replace(
+        status.ipam,
+        pending=waits,
+        problems=(
+            alarm(Problem.PEER_REMOVAL, "h3 is removing h2"),
+            alarm(Problem.ADDRESS_CONFLICT, "10.32.0.9 is used by two"),
+        ),
+    )
     assert status_text.ipam_text(replace(status, ipam=ipam)).splitlines()[1:] == [
         "",
         "web is waiting for 10.32.0.0/24: no free address: wait for h2",

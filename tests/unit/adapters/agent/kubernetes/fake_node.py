@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 
 from adapters.agent.kubernetes.node_plugins import NodePlugins
+from tests.support.problems import problem_text
 
 SHIM = "shim\0-address\0/run/containerd/containerd.sock"
 CONFIG = "etc/containerd/config.toml"
@@ -22,4 +23,4 @@ def alarm(root: Path, *with_host_port: str) -> str:
     env = {"WEAVE_CNI_PLUGIN_DIR": str(root / "opt/cni/bin"), "WEAVE_RUNTIME_DIR": str(root / "run")}
     plugins = NodePlugins(env, lambda: with_host_port)
     asyncio.run(plugins.offer())
-    return plugins.alarm()
+    return problem_text(plugins)

@@ -23,6 +23,7 @@ from core.health.problems import Problem
 from core.types import Ticket
 from crdt.fact import Origin
 from crdt.stream import Stream
+from tests.support.problems import problem_text
 from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer, fixed_response
 from tests.unit.core.playbook import HIGH, ME, Playbook, config, hello, of
 
@@ -62,7 +63,7 @@ class Node:
     async def alarm_in(self, server: FakeApiServer, cluster: str) -> str:
         part = ClusterChange(self.data, server.access, lambda: asyncio.sleep(0, cluster), lambda *_: None)
         await part.run()
-        return part.alarm()
+        return problem_text(part)
 
 
 def with_clusters(data: Path, test: Callable[[Node, FakeApiServer, FakeApiServer], Awaitable[None]]) -> None:

@@ -18,6 +18,7 @@ from core.events import Command, CommandReceived, Event, NodesListed, PoliciesLi
 from core.log_level import LogLevel
 from core.policy.parse_network_policy import policy_of
 from core.types import RequestId
+from tests.support.problems import problem_text
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.agent.kubernetes.sample_pods import NODE, mirror_annotations, pod_named
 from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer, fixed_response
@@ -146,9 +147,11 @@ def test_range_division_is_stored_in_the_config_map_and_restored_if_deleted() ->
 
 def test_invalid_range_division_in_the_config_map_raises_an_alarm() -> None:
     async def scenario(harness: NodeHarness) -> None:
-        await harness.until(lambda: harness.agent.alarm())
-        assert "no pod gets an address before it does: apply the manifest of this version" in harness.agent.alarm()
-        assert f"WARN {harness.agent.alarm()}" in harness.log
+        await harness.until(lambda: problem_text(harness.agent))
+        assert "no pod gets an address before it does: apply the manifest of this version" in problem_text(
+            harness.agent
+        )
+        assert f"WARN {problem_text(harness.agent)}" in harness.log
 
     with_harness(scenario, universe="10.32.0.0/12", stored_division="somebody")
 
@@ -223,8 +226,8 @@ def test_only_journalled_pods_are_resolved_while_the_api_server_is_down() -> Non
         for uid in ("u2", "u1"):
             with pytest.raises(UnknownPod, match=r"pod default/new .* is not known here: the API server is of no help"):
                 await harness.agent.workload("default", "new", uid)
-        await harness.until(lambda: harness.agent.alarm())
-        assert "Pod networking keeps working without it" in harness.agent.alarm()
+        await harness.until(lambda: problem_text(harness.agent))
+        assert "Pod networking keeps working without it" in problem_text(harness.agent)
 
     with_harness(scenario)
 
@@ -351,7 +354,7 @@ def test_watch_recovers_from_410_gone_and_ignores_a_stale_list() -> None:
         await harness.until(lambda: len(harness.lists) == 2)
         assert harness.lists[1].version == 900
         await harness.until(lambda: "INFO the API server answers again" in harness.log)
-        assert harness.agent.alarm() == ""
+        assert problem_text(harness.agent) == ""
 
     with_harness(scenario)
 

@@ -13,6 +13,7 @@ from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
 from adapters.agent.kubernetes.api_credentials import ApiAccess
 from adapters.agent.kubernetes.policy_watcher import ClusterPolicyHints, PolicyWatch
 from core.events import PoliciesListed
+from tests.support.problems import problem_text
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 CLUSTER = "clusternetworkpolicies"
@@ -113,7 +114,7 @@ def test_unsupported_crd_version_keeps_replicated_policies_and_raises_an_alarm()
         watch = PolicyWatch(NewerServer(), events.put_nowait, lambda *_: None, lambda key: f"copy of {key}")
         task = asyncio.create_task(watch.run())
         assert (await asyncio.wait_for(events.get(), UNIT_TIMEOUT_S)).documents == ("copy of policy//p",)
-        assert "ClusterNetworkPolicy as v2" in watch.alarm()
+        assert "ClusterNetworkPolicy as v2" in problem_text(watch)
         task.cancel()
 
     asyncio.run(run())
@@ -137,7 +138,7 @@ def test_v1beta1_cluster_policies_are_watched_without_an_alarm() -> None:
         watch = PolicyWatch(BetaServer(), events.put_nowait, lambda *_: None, lambda _key: "a copy")
         task = asyncio.create_task(watch.run())
         assert names(await asyncio.wait_for(events.get(), UNIT_TIMEOUT_S)) == ["p"]
-        assert watch.alarm() == ""
+        assert problem_text(watch) == ""
         task.cancel()
 
     asyncio.run(run())

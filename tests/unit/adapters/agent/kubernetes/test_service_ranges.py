@@ -7,6 +7,7 @@ import pytest
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.api_credentials import ApiAccess
 from adapters.agent.kubernetes.service_ranges import ServiceRanges
+from tests.support.problems import problem_text
 
 
 @pytest.mark.parametrize(
@@ -16,4 +17,4 @@ from adapters.agent.kubernetes.service_ranges import ServiceRanges
 def test_api_service_ip_inside_the_pod_range_raises_an_alarm(first: str, is_alarm: bool) -> None:
     client = ApiClient(ApiAccess("http://127.0.0.1"))
     ranges = ServiceRanges(client, ("10.32.0.0/12", "fd00::/64"), {"KUBERNETES_SERVICE_HOST": first})
-    assert bool(ranges.alarm()) == is_alarm
+    assert bool(problem_text(ranges)) == is_alarm

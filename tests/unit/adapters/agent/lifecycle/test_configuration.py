@@ -14,6 +14,7 @@ from adapters.agent.lifecycle.configuration import PASSWORD_LOST, Configuration
 from adapters.agent.lifecycle.startup import Start
 from adapters.shared import saved_config
 from adapters.shared.saved_config import Encryption
+from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.loop_harness import run
 from tests.unit.adapters.agent.running_parts import running
@@ -42,10 +43,10 @@ def test_encryption_is_recorded_but_a_supplied_key_is_not(tmp_path: Path, saves_
 
 def test_lost_password_raises_an_alarm_until_a_second_launch_confirms_it(tmp_path: Path) -> None:
     asyncio.run(start(tmp_path, key=KEY).run())
-    for is_new_launch, alarm in ((True, PASSWORD_LOST), (False, PASSWORD_LOST), (True, "")):
+    for is_new_launch, alarm in ((True, PASSWORD_LOST.text), (False, PASSWORD_LOST.text), (True, "")):
         part = start(tmp_path, is_new_launch=is_new_launch)
         asyncio.run(part.run())
-        assert part.alarm() == alarm
+        assert problem_text(part) == alarm
 
 
 @pytest.mark.parametrize("is_in_sync", [False, True])

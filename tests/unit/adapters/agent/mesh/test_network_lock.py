@@ -20,6 +20,7 @@ from core.config import Config
 from core.effects import SaveAccessList
 from core.membership.lock.saved_state import SavedAccessList
 from core.protocol.credentials import Credentials
+from tests.support.problems import problem_text
 from tests.unit.adapters.shared.launch.starting_host import StartingHost
 
 LOCKED = SavedAccessList(("access/locked/01",), (b"\x80",), "1d" * 16)
@@ -82,10 +83,10 @@ def test_a_key_that_cannot_be_saved_is_not_used(tmp_path: Path) -> None:
 def test_an_access_list_that_cannot_be_saved_raises_an_alarm(tmp_path: Path) -> None:
     part = NetworkLock(tmp_path / "missing", Requests(lambda _: None), lambda: True)
     part.effects()[SaveAccessList](SaveAccessList(LOCKED))
-    assert "cannot save" in part.alarm()
+    assert "cannot save" in problem_text(part)
     (tmp_path / "missing").mkdir()
     part.effects()[SaveAccessList](SaveAccessList(LOCKED))
-    assert (part.alarm(), host_keys.is_locked(tmp_path / "missing")) == ("", True)
+    assert (problem_text(part), host_keys.is_locked(tmp_path / "missing")) == ("", True)
 
 
 @pytest.mark.parametrize("setting", ["WEAVE_JOIN={token}", "WEAVE_ARGS={token}", "WEAVE_ARGS=--join-file={file}"])

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import socket
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from adapters.agent.migration.docker import await_import, import_parts
 from adapters.agent.part import StartError
+from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.loop_harness import run
 from tests.unit.adapters.agent.running_parts import running
@@ -30,8 +32,8 @@ def test_dns_rules_are_kept_only_on_an_imported_host_with_dns(
         alarms = []
         for part in import_parts(host_settings(tmp_path, *args), lambda bridge: bridge, print):
             async with running(part):
-                await until(part.alarm)
-                alarms.append(part.alarm())
+                await until(partial(problem_text, part))
+                alarms.append(problem_text(part))
         assert alarms == bridges
 
     run(test)

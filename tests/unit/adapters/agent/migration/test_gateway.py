@@ -13,6 +13,7 @@ from adapters.agent.requests import Requests
 from core.defaults import COPIED_RECORDS
 from core.effects import Refusal
 from core.events import CommandReceived, FinishMigration, NameRemove, SetRemainingHosts
+from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import ScriptedRequests, call
 from tests.unit.adapters.agent.loop_harness import run
@@ -49,11 +50,11 @@ def test_missing_gateway_raises_an_alarm_until_the_migration_is_finished(
         requests = ScriptedRequests(Refusal("h2 is unreachable"))
         part = migration_part(tmp_path, Driven(config()), requests)
         async with running(part):
-            await until(part.alarm)
+            await until(lambda: problem_text(part))
             assert await call(part, "DELETE /migration") == (400, "h2 is unreachable\n")
-            assert part.alarm().endswith("see 'docker logs weave-gateway'")
+            assert problem_text(part).endswith("see 'docker logs weave-gateway'")
             assert await call(part, "DELETE /migration") == (200, "")
-            assert part.alarm() == ""
+            assert problem_text(part) == ""
         assert requests.commands == [FinishMigration(), FinishMigration(), NameRemove(COPIED_RECORDS, "", ())]
 
     monkeypatch.setattr(gateway, "QUIET_S", -1)

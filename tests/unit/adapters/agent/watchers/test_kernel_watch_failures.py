@@ -12,6 +12,7 @@ from adapters.shared import jobs
 from adapters.shared.jobs import JobFailures, keep_running
 from core.events import Event, KernelChanged
 from core.kernel.scope import HOST_SCOPE, Part
+from tests.support.problems import problem_text
 from tests.unit.adapters.shared.failing_jobs import run, until
 
 
@@ -34,7 +35,7 @@ def test_failed_read_of_kernel_notifications_causes_a_full_dump(monkeypatch: pyt
         writer.send(b"x")
         await until(lambda: len(events) == 2)
         running.cancel()
-        assert "IndexError" in failures.alarm()
+        assert "IndexError" in problem_text(failures)
 
     monkeypatch.setattr(jobs, "RETRY_MIN_S", 0.001)
     with reader, writer:

@@ -11,7 +11,9 @@ import pytest
 from adapters.agent.watchers import underlay_watch
 from adapters.agent.watchers.underlay_watch import PeriodicJob, UnderlayWatch
 from core.events import UnderlayChanged
+from core.health.problems import Problem
 from core.log_level import LogLevel
+from tests.support.problems import problem_text
 from tests.unit.adapters.agent.loop_harness import loop_harness, run
 from tests.unit.adapters.agent.running_parts import running
 from tests.unit.adapters.shared.failing_jobs import until
@@ -41,7 +43,13 @@ def test_addresses_and_mtus_are_reported_without_the_overhead_when_they_change(
 def test_lasting_problem_of_a_job_is_logged_once_and_is_an_alarm_until_it_is_resolved() -> None:
     async def test() -> None:
         results, log = iter(["", "loop", "loop", "loop"]), list[object]()
-        job = PeriodicJob("the check", lambda: next(results, ""), 0.001, lambda *line: log.append((*line, job.alarm())))
+        job = PeriodicJob(
+            "the check",
+            Problem.FIREWALL,
+            lambda: next(results, ""),
+            0.001,
+            lambda *line: log.append((*line, problem_text(job))),
+        )
         async with running(job):
             await until(lambda: len(log) == 2)
         assert log == [(LogLevel.WARNING, "loop", "loop"), (LogLevel.INFO, "resolved: loop", "")]

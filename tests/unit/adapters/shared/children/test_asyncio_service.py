@@ -16,6 +16,9 @@ from adapters.shared import jobs
 from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup
 from adapters.shared.jobs import JobFailures, report_failure
+from core.health.diagnostic import alarm
+from core.health.problems import Problem
+from tests.support.problems import problem_text
 from tests.unit.adapters.shared.failing_jobs import run, until
 
 
@@ -27,11 +30,12 @@ def test_alarm_of_a_helper_process_reaches_the_agent(tmp_path: Path, monkeypatch
         service.report_job_failures(print)
         report_failure("watching Docker", KeyError("Id"), 0.2)
         service.begin()
-        await until(part.alarm)
-        assert part.alarm().startswith("in the Docker proxy, watching Docker failed unexpectedly: KeyError")
-        await until(lambda: not part.alarm())
-        service.set_alarm("two\nlines")
-        await until(lambda: part.alarm() == "in the Docker proxy, two lines")
+        await until(lambda: problem_text(part))
+        assert problem_text(part).startswith("in the Docker proxy, watching Docker failed unexpectedly: KeyError")
+        await until(lambda: not problem_text(part))
+        service.set_problems([alarm(Problem.DOCKER_IPAM, "two\nlines")])
+        await until(lambda: problem_text(part) == "in the Docker proxy, two lines")
+        assert [problem.kind for problem in part.problems()] == ["docker-ipam"]
         following.cancel()
         service.close()
 

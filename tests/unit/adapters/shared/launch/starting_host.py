@@ -21,6 +21,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.join_token import encode
 from adapters.shared.options import settings
 from adapters.shared.peer_name import JOURNAL_FILE
+from tests.support.problems import problem_text
 
 TOKEN = encode("secret", "host1")
 REFUSALS = (Failure, LaunchError, password.PasswordError)
@@ -127,5 +128,5 @@ class StartingHost:
         if start.saved is not None:
             configuration._has_new_peers = configuration._update(configuration._after_start)
             configuration._confirm_peers()
-        self.alarm = configuration.alarm()
+        self.alarm = problem_text(configuration)
         return start

@@ -9,6 +9,7 @@ from core.effects import Answer, EmitLog, Refusal
 from core.events import AttachRequested, CommandReceived, DetachRequested, Prime
 from core.protocol.messages import NameTaken
 from core.types import RequestId
+from tests.support.problems import problem_lines
 from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import HIGH, LOW, ME, config, hello, of
 
@@ -55,7 +56,7 @@ def test_duplicate_peer_name_fails_pending_attach_requests(addresses: tuple[str,
     host.process(host.book.hears(1, hello(ME, uid=1)))
     (why,) = expire_pending(host)
     assert why.startswith(f"{DUPLICATE_NAME} {ME}: n5 at 10.0.0.9; ")
-    assert host.book.replica.mesh.alarms() == (why,)
+    assert problem_lines(host.book.replica.mesh) == (why,)
     assert host.book.replica.interfaces.describe() == (), "the failed attach is rolled back"
 
 
@@ -64,9 +65,9 @@ def test_duplicate_peer_name_alarm_clears_once_the_conflict_is_resolved() -> Non
     host.book.link(1, target="10.0.0.9")
     host.process(host.book.hears(1, hello(ME, uid=1)))
     host.book.session(2, LOW, host="10.0.0.8")
-    assert host.book.replica.mesh.alarms() != ()
+    assert problem_lines(host.book.replica.mesh) != ()
     host.book.session(3, HIGH)
-    assert host.book.replica.mesh.alarms() == ()
+    assert problem_lines(host.book.replica.mesh) == ()
     attach(host)
     assert expire_pending(host) == []
 

@@ -298,7 +298,9 @@ def test_forced_takeover_reports_its_ten_minute_wait_and_survives_a_restart() ->
     assert shares(h1)[0] == ("h1", 32)
     status = h1.allocator.describe()
     assert status is not None
-    assert status.alarms == ("h1 is removing h3 with --force since 1970-01-01 00:00:00; it waits for h2 (unreachable)",)
+    assert tuple(item.text for item in status.problems) == (
+        "h1 is removing h3 with --force since 1970-01-01 00:00:00; it waits for h2 (unreachable)",
+    )
     h1.crash()
     cluster.settle(700_000)
     assert shares(h1)[0] == ("h1", 48), "the takeover survives a restart"

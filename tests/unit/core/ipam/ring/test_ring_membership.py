@@ -42,7 +42,7 @@ def home_record(host: Host) -> HomeRecord | None:
 def alarms(host: Host) -> tuple[str, ...]:
     status = host.allocator.describe()
     assert status is not None
-    return status.alarms
+    return tuple(item.text for item in status.problems if item.kind != "address-conflict")
 
 
 def pending_reason(host: Host) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from core.effects import Hangup
 from core.mesh.connections.duplicate_peers import DISPUTE_MS, RESERVED_MS
 from core.protocol.messages import Digest, Heartbeat, NameTaken
+from tests.support.problems import problem_lines
 from tests.unit.core.mesh.connections.peers import link_fact
 from tests.unit.core.playbook import HIGH, LOW, Playbook, hello, of, sent
 
@@ -29,7 +30,7 @@ def host_with_duplicate_peer() -> Playbook:
 def test_duplicate_of_a_connected_peer_name_is_rejected_with_the_reason() -> None:
     host = host_with_duplicate_peer()
     assert host.replica.mesh.sessions.links[HIGH] == 1
-    assert host.replica.mesh.alarms() == (
+    assert problem_lines(host.replica.mesh) == (
         f"two hosts have the name {HIGH}: the one at 10.0.0.9 keeps it here, n9 at 10.0.0.77 was refused; "
         "give one of them another name: run 'weave set --name' there with an unused one",
     )
@@ -57,7 +58,7 @@ def test_peer_name_conflict_expires_without_further_rejections() -> None:
     host = host_with_duplicate_peer()
     host.advance(DISPUTE_MS)
     host.link_down(1)
-    assert host.replica.mesh.alarms() == ()
+    assert problem_lines(host.replica.mesh) == ()
     host.session(2, HIGH, uid=3)
     assert host.replica.mesh.sessions.links[HIGH] == 2
 
@@ -72,7 +73,7 @@ def test_host_rejected_by_all_neighbours_is_out_of_sync_and_raises_an_alarm() ->
     host.session(2, HIGH)
     host.hears(2, NameTaken("another host"))
     assert not host.replica.mesh.in_sync
-    assert host.replica.mesh.alarms() == (f"{HIGH} rejects this host: another host",)
+    assert problem_lines(host.replica.mesh) == (f"{HIGH} rejects this host: another host",)
     assert link_fact(host, HIGH) is None, "the link is not used for traffic"
     host.session(3, LOW)
     assert not host.replica.mesh.in_sync, "a Hello alone does not show that the peer accepts this host"
@@ -80,4 +81,4 @@ def test_host_rejected_by_all_neighbours_is_out_of_sync_and_raises_an_alarm() ->
     assert host.replica.mesh.in_sync, "a peer has accepted this host"
     host.session(4, HIGH)
     host.hears(4, Digest(0))
-    assert host.replica.mesh.alarms() == ()
+    assert problem_lines(host.replica.mesh) == ()

@@ -9,6 +9,7 @@ from core.events import DialFailed, LinkDown, ProtocolViolated
 from core.mesh.connections.sessions import CLOSED_SHOWN_MS, HEARTBEAT, HEARTBEAT_MS, QUEUED_MAX
 from core.protocol.messages import Buckets, Digest, Heartbeat, Hello
 from core.types import LinkId, PeerName
+from tests.support.problems import problem_lines
 from tests.unit.core.mesh.connections.peers import link_fact
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
 
@@ -125,7 +126,7 @@ def test_a_restarted_peer_replaces_its_old_connection_once_that_is_known_to_be_d
             "the queued messages are now processed"
         )
         assert link_fact(host, HIGH) is not None
-        assert host.replica.mesh.alarms() == ()
+        assert problem_lines(host.replica.mesh) == ()
 
 
 def test_heartbeat_liveness_request_is_answered_with_its_number() -> None:

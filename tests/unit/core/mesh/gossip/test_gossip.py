@@ -13,6 +13,7 @@ from core.protocol.wire import decode, encode
 from core.types import RequestId
 from crdt.fact import SEQ_MAX, Change, Delta, Origin
 from crdt.store import Store
+from tests.support.problems import problem_lines
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, of, sent
 
 REMOTE = Origin("02:00:00:00:00:0f", 1)
@@ -158,7 +159,9 @@ def test_conflicting_facts_with_one_sequence_number_raise_an_alarm() -> None:
     host.hears(1, Deltas((one.publish("one"),)))
     host.hears(2, Deltas((other.publish("another"),)))
     assert host.replica.marks["gossip.equivocation"] == 1
-    assert any("published two different facts with sequence number 1" in text for text in host.replica.mesh.alarms())
+    assert any(
+        "published two different facts with sequence number 1" in text for text in problem_lines(host.replica.mesh)
+    )
 
 
 def test_after_a_corrupt_delta_the_whole_stream_is_requested() -> None:
@@ -180,4 +183,4 @@ def test_forged_announcement_cannot_overflow_the_incarnation_number() -> None:
         for send in of(effects, Send):
             assert decode(encode(send.message)) == send.message
     assert host.replica.facts.me.incarnation <= SEQ_MAX
-    assert any("forged facts" in alarm for alarm in host.replica.mesh.alarms())
+    assert any("forged facts" in alarm for alarm in problem_lines(host.replica.mesh))

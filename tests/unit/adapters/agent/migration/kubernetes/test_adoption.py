@@ -15,6 +15,7 @@ from adapters.agent.migration.kubernetes.adoption import Adoption
 from adapters.agent.migration.kubernetes.state import NodeState, OldPod, load
 from core.effects import Refusal
 from core.events import SetWorkload
+from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import ScriptedRequests
 from tests.unit.adapters.agent.loop_harness import run
@@ -65,7 +66,7 @@ def test_pods_stay_blocked_until_their_labels_are_published_and_the_policies_are
     async def test() -> None:
         node = Node(tmp_path, NodeState("one", "a", pods=(POD,)), Refusal("the disk is full"))
         async with running(node.part):
-            await until(lambda: "its pods are blocked: the API server has not listed" in node.part.alarm())
+            await until(lambda: "its pods are blocked: the API server has not listed" in problem_text(node.part))
         assert (node.requests.commands, node.steps) == ([POD.workload] * 2, ["leave as a"])
 
     run(test)
@@ -75,7 +76,7 @@ def test_restart_after_the_switch_repeats_only_the_cleanup_and_the_report(tmp_pa
     node = Node(tmp_path, NodeState("one", "a", is_switched=True))
     node.failures = 2
     run(node.part.run)
-    assert (node.steps, node.part.alarm()) == (["leave as a", "remove ipsets", "done"], "")
+    assert (node.steps, problem_text(node.part)) == (["leave as a", "remove ipsets", "done"], "")
     restarted = Node(tmp_path, load(tmp_path, "one"))
     run(restarted.part.run)
     assert restarted.steps == []
