@@ -6,17 +6,17 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from itertools import pairwise
 from pathlib import Path
 
 from adapters.shared import saved_config
 from adapters.shared.agent_process import MARKER_VARIABLE, OPTIONS, last_options
 from adapters.shared.command_line import Failure
 from adapters.shared.etc_default_weave import ARGUMENTS, SECRETS
-from adapters.shared.options.settings import Settings, parse, runtime_directory
+from adapters.shared.launch.arguments import DATA_DIR, RESUME
+from adapters.shared.options.go_flags import Argument, LaunchArguments
+from adapters.shared.options.settings import Settings, launch_arguments, parse, runtime_directory
 from adapters.shared.options.values import SettingsError
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from core.defaults import DATA_DIRECTORY
@@ -44,8 +44,8 @@ def last_settings() -> Settings:
     env = {name: value for name, value in variables.items() if name.startswith("WEAVE_")} | dict(os.environ)
     args = args or (launch.words if launch is not None else [])
     # The last value of an option counts, and a relative path would depend on the working directory of the launch.
-    end = args.index("--") if "--" in args else len(args)
-    return settings_of([*args[:end], f"--data-dir={data}", *args[end:]], env)
+    absolute = Argument(DATA_DIR, (f"{DATA_DIR}={data}",), takes_value=True)
+    return settings_of(launch_arguments(args).with_last(absolute).words, env)
 
 
 def data_directory(env: Mapping[str, str]) -> Path:
@@ -54,7 +54,7 @@ def data_directory(env: Mapping[str, str]) -> Path:
     recorded = default if env.get("WEAVE_RUNTIME_DIR") else saved_config.pointed_to(default)
     if recorded != default:
         return recorded
-    return Path(option_value(last_options(runtime_directory(env)), "data-dir") or default)
+    return Path(launch_arguments(last_options(runtime_directory(env))).value(DATA_DIR) or default)
 
 
 def last_data_directory(env: Mapping[str, str], *, otherwise: Path | None) -> Path:
@@ -95,19 +95,9 @@ def with_recorded_encryption(config: SavedConfig, data: Path, env: Mapping[str, 
     return replace(config, encryption=recorded) if is_stricter else config
 
 
-def option_value(args: Sequence[str], name: str) -> str | None:
-    """Return the last value of an option, whose name has no dashes; None if it is not set."""
-    value = None
-    for arg, following in pairwise((*args, "")):
-        option, equals, attached = arg.partition("=")
-        if option in (f"-{name}", f"--{name}"):
-            value = attached if equals else following
-    return value
-
-
 def is_resume(arg: str) -> bool:
     """Return whether an argument is the option `--resume`, in any of its spellings."""
-    return re.fullmatch("--?resume(=.*)?", arg) is not None
+    return launch_arguments([arg]).has(RESUME)
 
 
 def describe(settings: Settings, args: Sequence[str], env: Mapping[str, str]) -> Launch:
@@ -115,7 +105,7 @@ def describe(settings: Settings, args: Sequence[str], env: Mapping[str, str]) ->
     detected = ["--proxy=true"] if settings.proxy is not None else []
     detected += [arg for feature in settings.features for arg in feature.boot_args()]
     return Launch(
-        words=[arg for arg in args if not is_resume(arg)],
+        words=launch_arguments(args).without(RESUME).words,
         found=detected,
         variables={name: value for name, value in env.items() if is_saved_variable(name)},
         folder=os.getcwd(),
@@ -124,10 +114,9 @@ def describe(settings: Settings, args: Sequence[str], env: Mapping[str, str]) ->
     )
 
 
-def with_detected(detected: Sequence[str], args: Sequence[str]) -> list[str]:
+def with_detected(detected: Sequence[str], args: LaunchArguments) -> LaunchArguments:
     """Prepend the options that a launch has detected to the arguments, except those that the arguments set."""
-    explicit = {arg.partition("=")[0].lstrip("-") for arg in args if arg.startswith("-")}
-    return [*(option for option in detected if option.partition("=")[0].lstrip("-") not in explicit), *args]
+    return args.with_defaults(launch_arguments(detected).options)
 
 
 def is_saved_variable(name: str) -> bool:

@@ -18,6 +18,7 @@ from typing import NoReturn
 
 from adapters.shared.command_line import exec_program
 from adapters.shared.join_token import Invitation, resembles_token
+from adapters.shared.options.go_flags import LaunchArguments
 
 VARIABLE = "WEAVE_PASSWORD"
 OPTION = "--password"
@@ -118,9 +119,13 @@ def split(args: Sequence[str], env: Mapping[str, str]) -> tuple[str, list[str]]:
     An old password follows the new one after `SEPARATOR`; one of the two may be empty. A missing or empty option falls
     back to the environment, as in Weave Net. Raises: PasswordError.
     """
-    new, rest = _take(OPTION, args)
-    old, rest = _take(OLD_OPTION, rest)
-    new, old = new or env.get(VARIABLE, ""), old or env.get(OLD_VARIABLE, "")
+    arguments = LaunchArguments.parse(args, (OPTION, OLD_OPTION))
+    for option in arguments.options:
+        if option.lacks_value:
+            raise PasswordError(f"argument {option.name}: expected one argument")
+    new = arguments.value(OPTION) or env.get(VARIABLE, "")
+    old = arguments.value(OLD_OPTION) or env.get(OLD_VARIABLE, "")
+    rest = arguments.without(OPTION, OLD_OPTION).words
     if not old:
         return new, rest
     both = ["" if password.strip() == NONE else password for password in (new, old)]
@@ -129,25 +134,6 @@ def split(args: Sequence[str], env: Mapping[str, str]) -> tuple[str, list[str]]:
         text = f"{OLD_VARIABLE} or {OLD_OPTION} is set, but there is no new password"
         raise PasswordError(f"{text}: set {VARIABLE} to it, or to '{NONE}' to stop using the old one")
     return SEPARATOR.join(dict.fromkeys(both)), rest
-
-
-def _take(option: str, args: Sequence[str]) -> tuple[str, list[str]]:
-    """Return the last value of an option, with one or two dashes, and the other arguments. Raises: PasswordError."""
-    last_value, rest, spellings = "", [], (option, option[1:])
-    remaining = iter(args)
-    for arg in remaining:
-        if arg == "--":
-            rest += [arg, *remaining]
-        elif arg in spellings:
-            value = next(remaining, None)
-            if value is None:
-                raise PasswordError(f"argument {option}: expected one argument")
-            last_value = value
-        elif arg.partition("=")[0] in spellings:
-            last_value = arg.partition("=")[2]
-        else:
-            rest.append(arg)
-    return last_value, rest
 
 
 def without_passwords(env: Mapping[str, str]) -> dict[str, str]:

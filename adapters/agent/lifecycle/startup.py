@@ -19,7 +19,7 @@ from adapters.shared.join_token import Invitation
 from adapters.shared.last_launch import settings_of
 from adapters.shared.launch.gather import data_directories, decide_or_fail
 from adapters.shared.launch.inputs import Inputs, Starter, Stored, UnitInputs
-from adapters.shared.options.settings import Settings, runtime_directory, split_peers, value_options
+from adapters.shared.options.settings import Settings, launch_arguments, runtime_directory, value_options
 from adapters.shared.password import (
     FD_OPTION,
     INVITATION_FD_OPTION,
@@ -119,7 +119,7 @@ def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[st
         env.update(decision.restored.variables)
         with contextlib.suppress(OSError):
             os.chdir(decision.restored.folder)
-    settings, alarms = settings_of(decision.args, env), decision.warnings
+    settings, alarms = settings_of(decision.args.words, env), decision.warnings
     launch = decision.restored
     if inputs.unit is not None and inputs.unit.launch is None and (launch or decision.saves_key):
         launch = launch or Launch([], [], {}, os.getcwd(), has_key=True, resume=False)
@@ -129,7 +129,7 @@ def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[st
     is_elsewhere = decision.stored.directory.resolve() != settings.data.resolve()
     start = Start(
         settings,
-        list(decision.args),
+        decision.args.words,
         decision.key,
         decision.saves_key,
         saved=None if inputs.starter is Starter.POD else decision.stored.config,
@@ -173,7 +173,7 @@ def _gather(
     inputs = Inputs(
         starter,
         *directories,
-        args=tuple(args),
+        args=launch_arguments(args),
         key=_key(internal),
         is_key_supplied=FD_OPTION in internal,
         has_joined=JOINED in internal,
@@ -207,7 +207,7 @@ def _completed(start: Start, *, resumes: bool) -> Start:
         protect_process()
         config = with_passwords(config, keys_of(start.key))
     if resumes and not config.targets and saved is not None and saved.launch is not None:
-        peers = tuple(split_peers(saved.launch.words)[1])
+        peers = tuple(launch_arguments(saved.launch.words).peers)
         config = replace(config, targets=peers, may_give_way=config.may_give_way and not peers)
     # The journal has the targets as changed by 'weave connect' and 'weave forget', unless it predates the last launch.
     config = replace(config, resume=resumes and not (saved is not None and saved.has_new_peers))

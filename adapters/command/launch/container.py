@@ -25,13 +25,12 @@ from adapters.shared.agent_client import AgentError, NotRunning
 from adapters.shared.agent_process import MARKER, MARKER_VARIABLE, READY_FILE, STOP_TIMEOUT_S, LaunchError
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
-from adapters.shared.launch.arguments import CONTAINER
-from adapters.shared.options.settings import Settings
+from adapters.shared.launch.arguments import CONTAINER, NO_RESTART
+from adapters.shared.options.settings import Settings, launch_arguments
 from adapters.shared.password import KEY_FILE_OPTION, VARIABLE
 from core.defaults import DOCKER_ADDRESS, PROXY_SOCKET
 from core.version import VERSION
 
-OPTION = CONTAINER
 NAME = "weave"
 READY = "weave.ready"
 BUILD = Path(__file__).parents[3] / "build"
@@ -152,7 +151,7 @@ def launch(settings: Settings, args: Sequence[str], env: Mapping[str, str], key:
 def typed_options(args: Sequence[str]) -> list[str]:
     """Return the launch arguments that resulted in these arguments of an agent, which may be in a container."""
     is_ours = list(args[:6:2]) == ["--name", "--nickname", "--resolv-conf"] and args[5].startswith(f"{HOST}/")
-    return [OPTION, *args[6:]] if is_ours else list(args)
+    return [CONTAINER, *args[6:]] if is_ours else list(args)
 
 
 def _run(
@@ -227,7 +226,7 @@ def description(
             "Devices": devices,
             "Ulimits": limits(os.uname().release),
             "Mounts": mounts,
-            "RestartPolicy": {"Name": "no" if "--no-restart" in args else "always"},
+            "RestartPolicy": {"Name": "no" if launch_arguments(args).is_on(NO_RESTART) else "always"},
         },
     }
 

@@ -18,15 +18,16 @@ from adapters.shared.command_line import Failure, ensure_root, warn
 from adapters.shared.etc_default_weave import Defaults
 from adapters.shared.last_launch import (
     describe,
-    is_resume,
     is_saved_variable,
     record_data_directory,
     settings_of,
     with_detected,
 )
+from adapters.shared.launch.arguments import RESUME
 from adapters.shared.launch.gather import data_directories, decide_or_fail
 from adapters.shared.launch.inputs import Inputs, Starter, Stored, UnitInputs
-from adapters.shared.options.settings import Settings, runtime_directory, split_peers, value_options
+from adapters.shared.options.go_flags import FALSE, TRUE, LaunchArguments
+from adapters.shared.options.settings import Settings, launch_arguments, runtime_directory, value_options
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from adapters.shared.systemd_unit import Unit
 
@@ -37,7 +38,7 @@ class Plan:
 
     settings: Settings
     """Including those that `/etc/default/weave` adds for the unit."""
-    args: list[str]
+    arguments: LaunchArguments
     """The arguments for an agent that is not the unit's."""
     launch: Launch
     previous: Stored
@@ -52,14 +53,23 @@ class Plan:
     requires_encryption: bool
     warnings: tuple[str, ...]
 
+    @property
+    def args(self) -> list[str]:
+        """The command line of an agent that is not the unit's."""
+        return self.arguments.words
+
 
 def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> Plan:
     """Return the plan for a launch, and restore the variables (into `env`) and the directory of one that it resumes.
 
     `args` and `secret` are the result of `password.split`. Raises: Failure, LaunchError.
     """
-    is_secure, has_joined = token.SECURE in args, token.JOINED in args
-    args = [arg for arg in args if arg not in (token.SECURE, token.JOINED)]
+    arguments = launch_arguments(args)
+    is_secure, has_joined = arguments.is_on(token.SECURE), arguments.has(token.JOINED)
+    if any(value not in ("", *TRUE, *FALSE) for value in arguments.values(token.SECURE)):
+        raise Failure(f"weave launch: {token.SECURE} must be true or false; pass a password with --password")
+    arguments = arguments.without(token.SECURE, token.JOINED)
+    args = arguments.words
     token.check_peers(settings_of(args, env).config.targets)
     ensure_root()
     unit = systemd_unit.find(env)
@@ -69,7 +79,7 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
     inputs = Inputs(
         Starter.LAUNCH,
         *directories,
-        args=tuple(args),
+        args=arguments,
         key=password.stretched(secret) if secret else None,
         is_secure=is_secure,
         has_joined=has_joined,
@@ -83,15 +93,15 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
         key = password.stretched(secret)
     if decision.restored is not None:
         _restore_environment(decision.restored, env)
-    args = with_detected(decision.restored.found if decision.restored else (), decision.args)
-    settings = with_defaults(defaults if decision.uses_unit else Defaults(), args, env)
+    arguments = with_detected(decision.restored.found if decision.restored else (), decision.args)
+    settings = with_defaults(defaults if decision.uses_unit else Defaults(), arguments.words, env)
     settings = replace(settings, config=replace(settings.config, resume=decision.resumes))
-    saved_peers = split_peers(previous.launch.words)[1] if decision.resumes and previous.launch else []
+    saved_peers = launch_arguments(previous.launch.words).peers if decision.resumes and previous.launch else []
     has_token = (is_secure or has_joined) and secret
     return Plan(
         settings=settings,
-        args=args,
-        launch=describe(settings, [*decision.args, *saved_peers], env),
+        arguments=arguments,
+        launch=describe(settings, [*decision.args.words, *saved_peers], env),
         previous=decision.stored,
         unit=unit,
         uses_unit=decision.uses_unit,
@@ -161,7 +171,7 @@ def unused_password_warning(key: bytes | None) -> str:
 
 def with_defaults(defaults: Defaults, args: Sequence[str], env: Mapping[str, str]) -> Settings:
     """Return the settings that the agent of the unit will have. Raises: Failure."""
-    args = [arg for arg in (*split_defaults(defaults)[1], *args) if not is_resume(arg)]
+    args = launch_arguments((*split_defaults(defaults)[1], *args)).without(RESUME).words
     return settings_of(args, password.without_passwords({**defaults.variables, **env}))
 
 

@@ -30,11 +30,13 @@ from adapters.shared.command_line import Failure, print_stderr, protect_files, w
 from adapters.shared.docker.client import DockerError
 from adapters.shared.etc_default_weave import Defaults
 from adapters.shared.last_launch import data_directory, describe, unsaved_variables, with_detected
-from adapters.shared.launch.arguments import CONTAINER, NO_RESTART, RESUME, in_effect, without
+from adapters.shared.launch.arguments import CONTAINER, NO_RESTART, in_effect, resuming
 from adapters.shared.launch.changed_launch import Change, changed_launch, parse_change
 from adapters.shared.launch.inputs import Stored
 from adapters.shared.options.docker_access import warnings_of
-from adapters.shared.options.settings import Settings
+from adapters.shared.options.go_flags import LaunchArguments
+from adapters.shared.options.kubernetes import NODE
+from adapters.shared.options.settings import Settings, launch_arguments
 from adapters.shared.peer_name import rename_warning
 from adapters.shared.saved_config import Launch, SavedConfig
 
@@ -79,7 +81,7 @@ def set_options(runtime: Path, args: list[str], secret: str) -> int:
 
 def _current_launch(runtime: Path, saved: SavedConfig, data: Path, pid: int | None) -> Launch:
     """Return the launch to change. Raises: Failure."""
-    is_node = any(option.startswith("--node=") for option in agent_process.last_options(runtime))
+    is_node = launch_arguments(agent_process.last_options(runtime)).has(NODE)
     if pid is not None and is_node and not saved_config.exists(data):
         raise Failure("this host is a Kubernetes node: change EXTRA_ARGS or a variable in the DaemonSet")
     if pid is not None and daemon.is_started_by_systemd(pid) and not systemd.runs(pid):
@@ -97,7 +99,7 @@ def _current_launch(runtime: Path, saved: SavedConfig, data: Path, pid: int | No
 def _defaults_for(launch: Launch, change: Change, pid: int | None) -> Defaults:
     """Return the contents of `/etc/default/weave`, if they apply. Raises: Failure if they prevent the change."""
     if pid is None:
-        is_unit = systemd.is_installed(os.environ) and not {NO_RESTART, CONTAINER} & set(launch.words)
+        is_unit = systemd.is_installed(os.environ) and not launch_arguments(launch.words).is_on(NO_RESTART, CONTAINER)
     else:
         is_unit = systemd.runs(pid)
     defaults = etc_default_weave.read() if is_unit else Defaults()
@@ -152,13 +154,13 @@ def _start_or_restore(runtime: Path, pid: int, key: bytes | None, stored: Stored
 
 
 def _start_daemon(runtime: Path, launch: Launch, key: bytes | None) -> None:
-    daemon.launch(runtime, _resuming(launch), key, replaces=agent_process.running_pid(runtime), like=launch)
+    daemon.launch(runtime, _resuming(launch).words, key, replaces=agent_process.running_pid(runtime), like=launch)
 
 
 def _start_container(runtime: Path, launch: Launch, key: bytes | None) -> None:
     settings, env = _settings_of(launch, Defaults()), _environment_of(launch)
     container.end(runtime)
-    container.launch(settings, [arg for arg in _resuming(launch) if arg != CONTAINER], env, key)
+    container.launch(settings, _resuming(launch).without(CONTAINER).words, env, key)
 
 
 def _save(data: Path, launch: Launch) -> None:
@@ -188,19 +190,23 @@ def _has_unit_launch() -> bool:
 
 def _settings_of(launch: Launch, defaults: Defaults) -> Settings:
     """Return the settings that a launch results in. Raises: Failure if it has an invalid option."""
-    return with_defaults(defaults, with_detected(launch.found, launch.words), _environment_of(launch))
+    return with_defaults(defaults, _words_of(launch), _environment_of(launch))
 
 
 def _environment_of(launch: Launch) -> dict[str, str]:
     return {**unsaved_variables(os.environ), **launch.variables}
 
 
-def _resuming(launch: Launch) -> list[str]:
-    return with_detected(launch.found, [*without(launch.words, ()), RESUME])
+def _words_of(launch: Launch) -> list[str]:
+    return with_detected(launch.found, launch_arguments(launch.words)).words
+
+
+def _resuming(launch: Launch) -> LaunchArguments:
+    return with_detected(launch.found, resuming(launch.words))
 
 
 def _effect_of(launch: Launch) -> list[tuple[str, str]]:
-    options = in_effect(with_detected(launch.found, launch.words), launch.variables)
+    options = in_effect(_words_of(launch), launch.variables)
     return sorted((option.name, option.value) for option in options)
 
 

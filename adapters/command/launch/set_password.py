@@ -16,6 +16,8 @@ from adapters.shared import agent_process, host_keys, saved_config
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.join_token import Invitation
 from adapters.shared.last_launch import last_settings, record_data_directory
+from adapters.shared.options.kubernetes import NODE
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
 from adapters.shared.saved_config import Encryption
 
@@ -37,7 +39,7 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False, invita
     if container.find(runtime) is not None:
         raise Failure(f"the agent runs in a container: run 'weave stop', then 'weave launch --resume' with {BOTH}")
     options = agent_process.last_options(runtime)
-    if any(option.startswith("--node=") for option in options) and not daemon.is_started_by_systemd(pid):
+    if launch_arguments(options).has(NODE) and not daemon.is_started_by_systemd(pid):
         raise Failure("this host is a Kubernetes node: change the Secret weave-passwd, and restart the DaemonSet")
     for warning in warnings_about(password):
         warn(warning)

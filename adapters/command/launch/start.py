@@ -18,9 +18,11 @@ from adapters.shared.command_line import Failure, is_terminal, print_stderr, pro
 from adapters.shared.docker.client import DockerError
 from adapters.shared.join_token import Invitation
 from adapters.shared.last_launch import settings_of
+from adapters.shared.launch.arguments import CONTAINER, NO_RESTART
 from adapters.shared.launch.dropped_options import dropped_warnings
 from adapters.shared.options.docker_access import warnings_of
 from adapters.shared.options.docker_plugin import PluginOptions
+from adapters.shared.options.go_flags import LaunchArguments
 from adapters.shared.options.settings import Settings
 from adapters.shared.password import warnings_about, without_passwords
 from adapters.shared.peer_address import start_lookups
@@ -96,8 +98,8 @@ def _start(plan: Plan, secret: str) -> int | str:
         docker_queries.check_client(os.environ)
         docker_tls.check_tls(settings.proxy)
         container.clear(settings.runtime)
-        if container.OPTION in plan.args:
-            args = [arg for arg in plan.args if arg != container.OPTION]
+        if plan.arguments.is_on(CONTAINER):
+            args = plan.arguments.without(CONTAINER).words
             started: int | str = container.launch(settings, args, os.environ, plan.key)
         elif plan.uses_unit:
             started = systemd.launch(plan.launch, plan.key)
@@ -106,22 +108,22 @@ def _start(plan: Plan, secret: str) -> int | str:
     except (agent_process.LaunchError, DockerError, OSError) as error:
         is_blocked = running_agent.is_weave_net_running(settings.config.port)
         raise Failure(f"{error}\n{WEAVE_NET}" if is_blocked else str(error)) from error
-    if plan.unit is not None and {systemd.NO_RESTART, container.OPTION} & set(plan.args):
+    if plan.unit is not None and plan.arguments.is_on(NO_RESTART, CONTAINER):
         # The unit would start a second agent at boot.
         systemd.leave(os.environ)
     elif plan.unit is not None and not plan.unit.file:
         print(NO_UNIT.format("\n  ".join(systemd_unit.install_commands())), file=sys.stderr)
-    _warn_about_docker(settings, plan.args)
+    _warn_about_docker(settings, plan.arguments)
     for peer, why in unknown_peers().items():
         text = f"cannot resolve peer {peer}: {why}; the agent keeps trying. If the name is wrong"
         warn(f"{text}: 'weave forget {peer}', then 'weave connect' with the right one")
     return started
 
 
-def _warn_about_docker(settings: Settings, args: list[str]) -> None:
+def _warn_about_docker(settings: Settings, args: LaunchArguments) -> None:
     if settings.proxy is None:
         return
-    if settings.of(PluginOptions) is None and not any("plugin" in arg for arg in args):
+    if settings.of(PluginOptions) is None and not any(option.name.startswith("--plugin") for option in args.options):
         warn(NO_PLUGIN.format(settings.proxy.docker))
     for warning in warnings_of(settings.proxy):
         warn(warning)

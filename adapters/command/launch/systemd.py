@@ -20,7 +20,6 @@ from adapters.shared import systemd_unit as unit
 from adapters.shared.agent_process import LaunchError, running_pid, write_pid
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.last_launch import settings_of
-from adapters.shared.launch.arguments import NO_RESTART as NO_RESTART
 from adapters.shared.password import PasswordError, from_key_file
 from adapters.shared.saved_config import Launch
 

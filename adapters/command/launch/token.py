@@ -11,8 +11,7 @@ import re
 import secrets
 import shlex
 import socket
-from collections.abc import Iterable, Mapping, MutableMapping, Sequence
-from itertools import islice
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,6 +19,9 @@ from adapters.shared.agent_process import JOINED as JOINED
 from adapters.shared.command_line import Failure
 from adapters.shared.host_network import ipv4_of
 from adapters.shared.join_token import DAMAGED, FORM, Invitation, decode, encode, invitation_in, resembles_token
+from adapters.shared.launch.arguments import RESUME
+from adapters.shared.options.go_flags import Argument, LaunchArguments
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import (
     INVITATION_FD_OPTION,
     OLD_OPTION,
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
 SECURE, OPTION, VARIABLE = "--secure", "--join", "WEAVE_JOIN"
 FILE_OPTIONS = {f"{option}-file": option for option in (OPTION, PASSWORD, OLD_OPTION)}
 """The options that read the value of another option from a file."""
+SECRET_OPTIONS = (*FILE_OPTIONS, *FILE_OPTIONS.values())
 FILE_SIZE_MAX = 16_384
 ADDRESS = re.compile(
     r"(?:[\w-]+(?:\.[\w-]+)*|(?:[\w-]+\.)+[a-zA-Z][\w-]*\.|\[[\w:.%-]+\])(?::\d+)?|[0-9a-fA-F:]+", re.ASCII
@@ -61,25 +64,25 @@ def expanded(
     token = env.pop(VARIABLE, None)
     if FORM.fullmatch(env.get(OLD_VARIABLE, "").strip()):
         env[OLD_VARIABLE] = decode(env[OLD_VARIABLE])[0]
-    explicit, rest = _take(_with_files_read(args), is_strict=is_strict)
+    explicit, rest = _take(_with_files_read(LaunchArguments.parse(args, SECRET_OPTIONS)), is_strict=is_strict)
     if explicit is None and token is not None and not token.strip():
         if is_strict:
             raise Failure(f"{VARIABLE} is empty: set it to the token, or unset it")
         token = None
     token = token if explicit is None else explicit
     if token is None:
-        return rest
-    if any(_is_option(arg, PASSWORD) for arg in rest):
+        return rest.words
+    if rest.has(PASSWORD):
         raise Failure(f"a token contains the password: leave out {PASSWORD}")
     password, address = decode(token)
     if is_strict and not ADDRESS.fullmatch(address):
         raise Failure("the address at the end of the token is invalid: remove any punctuation that was copied with it")
-    is_wanted = with_peer and not {"--resume", "-resume", "--resume=true", address} & set(rest)
+    is_wanted = with_peer and not rest.is_on(RESUME) and address not in launch_arguments(rest.words).peers
     marks = [JOINED] if mark else []
     if mark and (invitation := invitation_in(token)) is not None:
         os.set_inheritable(fd := to_pipe(invitation.pack()), True)
         marks[:0] = [INVITATION_FD_OPTION, str(fd)]
-    return [PASSWORD, password, *marks, *([address] if is_wanted else []), *rest]
+    return [PASSWORD, password, *marks, *([address] if is_wanted else []), *rest.words]
 
 
 def take_invitation(args: list[str]) -> tuple[Invitation | None, list[str]]:
@@ -127,18 +130,11 @@ def join_line(token: str, args: Sequence[str], env: Mapping[str, str] = os.envir
     return shlex.join(("weave", "launch", *options, OPTION, token))
 
 
-def _with_files_read(args: Sequence[str]) -> list[str]:
+def _with_files_read(args: LaunchArguments) -> Iterator[Argument]:
     """Replace each of the `FILE_OPTIONS` with the option that it stands for. Raises: Failure."""
-    result, remaining = list[str](), iter(args)
-    for arg in remaining:
-        _, equals, value = arg.partition("=")
-        if name := next((name for name in FILE_OPTIONS if _is_option(arg, name)), ""):
-            result += [FILE_OPTIONS[name], _read_secret(name, value if equals else next(remaining, ""))]
-        elif not equals and any(_is_option(arg, option) for option in FILE_OPTIONS.values()):
-            result += [arg, *islice(remaining, 1)]
-        else:
-            result.append(arg)
-    return result
+    for arg in args.items:
+        name = FILE_OPTIONS.get(arg.name)
+        yield Argument(name, (name, _read_secret(arg.name, arg.value)), takes_value=True) if name else arg
 
 
 def _read_secret(option: str, path: str) -> str:
@@ -160,31 +156,25 @@ def _read_secret(option: str, path: str) -> str:
     return tokens[0] if len(tokens) == 1 and FILE_OPTIONS[option] != PASSWORD else text
 
 
-def _take(args: Sequence[str], *, is_strict: bool) -> tuple[str | None, list[str]]:
+def _take(args: Iterable[Argument], *, is_strict: bool) -> tuple[str | None, LaunchArguments]:
     """Return the token in a command line, None if there is none, and the other arguments. Raises: Failure."""
-    token, rest = None, list[str]()
-    remaining = iter(args)
-    for arg in remaining:
-        _, equals, value = arg.partition("=")
-        if _is_option(arg, OPTION):
-            token = value if equals else next(remaining, "")
-        elif _is_option(arg, OLD_OPTION):
-            old = value if equals else next(remaining, None)
-            rest += [arg] if old is None else [OLD_OPTION, decode(old)[0] if FORM.fullmatch(old) else old]
-        elif _is_option(arg, PASSWORD):
-            rest += [arg] if equals else [arg, *islice(remaining, 1)]
-        elif FORM.fullmatch(arg.strip() if is_strict else arg):
-            token = arg
-        elif is_strict and resembles_token(arg):
+    token, rest = None, list[Argument]()
+    for arg in args:
+        word = arg.words[0]
+        if arg.name == OPTION:
+            token = arg.value
+        elif arg.name == OLD_OPTION and FORM.fullmatch(arg.value):
+            rest.append(arg._replace(words=(OLD_OPTION, decode(arg.value)[0])))
+        elif arg.takes_value:
+            rest.append(arg)
+        elif FORM.fullmatch(word.strip() if is_strict else word):
+            token = word
+        elif is_strict and resembles_token(word):
             # As the name of a peer, it would be sent to a DNS server and shown to all users.
             raise Failure(DAMAGED)
         else:
             rest.append(arg)
-    return token, rest
-
-
-def _is_option(arg: str, option: str) -> bool:
-    return arg.partition("=")[0] in (option, option[1:])
+    return token, LaunchArguments(rest)
 
 
 def _own_address(listening: str) -> str:

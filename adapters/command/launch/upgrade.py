@@ -21,8 +21,10 @@ from adapters.shared.agent_client import AgentError
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.last_launch import last_settings
+from adapters.shared.launch.arguments import NO_RESTART
 from adapters.shared.launch.gather import decide_or_fail
 from adapters.shared.launch.inputs import Inputs, RunningAgent, Starter, Stored, UnitInputs
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import stretched
 from core.config import Config
 from core.types import PeerName
@@ -120,7 +122,7 @@ def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> Non
             systemd.restart(pid)
             return
         launch = running_agent.launch_of(runtime, pid)
-        if systemd.NO_RESTART not in options and systemd.is_installed(os.environ):
+        if not launch_arguments(options).is_on(NO_RESTART) and systemd.is_installed(os.environ):
             systemd.launch(launch, key)
         else:
             daemon.launch(runtime, options, key, replaces=pid, like=launch)

@@ -4,24 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from itertools import islice
 from typing import NamedTuple
 
 from adapters.shared.command_line import Failure
-from adapters.shared.launch.arguments import (
-    DATA_DIR,
-    RESUME,
-    VARIABLES,
-    Option,
-    in_effect,
-    name_of,
-    options_in,
-    without,
-    words_of,
-)
+from adapters.shared.launch.arguments import DATA_DIR, RESUME, VARIABLES, in_effect
 from adapters.shared.launch.dropped_options import NEED_A_LAUNCH, relaunch_command
-from adapters.shared.options.go_flags import closest
-from adapters.shared.options.settings import known_options, split_peers
+from adapters.shared.options.go_flags import Argument, LaunchArguments, closest, name_of, words_of
+from adapters.shared.options.settings import known_options, launch_arguments, value_options
 from adapters.shared.saved_config import Launch
 
 UNSET = "--unset"
@@ -39,7 +28,7 @@ NOT_SETTINGS = {
 class Change(NamedTuple):
     """What `weave set` was asked to do."""
 
-    options: list[Option]
+    options: list[Argument]
     """The options to set."""
     unset: list[str]
     """The names of the options to reset to their defaults."""
@@ -52,22 +41,17 @@ class Change(NamedTuple):
 
 def parse_change(args: Sequence[str], directory: str) -> Change:
     """Parse the arguments of `weave set`, whose paths are relative to `directory`. Raises: Failure."""
-    unset, rest, remaining = list[str](), list[str](), iter(args)
-    for arg in remaining:
-        name, equals, value = arg.partition("=")
-        if name in (UNSET, UNSET[1:]):
-            unset += map(name_of, (value if equals else "".join(islice(remaining, 1))).split(","))
-        else:
-            rest.append(arg)
-    options, known = options_in(rest), known_options()
+    arguments = LaunchArguments.parse(args, (*value_options(), UNSET))
+    unset = [name_of(name) for names in arguments.values(UNSET) for name in names.split(",")]
+    options, known = arguments.without(UNSET).options, known_options()
     for name in (*(option.name for option in options), *unset):
         if name in NOT_SETTINGS:
             raise Failure(f"weave set: {name} cannot be changed here; {NOT_SETTINGS[name]}")
         if name not in known:
-            similar = closest(name, known)
+            similar = closest(name, (*known, UNSET))
             hint = f"did you mean {similar}?" if similar else "see 'weave launch --help'"
             raise Failure(f"weave set: there is no option {name}; {hint}")
-    if split_peers(rest)[1]:
+    if arguments.peers:
         raise Failure("weave set: only options can be set; change the peers with 'weave connect' and 'weave forget'")
     unset += (option.name for option in options if option.is_off)
     options = [_absolute(option, directory) if known[option.name] in PATHS else option for option in options]
@@ -80,9 +64,10 @@ def parse_change(args: Sequence[str], directory: str) -> Change:
 def changed_launch(launch: Launch, change: Change, data: str) -> Launch:
     """Return a launch with a change. `data` is its data directory. Raises: Failure if that needs a new launch."""
     outdated = [detected for name in change.names for detected in DETECTED.get(name, ())]
+    old = launch_arguments(launch.words)
     changed = launch._replace(
-        words=[*without(launch.words, change.names), *words_of(change.options), *split_peers(launch.words)[1]],
-        found=without(launch.found, outdated),
+        words=[*words_of(old.without(*change.names).options), *words_of(change.options), *old.peers],
+        found=launch_arguments(launch.found).without(*outdated).words,
         variables={name: value for name, value in launch.variables.items() if VARIABLES.get(name) not in change.names},
     )
     before, after = (in_effect(each.words, each.variables) for each in (launch, changed))
@@ -94,12 +79,12 @@ def changed_launch(launch: Launch, change: Change, data: str) -> Launch:
     return changed
 
 
-def _values(options: Sequence[Option], name: str) -> list[str]:
+def _values(options: Sequence[Argument], name: str) -> list[str]:
     return [option.value for option in options if option.name == name][-1:]
 
 
-def _absolute(option: Option, directory: str) -> Option:
+def _absolute(option: Argument, directory: str) -> Argument:
     """Return an option with an absolute path, because the agent runs in the working directory of its launch."""
     if not option.value or os.path.isabs(option.value):
         return option
-    return Option(option.name, (f"{option.name}={os.path.normpath(os.path.join(directory, option.value))}",))
+    return option._replace(words=(f"{option.name}={os.path.normpath(os.path.join(directory, option.value))}",))

@@ -21,10 +21,11 @@ from dataclasses import dataclass, field, replace
 
 from adapters.shared import etc_default_weave
 from adapters.shared.join_token import resembles_token
-from adapters.shared.last_launch import is_resume, with_detected
-from adapters.shared.launch.arguments import CONTAINER, DATA_DIR, NO_RESTART, RESUME, has_flag, options_in, without
+from adapters.shared.last_launch import with_detected
+from adapters.shared.launch.arguments import CONTAINER, DATA_DIR, NO_RESTART, RESUME, resuming
 from adapters.shared.launch.inputs import Inputs, Starter, Stored
-from adapters.shared.options.settings import split_peers
+from adapters.shared.options.go_flags import LaunchArguments
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import fingerprints
 from adapters.shared.saved_config import KEY, Encryption, Launch
 
@@ -46,7 +47,7 @@ class Decision:
 
     stored: Stored
     """The saved configuration that applies. It may be in another data directory than the agent's."""
-    args: tuple[str, ...]
+    args: LaunchArguments
     """The options and peers. For `weave launch`, without the detected options of `restored`."""
     resumes: bool = False
     """The agent keeps the peers that it had."""
@@ -67,7 +68,7 @@ def decide(inputs: Inputs) -> Decision | Refusal:
     """Return how the agent starts, or why it must not."""
     stored = _applicable(inputs)
     is_required = inputs.is_secure or inputs.has_joined or stored.config.encryption is Encryption.REQUIRED
-    resumes = inputs.is_successor or has_flag(inputs.args, RESUME)
+    resumes = inputs.is_successor or inputs.args.is_on(RESUME)
     decision = Decision(stored, inputs.args, resumes, requires_encryption=is_required)
     match inputs.starter:
         case Starter.LAUNCH:
@@ -92,15 +93,15 @@ def _applicable(inputs: Inputs) -> Stored:
         return last
     if not chosen.has_config:
         return last if last.has_config else chosen
-    saved_options = options_in(last.config.launch.words) if last.config.launch and _restores(inputs) else []
-    return last if any(option.name == DATA_DIR for option in saved_options) else chosen
+    saved_words = last.config.launch.words if last.config.launch and _restores(inputs) else []
+    return last if launch_arguments(saved_words).has(DATA_DIR) else chosen
 
 
 def _restores(inputs: Inputs) -> bool:
     """Return whether the start has no options of its own, and so takes the saved ones."""
     if inputs.starter is Starter.UNIT:
-        return not inputs.args and inputs.unit is not None and inputs.unit.launch is None
-    return inputs.starter is Starter.LAUNCH and has_flag(inputs.args, RESUME) and all(map(is_resume, inputs.args))
+        return not inputs.args.items and inputs.unit is not None and inputs.unit.launch is None
+    return inputs.starter is Starter.LAUNCH and inputs.args.is_on(RESUME) and not inputs.args.without(RESUME).items
 
 
 def _for_launch(inputs: Inputs, decision: Decision) -> Decision | Refusal:
@@ -111,7 +112,7 @@ def _for_launch(inputs: Inputs, decision: Decision) -> Decision | Refusal:
         if stored.config.damage:
             return Refusal(f"{stored.config.damage}; launch again with all options instead of --resume alone")
         decision = _with_saved_options(inputs, decision)
-    decision = replace(decision, uses_unit=unit is not None and not {NO_RESTART, CONTAINER} & set(decision.args))
+    decision = replace(decision, uses_unit=unit is not None and not decision.args.is_on(NO_RESTART, CONTAINER))
     if unit is not None and unit.defaults.has_password and not decision.uses_unit:
         text = f"the password in {etc_default_weave.FILE} is not used with {NO_RESTART} or {CONTAINER}"
         decision = replace(decision, warnings=(*decision.warnings, text))
@@ -123,13 +124,11 @@ def _for_launch(inputs: Inputs, decision: Decision) -> Decision | Refusal:
 def _with_saved_options(inputs: Inputs, decision: Decision) -> Decision:
     stored = decision.stored
     if stored.config.launch is not None:
-        args = without(stored.config.launch.words, (RESUME,))
-        return replace(decision, args=(*args, RESUME), restored=stored.config.launch)
+        return replace(decision, args=resuming(stored.config.launch.words), restored=stored.config.launch)
     has_run = stored.has_journal and not (inputs.unit is not None and inputs.unit.defaults.arguments)
-    args = without(inputs.last_options, (RESUME,)) if has_run else []
     is_lost = has_run and not inputs.last_options and not stored.has_config
     warnings = ("this host has no saved options, so it resumes with the defaults",) if is_lost else ()
-    return replace(decision, args=(*args, RESUME), warnings=warnings)
+    return replace(decision, args=resuming(inputs.last_options if has_run else ()), warnings=warnings)
 
 
 def _for_unit(inputs: Inputs, decision: Decision) -> Decision | Refusal:
@@ -139,9 +138,9 @@ def _for_unit(inputs: Inputs, decision: Decision) -> Decision | Refusal:
     if _restores(inputs) and (refusal := _refuse_missing(inputs, stored)):
         return refusal
     launch = stored.config.launch if _restores(inputs) else inputs.unit.launch
-    args = with_detected(launch.found, [*inputs.args, *launch.words]) if launch else inputs.args
+    args = with_detected(launch.found, launch_arguments([*inputs.args.words, *launch.words])) if launch else inputs.args
     # Versions up to 0.6.0 treated a malformed token as a peer, and so sent it to the resolver and showed it to all.
-    leaked = [peer for peer in split_peers(args)[1] if resembles_token(peer)]
+    leaked = [peer for peer in args.peers if resembles_token(peer)]
     has_launch = launch is not None or (inputs.key is None and stored.config.has_key)
     resumes = decision.resumes or (has_launch and not inputs.is_awaited) or (launch is not None and launch.resume)
     problems = defaults.problems()
@@ -153,8 +152,8 @@ def _for_unit(inputs: Inputs, decision: Decision) -> Decision | Refusal:
     needs_key = not stored.has_journal or stored.config.expects_password
     if problems and ((inputs.is_awaited and not inputs.is_successor) or (needs_key and not has_key)):
         return Refusal("\n".join(problems))
-    args = [arg for arg in args if arg not in leaked]
-    decision = replace(decision, args=tuple(args), resumes=resumes, restored=launch, warnings=tuple(problems))
+    args = LaunchArguments(item for item in args.items if item.words[0] not in leaked)
+    decision = replace(decision, args=args, resumes=resumes, restored=launch, warnings=tuple(problems))
     if inputs.unit.launch is not None and inputs.unit.launch.has_key:
         return _with_saved_key(replace(decision, uses_unit=True))
     return _with_key(inputs, replace(decision, uses_unit=True), is_by_hand=inputs.is_awaited)
@@ -196,7 +195,7 @@ def _with_given_key(inputs: Inputs, decision: Decision) -> Decision:
 
 
 def _with_new_password(decision: Decision) -> Decision | Refusal:
-    if decision.resumes or split_peers(decision.args)[1]:
+    if decision.resumes or decision.args.peers:
         text = "--secure would generate a new password, which the other hosts do not have"
         return Refusal(f"{text}: paste the line that 'weave token' prints on one of them, or pass their --password")
     return replace(decision, generates_password=True, saves_key=True)

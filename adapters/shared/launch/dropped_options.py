@@ -6,8 +6,9 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 from adapters.shared.join_token import resembles_token
-from adapters.shared.launch.arguments import CONTAINER, DATA_DIR, NO_RESTART, RESUME, Option, in_effect, words_of
-from adapters.shared.options.settings import split_peers
+from adapters.shared.launch.arguments import CONTAINER, DATA_DIR, NO_RESTART, RESUME, in_effect
+from adapters.shared.options.go_flags import Argument, words_of
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.saved_config import Launch
 
 NEED_A_LAUNCH = (CONTAINER, NO_RESTART, DATA_DIR)
@@ -27,8 +28,10 @@ def dropped_warnings(
     names = {option.name for option in (*kept, *in_effect(unit_args, unit_variables))}
     options = [option for option in in_effect(previous.words, previous.variables) if option.name not in names]
     options = [option for option in options if not any(map(resembles_token, option.words))]
-    new_peers = (*split_peers(launch.words)[1], *split_peers(unit_args)[1])
-    peers = [peer for peer in split_peers(previous.words)[1] if peer not in new_peers and not resembles_token(peer)]
+    new_peers = (*launch_arguments(launch.words).peers, *launch_arguments(unit_args).peers)
+    peers = [
+        peer for peer in launch_arguments(previous.words).peers if peer not in new_peers and not resembles_token(peer)
+    ]
     warnings = []
     if options:
         can_set = not any(option.name in NEED_A_LAUNCH for option in options)
@@ -41,7 +44,7 @@ def dropped_warnings(
     return warnings
 
 
-def relaunch_command(options: Sequence[Option]) -> str:
+def relaunch_command(options: Sequence[Argument]) -> str:
     """Return the commands that restart the agent with exactly these options, and with its peers and key."""
     # `--resume` alone would restore the saved options.
     return f"weave stop && {shlex.join(('weave', 'launch', RESUME, *(words_of(options) or [f'{NO_RESTART}=false'])))}"

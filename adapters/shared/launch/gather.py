@@ -9,9 +9,11 @@ from pathlib import Path
 
 from adapters.shared import saved_config
 from adapters.shared.command_line import Failure
-from adapters.shared.last_launch import is_recorded, last_data_directory, option_value, with_recorded_encryption
+from adapters.shared.last_launch import is_recorded, last_data_directory, with_recorded_encryption
+from adapters.shared.launch.arguments import DATA_DIR
 from adapters.shared.launch.decide import Decision, Refusal, decide
 from adapters.shared.launch.inputs import Inputs, Stored
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.saved_config import Encryption
 
@@ -26,7 +28,7 @@ def decide_or_fail(inputs: Inputs) -> Decision:
 
 def data_directories(args: Sequence[str], env: Mapping[str, str], *, has_unit: bool) -> tuple[Stored, Stored | None]:
     """Return `Inputs.last` and `Inputs.chosen` for the arguments and variables of an agent. Raises: LaunchError."""
-    name = option_value(args, "data-dir") or env.get("WEAVE_DATA_DIR")
+    name = launch_arguments(args).value(DATA_DIR) or env.get("WEAVE_DATA_DIR")
     directory = last_data_directory(env, otherwise=Path(name) if name else None)
     last = _read(directory, has_unit=has_unit)
     is_missing = is_recorded(directory, env) and not last.has_config and not last.has_journal

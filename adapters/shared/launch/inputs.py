@@ -7,6 +7,7 @@ from enum import Enum, auto
 from pathlib import Path
 
 from adapters.shared.etc_default_weave import Defaults
+from adapters.shared.options.go_flags import LaunchArguments
 from adapters.shared.saved_config import Launch, SavedConfig
 
 
@@ -75,7 +76,7 @@ class Inputs:
     """The data directory of the last agent."""
     chosen: Stored | None = None
     """The data directory that an option or a variable selects, if any."""
-    args: tuple[str, ...] = ()
+    args: LaunchArguments = field(default_factory=LaunchArguments)
     """The options and peers of this process, without passwords."""
     key: bytes | None = field(default=None, repr=False)
     """The key of the password that this process was given."""

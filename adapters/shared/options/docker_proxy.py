@@ -136,12 +136,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--no-detect-tls", action="store_true", help="do not copy the Docker daemon's TLS settings")
 
 
-def normalised(argv: list[str]) -> list[str]:
-    """Give `--proxy` and `--plugin` an explicit value, so that they do not consume the next argument."""
-    flags = {"--proxy": "--proxy=true", "-proxy": "--proxy=true", "--plugin": "--plugin=true"}
-    return [flags.get(arg, arg) for arg in argv]
-
-
 def read_options(
     parsed: argparse.Namespace, env: Mapping[str, str], *, runtime: Path, data: Path, domain: str
 ) -> ProxyOptions | None:

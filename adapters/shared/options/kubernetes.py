@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
+from adapters.shared.options.go_flags import LaunchArguments
 from adapters.shared.options.values import nickname
 from core.config import Config
 from core.defaults import METRICS_ADDRESS
@@ -53,20 +54,21 @@ def with_environment(args: Sequence[str], env: Mapping[str, str]) -> list[str]:
 
     Explicit options take precedence. `--node` replaces `--kubernetes`, so the conversion is idempotent.
     """
-    if FLAG not in args:
+    arguments = LaunchArguments.parse(args, ())
+    if not arguments.is_on(FLAG):
         return list(args)
-    explicit = [arg for arg in args if arg != FLAG]
+    explicit, extra = arguments.without(FLAG).words, env.get("EXTRA_ARGS", "").split()
     derived = [f"{NODE}={env.get('HOSTNAME') or socket.gethostname()}", "--proxy=false", "--plugin=false"]
     derived += [f"{option}={env[name]}" for name, option in VALUES.items() if env.get(name)]
     if env.get("NO_MASQ_LOCAL") != "0":
         derived.append("--no-masq-local")
-    if not any(arg.startswith("--no-dns") for arg in (*explicit, *env.get("EXTRA_ARGS", "").split())):
+    if not LaunchArguments.parse((*extra, *explicit), ()).has("--no-dns"):
         derived.append("--no-dns")
     derived.append(f"--metrics-addr={env.get('WEAVE_METRICS_ADDR', METRICS_ADDRESS)}")
     if "WEAVE_STATUS_ADDR" not in env:
         derived.append("--status-addr=")
-    # Split on whitespace, as the add-on's launch script does.
-    return [*derived, *env.get("EXTRA_ARGS", "").split(), *explicit, *env.get("KUBE_PEERS", "").split()]
+    # The variables are split on whitespace, as in the add-on's launch script.
+    return [*derived, *extra, *explicit, *env.get("KUBE_PEERS", "").split()]
 
 
 class Kubernetes(Feature):

@@ -10,10 +10,9 @@ import argparse
 import os
 import re
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
-from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
@@ -24,7 +23,7 @@ from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS, RESOLV_CONF, Server
 from adapters.shared.options.docker_plugin import DockerPlugin
 from adapters.shared.options.docker_proxy import OptionsError, ProxyOptions
 from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
-from adapters.shared.options.go_flags import RefusedOption, closest, normalised
+from adapters.shared.options.go_flags import REFUSED_VALUES, LaunchArguments, RefusedOption, closest, for_argparse
 from adapters.shared.options.kubernetes import Kubernetes
 from adapters.shared.options.recording import Recording
 from adapters.shared.options.values import (
@@ -161,7 +160,7 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
         if shown != arg:
             raise SettingsError(f"{shown} is not UTF-8")
     try:
-        args = normalised(docker_options.normalised(list(argv)), parser.flags, parser.values)
+        args = for_argparse(launch_arguments(argv), parser.flags)
     except RefusedOption as error:
         raise SettingsError(str(error)) from error
     parsed = parser.parse_intermixed_args(args)
@@ -322,19 +321,15 @@ def known_options() -> dict[str, str]:
     return _parser().placeholders
 
 
+def launch_arguments(words: Iterable[str]) -> LaunchArguments:
+    """Read the arguments of `weave launch`, without validating them."""
+    return LaunchArguments.parse(words, (*value_options(), *(f"--{name}" for name in REFUSED_VALUES)))
+
+
 def split_peers(args: Sequence[str]) -> tuple[list[str], list[str]]:
     """Split valid launch arguments into the options, with their values, and the peers."""
-    takes_value = {spelling for name in value_options() for spelling in (name, name[1:]) if spelling[0] == "-"}
-    options, peers = list[str](), list[str]()
-    remaining = iter(args)
-    for arg in remaining:
-        if arg == "--":
-            peers += remaining
-        elif arg in takes_value and docker_options.normalised([arg]) == [arg]:
-            options += [arg, *islice(remaining, 1)]
-        else:
-            (options if arg.startswith("-") else peers).append(arg)
-    return options, peers
+    arguments = launch_arguments(args)
+    return [word for option in arguments.options for word in option.words], arguments.peers
 
 
 def _ranges(parsed: argparse.Namespace) -> tuple[Universe | None, tuple[Subnet, ...]]:

@@ -9,7 +9,9 @@ from typing import Any
 
 from adapters.docker_proxy.json_edit import JsonEdit
 from adapters.docker_proxy.rewrite_create import HostSettings, ImageSettings, rewrite
-from adapters.shared.options.docker_proxy import ProxyOptions, add_options, normalised, read_options
+from adapters.shared.options.docker_proxy import ProxyOptions, add_options, read_options
+from adapters.shared.options.go_flags import for_argparse
+from adapters.shared.options.settings import launch_arguments
 
 IMAGE = ImageSettings(("/entry",), ("image-cmd",), ())
 DNS = "172.17.0.1"
@@ -22,7 +24,7 @@ def options(*args: str, domain: str = "weave.local.", env: dict[str, str] | None
     add_options(parser)
     for flag in ("--no-dns", "--without-dns"):
         parser.add_argument(flag, action="store_true")
-    namespace = parser.parse_args(normalised(list(args)))
+    namespace = parser.parse_args(for_argparse(launch_arguments(args), ()))
     return read_options(namespace, env or {}, runtime=Path("/run/w"), data=Path("/var/lib/weave"), domain=domain)
 
 

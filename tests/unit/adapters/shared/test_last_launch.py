@@ -11,9 +11,9 @@ from adapters.shared.last_launch import (
     data_directory,
     last_data_directory,
     last_settings,
-    option_value,
     record_data_directory,
 )
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.saved_config import Launch, SavedConfig
 from tests.unit.core.playbook import ME
 
@@ -62,4 +62,4 @@ def test_saved_options_and_variables_apply_after_a_reboot(tmp_path: Path, monkey
     [(["--mtu=1", "-mtu", "2"], "2"), (["--mtu", "1", "--mtu="], ""), (["--mtu-max=1", "mtu"], None)],
 )
 def test_last_value_of_an_option_counts_in_any_spelling(args: list[str], value: str | None) -> None:
-    assert option_value(args, "mtu") == value
+    assert launch_arguments(args).value("--mtu") == value

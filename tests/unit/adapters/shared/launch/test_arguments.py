@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.shared.launch.arguments import DATA_DIR, RESUME, has_flag, in_effect, options_in, without, words_of
+from adapters.shared.launch.arguments import DATA_DIR, RESUME, in_effect
+from adapters.shared.options.go_flags import words_of
+from adapters.shared.options.settings import launch_arguments
 
 
 @pytest.mark.parametrize(
@@ -19,17 +21,20 @@ from adapters.shared.launch.arguments import DATA_DIR, RESUME, has_flag, in_effe
 def test_options_get_their_usual_name_and_only_their_own_value(
     args: list[str], expected: list[tuple[str, str]]
 ) -> None:
-    assert [(option.name, option.value) for option in options_in(args)] == expected
+    assert [(option.name, option.value) for option in launch_arguments(args).options] == expected
 
 
 def test_flag_is_not_set_by_false_or_by_the_value_of_another_option() -> None:
-    assert has_flag(["-resume=true"], RESUME)
-    assert not has_flag(["--resume=false"], RESUME)
-    assert not has_flag(["--nickname", "resume"], RESUME)
+    assert launch_arguments(["-resume=true"]).is_on(RESUME)
+    assert not launch_arguments(["--resume=false"]).is_on(RESUME)
+    assert not launch_arguments(["--nickname", "resume"]).is_on(RESUME)
 
 
 def test_removed_option_takes_its_value_along_and_the_others_keep_their_spelling() -> None:
-    assert without(["--data-dir", "/d", "-mtu", "1400", "--data-dir=/e"], [DATA_DIR]) == ["-mtu", "1400"]
+    assert launch_arguments(["--data-dir", "/d", "-mtu", "1400", "--data-dir=/e"]).without(DATA_DIR).words == [
+        "-mtu",
+        "1400",
+    ]
 
 
 def test_variable_applies_unless_an_argument_overrides_it_or_it_is_empty_without_meaning() -> None:

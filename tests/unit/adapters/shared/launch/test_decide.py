@@ -11,6 +11,7 @@ import pytest
 from adapters.shared.etc_default_weave import Defaults
 from adapters.shared.launch.decide import Decision, Refusal, decide
 from adapters.shared.launch.inputs import Inputs, RunningAgent, Starter, Stored, UnitInputs
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import fingerprints
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 
@@ -48,7 +49,7 @@ def starts(starter: Starter) -> Iterator[Inputs]:
     else:
         others = [{}]
     for last, chosen, args, more in product(encrypted_directories(), (None, *unencrypted), arguments, others):
-        yield Inputs(starter, last, chosen, args, **more)
+        yield Inputs(starter, last, chosen, launch_arguments(args), **more)
 
 
 @pytest.mark.parametrize("starter", [Starter.LAUNCH, Starter.UNIT, Starter.SUPERVISED, Starter.PLUGIN])
@@ -64,7 +65,7 @@ def test_an_encrypted_host_starts_unencrypted_only_in_the_documented_case(starte
             continue
         assert starter in (Starter.LAUNCH, Starter.PLUGIN) or inputs.is_awaited, inputs
         assert inputs.last.config.encryption is Encryption.EXPECTED, inputs
-        assert "--resume" not in inputs.args, inputs
+        assert not inputs.args.has("--resume"), inputs
         assert not inputs.is_successor, inputs
         assert not (starter is Starter.UNIT and inputs.unit.launch and inputs.unit.launch.resume), inputs
     assert outcomes == {Decision, Refusal}
@@ -92,7 +93,7 @@ def test_an_unencrypted_host_starts_even_if_its_data_directory_was_emptied(
     last = Stored(LAST, SavedConfig(encryption=encryption), is_missing=True)
     unit = UnitInputs(launch=LAUNCH) if starter is Starter.UNIT else None
     for args in ((), ("--resume",)):
-        decision = decide(Inputs(starter, last, last, (f"--data-dir={LAST}", *args), unit=unit))
+        decision = decide(Inputs(starter, last, last, launch_arguments((f"--data-dir={LAST}", *args)), unit=unit))
         assert (type(decision), decision.key) == (Decision, None)
 
 
@@ -107,7 +108,7 @@ def test_a_chosen_directory_with_a_key_keeps_it_unless_the_last_launch_is_restor
     last = Stored(LAST, SavedConfig(launch, Encryption.REQUIRED).with_key(KEY), has_config=True)
     chosen = Stored(CHOSEN, SavedConfig(LAUNCH, Encryption.REQUIRED).with_key(OTHER_KEY), has_config=True)
     assert decide(Inputs(Starter.LAUNCH, last, chosen)).key == OTHER_KEY
-    assert decide(Inputs(Starter.LAUNCH, last, chosen, ("--resume",))).key == KEY
+    assert decide(Inputs(Starter.LAUNCH, last, chosen, launch_arguments(["--resume"]))).key == KEY
 
 
 @pytest.mark.parametrize(
@@ -122,10 +123,22 @@ def test_a_chosen_directory_with_a_key_keeps_it_unless_the_last_launch_is_restor
 def test_launch_warns_about_the_password_in_the_defaults_file(
     defaults: Defaults, args: tuple[str, ...], cause: str
 ) -> None:
-    warnings = decide(Inputs(Starter.LAUNCH, Stored(LAST), args=args, unit=UnitInputs(defaults))).warnings
+    warnings = decide(
+        Inputs(Starter.LAUNCH, Stored(LAST), args=launch_arguments(args), unit=UnitInputs(defaults))
+    ).warnings
     assert [cause in warning for warning in warnings] == [True] * bool(cause)
 
 
 def test_unit_refuses_a_password_in_the_file_that_systemd_did_not_pass() -> None:
     refusal = decide(Inputs(Starter.UNIT, Stored(LAST), unit=UnitInputs(PASSWORD)))
     assert "systemd did not pass the password" in refusal.reason
+
+
+@pytest.mark.parametrize("flag", ["--no-restart", "--container"])
+@pytest.mark.parametrize(
+    ("spelling", "uses_unit"),
+    [("-{}", False), ("{}", False), ("-{}=true", False), ("{}=1", False), ("-{}=false", True)],
+)
+def test_every_spelling_of_a_flag_decides_on_the_unit(flag: str, spelling: str, uses_unit: bool) -> None:
+    args = launch_arguments([spelling.format(flag[1:])])
+    assert decide(Inputs(Starter.LAUNCH, Stored(LAST), args=args, unit=UnitInputs())).uses_unit is uses_unit

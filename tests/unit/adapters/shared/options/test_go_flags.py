@@ -5,12 +5,18 @@ from __future__ import annotations
 import pytest
 
 from adapters.shared.options.docker_plugin import PluginOptions, from_text
-from adapters.shared.options.go_flags import REFUSED_FLAGS, REFUSED_VALUES, RefusedOption, closest, normalised
-from adapters.shared.options.settings import parse
+from adapters.shared.options.go_flags import (
+    REFUSED_FLAGS,
+    REFUSED_VALUES,
+    RefusedOption,
+    closest,
+    for_argparse,
+)
+from adapters.shared.options.settings import launch_arguments, parse
 from adapters.shared.options.values import SettingsError
 
 NAME = ("--name", "7e:21:4a:70:2f:45")
-FLAGS, VALUES = ("--no-dns", "--tls"), ("--nickname", "--port", "-H")
+FLAGS = ("--no-dns", "--tls")
 WORKING = (
     *("--conn-limit=7", "--dns-domain=a.example.", "--dns-fallback-timeout=2s", "--dns-listen-address=10.0.0.1:53"),
     *("--dns-ttl=2", "--docker-api=", "--docker-bridge=docker1", "--host=10.0.0.1", "--hostname-from-label=l"),
@@ -51,16 +57,17 @@ def test_unsupported_option_is_rejected_with_advice_unless_disabled(name: str, a
         ("--nickname", "--nickname"),
         ("-- --no-dns=false -nickname", "-- --no-dns=false -nickname"),
         ("--awsvpc=0 --token= peer", "peer"),
+        ("--proxy peer -plugin false -Hunix:///x", "--proxy=true peer --plugin false -H=unix:///x"),
         ("--unknown -x", "--unknown -x"),
     ],
 )
 def test_go_style_flags_are_normalised_for_argparse(command_line: str, expected: str) -> None:
-    assert normalised(command_line.split(), FLAGS, VALUES) == expected.split()
+    assert for_argparse(launch_arguments(command_line.split()), FLAGS) == expected.split()
 
 
 def test_boolean_flag_rejects_a_non_boolean_value() -> None:
     with pytest.raises(RefusedOption, match="--tls=yes: must be true or false"):
-        normalised(["--tls=yes"], FLAGS, VALUES)
+        for_argparse(launch_arguments(["--tls=yes"]), FLAGS)
 
 
 def test_misspelled_option_gets_a_did_you_mean_suggestion() -> None:
