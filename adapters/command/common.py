@@ -28,6 +28,9 @@ PID_MAX = 1 << 22
 class UsageError(Exception):
     """The arguments are invalid; the usage is printed."""
 
+    def __init__(self, problem: str) -> None:
+        super().__init__(problem)
+
 
 class Container:
     """A container, process or network namespace that the user has named."""
@@ -229,9 +232,3 @@ def check_utf8(args: list[str]) -> None:
 def printable(arg: str) -> str:
     """Return an argument with invalid UTF-8 bytes escaped, as in `\\xff`."""
     return os.fsencode(arg).decode("utf-8", "backslashreplace")
-
-
-def expect_no_args(args: list[str]) -> None:
-    """Raise UsageError if there are any arguments."""
-    if args:
-        raise UsageError

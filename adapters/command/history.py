@@ -30,10 +30,6 @@ ID_PREFIX_MIN = 6
 SUBJECT = "the address or name to explain"
 
 
-class BadArguments(Exception):
-    """The arguments are invalid."""
-
-
 class QueryFailed(Exception):
     """The query failed; the message explains why."""
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
-from adapters.command.common import UsageError, control_socket
+from adapters.command.arguments import Arguments
+from adapters.command.common import control_socket
 from adapters.command.container_names import with_names
 from adapters.command.docker_queries import unattached_containers
 from adapters.command.host_list import NOT_CONNECTED, Item, admitted_by, fetch_hosts
@@ -29,14 +30,13 @@ def ls(args: list[str]) -> str:
 
     Raises: UsageError, Failure.
     """
-    terms = [arg.lower() for arg in args if arg != "--json"]
-    if any(arg.startswith("-") for arg in terms):
-        raise UsageError
+    parsed = Arguments("ls", args)
+    terms = [term.lower() for term in parsed.operands]
     try:
         hosts = list(_matching(_hosts(), terms)) if terms else _hosts()
     except AgentError as error:
         raise Failure(str(error)) from error
-    if "--json" in args:
+    if parsed.has("--json"):
         return json.dumps(hosts, indent=4) + "\n"
     if not hosts:
         raise Failure(f"no host, container, name or address matches {' or '.join(terms)}")
@@ -45,9 +45,6 @@ def ls(args: list[str]) -> str:
         lines = list(_summary(hosts))
     # The names come from other hosts and are untrusted.
     return sanitize_for_terminal(with_names("".join(line.replace("\n", "?").rstrip() + "\n" for line in lines)))
-
-
-VERBS = {"ls": ls}
 
 
 def _hosts() -> list[Item]:

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from adapters.command.arguments import Arguments, suggestion
 from adapters.command.common import (
     UsageError,
     control_socket,
     docker_endpoints,
     docker_id,
-    expect_no_args,
     request_or_fail,
     send_request_raw,
 )
@@ -26,7 +26,7 @@ from adapters.shared.http_message import quoted
 
 def version(args: list[str]) -> str:
     """Return the version of this command, and of the agent if it responds. Raises: UsageError."""
-    expect_no_args(args)
+    Arguments("version", args).expect()
     from core.version import VERSION
 
     try:
@@ -38,9 +38,8 @@ def version(args: list[str]) -> str:
 
 def status(args: list[str]) -> str:
     """Return the status, between blank lines, or one part of it; with `--json` as JSON. Raises: UsageError, Failure."""
-    is_json, args = "--json" in args, [arg for arg in args if arg != "--json"]
-    if len(args) > 1:
-        raise UsageError
+    parsed = Arguments("status", args)
+    is_json, args = parsed.has("--json"), parsed.expect(optional=1)
     if is_json:
         return _status_json("".join(args))
     if not args:
@@ -53,7 +52,7 @@ def status(args: list[str]) -> str:
     try:
         text = with_names(send_request_raw("GET", f"/status/{quoted(args[0])}"))
     except RouteNotFound as error:
-        raise UsageError(f"Invalid 'weave status' sub-command: {args[0]}") from error
+        raise _unknown_part(args[0]) from error
     except AgentError as error:
         raise Failure(str(error)) from error
     if not is_terminal():
@@ -65,11 +64,10 @@ def status(args: list[str]) -> str:
 
 def report(args: list[str]) -> str:
     """Return the full report as JSON, or formatted with a Go template. Raises: UsageError, Failure."""
-    if not args:
-        return request_or_fail("GET", "/report")
-    if len(args) != 2 or args[0] != "-f":
-        raise UsageError
-    return request_or_fail("GET", f"/report?format={quoted(args[1])}")
+    parsed = Arguments("report", args)
+    parsed.expect()
+    template = parsed.value("-f")
+    return request_or_fail("GET", "/report" if template is None else f"/report?format={quoted(template)}")
 
 
 def ps(args: list[str]) -> str:
@@ -87,8 +85,6 @@ def _attached(args: list[str]) -> tuple[list[str], dict[str, str]]:
 
     Requested containers are shown under the name that was passed. Raises: UsageError, Failure.
     """
-    if any(arg.startswith("-") for arg in args):
-        raise UsageError
     from adapters.command.ps_lines import ps_lines, with_containers
     from adapters.shared.container_ids import DOCKER_ID
     from core.defaults import SHORT_ID_SIZE
@@ -123,22 +119,28 @@ def at(args: list[str]) -> str:
 
 def why(args: list[str]) -> str:
     """Explain an object's history, or the policy verdict between two containers. Raises: UsageError, Failure."""
-    plain = [arg for arg in args if arg not in ("-v", "--verbose")]
-    if len(plain) == 2 and not any(arg.startswith("-") for arg in plain):
+    parsed = Arguments("why", args)
+    if len(parsed.expect(optional=2)) == 2:
+        if parsed.has("--json"):
+            raise parsed.error("--json is not available for a connection")
         from adapters.command.policy import may_reach
 
-        return may_reach(*plain)
+        return may_reach(*parsed.operands)
     return _query_history("why", args)
 
 
 def _status_json(part: str) -> str:
     """Return the whole report, or the section that belongs to one part of the status. Raises: UsageError, Failure."""
     if part and part not in _PARTS:
-        raise UsageError(f"Invalid 'weave status' sub-command: {part}")
+        raise _unknown_part(part)
     import json
 
     report = json.loads(request_or_fail("GET", "/report"))
     return json.dumps(_PARTS[part](report) if part else report, indent=4) + "\n"
+
+
+def _unknown_part(part: str) -> UsageError:
+    return UsageError(f"Invalid 'weave status' sub-command: {part}{suggestion(part, _PARTS)}")
 
 
 def _ipam_json(report: dict[str, Any]) -> dict[str, Any]:
@@ -165,11 +167,12 @@ _PARTS: dict[str, Callable[[dict[str, Any]], Any]] = {
 
 def _ps(args: list[str]) -> str:
     """Return the lines of `ps`, or with `--json` an object for each. Raises: UsageError, Failure."""
-    if "--json" not in args:
-        return ps(args)
+    parsed = Arguments("ps", args)
+    if not parsed.has("--json"):
+        return ps(parsed.operands)
     import json
 
-    lines, names = _attached([arg for arg in args if arg != "--json"])
+    lines, names = _attached(parsed.operands)
     fields = (line.split() for line in lines if not line.startswith("#"))
     entries = [
         {"Container": name, "MAC": mac, "Addresses": cidrs, **({"Workload": names[name]} if name in names else {})}
@@ -178,23 +181,11 @@ def _ps(args: list[str]) -> str:
     return json.dumps(entries, indent=4) + "\n"
 
 
-VERBS: dict[str, Callable[[list[str]], str]] = {
-    "version": version,
-    "status": status,
-    "report": report,
-    "ps": _ps,
-    "at": at,
-    "why": why,
-}
-
-
 def _query_history(verb: str, args: list[str]) -> str:
     from adapters.command import history
 
     try:
         answer = history.VERBS[verb](args, send_request_raw)
-    except history.BadArguments as error:
-        raise UsageError from error
     except history.QueryFailed as error:
         raise Failure(str(error)) from error
     is_human_readable = "--json" not in args and not (verb == "at" and {"report", "ps"} & set(args))

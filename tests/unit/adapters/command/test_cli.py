@@ -102,7 +102,7 @@ def test_an_agent_gets_its_password_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -
         ("help ps", 0, help_of("ps"), ""),
         ("service export --help", 0, help_of("service"), ""),
         ("attach", 1, "", f"weave attach: <container> is missing\n{usage_of('attach')}"),
-        ("status a b", 1, "", usage_of("status")),
+        ("status a b", 1, "", f"weave status: unexpected argument 'b'\n{usage_of('status')}"),
     ],
 )
 def test_exit_status_stdout_and_stderr_match_for_each_command(

@@ -30,8 +30,8 @@ sys.exit(status)
 @pytest.mark.parametrize(
     ("argv", "response", "command_modules"),
     [
-        (("status",), "Version: 0.6.0", ("status",)),
-        (("status", "peers"), "aa:bb:cc:dd:ee:ff(here)", ("status",)),
+        (("status",), "Version: 0.6.0", ("arguments", "status")),
+        (("status", "peers"), "aa:bb:cc:dd:ee:ff(here)", ("arguments", "status")),
         (("attach", "/run/netns/there"), "10.32.0.1/12", ("arguments", "attach", "progress")),
         (("detach", "/run/netns/there"), "10.32.0.1/12", ("arguments", "attach", "progress")),
         (("expose",), "10.32.0.1/12", ("arguments", "attach", "progress")),

@@ -60,9 +60,9 @@ def test_only_a_terminal_gets_a_summary(
 ) -> None:
     verb, *args = command_line.split()
     module = ls if verb == "ls" else status_command
-    assert len(module.VERBS[verb](args).splitlines()) == length
+    assert len(getattr(module, verb)(args).splitlines()) == length
     monkeypatch.setattr(module, "is_terminal", lambda: True)
-    first, second, _hint = module.VERBS[verb](args).splitlines()
+    first, second, _hint = getattr(module, verb)(args).splitlines()
     assert first.startswith(counts)
     assert problem in second
 
