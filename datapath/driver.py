@@ -86,6 +86,7 @@ from datapath.firewall import (
 )
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.stale_udp_flows import StaleUdpFlows
+from datapath.ipsec.error_counters import esp_errors
 from datapath.ipsec.esp import Esp, SecretLookup
 from datapath.kernel_errors import HINTS, OPERATING_ERRORS, ObjectConflict, is_transient, number_of, result_of
 from datapath.netlink import interfaces
@@ -355,7 +356,9 @@ class KernelDriver:
         translated = _if_readable(lambda: self._programs.translated_connections().count, 0)
         sleeve = self._sleeve
         sleeve_counters, deaths = ({}, 0) if sleeve is None else (sleeve.counters, sleeve.deaths)
-        return Counters(programs, firewall_drops, sleeve_counters, deaths, failure, translated)
+        return Counters(
+            programs, firewall_drops, sleeve_counters, deaths, failure, translated, _if_readable(esp_errors, {})
+        )
 
     @property
     def _port_name(self) -> str:

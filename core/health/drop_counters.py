@@ -26,3 +26,5 @@ class Counters:
     """Why a counter is missing; empty if none is."""
     translated_connections: int = 0
     """A gauge of container connections that passed through the host's NAT in the last five minutes."""
+    esp: Mapping[str, int] = field(default_factory=dict)
+    """Packets dropped by the kernel's IPsec, also that of other programs, by the counter's name in `xfrm_stat`."""

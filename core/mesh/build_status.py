@@ -8,6 +8,7 @@ from core.context import Context
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import LinkRecord, PeerRecord
 from core.health.problems import Problem
+from core.kernel.objects import FASTDP
 from core.mesh.connections.configured_targets import named_targets
 from core.mesh.connections.departed_peers import DepartedPeers
 from core.mesh.connections.dialler import Dialler, DialTarget
@@ -121,6 +122,8 @@ def _session(context: Context, transports: TransportSelection, session: Session)
     attributes: tuple[tuple[str, str | int | bool], ...] = (("encrypted", is_encrypted),)
     if transport:
         attributes += (("mtu", transports.mtu(peer)), ("name", transport))
+    if transport == FASTDP and line is not None and line.has_esp:
+        attributes += (("cipher", line.esp_cipher.value),)
     # In columns as Weave Net prints them.
     info = f"{'encrypted' if is_encrypted else 'unencrypted':<11} {transport or 'none':<6} {peer}({nickname})"
     state = "established" if transport and not (line is not None and line.is_changing) else "pending"

@@ -32,8 +32,8 @@ class ConnectionStatus:
     info: str
     """Transport and peer if the session is up; otherwise why it is not."""
     attributes: tuple[tuple[str, str | int | bool], ...]
-    """More values by name: `encrypted` after the Hello, `name` (transport) and `mtu` if established, `error` if
-    failed."""
+    """More values by name: `encrypted` after the Hello, `name` (transport) and `mtu` if established,
+    `cipher` with ESP, `error` if failed."""
     retry_at_ms: int | None
     """When it is dialled again, in milliseconds since 1970; None if it is not."""
     why: str = ""

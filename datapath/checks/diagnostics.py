@@ -17,6 +17,7 @@ from core.health.diagnostic import ERROR, OK, WARNING, Finding
 from core.health.guest_mtu import guest_mtu_finding
 from core.types import host_port_of
 from datapath.bpf import tc_filters, translated_connections
+from datapath.checks.esp_offload import esp_offload_findings
 from datapath.checks.foreign_marks import mark_findings
 from datapath.checks.foreign_rules import foreign_findings
 from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
@@ -123,6 +124,8 @@ def _features(case: LaunchSettings) -> Iterator[Finding]:
         yield Finding(WARNING, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
     else:
         yield Finding(OK, "encryption", "the kernel can encrypt VXLAN (IPsec ESP)")
+    if case.has_password and not esp_problem:
+        yield from esp_offload_findings()
     needs_ipv6 = 6 in _versions(case)
     if needs_ipv6 and not has_ipv6():
         yield Finding(

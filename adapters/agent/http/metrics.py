@@ -54,6 +54,9 @@ PEER_METRICS = {
 DATAPATH_METRICS = {
     "weave_datapath_drops_total": Definition("Frames dropped by the eBPF programs.", ("reason",)),
     "weave_guard_drops_total": Definition("Unencrypted VXLAN packets dropped by the overlay firewall.", ("hook",)),
+    "weave_esp_errors_total": Definition(
+        "Packets dropped by the host's IPsec, by counter of `/proc/net/xfrm_stat`.", ("reason",)
+    ),
     "weave_sleeve_events_total": Definition("Dropped frames and other exceptional events in the sleeve.", ("what",)),
     "weave_translated_connections": Definition(
         "Connections between containers translated by this host in the last five minutes."
@@ -180,6 +183,7 @@ def _datapath_samples(counters: Counters) -> Iterator[Sample]:
     for name, counts in (
         ("weave_datapath_drops_total", counters.programs),
         ("weave_guard_drops_total", counters.guard),
+        ("weave_esp_errors_total", counters.esp),
         ("weave_sleeve_events_total", counters.sleeve),
     ):
         yield from ((name, (label,), count) for label, count in counts.items())

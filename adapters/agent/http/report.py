@@ -259,6 +259,7 @@ def _dropped(counters: Counters) -> dict[str, Any]:
     return {
         "Programs": dict(counters.programs),
         "Guard": dict(counters.guard),
+        "ESP": dict(counters.esp),
         "Sleeve": dict(counters.sleeve),
         "SleeveDeaths": counters.sleeve_deaths,
         "Trouble": counters.problem,

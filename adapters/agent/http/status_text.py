@@ -188,7 +188,7 @@ def _connection(connection: ConnectionStatus) -> str:
     if connection.retry_at_ms is not None:
         moment = datetime.fromtimestamp(connection.retry_at_ms / 1000, UTC)
         info = f"{info}, retry: {moment:%Y-%m-%d %H:%M:%S} +0000 UTC"
-    hidden = ("name", "error")
+    hidden = ("name", "error", "cipher")
     attributes = " ".join(f"{key}={_value(value)}" for key, value in connection.attributes if key not in hidden)
     arrow = _arrow(outbound=connection.outbound)
     why = f" ({connection.why})" if connection.why else ""

@@ -138,6 +138,7 @@ def test_encryption_and_trusted_subnets_are_shown() -> None:
 def test_drop_counters_appear_by_reason_in_report_and_metrics() -> None:
     counters = Counters({"loop": 3}, {"input": 2}, {"datagrams not authentic": 7}, 1, "nft: is not installed")
     assert report(snapshot(), counters)["Weavenet"]["Dropped"] == {
+        "ESP": {},
         "Programs": {"loop": 3},
         "Guard": {"input": 2},
         "Sleeve": {"datagrams not authentic": 7},
