@@ -20,9 +20,10 @@ from adapters.shared import etc_default_weave, password, saved_config
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.join_token import resembles_token
-from adapters.shared.last_launch import is_resume, record_data_directory
-from adapters.shared.launch.arguments import VARIABLES
-from adapters.shared.options.settings import split_peers
+from adapters.shared.last_launch import record_data_directory
+from adapters.shared.launch.arguments import RESUME, VARIABLES
+from adapters.shared.options.go_flags import words_of
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.saved_config import Encryption, SavedConfig
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
@@ -64,8 +65,8 @@ class Configuration(AgentPart):
     def entry(self) -> Entry:
         """Return the options in effect. The peers are left out, because `weave status targets` has the current ones."""
         start = self._start
-        options, _ = split_peers(password.split(start.args, {})[1])
-        options = ["<redacted>" if resembles_token(arg) else arg for arg in options if not is_resume(arg)]
+        options = words_of(launch_arguments(password.split(start.args, {})[1]).without(RESUME).options)
+        options = ["<redacted>" if resembles_token(arg) else arg for arg in options]
         variables = {name: os.environ[name] for name in VARIABLES if name in os.environ}
         source = "none" if start.key is None else "saved key" if start.saves_key else "supplied at every start"
         lines = [("Service", "configuration"), ("Options", _one_line(options) or "none")]
