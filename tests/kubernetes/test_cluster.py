@@ -137,8 +137,8 @@ def test_host_ports_work_only_with_portmap_in_debians_plugin_directory(network: 
     network.nodes[TWO].run("mv", f"{DEBIAN_PLUGINS}/portmap", "/opt/cni/bin/")
     eventually(lambda: not network.has_portmap(TWO), "a configuration without portmap")
     start("without-port", 8001)
-    alarm = f"hostPort of default/without-port does nothing: install the plugin portmap in {DEBIAN_PLUGINS}"
-    eventually(lambda: alarm in network.weave(TWO, "doctor"), "the alarm")
+    alarm = f"hostPort of default/without-port does nothing: → install the plugin portmap in {DEBIAN_PLUGINS}"
+    eventually(lambda: alarm in " ".join(network.weave(TWO, "doctor").split()), "the alarm and its advice")
     network.nodes[TWO].run("mv", "/opt/cni/bin/portmap", DEBIAN_PLUGINS)
     eventually(lambda: network.has_portmap(TWO), "a configuration with portmap")
     start("with-port", 8002)

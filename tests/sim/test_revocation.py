@@ -47,7 +47,7 @@ def run(network: Network, host: HostIndex, command: Command) -> str:
 
 def problems(network: Network, host: HostIndex) -> str:
     status = network.replica(host).describe(network.world.hosts[host].clock.at(network.world.now_us))
-    return "\n".join(problem.result for problem in list_problems(status))
+    return "".join(f"{problem.result}\n" for problem in list_problems(status))
 
 
 def configure(network: Network, host: HostIndex, **settings: object) -> None:
@@ -75,7 +75,7 @@ def test_changes_after_a_revocation_count_and_raise_an_alarm_until_it_is_acknowl
     network.do(Heal(), wait_ms=60_000)
     assert not network.replica(A).services.describe()
     for host in (A, B):
-        assert "have reached the network: removed policy default/p1, removed service shop; " in problems(network, host)
+        assert "have reached the network: removed policy default/p1, removed service shop\n" in problems(network, host)
     network.do(Wipe(A), Start(A), wait_ms=60_000)
     assert LATER in problems(network, A)
     assert "removed service shop" in run(network, B, RevokeHost("c", acknowledges=True))
