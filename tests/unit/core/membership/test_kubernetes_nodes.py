@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from core.config import SeedMode
+from core.config import WEAVE_NET, SeedMode
 from core.effects import Dial, Effect, EmitLog
-from core.events import Allocate, ClusterNode, CommandReceived, Connect, NodesListed
+from core.events import Allocate, ClusterNode, CommandReceived, Connect, NodesListed, RemovePeers
 from core.facts.keys import link_key, node_key, peer_key, takeover_key
 from core.facts.types import LinkRecord, NodeRecord, PeerRecord, TakeoverRecord, TargetRecord, put
-from core.membership.kubernetes_nodes import CHECK_MS, CUT_OFF_MS, GATHER_MS, GONE_MS, OLD_MS, TIMER, TURN_MS
+from core.membership.kubernetes_nodes import CHECK_MS, CUT_OFF_MS, GATHER_MS, GONE_MS, OLD_MS, SHOWN_MAX, TIMER, TURN_MS
 from core.protocol.messages import Deltas, Digest
 from core.types import PeerName, RequestId
 from crdt.fact import Origin
@@ -209,3 +209,28 @@ def test_duplicate_node_address_raises_an_alarm_until_it_is_fixed() -> None:
     assert "--node-ip" in alarm
     host.happens(LIST)
     assert not problem_lines(host.replica.cluster_nodes)
+
+
+def test_node_that_rejoins_is_spared_but_can_still_be_removed_by_hand() -> None:
+    host = Node(full_mesh_max=1)
+    host.happens(WITHOUT_RIGHT)
+    host.run_timer_after(GONE_MS + TURN_MS)
+    host.happens(WITHOUT_RIGHT)
+    assert host.takeover_targets() == (HIGH,)
+    host.happens(replace(LIST, version=30))
+    assert host.takeover_targets() == ()
+    host.happens(CommandReceived(RequestId(1), RemovePeers((HIGH,), False)))
+    host.run_timer_after(CHECK_MS)
+    assert host.takeover_targets() == (HIGH,)
+
+
+@pytest.mark.parametrize("count", [SHOWN_MAX, SHOWN_MAX + 2])
+def test_problem_names_the_first_nodes_that_the_ranges_of_weave_net_wait_for(count: int) -> None:
+    host = Playbook(config(is_node=True, seed=SeedMode("consensus")))
+    host.start()
+    absent = tuple(ClusterNode(f"node{number}", f"u-{number}", ()) for number in range(count))
+    host.happens(replace(LIST, nodes=(MINE, *absent), divided_among=(WEAVE_NET,)))
+    host.fire_timer("mesh/alone")
+    (problem,) = host.replica.cluster_nodes.problems()
+    assert [node.name in str(problem) for node in absent].count(True) == SHOWN_MAX
+    assert (" more" in str(problem)) == (count > SHOWN_MAX)
