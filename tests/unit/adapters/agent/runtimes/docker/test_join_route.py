@@ -1,0 +1,74 @@
+"""Tests how the agent learns of containers on the plugin's networks: from the plugin's request, and from Docker."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from adapters.agent.runtimes.docker import containers
+from adapters.agent.runtimes.docker.containers import DockerContainers
+from adapters.agent.runtimes.docker.watcher import ContainerWatcher
+from adapters.shared.docker.container import DockerContainer, parse_container
+from adapters.shared.docker.describer import Describer
+from adapters.shared.docker.networks import Join
+from tests.unit.adapters.agent.host_settings import host_settings
+from tests.unit.adapters.agent.http.route_requests import call
+from tests.unit.adapters.agent.loop_harness import run
+
+ID = "c" * 64
+
+
+class Docker:
+    """A daemon with one container, on the network `back` with this driver."""
+
+    def __init__(self, driver: str) -> None:
+        self._driver = driver
+
+    async def existing(self) -> tuple[str, ...]:
+        return (ID,)
+
+    async def container(self, _name: str) -> DockerContainer:
+        networks = {"Networks": {"back": {"EndpointID": "e" * 64, "IPAddress": "10.40.1.2", "IPPrefixLen": 24}}}
+        return parse_container({"Id": ID, "State": {"Running": True}, "Config": {}, "NetworkSettings": networks})
+
+    async def network(self, name: str) -> dict[str, str]:
+        return {"Name": name, "Driver": self._driver}
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "has_dns", "status", "relays"),
+    [("e" * 64, True, 204, ["/run/sandbox"]), ("e" * 64, False, 204, []), ("../e", True, 400, [])],
+    ids=["with DNS", "without DNS", "malformed"],
+)
+def test_relay_is_installed_before_the_response(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, endpoint: str, has_dns: bool, status: int, relays: list[str]
+) -> None:
+    installed = []
+
+    async def install(_key: str, netns: str) -> None:
+        installed.append(netns)
+
+    async def test() -> None:
+        dns = SimpleNamespace(install=install) if has_dns else None
+        part = DockerContainers(host_settings(tmp_path), print, print, dns, has_facts=False)
+        await part.start()
+        join = Join(endpoint, "n1", "weave", True, "/run/sandbox", str(tmp_path))
+        response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
+        assert (response[0], installed) == (status, relays)
+
+    monkeypatch.setattr(containers, "_docker_of", lambda _settings: Docker("weave"))
+    run(test)
+
+
+@pytest.mark.parametrize(("driver", "is_ours"), [("weavemesh", True), ("bridge", False)])
+def test_network_is_recognised_by_its_driver(driver: str, is_ours: bool) -> None:
+    async def test() -> None:
+        reports = []
+        watcher = ContainerWatcher(Docker(driver), Describer("weave.local."), reports.append, print)
+        await watcher.look()
+        await watcher.settle()
+        assert {item.network: item.is_ours for item in reports[-1].container.endpoints}["back"] == is_ours
+
+    run(test)

@@ -1,0 +1,64 @@
+"""Tests the queries at a container's relay that must not get a quick negative response."""
+
+from __future__ import annotations
+
+import select
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+from adapters.dns_server import upstream
+from adapters.dns_server.client_view import LocalContainers, Querier, Referral, select_on_plugin_network
+from adapters.dns_server.held_queries import HeldQueries
+from adapters.dns_server.members import Membership
+from adapters.dns_server.relays import Relays
+from adapters.dns_server.resolver import Resolver
+from adapters.dns_server.upstream import Upstream
+from adapters.dns_server.upstream_sockets import ContainerSockets
+from adapters.dns_server.wire import name_bytes
+from adapters.shared.dns.relay import RelayClient
+from tests.unit.adapters.dns_server.in_process import Clock, FakeClient, question, result_of, table_with_web
+
+
+@pytest.fixture
+def poll() -> Iterator[select.epoll]:
+    with select.epoll() as poll:
+        yield poll
+
+
+def test_unknown_name_is_held_until_the_records_are_complete(poll: select.epoll) -> None:
+    relays, held, client = Relays(poll, Clock()), HeldQueries(Clock()), FakeClient()
+    resolver = Resolver(table_with_web(), Upstream(poll, 1_000, Clock()), held, relays)
+    relays.open("a", [socket.socket(type=socket.SOCK_DGRAM) for _ in range(4)], ())
+    relays.describe("a", RelayClient())
+    relay, resolver.is_partial = next(iter(relays.by_descriptor.values())), True
+    assert resolver.answer_or_relay(relay, question("db.weave.local"), client) is None
+    resolver.is_partial = False
+    held.release()
+    assert list(map(result_of, client.responses)) == ["NXDOMAIN"]
+    relays.close()
+
+
+def test_dependency_that_only_docker_knows_is_forwarded() -> None:
+    table, local = table_with_web(), LocalContainers()
+    table.set("db.weave.local.", (), (), (), membership=Membership(needed_by=("shop",)))
+    local.add("db", Querier(RelayClient(("10.32.0.2/24",), "db")))
+    querier = Querier(RelayClient(("10.32.0.9/24",), "app", "shop"))
+    assert select_on_plugin_network(table, name_bytes("db."), querier, local) is Referral.FORWARD
+
+
+def test_queue_for_tcp_sockets_is_bounded(poll: select.epoll, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream, "IN_FLIGHT_MAX", 2)
+    with (
+        socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as udp,
+        socket.socket(type=socket.SOCK_DGRAM) as silent,
+    ):
+        silent.bind(("127.0.0.1", 0))
+        forwarder = Upstream(poll, 1_000, Clock(), ContainerSockets(poll, udp, ()))
+        client = FakeClient()
+        client.is_tcp = True
+        for number in range(10):
+            forwarder.forward(question(f"host{number}.example"), client, (silent.getsockname(),))
+        assert len(forwarder) <= 4, "two wait for a TCP socket, and two for a response over UDP"
+        assert list(map(result_of, client.responses)) == ["SERVFAIL"] * (10 - len(forwarder))
