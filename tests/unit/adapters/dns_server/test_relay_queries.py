@@ -9,9 +9,9 @@ from collections.abc import Iterator
 import pytest
 
 from adapters.dns_server import upstream
-from adapters.dns_server.client_view import LocalContainers, Querier, Referral, select_on_plugin_network
+from adapters.dns_server.client_view import LocalContainers, Querier, Referral, packed_address, select_on_plugin_network
 from adapters.dns_server.held_queries import HeldQueries
-from adapters.dns_server.members import Membership
+from adapters.dns_server.members import Member, Membership
 from adapters.dns_server.relays import Relays
 from adapters.dns_server.resolver import Resolver
 from adapters.dns_server.upstream import Upstream
@@ -40,9 +40,10 @@ def test_unknown_name_is_held_until_the_records_are_complete(poll: select.epoll)
     relays.close()
 
 
-def test_dependency_that_only_docker_knows_is_forwarded() -> None:
+def test_dependency_that_no_project_provides_prefers_the_local_container_of_that_name() -> None:
     table, local = table_with_web(), LocalContainers()
-    table.set("db.weave.local.", (), (), (), membership=Membership(needed_by=("shop",)))
+    remote = Member(packed_address("10.32.0.3"), 1, 1, True, False, "", "")
+    table.set("db.weave.local.", (), (), (), membership=Membership([remote], needed_by=("shop",)))
     local.add("db", Querier(RelayClient(("10.32.0.2/24",), "db")))
     querier = Querier(RelayClient(("10.32.0.9/24",), "app", "shop"))
     assert select_on_plugin_network(table, name_bytes("db."), querier, local) is Referral.FORWARD

@@ -8,18 +8,19 @@ from core.containers import registration, tracker
 from core.containers.description import READY, STOPPED, Description, Hostname
 from core.containers.names import dns_names
 from core.effects import EmitLog
-from core.events import ContainerInspected, ContainerMissing, ContainerSignalled
+from core.events import ContainerInspected, ContainerMissing, ContainerSignalled, ContainerStarted, Event
 from core.policy.workloads import TEXT_SIZE_MAX, workload_of
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.playbook import ME, of
 
 
-def test_signal_for_a_container_beyond_the_limit_displaces_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("event", [ContainerSignalled("b", 15), ContainerStarted("b")])
+def test_container_beyond_the_limit_displaces_no_other(monkeypatch: pytest.MonkeyPatch, event: Event) -> None:
     monkeypatch.setattr(tracker, "CONTAINERS_MAX", 1)
     host = DockerHost()
     host.attach("a")
     host.describe("a")
-    host.happens(ContainerSignalled("b", 15))
+    host.happens(event)
     host.describe("a")
     assert host.record("a").state == READY
 
