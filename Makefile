@@ -5,7 +5,7 @@ PY := $(VENV)/bin/python
 # Tests start hundreds of processes, and each starts a third faster from cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: test test-system test-machines test-migration test-full-node test-passwords test-release soak chaos lint
+.PHONY: test test-system test-machines test-migration test-full-node test-passwords test-release soak chaos lint coverage
 .PHONY: system-kernel-then-kubernetes system-kernel system-kubernetes system-daemons system-compute
 .PHONY: setup constraints demo play kubernetes bench mutants bpf docs image deb docker-plugin release clean
 
@@ -53,6 +53,13 @@ part-pytest = $(2) $(PY) -m pytest --target=test-system -rfE -o cache_dir=.pytes
 # The check before each commit. tests/targets.py assigns the tests to this and the following targets.
 test: lint
 	$(call run-once,--numprocesses=3 $(BY_FILE))
+
+# The lines and branches that the unit tests reach in their own process: build/coverage/index.html. Not a gate.
+TESTS := tests/unit
+coverage: $(READY_QUICK)
+	$(PY) -m coverage run -m pytest --target=test $(TESTS)
+	@$(PY) -m coverage html
+	@$(PY) -m coverage report --format=total | sed 's/.*/coverage: &% of lines and branches/'
 
 # All other tests of CI, in three parallel parts. Tests of kernels and daemons mostly wait; the rest yield the CPU to them.
 test-system: $(VENV)/.ready-test
