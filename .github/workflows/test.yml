@@ -27,7 +27,7 @@ jobs:
       options: --privileged --init --cgroupns=host --volume /tmp --volume /var/cache
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make procps systemd
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # Compatibility tests run the code of earlier releases.
           fetch-depth: 0
@@ -37,7 +37,7 @@ jobs:
         if: matrix.target == 'test-system'
         run: make kubernetes
       - run: make ${{ matrix.target }} ${{ matrix.target == 'chaos' && 'MINUTES=60' || '' }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: ${{ !cancelled() }}
         with:
           name: results-${{ matrix.target }}
