@@ -187,7 +187,9 @@ def test_defaults_file_mistakes_never_disable_encryption_silently(host: SystemdH
     assert "Alarm" not in run(host, "weave", "status")
     write_defaults(host, f"{arguments}export WEAVE_PASSWORD=hunter2\nWEAVE_JOIN=\n")
     upgrade(host)
-    assert re.search("Alarm: /etc/default/weave, line 2.*WEAVE_JOIN is empty", run(host, "weave", "status"))
+    status = run(host, "weave", "status")
+    assert "Alarm: /etc/default/weave, line 2" in status, status
+    assert re.search("Alarm: .*WEAVE_JOIN is empty", status), status
 
 
 def test_the_unit_waits_for_a_defaults_file_that_is_missing_at_boot(host: SystemdHost) -> None:
