@@ -53,9 +53,11 @@ Depends: python3 (>= {oldest}), python3 (<< {next}), libc6 (>= 2.28), nftables
 Recommends: iproute2
 Section: net
 Priority: optional
-Description: containers on many hosts, joined into one virtual Ethernet switch
- There is no central server: each host runs an agent, which needs the address of one peer.
- Start it with 'weave launch', or as the systemd unit 'weave'.
+Description: network for containers on multiple hosts
+ weavenet connects Docker, Compose, Podman and Kubernetes containers across
+ hosts, with DNS and optional encryption. It needs no central server.
+ .
+ To create an encrypted network, run 'weave launch --secure'.
 """
 
 
