@@ -232,6 +232,18 @@ _CONTAINERS = {
         "weave detach web",
         traits=Trait.ROOT,
     ),
+    "compose-override": Command(
+        "adapters.command.compose_override:compose_override",
+        "Print a Compose override file whose networks span hosts",
+        ("",),
+        "docker compose -f compose.yaml config | weave compose-override >weave.yaml",
+        details=(
+            "It reads the output of 'docker compose config' on standard input, and needs neither root nor the agent.\n"
+            "Standard error lists what it cannot convert, and the command that creates each external network.\n"
+            "Pass Compose the same --profile options as for 'up'.\n"
+            "To use the file, add the line COMPOSE_FILE=compose.yaml:weave.yaml to the project's .env."
+        ),
+    ),
     "env": Command(
         "adapters.command.docker_env:env",
         "Print shell commands that point the Docker client at weave's proxy",

@@ -50,7 +50,7 @@ def test_every_subcommand_is_offered_with_its_description() -> None:
         ("completion|", "bash zsh fish"),
         ("launch |--nick", "--nickname"),
         ("launch |--net", ""),
-        ("help |comp", "completion"),
+        ("help |comp", "compose-override completion"),
         ("stop|", ""),
         ("nonsense|", ""),
     ],

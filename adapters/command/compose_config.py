@@ -1,0 +1,90 @@
+"""Parses the output of `docker compose config`: YAML or JSON.
+
+The input contains the project's environment values, so no error message quotes it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from typing import Any, BinaryIO, ClassVar
+
+import yaml
+
+from core.formats.text_encoding import text_of
+
+SIZE_MAX = 2 * 1024 * 1024
+"""In bytes. The largest popular projects print less than a tenth of this."""
+NODES_MAX = 500_000
+"""The maximum number of values once aliases are expanded, which is also about the most that fit into `SIZE_MAX`."""
+TAG = "tag:yaml.org,2002:"
+
+
+class ComposeError(Exception):
+    """The input is not a Compose project. The message completes a sentence that begins with its source."""
+
+
+# Any: the caller validates the fields that it uses.
+def read_config(source: BinaryIO) -> Any:
+    """Return the parsed input. In YAML, every scalar except null is a string. Raises: ComposeError."""
+    try:
+        data = source.read(SIZE_MAX + 1)
+    except OSError as error:
+        raise ComposeError(f"cannot be read: {error.strerror}") from None
+    if len(data) > SIZE_MAX:
+        raise ComposeError(f"has more than {SIZE_MAX} bytes, which is the limit")
+    try:
+        text = text_of(data)
+    except UnicodeDecodeError as error:
+        raise ComposeError(f"is not valid UTF-8 (see byte {error.start})") from None
+    try:
+        # PyYAML rejects the tabs with which JSON may be indented.
+        with contextlib.suppress(ValueError):
+            return json.loads(text)
+        return _load(text)
+    except RecursionError:
+        raise ComposeError("is nested too deeply") from None
+    except yaml.YAMLError as error:
+        mark = getattr(error, "problem_mark", None)
+        place = f" (see line {mark.line + 1}, column {mark.column + 1})" if mark else ""
+        raise ComposeError(f"is not one valid YAML or JSON document{place}") from None
+
+
+class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
+    """Guesses no types. Compose 2 writes YAML 1.2, in which `no`, `53:53` and `=` are strings."""
+
+    yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {}
+    yaml_constructors: ClassVar[dict[str | None, Any]] = {
+        None: yaml.SafeLoader.construct_undefined,
+        **{f"{TAG}{name}": yaml.SafeLoader.yaml_constructors[f"{TAG}{name}"] for name in ("map", "seq", "null")},
+        **{
+            f"{TAG}{name}": yaml.SafeLoader.construct_yaml_str
+            for name in ("str", "binary", "bool", "int", "float", "merge")
+        },
+    }
+
+
+_Loader.add_implicit_resolver(f"{TAG}null", re.compile(r"(?:~|null|Null|NULL|)$"), ["~", "n", "N", ""])
+_Loader.add_implicit_resolver(f"{TAG}merge", re.compile(r"<<$"), ["<"])
+
+
+def _load(text: str) -> Any:
+    """Raises: ComposeError, YAMLError, RecursionError."""
+    loader = _Loader(text)
+    root = loader.get_single_node()
+    if root is None:
+        return None
+    # Merge keys copy what their aliases stand for, so the size is checked before anything is constructed.
+    pending = [root]
+    for _ in range(NODES_MAX):
+        if not pending:
+            return loader.construct_document(root)
+        node = pending.pop()
+        if isinstance(node, yaml.SequenceNode):
+            pending += node.value
+        elif isinstance(node, yaml.MappingNode):
+            pending += (part for entry in node.value for part in entry)
+        if len(pending) > NODES_MAX:
+            break
+    raise ComposeError(f"has more than {NODES_MAX} values once its aliases are expanded, which is the limit")

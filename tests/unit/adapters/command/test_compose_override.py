@@ -1,0 +1,153 @@
+"""Tests `weave compose-override`, also with the installed Compose."""
+
+from __future__ import annotations
+
+import io
+import json
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from adapters.command import compose_config
+from adapters.command.cli import main
+
+Convert = Callable[[str | bytes], tuple[int, Any, str]]
+OURS = {"driver": "weavenet", "ipam": {"driver": "null"}}
+PROJECT = """\
+version: "2.4"
+services:
+  web: {image: nginx, environment: {SECRET: hunter2}}
+  db: {image: redis, networks: [back, "no", named, proxy]}
+networks:
+  back: {internal: true}
+  "no":
+  named: {name: company.net, driver: bridge}
+  proxy: {external: true}
+"""
+CONVERTED = {"back": OURS | {"internal": True}, "no": OURS, "named": OURS | {"name": "company.net"}, "default": OURS}
+
+
+@pytest.fixture
+def convert(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Convert:
+    def run(text: str | bytes) -> tuple[int, Any, str]:
+        data = text.encode() if isinstance(text, str) else text
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data)))
+        monkeypatch.setattr("os.geteuid", lambda: 1000)
+        status = main(["compose-override"])
+        out, err = capsys.readouterr()
+        assert "hunter2" not in out + err
+        return status, yaml.safe_load(out), err
+
+    return run
+
+
+@pytest.mark.parametrize(
+    "text",
+    [PROJECT, json.dumps(yaml.safe_load(PROJECT), indent="\t"), PROJECT.replace("\n", "\r\n").encode("utf-16")],
+    ids=["yaml", "json", "powershell"],
+)
+def test_networks_move_to_the_driver_and_keep_their_names_and_isolation(convert: Convert, text: str | bytes) -> None:
+    status, override, notes = convert(text)
+    assert (status, override) == (0, {"version": "2.4", "networks": CONVERTED})
+    command = "docker network create --driver weavenet --ipam-driver null proxy"
+    assert notes == f"network proxy is external; create it on each host: {command}\n"
+
+
+def test_names_that_compose_derives_from_the_project_are_not_fixed(convert: Convert) -> None:
+    text = "{name: shop, services: {a: {networks: {b: null}}}, networks: {b: {name: shop_b, labels: {x: hunter2}}}}"
+    assert convert(text) == (0, {"networks": {"b": OURS}}, "")
+
+
+def test_labels_that_compose_1_would_drop_are_reported_but_not_copied(convert: Convert) -> None:
+    _, _, notes = convert("{version: '3', services: {a: {}}, networks: {default: {labels: {x: hunter2}}}}")
+    assert "network default: copy its labels" in notes
+
+
+@pytest.mark.parametrize(
+    ("network", "endpoint", "reason"),
+    [
+        ("{ipam: {config: [{subnet: 172.22.1.0/24}]}}", "", "fixed subnet"),
+        ("{}", "{ipv4_address: 172.22.1.4}", "fixed address (ipv4_address or ipv6_address) for db"),
+        ("{enable_ipv6: true}", "", "IPv6"),
+        ("{driver: macvlan}", "", "driver macvlan"),
+        ("{driver: weavemesh}", "", "already spans hosts"),
+        ("{driver_opts: {key: hunter2}}", "", "driver_opts"),
+        ("{ipam: {driver: dhcp}}", "", "IPAM driver"),
+        ("{external: true, name: host}", "", "Docker's own network"),
+    ],
+)
+def test_an_unsupported_network_is_left_alone(convert: Convert, network: str, endpoint: str, reason: str) -> None:
+    status, override, notes = convert(
+        f"services:\n  web:\n  db:\n    networks:\n      lan: {endpoint}\nnetworks:\n  lan: {network}"
+    )
+    assert (status, override) == (0, {"networks": {"default": OURS}})
+    assert notes.startswith("network lan is not converted")
+    assert reason in notes
+
+
+def test_a_network_mode_is_reported_unless_it_follows_another_service(convert: Convert) -> None:
+    status, override, notes = convert("services: {a: {network_mode: host}, b: {network_mode: 'service:a'}}")
+    assert (status, override) == (0, {"networks": {}})
+    assert notes.startswith("service a is not converted: it has network_mode host")
+    assert "service b" not in notes
+
+
+def test_an_external_network_is_created_under_its_docker_name(convert: Convert) -> None:
+    networks = "{a: {external: {name: old}}, b: {external: true, name: 'x; y'}, weave: {external: true}}"
+    _, _, notes = convert(f"services: {{web: {{}}}}\nnetworks: {networks}")
+    assert [line.partition("--ipam-driver null ")[2] for line in notes.splitlines()] == ["old", "'x; y'"]
+
+
+def test_yaml_1_2_strings_and_aliases_are_accepted(convert: Convert) -> None:
+    text = "x-a: &a {internal: true}\nservices: {web: {command: [=, <<, 2020-13-45]}}\nnetworks: {default: {<<: *a}}"
+    assert convert(text) == (0, {"networks": {"default": OURS | {"internal": True}}}, "")
+
+
+BOMB = "a0: &a0 {k: v}\n" + "".join(f"a{n}: &a{n} {{<<: [*a{n - 1}, *a{n - 1}]}}\n" for n in range(1, 60))
+REFUSED = {
+    "is empty": "",
+    "has no services": "hunter2",
+    "line 2, column": "services:\n  a: {environment: [hunter2}",
+    "valid YAML": "services: !!python/name:hunter2 x",
+    "one valid YAML": "services: *hunter2",
+    "'services' is not a mapping": "services: [hunter2]",
+    "a name in 'networks' is invalid": "services: {a: {networks: ['P=hunter2']}}",
+    "neither true nor false": "{services: {a: {}}, networks: {default: {internal: hunter2}}}",
+    "not a line of text": "{services: {a: {}}, networks: {default: {name: [hunter2]}}}",
+    "version other than 2 or 3": "{services: {a: {}}, version: hunter2}",
+    "refers to other": "{services: {a: {}}, include: [other.yaml]}",
+    "UTF-8": b"services: \xff hunter2",
+    "nested too deeply": "[" * 100_000,
+    "bytes, which is the limit": "#" * (compose_config.SIZE_MAX + 1),
+    "aliases are expanded": BOMB,
+    "once its aliases": "services: &a {web: *a}",
+}
+
+
+@pytest.mark.parametrize("reason", REFUSED)
+def test_other_input_gets_an_error_that_does_not_quote_it(convert: Convert, reason: str) -> None:
+    status, override, error = convert(REFUSED[reason])
+    assert (status, override) == (1, None)
+    assert reason in error
+
+
+@pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")
+def test_compose_merges_the_override_and_converting_again_changes_nothing(convert: Convert, tmp_path: Path) -> None:
+    def config() -> str:
+        return subprocess.check_output(("docker-compose", "-p", "shop", "config"), cwd=tmp_path, text=True, timeout=120)
+
+    (tmp_path / "docker-compose.yml").write_text(PROJECT)
+    _, override, _ = convert(config())
+    (tmp_path / "docker-compose.override.yml").write_text(yaml.safe_dump(override))
+    merged = config()
+    networks = yaml.safe_load(merged)["networks"]
+    for key, expected in CONVERTED.items():
+        assert {"name": f"shop_{key}"} | networks[key] == {"name": f"shop_{key}"} | expected
+    assert networks["proxy"]["external"]
+    assert convert(merged)[1] == override
