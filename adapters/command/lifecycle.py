@@ -263,7 +263,9 @@ def _without_password(module: str, verb: str, args: list[str]) -> list[str]:
     # The unit's agent must still start with a defaults file that an earlier version accepted. It raises an alarm.
     is_strict = verb != "agent" or not systemd_unit.is_inside()
     with_peer, mark = verb in ("launch", "agent"), verb in ("launch", "agent", "set-password")
-    args = token.expanded(args, os.environ, with_peer=with_peer, is_strict=is_strict, mark=mark)
+    args = token.expanded(
+        args, os.environ, with_peer=with_peer, is_strict=is_strict, mark=mark, with_options=verb == "launch", warn=warn
+    )
     try:
         secret, args = password.split(args, os.environ)
         if secret:

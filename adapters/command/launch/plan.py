@@ -23,10 +23,10 @@ from adapters.shared.last_launch import (
     settings_of,
     with_detected,
 )
-from adapters.shared.launch.arguments import RESUME
+from adapters.shared.launch.arguments import RESUME, in_effect
 from adapters.shared.launch.gather import data_directories, decide_or_fail
 from adapters.shared.launch.inputs import Inputs, Starter, Stored, UnitInputs
-from adapters.shared.options.go_flags import FALSE, TRUE, LaunchArguments
+from adapters.shared.options.go_flags import FALSE, TRUE, Argument, LaunchArguments
 from adapters.shared.options.settings import Settings, launch_arguments, runtime_directory, value_options
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from adapters.shared.systemd_unit import Unit
@@ -68,7 +68,8 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
     is_secure, has_joined = arguments.is_on(token.SECURE), arguments.has(token.JOINED)
     if any(value not in ("", *TRUE, *FALSE) for value in arguments.values(token.SECURE)):
         raise Failure(f"weave launch: {token.SECURE} must be true or false; pass a password with --password")
-    arguments = arguments.without(token.SECURE, token.JOINED)
+    from_join_file = launch_arguments(arguments.values(token.FROM_JOIN_FILE))
+    arguments = arguments.without(token.SECURE, token.JOINED, token.FROM_JOIN_FILE)
     args = arguments.words
     token.check_peers(settings_of(args, env).config.targets)
     ensure_root()
@@ -93,15 +94,17 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
         key = password.stretched(secret)
     if decision.restored is not None:
         _restore_environment(decision.restored, env)
-    arguments = with_detected(decision.restored.found if decision.restored else (), decision.args)
-    settings = with_defaults(defaults if decision.uses_unit else Defaults(), arguments.words, env)
+    defaults = defaults if decision.uses_unit else Defaults()
+    chosen = decision.args.with_defaults(_not_set_otherwise(from_join_file, defaults, env))
+    arguments = with_detected(decision.restored.found if decision.restored else (), chosen)
+    settings = with_defaults(defaults, arguments.words, env)
     settings = replace(settings, config=replace(settings.config, resume=decision.resumes))
     saved_peers = launch_arguments(previous.launch.words).peers if decision.resumes and previous.launch else []
     has_token = (is_secure or has_joined) and secret
     return Plan(
         settings=settings,
         arguments=arguments,
-        launch=describe(settings, [*decision.args.words, *saved_peers], env),
+        launch=describe(settings, [*chosen.words, *saved_peers], env),
         previous=decision.stored,
         unit=unit,
         uses_unit=decision.uses_unit,
@@ -148,7 +151,7 @@ def check_defaults(defaults: Defaults) -> None:
     if problems := defaults.problems():
         raise Failure("\n".join(problems))
     try:
-        token.expanded(defaults.arguments, defaults.variables, with_peer=False)
+        token.expanded(defaults.arguments, defaults.variables, with_peer=False, warn=warn)
     except Failure as error:
         raise Failure(f"{etc_default_weave.FILE}: {error}") from error
     secret, _ = split_defaults(defaults)
@@ -173,6 +176,12 @@ def with_defaults(defaults: Defaults, args: Sequence[str], env: Mapping[str, str
     """Return the settings that the agent of the unit will have. Raises: Failure."""
     args = launch_arguments((*split_defaults(defaults)[1], *args)).without(RESUME).words
     return settings_of(args, password.without_passwords({**defaults.variables, **env}))
+
+
+def _not_set_otherwise(from_join_file: LaunchArguments, defaults: Defaults, env: Mapping[str, str]) -> list[Argument]:
+    """Return the options of a join file that neither a variable nor `/etc/default/weave` sets. Raises: Failure."""
+    others = in_effect(split_defaults(defaults)[1], {**defaults.variables, **env})
+    return from_join_file.without(*(option.name for option in others)).options
 
 
 def _restore_environment(launch: Launch, env: MutableMapping[str, str]) -> None:

@@ -20,6 +20,7 @@ from adapters.shared.join_token import Invitation
 from adapters.shared.last_launch import settings_of
 from adapters.shared.launch.arguments import CONTAINER, NO_RESTART
 from adapters.shared.launch.dropped_options import dropped_warnings
+from adapters.shared.options.discovery import DiscoveryOptions
 from adapters.shared.options.docker_access import warnings_of
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.go_flags import LaunchArguments
@@ -37,6 +38,8 @@ This agent will not start again when the host boots, because the systemd unit is
   {}
   weave stop
   weave launch --resume"""
+LABELS_SHARED = """\
+Container labels that begin with {} are shared with all hosts. To stop that, run 'weave set --unset share-labels'."""
 WEAVE_NET = "Weave Net is running on this host; migrate it with 'weave import'."
 
 
@@ -64,6 +67,8 @@ def launch(args: list[str], secret: str, invitation: Invitation | None = None) -
     save(plan, join_token)
     for warning in dropped_warnings(plan.previous.config.launch, plan.launch, args, env):
         warn(warning)
+    if (discovery := settings.of(DiscoveryOptions)) is not None:
+        print_stderr(LABELS_SHARED.format(" or ".join(f"'{prefix}'" for prefix in discovery.prefixes)))
     line = token.join_line(join_token, args, env) if plan.prints_token and join_token else ""
     if plan.prints_token and not line:
         warn("the host uses its saved key, but has no join token, because its password has changed")

@@ -11,17 +11,17 @@ import re
 import secrets
 import shlex
 import socket
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
-from pathlib import Path
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence
 
+from adapters.command.launch.secret_files import read_join_command, read_password
 from adapters.shared.agent_process import JOINED as JOINED
 from adapters.shared.command_line import Failure
 from adapters.shared.host_network import ipv4_of
 from adapters.shared.join_token import DAMAGED, FORM, Invitation, decode, encode, invitation_in, resembles_token
 from adapters.shared.launch.arguments import RESUME
+from adapters.shared.options.discovery import prefixes_in
 from adapters.shared.options.go_flags import Argument, LaunchArguments
-from adapters.shared.options.settings import launch_arguments
+from adapters.shared.options.settings import Settings, known_options, launch_arguments
 from adapters.shared.password import (
     INVITATION_FD_OPTION,
     OLD_OPTION,
@@ -32,21 +32,26 @@ from adapters.shared.password import (
 )
 from adapters.shared.password import OPTION as PASSWORD
 from adapters.shared.peer_address import parse_target
-from core.defaults import PORT
-
-if TYPE_CHECKING:
-    from adapters.shared.options.settings import Settings
+from core.defaults import NETWORK_RANGE, PORT
 
 SECURE, OPTION, VARIABLE = "--secure", "--join", "WEAVE_JOIN"
 FILE_OPTIONS = {f"{option}-file": option for option in (OPTION, PASSWORD, OLD_OPTION)}
 """The options that read the value of another option from a file."""
 SECRET_OPTIONS = (*FILE_OPTIONS, *FILE_OPTIONS.values())
-FILE_SIZE_MAX = 16_384
+FROM_JOIN_FILE = "--from-join-file"
+"""Internal option: one option of the command in a join file. `plan.py` applies it unless it is set otherwise."""
 ADDRESS = re.compile(
     r"(?:[\w-]+(?:\.[\w-]+)*|(?:[\w-]+\.)+[a-zA-Z][\w-]*\.|\[[\w:.%-]+\])(?::\d+)?|[0-9a-fA-F:]+", re.ASCII
 )
 """An address without punctuation from the surrounding text. Only a fully qualified name may end with a dot."""
-SAME_ON_ALL_HOSTS = ("port", "mtu", "ipalloc-range", "iprange", "ipalloc-default-subnet", "ipalloc-init", "dns-domain")
+SHARE_LABELS, NETWORK_RANGE_OPTION = "--share-labels", "--network-range"
+SAME_ON_ALL_HOSTS = (
+    *("--port", "--mtu", "--ipalloc-range", "--ipalloc-default-subnet", "--ipalloc-init", "--dns-domain"),
+    *(NETWORK_RANGE_OPTION, SHARE_LABELS),
+)
+"""The options that a join command can contain."""
+OBSERVER = "--ipalloc-init=observer"
+"""This mode describes one host, not the network."""
 ANYWHERE = ((socket.AF_INET, "198.51.100.1"), (socket.AF_INET6, "2001:db8::1"))
 """Documentation addresses (RFC 5737, RFC 3849), which are reached by the default route."""
 FOR_CONTAINERS = ("lo", "docker", "br-", "weave", "podman", "cni", "virbr")
@@ -54,17 +59,26 @@ FOR_CONTAINERS = ("lo", "docker", "br-", "weave", "podman", "cni", "virbr")
 
 
 def expanded(
-    args: Sequence[str], env: MutableMapping[str, str], *, with_peer: bool, is_strict: bool = True, mark: bool = False
+    args: Sequence[str],
+    env: MutableMapping[str, str],
+    *,
+    with_peer: bool,
+    is_strict: bool = True,
+    mark: bool = False,
+    with_options: bool = False,
+    warn: Callable[[str], object] = lambda _: None,
 ) -> list[str]:
     """Replace a token in the arguments or in `env` with a password and, if `with_peer`, its address.
 
     `is_strict` also refuses the mistakes with which version 0.6.0 started. `mark` adds `JOINED` if there is a token,
-    and passes its invitation in a pipe (see `take_invitation`). Raises: Failure.
+    and passes its invitation in a pipe (see `take_invitation`). `with_options` passes on the options in a join file.
+    `warn` gets the likely mistakes in files. Raises: Failure.
     """
     token = env.pop(VARIABLE, None)
     if FORM.fullmatch(env.get(OLD_VARIABLE, "").strip()):
         env[OLD_VARIABLE] = decode(env[OLD_VARIABLE])[0]
-    explicit, rest = _take(_with_files_read(LaunchArguments.parse(args, SECRET_OPTIONS)), is_strict=is_strict)
+    arguments = _with_files_read(LaunchArguments.parse(args, SECRET_OPTIONS), warn, with_options=with_options)
+    explicit, rest = _take(arguments, is_strict=is_strict)
     if explicit is None and token is not None and not token.strip():
         if is_strict:
             raise Failure(f"{VARIABLE} is empty: set it to the token, or unset it")
@@ -121,39 +135,37 @@ def token_for(settings: Settings, password: str, address: str = "", invitation: 
 
 def join_line(token: str, args: Sequence[str], env: Mapping[str, str] = os.environ) -> str:
     """Return the command for the next host, with those options of this one that must be the same on all hosts."""
-    shared = {name: env.get(f"WEAVE_{name.upper()}") or None for name in ("port", "mtu")}
-    for arg, following in zip(args, (*args[1:], ""), strict=False):
-        name, equals, value = arg.lstrip("-").partition("=")
-        if arg.startswith("-") and name in SAME_ON_ALL_HOSTS:
-            shared[name] = value if equals else following
-    options = (f"--{name}={value}" for name, value in shared.items() if value not in (None, "observer"))
-    return shlex.join(("weave", "launch", *options, OPTION, token))
+    arguments = launch_arguments(args)
+    shared = {f"--{name}": env.get(f"WEAVE_{name.upper()}") or None for name in ("port", "mtu")}
+    shared |= {option.name: option.value for option in arguments.options if option.name in SAME_ON_ALL_HOSTS}
+    shared[SHARE_LABELS] = ",".join(prefixes_in(arguments.values(SHARE_LABELS))) or None
+    if shared.get(NETWORK_RANGE_OPTION) in ("", NETWORK_RANGE):
+        # Hosts with an earlier version would refuse the option.
+        del shared[NETWORK_RANGE_OPTION]
+    options = (f"{name}={value}" for name, value in shared.items() if value is not None)
+    return shlex.join(("weave", "launch", *(word for word in options if word != OBSERVER), OPTION, token))
 
 
-def _with_files_read(args: LaunchArguments) -> Iterator[Argument]:
+def _with_files_read(args: LaunchArguments, warn: Callable[[str], object], *, with_options: bool) -> Iterator[Argument]:
     """Replace each of the `FILE_OPTIONS` with the option that it stands for. Raises: Failure."""
     for arg in args.items:
         name = FILE_OPTIONS.get(arg.name)
-        yield Argument(name, (name, _read_secret(arg.name, arg.value)), takes_value=True) if name else arg
-
-
-def _read_secret(option: str, path: str) -> str:
-    """Return the password or token in a file, which may also hold a whole join command. Raises: Failure."""
-    from adapters.command.input_files import FileError, read_text
-
-    if not path or resembles_token(path):
-        raise Failure(f"{option} needs the name of a file")
-    try:
-        text = read_text(Path(path), FILE_SIZE_MAX).rstrip("\n")
-    except FileError as error:
-        raise Failure(f"{option}: {error}") from error
-    # An empty file must not turn encryption off.
-    if not text.strip() or "\0" in text:
-        raise Failure(f"{option}: {path} is empty, or is not a text file")
-    tokens = [word for word in (word.strip("'\"") for word in text.split()) if FORM.fullmatch(word)]
-    if FILE_OPTIONS[option] == OPTION and len(tokens) != 1:
-        raise Failure(f"{option}: {path} must contain exactly one complete token")
-    return tokens[0] if len(tokens) == 1 and FILE_OPTIONS[option] != PASSWORD else text
+        if name is None:
+            yield arg
+            continue
+        if name == OPTION:
+            secret = read_join_command(arg.name, arg.value)
+        else:
+            secret = read_password(arg.name, arg.value, may_be_token=name == OLD_OPTION)
+        if secret.warning:
+            warn(secret.warning)
+        yield Argument(name, (name, secret.text), takes_value=True)
+        for option in secret.options if with_options else ():
+            if option.name in SAME_ON_ALL_HOSTS:
+                yield Argument(FROM_JOIN_FILE, (f"{FROM_JOIN_FILE}={option.name}={option.value}",))
+            elif option.name != OPTION:
+                shown = option.name if option.name in known_options() else "an unknown option"
+                warn(f"{arg.name}: ignoring {shown} in {arg.value}, because a join command cannot contain it")
 
 
 def _take(args: Iterable[Argument], *, is_strict: bool) -> tuple[str | None, LaunchArguments]:

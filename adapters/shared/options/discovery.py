@@ -40,11 +40,16 @@ class Discovery(Feature):
         self, parsed: argparse.Namespace, _env: Mapping[str, str], context: FeatureContext
     ) -> DiscoveryOptions | None:
         """Return the options; None if there is no prefix. Raises: SettingsError."""
-        prefixes = tuple(dict.fromkeys(",".join(parsed.share_labels or ()).replace(",", " ").split()))
+        prefixes = prefixes_in(parsed.share_labels or ())
         for prefix in prefixes:
             if "*" in prefix or "=" in prefix:
                 raise SettingsError(f"--share-labels needs the beginning of a key, such as 'traefik.', not {prefix!r}")
         return DiscoveryOptions(prefixes, discovery_socket(context.runtime)) if prefixes else None
+
+
+def prefixes_in(values: Iterable[str]) -> tuple[str, ...]:
+    """Return the prefixes in all values of `--share-labels`."""
+    return tuple(dict.fromkeys(",".join(values).replace(",", " ").split()))
 
 
 def discovery_socket(runtime: Path) -> Path:

@@ -36,6 +36,7 @@ from adapters.shared.options.values import (
     http_listener,
     listen_address,
     mtu_min,
+    network_range,
     nickname,
     number,
     peer_name,
@@ -58,6 +59,7 @@ from core.defaults import (
     DNS_TTL_S,
     HTTP_ADDRESS,
     MTU_DEFAULT,
+    NETWORK_RANGE,
     PORT,
     RUNTIME_DIRECTORY,
     STATUS_ADDRESS,
@@ -199,6 +201,7 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
         domain=dns_domain(parsed.dns_domain),
         dns_ttl_s=number("--dns-ttl", parsed.dns_ttl, 0, TTL_MAX_S),
         no_masq_local=parsed.no_masq_local,
+        network_range=network_range(parsed.network_range or NETWORK_RANGE),
     )
     runtime, level = runtime_directory(env), selected_level(parsed.log_level, env)
     try:
@@ -249,6 +252,8 @@ def _parser(verb: str = "launch") -> _Parser:
     add("--ipalloc-default-subnet", metavar="CIDR[,CIDR]", help=about)
     about = "how the first hosts divide the address range: consensus=N, seed=NAME,… or observer (consensus)"
     add("--ipalloc-init", metavar="MODE", help=about)
+    about = f"IPv4 range for networks with the Docker driver weavenet, the same on all hosts ({NETWORK_RANGE})"
+    add("--network-range", metavar="CIDR", help=about)
     about = (
         "hand free addresses back when the machine shuts down, and let the other hosts remove this one "
         f"when it has been unreachable for {EPHEMERAL_MS // 60_000} minutes"

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from adapters.shared.peer_address import parse_target
 from core.config import TARGETS_MAX, WEAVE_NET, SeedMode
-from core.defaults import DNS_PORT, DOCKER_BRIDGE, MTU_MIN, MTU_MIN_IPV6
+from core.defaults import DNS_PORT, DOCKER_BRIDGE, MTU_MIN, MTU_MIN_IPV6, NETWORK_PREFIX, NETWORK_RANGE
 from core.dns.fqdn import problem_of
 from core.formats.numbers import whole_number
 from core.ipam.address_range import Universe, subnets_of
@@ -30,6 +30,8 @@ INTERFACE_SIZE_MAX = 15
 DOMAIN_SIZE_MAX = 180
 """Characters. The rest is left for the names in the domain, and for the two names in its SOA record."""
 SPAN_MAX_MS = 3_600_000
+NOT_UNICAST = ("0.0.0.0/8", "127.0.0.0/8", "224.0.0.0/4", "255.255.255.255/32")
+"""The IPv4 ranges whose addresses no container can have."""
 
 
 class SettingsError(Exception):
@@ -176,6 +178,18 @@ def container_subnets(option: str, text: str) -> tuple[Subnet, ...]:
         if subnet.prefix > longest:
             raise SettingsError(f"{option}: {subnet} has no room for containers; /{longest} is the smallest")
     return subnets
+
+
+def network_range(text: str) -> str:
+    """Read the range of named networks. Raises: SettingsError."""
+    subnets = container_subnets("--network-range", text)
+    if len(subnets) != 1 or subnets[0].family != IPV4:
+        raise SettingsError(f"--network-range: {text} is not one IPv4 CIDR, such as {NETWORK_RANGE}")
+    if subnets[0].prefix > NETWORK_PREFIX:
+        raise SettingsError(f"--network-range: {text} has no room for a network; /{NETWORK_PREFIX} is the smallest")
+    if any(map(ipaddress.ip_network(str(subnets[0])).overlaps, map(ipaddress.ip_network, NOT_UNICAST))):
+        raise SettingsError(f"--network-range: {text} has reserved addresses; choose a private range")
+    return str(subnets[0])
 
 
 def trusted_subnets(text: str) -> tuple[str, ...]:

@@ -9,14 +9,16 @@ from pathlib import Path
 import pytest
 
 from adapters.command.launch import plan as plans
+from adapters.command.launch import token
 from adapters.command.launch.plan import Plan, plan_launch
 from adapters.command.launch.token import JOINED, SECURE
-from adapters.shared import saved_config
+from adapters.shared import etc_default_weave, saved_config
 from adapters.shared.agent_process import write_options
 from adapters.shared.command_line import Failure
 from adapters.shared.join_token import encode
 from adapters.shared.launch import gather
-from adapters.shared.password import stretched
+from adapters.shared.options.settings import launch_arguments
+from adapters.shared.password import split, stretched
 from adapters.shared.peer_name import JOURNAL_FILE
 
 Launcher = Callable[..., Plan]
@@ -115,3 +117,38 @@ def test_resume_does_not_repeat_an_option_that_was_also_detected(launch: Launche
     launch(option)
     for _ in range(2):
         assert launch("--resume").args == [option, "--resume"]
+
+
+def join_file(tmp_path: Path, command: str) -> list[str]:
+    """Return the arguments that `--join-file` becomes, for a command with `TOKEN` in place of its token."""
+    (tmp_path / "join").write_text(command.replace("TOKEN", encode("secret", "192.0.2.1")))
+    args = token.expanded(["--join-file", str(tmp_path / "join")], {}, with_peer=True, mark=True, with_options=True)
+    return split(args, {})[1]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "weave launch --network-range=172.30.0.0/16 --mtu=1300 --join TOKEN\n",
+        "# weave launch --port=1\r\nsudo weave launch --network-range 172.30.0.0/16 \\\r\n  --join TOKEN -mtu 1300\r\n",
+        "ssh host2 'weave launch --network-range=172.30.0.0/16\n--mtu=1300 --no-dns --join TOKEN'",
+    ],
+)
+def test_the_options_in_a_join_file_are_used_and_saved(launch: Launcher, tmp_path: Path, command: str) -> None:
+    for plan in (launch(*join_file(tmp_path, command), password="secret"), launch("--resume")):
+        assert (plan.settings.config.network_range, plan.settings.config.mtu) == ("172.30.0.0/16", 1300)
+        assert plan.launch.words == ["--network-range=172.30.0.0/16", "--mtu=1300", "192.0.2.1"]
+
+
+def test_the_command_line_variables_and_defaults_file_win_over_a_join_file(
+    launch: Launcher, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    options = "--port=7000 --mtu=1300 --dns-domain=a.local --ipalloc-range=10.9.0.0/16 --share-labels=a"
+    args = join_file(tmp_path, f"weave launch {options} --join TOKEN")
+    plan = launch("--iprange=10.8.0.0/16", *args, "--share-labels=", password="secret", WEAVE_MTU="1200")
+    assert plan.args == ["--port=7000", "--dns-domain=a.local", "--iprange=10.8.0.0/16", "192.0.2.1", "--share-labels="]
+
+    monkeypatch.setattr(etc_default_weave, "FILE", tmp_path / "defaults")
+    (tmp_path / "defaults").write_text("WEAVE_ARGS=--dns-domain b.local\nWEAVE_PORT=7001\n")
+    kept = plans._not_set_otherwise(launch_arguments(options.split()), etc_default_weave.read(), {})
+    assert [option.name for option in kept] == ["--mtu", "--ipalloc-range", "--share-labels"]

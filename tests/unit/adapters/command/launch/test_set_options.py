@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from adapters.command.launch.set_options import set_options
 from adapters.shared import saved_config
 from adapters.shared.command_line import Failure
+from adapters.shared.options.settings import launch_arguments
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from tests.unit.adapters.command.fake_servers import FakeHost
 
@@ -57,3 +59,11 @@ def test_missing_or_damaged_configuration_is_refused(host: FakeHost) -> None:
     file.unlink()
     with pytest.raises(Failure, match="has no saved options"):
         set_options(host.runtime, ["--mtu=1400"], "")
+
+
+def test_network_range_is_saved_where_an_earlier_version_ignores_it(host: FakeHost) -> None:
+    assert set_options(host.runtime, ["--network-range", "172.30.0.0/16"], "") == 0
+    launch = saved_config.load(host.data).launch
+    assert launch is not None
+    assert launch_arguments(launch.words).value("--network-range") == "172.30.0.0/16"
+    assert "--network-range" not in str(json.loads((host.data / saved_config.CONFIG).read_text())["launch"]["words"])

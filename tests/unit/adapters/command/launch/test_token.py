@@ -112,3 +112,15 @@ def test_token_address_can_be_overridden_and_includes_the_port(
 def test_agent_rejects_the_secure_and_join_options(option: str) -> None:
     with pytest.raises(SettingsError, match="on the first host"):
         parse(["--name=::1", option], {})
+
+
+@pytest.mark.parametrize(
+    ("args", "expected"),
+    [
+        ("--share-labels traefik. --share-labels=caddy,traefik.", ["--share-labels=traefik.,caddy"]),
+        ("--share-labels= --network-range=10.48.0.0/12 --ipalloc-init observer", []),
+        ("-network-range 172.30.0.0/16", ["--network-range=172.30.0.0/16"]),
+    ],
+)
+def test_join_command_carries_all_label_prefixes_and_a_changed_network_range(args: str, expected: list[str]) -> None:
+    assert shlex.split(token.join_line(TOKEN, args.split(), {}))[2:-2] == expected

@@ -50,3 +50,37 @@ def test_a_missing_file_is_refused(args: list[str]) -> None:
 
 def test_a_password_that_looks_like_one_of_these_options_stays_a_password() -> None:
     assert token.expanded(["--password", "--join-file"], {}, with_peer=True) == ["--password", "--join-file"]
+
+
+def warnings_of(tmp_path: Path, option: str, text: str) -> str:
+    (tmp_path / "file").write_text(text)
+    warnings: list[str] = []
+    token.expanded([option, str(tmp_path / "file")], {}, with_peer=True, with_options=True, warn=warnings.append)
+    return "\n".join(warnings)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [("secret \n", "space"), ("\tsecret", "space"), ("secret\nsecret\n", "several lines"), ("secret secret\n", "")],
+)
+def test_stray_white_space_in_a_password_file_gets_a_warning(tmp_path: Path, text: str, expected: str) -> None:
+    warning = warnings_of(tmp_path, "--password-file", text)
+    assert expected in warning if expected else not warning
+    assert "secret" not in warning.replace(str(tmp_path), "")
+
+
+@pytest.mark.parametrize("end", ["", "\n", "\r\n"])
+def test_a_wrapped_address_gets_a_warning(tmp_path: Path, end: str) -> None:
+    line = token.join_line(encode("secret", "192.0.2.117"), [], {})
+    assert "is read as 192.0.2.1," in warnings_of(tmp_path, "--join-file", f"{line[:-2]}\n{line[-2:]}{end}")
+    assert not warnings_of(tmp_path, "--join-file", f"Run this:\n{line}\n\nThanks{end}")
+
+
+def test_options_that_a_join_command_cannot_contain_are_ignored_with_a_warning(tmp_path: Path) -> None:
+    warning = warnings_of(tmp_path, "--join-file", f"weave launch --trusted-subnets 0.0.0.0/0 --join {TOKEN}")
+    assert "ignoring --trusted-subnets" in warning
+
+
+def test_commands_other_than_launch_take_only_the_token(tmp_path: Path) -> None:
+    _, args = with_file(tmp_path, "--join-file", f"weave launch --mtu=1300 --join {TOKEN}".encode())
+    assert "1300" not in str(args)

@@ -146,3 +146,18 @@ def test_dual_stack_ipalloc_range_may_list_ipv6_first() -> None:
     config = parse((*NAME, *args), {}).config
     assert str(config.universe) == "10.32.0.0/12,fd00:10:32::/64"
     assert [str(subnet) for subnet in config.subnets] == ["10.32.5.0/24", "fd00:10:32::/64"]
+
+
+def test_network_range_has_a_default_and_may_overlap_the_allocation_range() -> None:
+    assert parse(NAME, {}).config.network_range == "10.48.0.0/12"
+    assert parse((*NAME, "--network-range", "172.30.0.0/22"), {}).config.network_range == "172.30.0.0/22"
+    # Only a network that needs the range is refused, so that no upgrade fails.
+    assert parse((*NAME, "--ipalloc-range", "10.0.0.0/8"), {}).config.network_range == "10.48.0.0/12"
+
+
+@pytest.mark.parametrize(
+    "text", ["10.48.0.0", "10.48.0.1/12", "10.48.0.0/23", "fd00::/48", "10.48.0.0/12,fd00::/64", "224.0.0.0/8", "x"]
+)
+def test_network_range_must_be_one_ipv4_range_with_room_for_a_network(text: str) -> None:
+    with pytest.raises(SettingsError, match="--network-range"):
+        parse((*NAME, "--network-range", text), {})

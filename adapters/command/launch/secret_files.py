@@ -1,0 +1,93 @@
+"""Reads the files of `--join-file`, `--password-file` and `--old-password-file`.
+
+A join file holds a token, or the whole command that `weave token` or `weave invite` printed.
+No message quotes a secret.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+from typing import NamedTuple
+
+from adapters.command.input_files import FileError, read_text
+from adapters.shared.command_line import Failure
+from adapters.shared.join_token import FORM, resembles_token
+from adapters.shared.options.go_flags import Argument
+from adapters.shared.options.settings import launch_arguments
+
+SIZE_MAX = 16_384
+REST_OF_ADDRESS = re.compile(r"\n[ \t]*[\w.:%\]][\w.:%\]-]*['\"]?(?:[ \t]*(?:\n|$)|[ \t]+--)", re.ASCII)
+"""A line break, and then a single word that could continue an address."""
+
+
+class Secret(NamedTuple):
+    """What a file contains."""
+
+    text: str
+    """The password or token."""
+    warning: str = ""
+    options: tuple[Argument, ...] = ()
+    """The options of the join command around a token."""
+
+
+def read_password(option: str, path: str, *, may_be_token: bool) -> Secret:
+    """Return the password in a file, without trailing newlines. Raises: Failure."""
+    text = _read(option, path)
+    tokens = _tokens_in(text)
+    if may_be_token and len(tokens) == 1:
+        return Secret(tokens[0])
+    # Stripping them would lock out the hosts that already have this password.
+    consequence = "hosts with another form of the password will reject this one"
+    if "\n" in text:
+        return Secret(text, f"{option}: {path} has several lines, which are all part of the password; {consequence}")
+    if text != text.strip():
+        return Secret(text, f"{option}: the password in {path} begins or ends with a space or tab; {consequence}")
+    return Secret(text)
+
+
+def read_join_command(option: str, path: str) -> Secret:
+    """Return the token in a file, and the options of its command. Raises: Failure."""
+    text = _read(option, path).replace("\\\n", "")
+    tokens = _tokens_in(text)
+    if len(tokens) != 1:
+        raise Failure(f"{option}: {path} must contain exactly one complete token")
+    before, token, after = text.partition(tokens[0])
+    warning = ""
+    if REST_OF_ADDRESS.match(after):
+        warning = (
+            f"{option}: the address in {path} is read as {token.partition('@')[2]}, but seems to continue on the next "
+            "line; if so, join the two lines, and correct the peer with 'weave connect --replace ADDRESS'"
+        )
+    return Secret(token, warning, _options_of_command(before + token + after.partition("\n")[0]))
+
+
+def _read(option: str, path: str) -> str:
+    if not path or resembles_token(path):
+        raise Failure(f"{option} needs the name of a file")
+    try:
+        text = read_text(Path(path), SIZE_MAX).rstrip("\n")
+    except FileError as error:
+        raise Failure(f"{option}: {error}") from error
+    if not text.strip() or "\0" in text:
+        raise Failure(f"{option}: {path} is empty, or is not a text file")
+    return text
+
+
+def _tokens_in(text: str) -> list[str]:
+    return [word for word in (word.strip("'\"") for word in text.split()) if FORM.fullmatch(word)]
+
+
+def _options_of_command(text: str) -> tuple[Argument, ...]:
+    """Return the options after the last `weave launch` in a text that ends with the token's line."""
+    *earlier, last = text.split("\n")
+    lines = [*(line for line in earlier if not line.lstrip().startswith("#")), last]
+    _, *commands = re.split(r"\bweave\s+launch\s", " ".join(lines))
+    command = "".join(commands[-1:])
+    try:
+        words = shlex.split(command, comments=True)
+    except ValueError:
+        # The command is itself in quotation marks, as in `ssh HOST 'weave launch …'`.
+        words = [word.strip("'\"") for word in command.split()]
+    return tuple(launch_arguments(words).options)
