@@ -174,6 +174,8 @@ class AttachRequested:
     """A user requested it, so a Docker container gets the addresses again when it restarts."""
     settings: InterfaceRecord | None = None
     """The interface's routes, MTU and bandwidth limits; None for the defaults."""
+    network: str = field(default="", repr=False, kw_only=True)
+    """The name of a Docker network that spans hosts by name, in which this host chooses the address."""
     workload: SetWorkload | None = None
     """The workload metadata, which is published before the interface comes up because policies depend on it. Its own
     `container` is ignored. None leaves the published metadata unchanged."""

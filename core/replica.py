@@ -144,6 +144,7 @@ from core.mesh.forwarding.peer_addresses import PeerAddresses
 from core.mesh.gossip.gossip import Gossip
 from core.mesh.mesh import Mesh
 from core.mesh.transports.underlay_and_mtu import Underlay
+from core.networks.addresses import NetworkAddresses
 from core.persistence.pending_writes import PendingWrites
 from core.policy.enforcement import Enforcement
 from core.policy.workloads import Workloads, workload_names
@@ -180,6 +181,7 @@ class Replica:
     | `core/membership/incarnations.py` | recovery after this host's journal was lost or rolled back |
     | `core/dns` | this host's DNS records, and the zone that its DNS server serves |
     | `core/ipam` | ownership of address ranges, and allocation of addresses to containers |
+    | `core/networks` | the subnets and addresses of Docker networks that span hosts by name |
     | `core/containers` | the state, names, labels and DNS relays of Docker containers, and the discovery list |
     | `core/services` | service ports and their endpoints |
     | `core/attach` | container interfaces, their addresses, and subnet isolation |
@@ -260,6 +262,7 @@ class Replica:
         self._exposure = Exposure(context, self.allocator)
         self.policy = Enforcement(context, self.reconciler)
         self.interfaces = Interfaces(context, self.reconciler, self._address_conflicts, self._exposure, self.policy)
+        self.networks = NetworkAddresses(context, self.allocator, self.zone)
         self._gratuitous_arp = GratuitousArp(context, self.interfaces)
         self.attachments = Attachments(
             context,
@@ -271,6 +274,7 @@ class Replica:
             self._address_conflicts,
             self._gratuitous_arp,
             self._workloads,
+            self.networks,
         )
         self.orphans = Orphans(context, self.allocator, self.attachments, self.interfaces, self._gratuitous_arp)
         self._waiting_requests = WaitingRequests(context, self.attachments, self.orphans)
@@ -309,6 +313,7 @@ class Replica:
             self.allocator,
             self._renumbering,
             self._changed_range,
+            self.networks,
             self._containers,
             self.inventory,
             self._registration,
@@ -630,6 +635,7 @@ class Replica:
         yield from self._incarnations.problems()
         yield from self.mesh.problems()
         yield from () if ipam is None else ipam.problems
+        yield from self.networks.problems()
         yield from self.cluster_nodes.problems()
         yield from self.admission.problems()
         yield from self._mac_owners.problems()

@@ -18,6 +18,7 @@ import struct
 from collections.abc import Sequence
 
 from adapters.dns_server.members import Member, Members, Membership, preferred
+from adapters.dns_server.network_names import NetworkNames
 from adapters.dns_server.truncation import udp_size
 from adapters.dns_server.wire import (
     AAAA,
@@ -49,6 +50,7 @@ from adapters.dns_server.wire import (
     service_data,
     text_data,
 )
+from core.dns.answer_types import NETWORK_KEY_PREFIX
 
 RECORDS_MAX = 500_000
 """These take about 300 MB. Names beyond the limit do not resolve, which the status reports."""
@@ -145,13 +147,16 @@ class Table:
         self.domain = name_bytes(domain)
         """The encoded domain."""
         self.members = Members()
+        self.on_networks = NetworkNames()
+        self._full_names: dict[bytes, Node] = {}
+        """The names on named networks, with the domain. It is never appended for them, and they have no ancestors."""
         self._depth = len(labels_of(self.domain) or ())
         data = authority(domain, ttl_s, serial)
         self._negative_soa = record(SOA, ttl_s, data, self.domain)
         self._apex: Node = (Records(SOA, ((0, record(SOA, ttl_s, data)),)),)
         self._names: dict[bytes, Node] = {self.domain: self._apex}
         self._descendants: dict[bytes, int] = {}
-        self._addresses: dict[bytes, tuple[bytes, ...]] = {}
+        self._addresses: dict[str, tuple[bytes, ...]] = {}
         self._reverse = Reverse()
         self._cache: dict[bytes, tuple[bytes, Node, bytes]] = {}
         """The response cache: maps a query to its name, RRsets and response, both without the message ID.
@@ -178,12 +183,17 @@ class Table:
         For the addresses in `aliased` the name is only an alias: reverse lookups prefer their other names.
         `membership` is needed only if some client may receive other addresses than `hosts`.
         """
-        name = name_bytes(key)
-        self._remove(name, key)
+        name, is_on_network = name_bytes(key.removeprefix(NETWORK_KEY_PREFIX)), key.startswith(NETWORK_KEY_PREFIX)
+        if is_on_network:
+            self.records -= sum(map(len, self._full_names.pop(name[:-1] + self.domain, ())))
+        else:
+            self._remove(name)
+        for address in self._addresses.pop(key, ()):
+            self._set_reverse(address, self._reverse.remove(address, key))
         count = len(hosts) + len(services) + len(texts)
         is_full = bool(count) and self.records + count > RECORDS_MAX
         self.left_out += is_full
-        self.members.set(name, _NO_MEMBERSHIP if is_full else membership)
+        (self.on_networks if is_on_network else self.members).set(name, _NO_MEMBERSHIP if is_full else membership)
         if is_full or not count:
             return
         served = {member.address for member in preferred(membership.members)}
@@ -198,16 +208,14 @@ class Table:
             by_kind.setdefault(SRV, []).append((rank, record(SRV, ttl_s, data)))
         for text, ttl_s in texts:
             by_kind.setdefault(TXT, []).append((0, record(TXT, ttl_s, text_data(text))))
-        self._add(name, tuple(Records(kind, _unique(rows)) for kind, rows in by_kind.items()))
+        node = tuple(Records(kind, _unique(rows)) for kind, rows in by_kind.items())
+        self.records += sum(map(len, node))
+        if is_on_network:
+            self._full_names[name[:-1] + self.domain] = node
+        else:
+            self._add(name, node)
         if hosts:
-            self._addresses[name] = tuple(dict.fromkeys(address for _, address, _, _ in hosts))
-            named: dict[bytes, Entry] = {}
-            aliases = frozenset(aliased)
-            for host, address, ttl_s, rank in hosts:
-                # Most names are in lower case. Then the same string object is used twice, to save memory.
-                named.setdefault(address, (2 * rank + (address in aliases), key, key if host == key else host, ttl_s))
-            for address, entry in named.items():
-                self._set_reverse(address, self._reverse.add(address, entry))
+            self._add_reverse(key, hosts, frozenset(aliased))
 
     def answer(self, query: bytes, *, is_tcp: bool = False) -> bytes | None:
         """Return the response to an ordinary query for a name in this table; None for every other query."""
@@ -239,6 +247,8 @@ class Table:
                 node = self._names.get(name[:-1] + self.domain) if name != b"\0" else None
                 if not node:
                     return None
+        if not node and self._full_names:
+            node = self._full_names.get(name, node)
         kind = query[end + 1 : question_end]
         for records in node or ():
             if records.kind == kind:
@@ -331,14 +341,22 @@ class Table:
         more = b"\0\1" if extra else b"\0\0"
         return b"".join((query[:2], flags, counts, more, query[HEADER_SIZE:question_end], body, extra))
 
+    def _add_reverse(self, key: str, hosts: Sequence[HostRow], aliases: frozenset[bytes]) -> None:
+        named: dict[bytes, Entry] = {}
+        for host, address, ttl_s, rank in hosts:
+            # Most names are in lower case. Then the same string object is used twice, to save memory.
+            named.setdefault(address, (2 * rank + (address in aliases), key, key if host == key else host, ttl_s))
+        self._addresses[key] = tuple(named)
+        for address, entry in named.items():
+            self._set_reverse(address, self._reverse.add(address, entry))
+
     def _add(self, name: bytes, node: Node) -> None:
-        self.records += sum(len(records) for records in node)
         self._names[name] = self._apex + node if name == self.domain else node
         for ancestor in self._ancestors(name):
             self._descendants[ancestor] = self._descendants.get(ancestor, 0) + 1
             self._names.setdefault(ancestor, ())
 
-    def _remove(self, name: bytes, key: str) -> None:
+    def _remove(self, name: bytes) -> None:
         node = self._names.get(name)
         if not node or node is self._apex:
             return
@@ -355,8 +373,6 @@ class Table:
                 del self._descendants[ancestor]
                 if not self._names[ancestor]:
                     del self._names[ancestor]
-        for address in self._addresses.pop(name, ()):
-            self._set_reverse(address, self._reverse.remove(address, key))
 
     def _ancestors(self, name: bytes) -> list[bytes]:
         """Return the names between `name` and the domain."""

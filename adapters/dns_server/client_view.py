@@ -13,21 +13,28 @@ On the Docker plugin's networks, the first of these rules that applies to a name
 3. The name of a local container resolves to that container alone.
 4. Any other name resolves to its containers on all hosts.
 
+The names on a network that spans hosts by name are only for its members, as `NAME` and as `NAME.NETWORK`. Under each
+rule they come first, in the order of the networks' names. A client that is only on such networks resolves no other
+short names.
+
 A name without the weave domain omits the addresses in subnets that the client cannot reach.
 """
 
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
 
 from adapters.dns_server.answers import Table
 from adapters.dns_server.members import LOCAL, Member, Membership, preferred
-from adapters.dns_server.wire import reverse_name
+from adapters.dns_server.wire import labels_of, reverse_name
 from adapters.shared.dns.relay import RelayClient
+from core.containers.names import network_label
 from core.ordered_set import OrderedSet
 from core.types import address_of
+
+_ARPA = b"\x04arpa\0"
 
 
 class Referral(Enum):
@@ -37,6 +44,8 @@ class Referral(Enum):
     """The response is the same as for any other client."""
     FORWARD = "forward"
     """The client's own DNS server."""
+    MISSING = "missing"
+    """The same, but for a name that may be among the records that have not arrived yet."""
 
 
 class Subnets:
@@ -59,6 +68,9 @@ class Querier:
         self.name = _encoded(client.name) if client.name else b""
         """Empty unless it is on a network of the plugin."""
         self.project = client.project
+        self.networks = [(_encoded(name.lower()), _encoded(network_label(name))) for name in client.networks]
+        """The name and the label of each of its named networks."""
+        self.is_only_on_named = client.is_only_on_named
         self.private_names = {
             _encoded(name): [Member(packed_address(address), 0, LOCAL) for address in addresses]
             for name, addresses in client.private_names.items()
@@ -104,9 +116,11 @@ def select_on_plugin_network(
 ) -> Sequence[Member] | Referral:
     """Do the same as `select`, for a container that also has Docker's embedded server."""
     membership, is_of_group = _membership(table, name, querier.addresses)
+    on_networks = list(_on_networks(table, name, querier))
     if name in querier.private_names:
         # Docker searches all networks of the client, so it may prefer a local container of ours with the same name.
-        is_ambiguous = any(member.rank == LOCAL for member in table.membership(name[:-1] + table.domain).members)
+        rivals = (table.membership(name[:-1] + table.domain), *(found for _, found in on_networks))
+        is_ambiguous = any(member.rank == LOCAL for found in rivals for member in found.members)
         return querier.private_names[name] if is_ambiguous else Referral.FORWARD
 
     def reachable(members: Sequence[Member]) -> Sequence[Member]:
@@ -117,10 +131,18 @@ def select_on_plugin_network(
     named = local.addresses(name, querier)
     aliases = () if name.endswith(table.domain) else table.members.by_name.get(name, Membership()).members
     own = membership.members if is_of_group else _of_project(membership, querier.project, reachable(aliases))
+    if querier.is_only_on_named and not name.endswith(table.domain):
+        own = None
+    if (selected := _select_on_networks(on_networks, querier, local, has_own=own is not None)) is not None:
+        return selected
     if own is not None:
         return [it for it in own if it.address in named] or _by_readiness(reachable(own), querier.addresses)
     if named:
         return Referral.FORWARD
+    if querier.networks and not name.endswith(table.domain) and (querier.is_only_on_named or not membership.members):
+        is_expected = len(labels_of(name) or ()) == 1 or any(name.endswith(suffix) for suffix, _ in querier.networks)
+        if is_expected or (querier.is_only_on_named and not name.endswith(_ARPA)):
+            return Referral.MISSING if is_expected else Referral.FORWARD
     if not membership.members:
         return Referral.TABLE
     return _by_readiness(reachable(membership.members), querier.addresses) or Referral.FORWARD
@@ -141,6 +163,34 @@ def _membership(table: Table, name: bytes, addresses: Sequence[bytes]) -> tuple[
         if (own.members and not is_complete) or (own.reserved_by and not own.members):
             return own, True
     return table.membership(labels + table.domain), False
+
+
+def _on_networks(table: Table, name: bytes, querier: Querier) -> Iterator[tuple[bytes, Membership]]:
+    """Yield what a name refers to on the client's named networks: the name without its network, and its membership."""
+    for suffix, label in querier.networks:
+        for short in (name, *([name.removesuffix(suffix) + b"\0"] if name.endswith(suffix) else ())):
+            membership = table.on_networks.get(short[:-1] + label)
+            if membership.members or membership.reserved_by:
+                yield short, membership
+
+
+def _select_on_networks(
+    found: Sequence[tuple[bytes, Membership]], querier: Querier, local: LocalContainers, *, has_own: bool
+) -> Sequence[Member] | None:
+    """Return the members on named networks; None if they do not decide.
+
+    `has_own` means that the client's project or group has the name on another network, which precedes strangers.
+    """
+    limited = [(name, _of_project(membership, querier.project, ())) for name, membership in found]
+    choices = [(name, own) for name, own in limited if own]
+    if not choices and not has_own:
+        if any(own is not None for _, own in limited):
+            return ()
+        choices = [(name, list(membership.members)) for name, membership in found if membership.members]
+    for name, members in choices:
+        named = local.addresses(name, querier)
+        return [it for it in members if it.address in named] or _by_readiness(members, querier.addresses)
+    return None
 
 
 def _of_project(membership: Membership, project: str, aliases: Sequence[Member]) -> Sequence[Member] | None:

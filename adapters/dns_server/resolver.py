@@ -75,15 +75,15 @@ class Resolver:
         if _is_rejected(reply):
             return reply
         selection = Referral.FORWARD if relay.is_removed else self._selection(relay, query, client)
-        is_ours = reply is not None or _name_of(query) in self.table.members.by_name
-        if relay.querier is None and is_ours and not relay.is_removed:
+        if relay.querier is None and not relay.is_removed and (reply is not None or self._is_for_some(query)):
             self._relays.record_activity(relay)
             return relay.held.hold(query, client, again)
         if not isinstance(selection, Referral):
             reply = self.table.answer_with(query, selection, is_tcp=client.is_tcp)
-        if selection is not Referral.FORWARD and self.is_partial and _is_nxdomain(reply):
+        is_missing = selection is Referral.MISSING or (selection is not Referral.FORWARD and _is_nxdomain(reply))
+        if self.is_partial and is_missing:
             return self._held.hold(query, client, again)
-        if selection is Referral.FORWARD or reply is None:
+        if selection in (Referral.FORWARD, Referral.MISSING) or reply is None:
             return self._relay(relay, query, client)
         is_known = any(reply[6:8]) or (selection is not Referral.TABLE and question_of(query)[-4:] in HOST_TYPES)
         return reply if is_known or _name_of(query).endswith(self.table.domain) else self._relay(relay, query, client)
@@ -113,6 +113,10 @@ class Resolver:
     def _answer(self, query: bytes, client: Client) -> bytes | None:
         """Return the response that is the same for all clients; None for an external name."""
         return self.table.answer(query, is_tcp=client.is_tcp) or reply_to(query, self.table, is_tcp=client.is_tcp)
+
+    def _is_for_some(self, query: bytes) -> bool:
+        """Return whether the containers of some project or network resolve a name."""
+        return _name_of(query) in self.table.members.by_name or _name_of(query) in self.table.on_networks
 
     def _varies(self, query: bytes) -> bool:
         return first_label(query[HEADER_SIZE:]).lower() in self.table.members.varying_labels

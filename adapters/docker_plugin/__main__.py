@@ -20,6 +20,7 @@ from typing import Any
 from adapters.docker_plugin.event_watcher import Watch
 from adapters.docker_plugin.ipam_driver import IpamDriver
 from adapters.docker_plugin.joins import Joins
+from adapters.docker_plugin.named_driver import NamedNetworkDriver
 from adapters.docker_plugin.network_driver import NetworkDriver
 from adapters.docker_plugin.networks import DefaultNetwork, Networks
 from adapters.docker_plugin.request_fields import Body, PluginError
@@ -28,6 +29,7 @@ from adapters.shared.agent_client import Agent, AgentTimeouts
 from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of
 from adapters.shared.docker.client import Docker
+from adapters.shared.docker.networks import NAMED_DRIVER
 from adapters.shared.docker.plugin_listener import ListenError, open_listener
 from adapters.shared.http_client import RequestError
 from adapters.shared.jobs import JobFailures, keep_running
@@ -44,7 +46,7 @@ MANAGED_AGENT_TIMEOUTS = AGENT_TIMEOUTS._replace(restart_s=10.0)
 """The managed plugin starts its agent at the same time as the driver, and restarts it, so requests wait for it."""
 DOCKER_TIMEOUT_S = 10.0
 OPTIONS_TIMEOUT_S = 2.0
-"""The timeout for fetching a network's options, while Docker is waiting for our response."""
+"""The timeout for fetching a network's description, while Docker is waiting for our response."""
 PEERS_S = 5.0
 """The interval for polling the swarm's nodes."""
 
@@ -92,11 +94,11 @@ class Plugin:
         else:
             asyncio.get_running_loop().set_exception_handler(JobFailures(_write_log).handle)
         servers = self._servers(agent, docker, networks, watch, default, joins)
-        for server, listener in zip(servers, listeners.values(), strict=True):
+        for server, driver in zip(servers, options.drivers, strict=True):
             server.on_unanswered = watch.on_unanswered
             if joins is not None:
                 server.on_client = joins.set_daemon_pid
-            await server.start(listener)
+            await server.start(listeners[driver.socket])
         tasks: list[Coroutine[Any, Any, object]] = [self._ending.wait()]
         if service is not None:
             tasks += [service.leaving.wait(), self._begin(service, watch)]
@@ -135,15 +137,15 @@ class Plugin:
     ) -> list[PluginServer]:
         options = self._options
 
-        async def ask_options(network: str) -> Body:
+        async def inspect(network: str) -> Body:
             details = None
             if options.docker:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(OPTIONS_TIMEOUT_S):
                         details = await docker.network(network)
             if details is None:
-                raise PluginError("cannot get them from Docker")
-            return details.get("Options") or {}
+                raise PluginError("Docker does not describe the network")
+            return details
 
         async def on_discovered(peer: str) -> None:
             if options.find_peers:
@@ -151,23 +153,21 @@ class Plugin:
 
         servers = []
         for driver in options.drivers:
-            network = NetworkDriver(
+            is_named = driver.name == NAMED_DRIVER
+            network = (NamedNetworkDriver if is_named else NetworkDriver)(
                 driver.scope,
                 agent,
                 networks,
-                ask_options=ask_options,
-                multicast=options.multicast,
+                inspect=inspect,
+                multicast=options.multicast or is_named,
                 free_later=watch.free_later,
                 on_discovered=on_discovered,
                 log=_write_log,
                 joins=joins,
             )
             ipam = IpamDriver(agent, options.subnet, watch.free_later, networks, default.remedy)
-            servers.append(
-                PluginServer(
-                    Path(driver.socket), methods_of(network, ipam if driver.scope == LOCAL else None), _write_log
-                )
-            )
+            methods = methods_of(network, ipam if driver.scope == LOCAL and not is_named else None)
+            servers.append(PluginServer(Path(driver.socket), methods, _write_log))
         return servers
 
     async def _find_peers(self, agent: Agent, docker: Docker) -> None:

@@ -46,7 +46,7 @@ class Joins:
         """Record the PID of the Docker daemon; 0 if it is unknown."""
         self._daemon_pid = pid
 
-    async def join(self, network: str, endpoint: str, sandbox: str) -> None:
+    async def join(self, network: str, endpoint: str, sandbox: str, *, is_named: bool = False) -> None:
         """Report an endpoint that is about to enter a container. A failure does not stop its start."""
         networks, pid = self._networks, self._daemon_pid
         join = Join(
@@ -56,6 +56,7 @@ class Joins:
             networks.wants_relay(network),
             sandbox=sandbox and path_through(pid, sandbox),
             directory=path_through(pid, networks.docker_directory),
+            is_named=is_named,
         )
         # The container's first lookup must not fail because the DNS server is still starting.
         with contextlib.suppress(AgentError):

@@ -18,8 +18,9 @@ from adapters.shared.agent_client import Agent, AgentError
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_plugin import LOCAL
 from core.defaults import DNS_SERVER_SUBNET, ENDPOINT, IFNAME
-from core.kernel.ifnames_and_macs import inner_ifname
+from core.kernel.ifnames_and_macs import inner_ifname, mac_of_address
 from core.log_level import LogLevel, WriteLog
+from core.types import address_of
 
 CONNECTED = 1
 """libnetwork's route type for a route without a next hop."""
@@ -28,12 +29,16 @@ DOCKER_SPACE = "LocalDefault"
 NODE = 1
 """libnetwork's discovery type for another host."""
 
-FetchOptions = Callable[[str], Awaitable[Body]]
-"""Fetches the options of a network from Docker. Raises: RequestError."""
+Inspect = Callable[[str], Awaitable[Body]]
+"""Fetches the description of a network from Docker. Raises: PluginError."""
 
 
 class NetworkDriver:
     """One network driver for one Docker daemon."""
+
+    IFNAME_PREFIX = IFNAME
+    ROUTES: tuple[str, ...] = (MULTICAST_SUBNET, DNS_SERVER_SUBNET)
+    IS_NAMED = False
 
     def __init__(
         self,
@@ -41,7 +46,7 @@ class NetworkDriver:
         agent: Agent,
         networks: Networks,
         *,
-        ask_options: FetchOptions,
+        inspect: Inspect,
         multicast: bool,
         free_later: Callable[[str], None],
         on_discovered: Callable[[str], Awaitable[None]],
@@ -56,7 +61,7 @@ class NetworkDriver:
         self._scope = scope
         self._agent = agent
         self._networks = networks
-        self._fetch_options = ask_options
+        self._inspect = inspect
         self._multicast = multicast
         self._free_later = free_later
         self._on_discovered = on_discovered
@@ -133,17 +138,16 @@ class NetworkDriver:
         """Return the interface that Docker must move into the container, and its routes. Raises: PluginError."""
         network, endpoint = identity(body, "NetworkID"), identity(body, "EndpointID")
         sandbox = text(body, "SandboxKey")
-        subnets = (
-            (MULTICAST_SUBNET, DNS_SERVER_SUBNET) if await self._wants_multicast(network) else (DNS_SERVER_SUBNET,)
-        )
+        has_multicast = await self._wants_multicast(network)
+        subnets = [subnet for subnet in self.ROUTES if has_multicast or subnet != MULTICAST_SUBNET]
         routes = [
             {"Destination": subnet, "RouteType": CONNECTED, "NextHop": ""}
             for subnet in self._networks.claim_routes(subnets, endpoint, sandbox)
         ]
         if self._joins is not None:
-            await self._joins.join(network, endpoint, sandbox)
+            await self._joins.join(network, endpoint, sandbox, is_named=self.IS_NAMED)
         return {
-            "InterfaceName": {"SrcName": inner_ifname(ENDPOINT + endpoint, IFNAME), "DstPrefix": IFNAME},
+            "InterfaceName": {"SrcName": inner_ifname(ENDPOINT + endpoint, IFNAME), "DstPrefix": self.IFNAME_PREFIX},
             "Gateway": "",
             "DisableGatewayService": False,
             "StaticRoutes": routes,
@@ -179,7 +183,7 @@ class NetworkDriver:
             return known
         # Another swarm node created the network, or the state file was lost.
         try:
-            self._store(network, await self._fetch_options(network))
+            self._store(network, mapping(await self._inspect(network), "Options"))
         except RequestError as error:
             self._log(LogLevel.WARNING, f"options of network {network[:12]} are unknown, using the defaults: {error}")
             return self._multicast
@@ -192,16 +196,10 @@ class NetworkDriver:
 
 
 def mac_of(address: str) -> str:
-    """Derive a MAC address from the IP address in a CIDR.
-
-    The same IP address always gets the same MAC address, so ARP caches stay right when a container is replaced. Without
-    a CIDR, the result is empty, and the agent chooses one. Raises: PluginError.
-    """
+    """Derive a MAC address from the IP address in a CIDR; without one, the agent chooses it. Raises: PluginError."""
     if not address:
         return ""
     try:
-        packed = ipaddress.IPv4Interface(address).ip.packed
+        return mac_of_address(address_of(str(ipaddress.IPv4Interface(address).ip)))
     except ValueError as error:
         raise PluginError(f"Address is not an IPv4 address with a prefix length: {address:.80}") from error
-    # 0x02 means locally administered. The second octet distinguishes it from Docker's own, which begin with 02:42.
-    return ":".join(f"{octet:02x}" for octet in (0x02, 0x57, *packed))

@@ -108,6 +108,11 @@ class Networks:
         """Return the name of a network; empty if Docker has not reported it yet."""
         return self._names.get(network, "")
 
+    def set_name(self, network: str, name: str) -> None:
+        """Store the name of a network."""
+        self._names[network] = name
+        self._save_if_possible()
+
     def set_descriptions(self, networks: Sequence[Mapping[str, Any]]) -> None:
         """Store what Docker reports about all networks. An earlier version may have dropped it from the state file."""
         names = {str(network.get("Id")): str(network.get("Name")) for network in networks}

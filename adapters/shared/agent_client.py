@@ -221,14 +221,16 @@ class Agent:
         names: Iterable[str] = (),
         is_by_hand: bool = False,
         workload: Iterable[tuple[str, str]] = (),
+        network: str = "",
     ) -> str:
         """Connect a container to the network; return its addresses.
 
         `netns` is empty for an interface that Docker will move into the container. `is_by_hand` marks the replay of a
-        `weave attach`. `workload` is the identity for network policy (`adapters.shared.docker.workload`).
+        `weave attach`. `workload` is the identity for network policy (`adapters.shared.docker.workload`). `network`
+        is a named network, in which the agent chooses the address.
         """
         form = [("container", container), ("ifname", IFNAME), ("netns", netns), ("mac", mac)]
-        form += [("multicast", _flag(multicast)), ("hand", _flag(is_by_hand))]
+        form += [("multicast", _flag(multicast)), ("hand", _flag(is_by_hand)), ("network", network)]
         form += [*(("address", address) for address in addresses), *(("name", name) for name in names), *workload]
         return await self._request("POST", "/attach", form, needs_address=True)
 

@@ -42,7 +42,7 @@ class AddressConflicts(Component):
     """Tracks the holders of all container addresses, and which local containers have lost theirs. Incremental.
 
     The hosts' own addresses (`weave expose`) are exempt, because several hosts may intentionally share a gateway
-    address.
+    address. So are those on named networks, which cannot be taken from Docker's interfaces (`core.networks.conflicts`).
     """
 
     timers = (TIMER, RESUME)
@@ -79,7 +79,8 @@ class AddressConflicts(Component):
             for key in keys:
                 if key != _EXPOSED_KEY:
                     record = self._context.facts.get(peer, key, AttachmentRecord)
-                    addresses = dict.fromkeys(cidr.address for cidr in cidrs_of(record))
+                    cidrs = () if record is not None and record.network else cidrs_of(record)
+                    addresses = dict.fromkeys(cidr.address for cidr in cidrs)
                     concerned = (*addresses, *self._addresses_of.get((peer, key), ()))
                     touched.add_all(concerned)
                     for address in concerned:

@@ -46,11 +46,13 @@ from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import NAMES, AttachmentRecord, put
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.allocation.pending_allocations import Callback
+from core.kernel.ifnames_and_macs import mac_of_address
 from core.kernel.objects import LibnetworkVeth
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
 from core.kernel.scope import EVERYTHING
 from core.log_level import LogLevel
+from core.networks.addresses import NetworkAddresses
 from core.ordered_set import OrderedSet
 from core.persistence.saved_container_settings import KeptForRestart
 from core.policy.workloads import Workloads, workload_of
@@ -84,6 +86,7 @@ class Attachments(Component):
         conflicts: AddressConflicts,
         gratuitous_arp: GratuitousArp,
         workloads: Workloads,
+        networks: NetworkAddresses,
     ) -> None:
         self._context = context
         self._allocator = allocator
@@ -94,6 +97,7 @@ class Attachments(Component):
         self._address_conflicts = conflicts
         self._gratuitous_arp = gratuitous_arp
         self._workloads = workloads
+        self._networks = networks
         self._attaching: dict[AttachmentId, PendingAttach] = {}
         self._detaching = interfaces.detaching
         self.kept = KeptForRestart(context)
@@ -137,7 +141,9 @@ class Attachments(Component):
         # Docker's libnetwork allocates the addresses of its own interfaces, so they are not claimed here.
         universe = self._context.config.universe if event.netns else None
         inside = () if universe is None else tuple(cidr for cidr in cidrs if cidr.address in universe)
-        if inside:
+        if event.network:
+            self._networks.wait_for(_key(event.request), event.network, self._on_allocated(pending))
+        elif inside:
             self._allocator.wait_for_claim(_key(event.request), event.container, inside, self._on_claimed(pending))
         else:
             self._on_claimed(pending)(())
@@ -426,17 +432,18 @@ class Attachments(Component):
             old = () if before is None else before.addresses
             addresses = tuple(dict.fromkeys((*old, *(str(cidr) for cidr in pending.got))))
             pending.added = tuple(text for text in addresses if text not in old)
-            mac = event.mac or self._interfaces.mac_of(attachment) if before is None else before.mac
+            own_mac = mac_of_address(result[0].address) if event.network else self._interfaces.mac_of(attachment)
+            mac = event.mac or own_mac if before is None else before.mac
             at_ms = self._context.at.wall_ms
             why = "attach"
             if attachment == EXPOSED:
                 why = "expose"
                 self._exposure.record_options(event, tuple(str(cidr) for cidr in pending.got), old)
                 self._reconciler.dirty(attachment)
-            else:
+            elif not event.network:
                 for cidr in pending.got:
                     self._address_conflicts.assigned(attachment, cidr.address)
-            record = AttachmentRecord(mac, addresses, event.netns, event.multicast_route, why, at_ms)
+            record = AttachmentRecord(mac, addresses, event.netns, event.multicast_route, why, at_ms, event.network)
             self._interfaces.settings.record(event)
             if before is not None and replace(record, why=before.why, at_ms=before.at_ms) == before:
                 pending.record = before
@@ -461,6 +468,7 @@ class Attachments(Component):
         self._interfaces.abandon(attachment)
         event = pending.event
         self._allocator.cancel_wait(_key(event.request))
+        self._networks.cancel_wait(_key(event.request))
         if pending.record is None:
             # `Orphans` may have found the interface in the kernel meanwhile.
             record = self._interfaces.latest(attachment)

@@ -27,6 +27,8 @@ IFNAME_SIZE_MAX = 15
 """Bytes; the limit of Linux."""
 NETNS_SIZE_MAX = 120
 """Bytes; the path has to fit into the interface's alias, which has 255."""
+NETWORK_SIZE_MAX = 255
+"""Bytes of a network's name."""
 HANDED_ADDRESSES_MAX = 2
 """A libnetwork interface has at most one address per family. Docker supports no more, and they must fit in the
 alias."""
@@ -86,6 +88,10 @@ def problem_of(event: AttachRequested) -> str:
         )
     if event.mac and not MAC.fullmatch(event.mac):
         return f"{event.mac[:64]!r} is not a valid unicast MAC address, such as 02:00:00:00:00:01"
+    if event.network and (event.netns or event.addresses):
+        return "a container on a network of the driver weavenet cannot choose its address"
+    if len(event.network.encode(errors="replace")) > NETWORK_SIZE_MAX or not event.network.isprintable():
+        return f"the name of a network must be printable, and at most {NETWORK_SIZE_MAX} bytes long: rename it"
     if not event.netns:
         few = len(event.addresses) <= HANDED_ADDRESSES_MAX
         return (

@@ -15,7 +15,7 @@ from core.component import Component
 from core.containers import shared_labels
 from core.containers.description import STOPPED, UNKNOWN, Description
 from core.containers.images import image_digest
-from core.containers.names import group_of, needed_names, reserved_names
+from core.containers.names import group_of, needed_names, network_label, reserved_names
 from core.containers.shared_labels import DISABLED, NO_ROOM
 from core.containers.tracker import Container, Tracker
 from core.context import Context
@@ -81,8 +81,7 @@ class Inventory(Component):
         owner = self._tracker.network_owner(description.id) if description.state != STOPPED else None
         networks = _networks(container if attached or owner is None else owner)
         is_connected = bool(attached or networks)
-        aliases = [alias for item in container.endpoints if item.is_ours for alias in item.aliases]
-        reserved = reserved_names(description, domain, aliases) if attached or description.is_member else ()
+        reserved = _reserved(container, description, domain) if attached or description.is_member else ()
         if not is_connected and not reserved:
             return None
         others = [
@@ -104,7 +103,7 @@ class Inventory(Component):
             at_ms=context.at.wall_ms,
             holders=tuple(attached),
             addresses=_addresses(container),
-            networks=() if len(attached) == 1 else networks,
+            networks=networks if len(attached) != 1 or _has_named(container) else (),
             needs=needed_names(description, domain) if is_connected else (),
             image=image_digest(description.image) if is_connected and description.image else "",
         )
@@ -176,16 +175,32 @@ def _kept(before: ContainerRecord, container: Container, owner: Container | None
     return replace(record, state=STOPPED, needs=()) if record.reserved else None
 
 
+def _reserved(container: Container, description: Description, domain: str) -> tuple[str, ...]:
+    """Return `ContainerRecord.reserved`. A container that is only on named networks has no names in the domain."""
+    ours = [(item, container.named_network(item)) for item in container.endpoints]
+    named = [
+        f"{description.service.lower()}.{network_label(name)}." for _, name in ours if name and description.service
+    ]
+    flat = [item for item, name in ours if item.is_ours and not name]
+    if any(name for _, name in ours) and not flat and description.id not in container.attachments:
+        return tuple(named)
+    return (*reserved_names(description, domain, [alias for item in flat for alias in item.aliases]), *named)
+
+
+def _has_named(container: Container) -> bool:
+    return any(map(container.named_network, container.endpoints))
+
+
 def _addresses(container: Container) -> tuple[str, ...]:
     return tuple(cidr for record in container.attachments.values() for cidr in record.addresses)
 
 
 def _networks(container: Container) -> tuple[str, ...]:
-    """Return `ContainerRecord.networks`. A single attachment is listed under `weave`, whatever its network."""
+    """Return `ContainerRecord.networks`. A single attachment is listed under `weave`, unless its network is named."""
     attached = container.attachments
-    names = {item.holder: item.network for item in container.endpoints if len(attached) > 1}
+    names = {item.holder: item.network for item in container.endpoints if len(attached) > 1 or _has_named(container)}
     return tuple(
-        f"{names.get(holder, DOCKER_NETWORK)} {cidr}"
+        f"{record.network or names.get(holder, DOCKER_NETWORK)} {cidr}"
         for holder, record in attached.items()
         for cidr in record.addresses
     )

@@ -1,13 +1,15 @@
 """Derives the DNS names of a container from its description. The Docker proxy and the Podman plugin use it too.
 
 As on Docker's own networks, a container can be resolved by its container name, hostname, Compose service and aliases.
-The names are registered in weavenet's DNS domain, by default `weave.local`.
+The names are registered in weavenet's DNS domain, by default `weave.local`. On a network that spans hosts by name, they
+are instead qualified with that network.
 
 In all functions, `domain` is that DNS domain.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterable
 
@@ -18,6 +20,7 @@ GENERATED = re.compile("[0-9a-f]{12}")
 """A hostname that Docker derived from an ID. Tools that recreate a container copy it from the old one."""
 TEMPORARY = re.compile("[0-9a-f]{12}_.+")
 """The name that Compose gives a container while it recreates it. Proxies up to 0.7.0 made that its hostname."""
+LABEL = re.compile("[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?")
 
 
 def dns_names(
@@ -64,6 +67,21 @@ def project_names(container: Description, domain: str, aliases: Iterable[str]) -
     """
     names = (name.rstrip(".") for name in (*aliases, _user_hostname(container))) if container.project else ()
     return tuple(dict.fromkeys(f"{name}." for name in names if "." in name and not _is_within(f".{name}.", domain)))
+
+
+def network_names(container: Description, network: str, aliases: Iterable[str]) -> tuple[str, ...]:
+    """Return a container's names on a named network, as `NAME.NETWORK.`. Reverse lookups return the first."""
+    hostname = "" if container.hostname.is_from_host else container.hostname.name
+    names = (name.rstrip(".") for name in (container.name, *aliases, hostname, container.id[:SHORT_ID_SIZE]))
+    return tuple(dict.fromkeys(f"{name}.{network_label(network)}." for name in names if name))
+
+
+def network_label(network: str) -> str:
+    """Return the DNS label of a named network: its name, unless that is no label in lower case."""
+    if LABEL.fullmatch(network):
+        return network
+    digest = hashlib.sha256(network.encode(errors="replace")).hexdigest()[:8]
+    return f"{re.sub('[^a-z0-9]', '_', network.lower())[:54]}-{digest}"
 
 
 def needed_names(container: Description, domain: str) -> tuple[str, ...]:

@@ -6,14 +6,18 @@ removed with the attachment, never by a description. The other runtimes send the
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import NamedTuple, Protocol
 
 from core.component import Component
 from core.containers.description import UNKNOWN, Description, Endpoint
-from core.containers.names import dns_names, project_names
-from core.containers.tracker import Tracker
+from core.containers.names import dns_names, network_names, project_names
+from core.containers.tracker import Container, Tracker
 from core.context import Context
+from core.defaults import IFNAME
 from core.events import SetWorkload
+from core.facts.keys import attachment_key
+from core.facts.types import put
 from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
 from core.types import Address, cidr_of
@@ -27,7 +31,13 @@ class Names(Protocol):
     """See `core.dns.registry`."""
 
     def set_names(
-        self, container: str, names: tuple[str, ...], addresses: tuple[Address, ...], in_project: tuple[str, ...]
+        self,
+        container: str,
+        names: tuple[str, ...],
+        addresses: tuple[Address, ...],
+        *,
+        in_project: tuple[str, ...],
+        in_network: tuple[str, ...],
     ) -> str:
         """Replace the automatic names of a container; return why that is refused, or an empty string."""
 
@@ -46,6 +56,7 @@ class _Identity(NamedTuple):
     workload: SetWorkload
     names: tuple[str, ...]
     project_names: tuple[str, ...]
+    network_names: tuple[str, ...]
     addresses: tuple[Address, ...]
 
 
@@ -72,9 +83,17 @@ class Registration(Component):
         """Register the containers that have changed."""
         retried, self._is_retry_due = tuple(self._refused) if self._is_retry_due else (), False
         for ident in dict.fromkeys((*self._tracker.changed, *retried)):
+            self._restore_networks(self._tracker.containers.get(ident, Container()))
             identities = self._identities(ident)
             if identities != self._registered.get(ident, ()) or ident in self._refused:
                 self._register(ident, identities)
+
+    def _restore_networks(self, container: Container) -> None:
+        """Add the network's name to attachments that were adopted from the kernel, which does not store it."""
+        for item in container.endpoints:
+            record = container.attachments.get(item.holder)
+            if item.is_named and record is not None and not record.network:
+                self._context.write(put(attachment_key(item.holder, IFNAME), replace(record, network=item.network)))
 
     def _identities(self, ident: str) -> tuple[_Identity, ...]:
         container = self._tracker.containers.get(ident)
@@ -82,28 +101,32 @@ class Registration(Component):
             return ()
         attached = container.attachments
         return tuple(
-            self._identity(container.description, item, attached[item.holder].addresses)
+            self._identity(container.description, item, attached[item.holder].addresses, container.named_network(item))
             for item in container.endpoints
             if item.holder in attached
         )
 
-    def _identity(self, description: Description, endpoint: Endpoint, cidrs: tuple[str, ...]) -> _Identity:
+    def _identity(self, description: Description, endpoint: Endpoint, cidrs: tuple[str, ...], named: str) -> _Identity:
         holder, domain, has_dns = endpoint.holder, self._context.config.domain, self._context.config.dns
         return _Identity(
             SetWorkload(holder, description.namespace, description.name, holder, description.policy_labels),
-            dns_names(description, domain, aliases=endpoint.aliases) if has_dns else (),
-            project_names(description, domain, endpoint.aliases) if has_dns else (),
+            dns_names(description, domain, aliases=endpoint.aliases) if has_dns and not named else (),
+            project_names(description, domain, endpoint.aliases) if has_dns and not named else (),
+            network_names(description, named, endpoint.aliases) if has_dns and named else (),
             tuple(cidr_of(text).address for text in cidrs),
         )
 
     def _register(self, ident: str, identities: tuple[_Identity, ...]) -> None:
         problem = ""
-        for workload, names, in_project, addresses in identities:
+        for workload, names, in_project, in_network, addresses in identities:
             why = self._context.excess() or self._workloads.why_refused(workload)
             # A description from before the container joined has no namespace and no labels.
             if workload.namespace and not why:
                 self._workloads.write(workload)
-            problem = self._names.set_names(workload.container, names, addresses, in_project) or why or problem
+            excess = self._names.set_names(
+                workload.container, names, addresses, in_project=in_project, in_network=in_network
+            )
+            problem = excess or why or problem
         self._registered[ident] = identities
         if not identities:
             del self._registered[ident]

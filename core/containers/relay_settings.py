@@ -114,6 +114,7 @@ def relay_settings(container: Container, endpoint: Endpoint, networks: Networks)
     description = container.description
     assert description is not None, "it has endpoints"
     relayed = [item for item in container.endpoints if item.has_relay]
+    named = [container.named_network(item) for item in relayed]
     records = filter(None, (container.attachments.get(item.holder) for item in relayed))
     private: dict[str, OrderedSet[str]] = {}
     for name, member in _private_names(container.endpoints, networks):
@@ -125,6 +126,8 @@ def relay_settings(container: Container, endpoint: Endpoint, networks: Networks)
         project=description.project,
         dns_servers=description.dns_servers,
         private_names=tuple((name, tuple(sorted(addresses))) for name, addresses in sorted(private.items())),
+        networks=tuple(sorted(filter(None, named))),
+        is_only_on_named=all(named),
     )
 
 

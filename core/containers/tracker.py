@@ -61,6 +61,11 @@ class Container:
         """Its readiness: one of `STATES`."""
         return self.damping.state
 
+    def named_network(self, endpoint: Endpoint) -> str:
+        """Return the network of an endpoint if it spans hosts by name. A description may lack that for a moment."""
+        record = self.attachments.get(endpoint.holder)
+        return (record.network if record else "") or (endpoint.network if endpoint.is_named else "")
+
 
 class Tracker(Component):
     """Follows Docker's containers. The components that derive from it come after it, and read `changed`."""

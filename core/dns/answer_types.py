@@ -10,6 +10,9 @@ from dataclasses import dataclass
 
 from core.types import Address
 
+NETWORK_KEY_PREFIX = "@"
+"""Begins the key of a name on a named network, as in `@db.shop_back.`. No DNS name has this character."""
+
 
 @dataclass(frozen=True, slots=True)
 class HostAnswer:

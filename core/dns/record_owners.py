@@ -14,7 +14,7 @@ from core.containers.index import ContainerIndex, state_of
 from core.context import Context
 from core.defaults import COMPOSE_PROJECT
 from core.dns.fqdn import is_within, key_of, problem_of
-from core.dns.records import EXPORTED, Record
+from core.dns.records import EXPORTED, Record, network_key, zone_key
 from core.facts.causes import Cause
 from core.facts.keys import read_workload_key, workload_key
 from core.facts.removed_peers import removed_peers
@@ -56,13 +56,13 @@ class RecordOwners:
         for peer, ident, container in self._index.refresh():
             holders.setdefault(peer, {}).update(dict.fromkeys((*container.holders, EXPORTED)))
             now = self._index.get(peer, ident)
-            for name in self._valid((*container.reserved, *container.needs)):
+            for name in self._keys((*container.reserved, *container.needs)):
                 for claims, claimed in ((self._reserved, now and now.reserved), (self._needed, now and now.needs)):
-                    is_claimed = now is not None and name in map(key_of, claimed or ())
+                    is_claimed = now is not None and name in self._keys(claimed or ())
                     _set_claim(claims, name, (peer, ident), now.project if now and is_claimed else None)
                 names.append(name)
         for peer, changed in holders.items():
-            names += (key_of(record.name) for record in records.get(peer, {}).values() if record.container in changed)
+            names += (zone_key(record) for record in records.get(peer, {}).values() if record.container in changed)
         # A removed host that returns publishes its links again.
         if self._removers or any(peer in self._removed for peer in self._linkers):
             self._removed = removed_peers(self._context)
@@ -99,10 +99,11 @@ class RecordOwners:
         projects = (project for (peer, _), project in claims[name].items() if peer not in self._removed)
         return tuple(sorted(dict.fromkeys(projects)))
 
-    def _valid(self, names: tuple[str, ...]) -> Iterator[str]:
-        """Yield the valid ones among names that any peer may have written."""
+    def _keys(self, names: tuple[str, ...]) -> Iterator[str]:
+        """Yield the zone's keys of the valid ones among names that any peer may have written."""
         domain = self._context.config.domain
-        return (key_of(name) for name in names if not problem_of(name) and is_within(name, domain))
+        valid = (name for name in names if not problem_of(name))
+        return (key_of(name) if is_within(name, domain) else network_key(name) for name in valid)
 
 
 def _set_claim(claims: Claims, name: str, container: tuple[PeerName, str], project: str | None) -> None:

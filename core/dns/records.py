@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from core.defaults import EXPORT_HOLDER
+from core.dns.answer_types import NETWORK_KEY_PREFIX
 from core.dns.fqdn import key_of
+from core.facts.causes import Mark
 from core.facts.index import FactIndex
 from core.facts.types import NameRecord, PortRecord, TextRecord
 from core.types import Address, PeerName
@@ -18,6 +20,23 @@ TEXT_SIZE_MAX = 255
 """Bytes of one text (RFC 1035 §3.3.14)."""
 NUMBER_MAX = 65_535
 """The limit of port, priority and weight (RFC 2782)."""
+
+
+def network_key(name: str) -> str:
+    """Return the zone's key for `NAME.NETWORK.`, which differs from that of any other name."""
+    return NETWORK_KEY_PREFIX + key_of(name)
+
+
+def is_in_network(record: Record) -> bool:
+    """Return whether a record is only for the members of a named network."""
+    return isinstance(record, NameRecord) and Mark.NETWORK in record.why.marks
+
+
+def zone_key(record: Record) -> str:
+    """Return the key under which the zone serves a record."""
+    if isinstance(record, PortRecord):
+        return key_of(f"{record.service}.{record.name}")
+    return network_key(record.name) if is_in_network(record) else key_of(record.name)
 
 
 def record_of(facts: FactIndex, peer: PeerName, key: str) -> Record | None:

@@ -17,9 +17,10 @@ from core.component import Component
 from core.containers.index import ready_or_all
 from core.context import Context
 from core.defaults import EXTERN
-from core.dns.fqdn import TTL_MAX_S, InvalidDnsName, absolute, key_of, problem_of
+from core.dns.answer_types import HostAnswer
+from core.dns.fqdn import TTL_MAX_S, InvalidDnsName, absolute, is_within, key_of, problem_of
 from core.dns.local_names import LocalNames
-from core.dns.records import NUMBER_MAX, TEXT_SIZE_MAX, Record, Selection
+from core.dns.records import NUMBER_MAX, TEXT_SIZE_MAX, Record, Selection, network_key
 from core.dns.withdrawn import Withdrawn
 from core.dns.zone import Zone
 from core.effects import Answer, Ok
@@ -125,20 +126,28 @@ class Registry(Component):
 
     def replace_names(self, request: RequestId, command: SetNames, addresses: tuple[Address, ...]) -> None:
         """Do as `set_names` does, and respond once that is durable."""
-        if excess := self.set_names(command.container, command.names, addresses, ()):
+        if excess := self.set_names(command.container, command.names, addresses):
             self._context.refuse(request, f"Unable to name {command.container}: {excess}")
         else:
             self._context.answer(request)
 
     def set_names(
-        self, container: str, names: tuple[str, ...], addresses: tuple[Address, ...], in_project: tuple[str, ...]
+        self,
+        container: str,
+        names: tuple[str, ...],
+        addresses: tuple[Address, ...],
+        *,
+        in_project: tuple[str, ...] = (),
+        in_network: tuple[str, ...] = (),
     ) -> str:
         """Replace the names of these addresses of a container in one commit; return which limit forbids that, if any.
 
         Manually added names are kept. `names` outside the weave domain are skipped. `in_project` are absolute names
-        outside it, for the container's Compose project.
+        outside it, for the container's Compose project, and `in_network` those for the members of a named network.
         """
         reasons = {name: IN_PROJECT for name in in_project if not problem_of(name)}
+        for index, name in enumerate(name for name in in_network if not problem_of(name)):
+            reasons[name] = (ALIAS if index else ATTACH).marked(Mark.NETWORK)
         for index, text in enumerate(names):
             try:
                 reasons.setdefault(absolute(text, self._context.config.domain), ALIAS if index else ATTACH)
@@ -196,17 +205,11 @@ class Registry(Component):
 
     def lookup(self, request: RequestId, command: NameLookup) -> None:
         """Answer at once with the addresses of a name, one per line: those that are ready, or else all."""
-        domain, project = self._context.config.domain, command.project
-        name = f"{command.name.removesuffix('.')}."
         try:
-            # A project's aliases with dots are outside the domain.
-            if not project or name.count(".") == 1 or problem_of(name):
-                name = absolute(command.name, domain)
+            candidates = [host for host in self._hosts(command) if command.project in ("", host.project)]
         except InvalidDnsName as error:
             self._context.refuse(request, str(error))
             return
-        answers = self._zone.answers(key_of(name))
-        candidates = [host for host in (() if answers is None else answers.hosts) if project in ("", host.project)]
         hosts = ready_or_all((host, host.is_ready) for host in candidates if host.is_ready or not command.only_ready)
         text = "\n".join(dict.fromkeys(address_text(host.address) for host in hosts))
         self._context.emit(Answer(request, Ok(text)))
@@ -291,6 +294,19 @@ class Registry(Component):
             self._pending_removals.clear()
 
     # Helpers.
+
+    def _hosts(self, command: NameLookup) -> Iterator[HostAnswer]:
+        """Yield the addresses of a name in the domain, or else of `NAME.NETWORK`. Raises: InvalidDnsName.
+
+        A project's names are searched on all its networks, and include its aliases with dots.
+        """
+        domain, name = self._context.config.domain, f"{command.name.removesuffix('.')}."
+        is_outside = name.count(".") > 1 and not is_within(name, domain) and not problem_of(name)
+        key = key_of(name if is_outside else absolute(command.name, domain))
+        own = self._zone.answers(key) if command.project or not is_outside else None
+        found = [own or self._zone.answers(network_key(key.removesuffix(domain)))]
+        for answers in (*found, *(self._zone.on_networks(name) if command.project else ())):
+            yield from () if answers is None else answers.hosts
 
     def _wanted(self, command: NameAdd, name: str) -> Iterator[tuple[str, NameRecord | PortRecord | TextRecord]]:
         """Yield keys and bodies of the facts that a command specifies. Raises: ValueError."""

@@ -6,7 +6,7 @@ count, so deleted records never reappear. A container's name or a manually added
 
 Records carry the readiness, Compose project and DNS group of their containers (`core.dns.record_owners`). The DNS
 server selects among them for each client. A container's aliases outside the weave domain are only for its project.
-Version 0.8.0 ignores such records.
+Names on named networks are only for their members. They are stored without the domain, so earlier versions ignore them.
 
 `core.replica` calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
 change affects are recomputed.
@@ -14,17 +14,28 @@ change affects are recomputed.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from typing import TypeGuard
 
 from core.component import Component
 from core.containers.description import READY, STARTING
 from core.context import Context
-from core.dns.answer_types import HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
-from core.dns.fqdn import TTL_MAX_S, is_within, key_of, problem_of
+from core.dns.answer_types import NETWORK_KEY_PREFIX, HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
+from core.dns.fqdn import TTL_MAX_S, is_within, problem_of
 from core.dns.reachability_hold import TIMER, ReachabilityHold
 from core.dns.record_owners import RecordOwners
-from core.dns.records import EXPORTED, IMPORTED, KINDS, NUMBER_MAX, TEXT_SIZE_MAX, Record, record_of
+from core.dns.records import (
+    EXPORTED,
+    IMPORTED,
+    KINDS,
+    NUMBER_MAX,
+    TEXT_SIZE_MAX,
+    Record,
+    is_in_network,
+    network_key,
+    record_of,
+    zone_key,
+)
 from core.dns.status import NameStatus
 from core.effects import ServeNames
 from core.events import DnsServerStarted
@@ -76,6 +87,13 @@ class Zone(Component):
         """Return the answers for a name, given in lower case; None if there are none."""
         return self._served.get(key)
 
+    def on_networks(self, name: str) -> Iterator[NameAnswers]:
+        """Yield the answers for an absolute name without its network, on each named network. O(names)."""
+        prefix = network_key(name)
+        return (
+            self._served[key] for key in self._served if key.startswith(prefix) and key.count(".", len(prefix)) == 1
+        )
+
     def asked(self, _event: DnsServerStarted) -> None:
         """Push the whole zone to a DNS server that has just started."""
         self._is_server_ready = True
@@ -114,7 +132,7 @@ class Zone(Component):
     def _describe(self, key: str) -> tuple[NameStatus, ...]:
         return tuple(
             NameStatus(
-                name=record.name,
+                name=record.name + (self._context.config.domain if is_in_network(record) else ""),
                 address=Address(record.address),
                 container=record.container,
                 peer=peer,
@@ -134,7 +152,7 @@ class Zone(Component):
         records = self._by_peer.setdefault(peer, {})
         for key in keys:
             record = record_of(facts, peer, key)
-            if record is not None and not (_is_valid(record) and is_within(record.name, domain) != _in_project(record)):
+            if record is not None and not (_is_valid(record) and _is_in_scope(record, domain)):
                 record = None
             old = records.get(key)
             if old == record:
@@ -144,14 +162,14 @@ class Zone(Component):
                 self._drop(peer, key, old)
             if record is not None:
                 records[key] = record
-                name = _name_of(record)
+                name = zone_key(record)
                 self._by_name.setdefault(name, {})[peer, key] = record
                 self._changed.add(name)
         if not records:
             del self._by_peer[peer]
 
     def _drop(self, peer: PeerName, key: str, record: Record) -> None:
-        name = _name_of(record)
+        name = zone_key(record)
         entries = self._by_name[name]
         del entries[peer, key]
         if not entries:
@@ -160,7 +178,7 @@ class Zone(Component):
 
     def _mark_changed(self, peer: PeerName) -> None:
         for record in self._by_peer.get(peer, {}).values():
-            self._changed.add(_name_of(record))
+            self._changed.add(zone_key(record))
 
     def _send_changes(self) -> None:
         updates = []
@@ -201,6 +219,7 @@ class Zone(Component):
         hosts: dict[tuple[int, str, int], HostAnswer] = {}
         services: dict[tuple[int, int, str, int], ServiceAnswer] = {}
         texts: dict[str, TextAnswer] = {}
+        domain = self._context.config.domain
         for (peer, _), record in self._records_of(key):
             if not self._hold.is_present(peer):
                 continue
@@ -228,7 +247,7 @@ class Zone(Component):
             tuple(texts[text] for text in sorted(texts))[:ANSWERS_MAX],
             self._owners.projects_reserving(key),
             self._owners.projects_needing(key),
-            is_in_projects=bool(once) and not is_within(key, self._context.config.domain),
+            is_in_projects=bool(once) and not (key.startswith(NETWORK_KEY_PREFIX) or is_within(key, domain)),
         )
 
     def _host_answer(self, peer: PeerName, record: NameRecord) -> HostAnswer:
@@ -278,10 +297,11 @@ def _in_project(record: Record) -> bool:
     return isinstance(record, NameRecord) and Mark.PROJECT in record.why.marks
 
 
-def _name_of(record: Record) -> str:
-    if isinstance(record, PortRecord):
-        return key_of(f"{record.service}.{record.name}")
-    return key_of(record.name)
+def _is_in_scope(record: Record, domain: str) -> bool:
+    """Return whether a record's name fits its marks. That of a network must have room for the domain."""
+    if is_in_network(record):
+        return record.name.count(".") > 1 and not problem_of(record.name + domain)
+    return is_within(record.name, domain) != _in_project(record)
 
 
 def _is_valid(record: Record) -> bool:

@@ -54,6 +54,8 @@ class Mark(Enum):
     """For a DNS record: an additional name of a container. Reverse lookups prefer names without this mark."""
     PROJECT = "project only"
     """For a DNS record outside the weave domain: only the containers of the same Compose project resolve it."""
+    NETWORK = "network only"
+    """For a DNS record `NAME.NETWORK.`, which has no weave domain: only the members of that network resolve it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 
-from core.types import PeerName
+from core.types import Address, PeerName
 
 HOST_IFNAME_PREFIX, INNER_IFNAME_PREFIX = "vethwepl", "vethwepg"
 HOST_IFNAME_DIGITS = 7
@@ -39,3 +39,12 @@ def mac_of(peer: PeerName, container: str, ifname: str) -> str:
     # Locally administered, unicast.
     octets = (digest[0] & 0xFE | 0x02, *digest[1:])
     return ":".join(f"{octet:02x}" for octet in octets)
+
+
+def mac_of_address(address: Address) -> str:
+    """Return the MAC address for an IPv4 address on a Docker network.
+
+    The same IP address always gets the same MAC address, so ARP caches stay right when a container is replaced.
+    """
+    # 0x02 means locally administered. The second octet distinguishes it from Docker's own, which begin with 02:42.
+    return ":".join(f"{octet:02x}" for octet in (0x02, 0x57, *address.to_bytes(16)[-4:]))

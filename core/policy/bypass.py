@@ -18,8 +18,8 @@ from core.types import Address, Cidr, PeerName, cidr_of, is_v4
 OVERLAY_ROUTES = (DNS_SERVER_SUBNET, "224.0.0.0/4")
 """The routes through the overlay besides those to a container's subnets."""
 REMEDY = (
-    "to run a container without that interface, use 'docker run --net=none' through the proxy, or a network that was "
-    "created with 'docker network create --internal --driver weavemesh --ipam-driver weavemesh'"
+    "to run a container without that interface, put it only on networks of the driver weavenet that have "
+    "'internal: true' (--internal), or use 'docker run --net=none' through the proxy"
 )
 
 

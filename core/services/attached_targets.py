@@ -8,9 +8,10 @@ from __future__ import annotations
 from functools import cached_property
 
 from core.context import Context
+from core.defaults import IFNAME
 from core.dns.fqdn import key_of
-from core.dns.records import EXPORTED
-from core.facts.keys import read_attachment_key
+from core.dns.records import EXPORTED, is_in_network
+from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import AttachmentRecord, NameRecord, ServiceRecord
 from core.ipam.peer_names import PeerLabels
 from core.ordered_set import OrderedSet
@@ -37,14 +38,30 @@ class AttachedTargets:
                 peers.add_all(self._peers.get(target.host) or self._peers.get(name) or ())
         return self._labels.listed(sorted(peers)) if peers else ""
 
+    def named_network_of(self, service: ServiceRecord) -> str:
+        """Return a named network on which a container has the name or address of a target; empty if there is none."""
+        facts, domain = self._context.facts, self._context.config.domain
+        hosts = [key_of(f"{target_of(text).host.rstrip('.')}.").removesuffix(domain) for text in service.targets]
+        for peer, _, name in facts.all(NameRecord):
+            if is_in_network(name) and any(form in hosts for form in _forms(name)):
+                attachment = facts.get(peer, attachment_key(name.container, IFNAME), AttachmentRecord)
+                return "" if attachment is None else attachment.network
+        return ""
+
     @cached_property
     def _peers(self) -> dict[str, OrderedSet[PeerName]]:
         """The hosts that have a container, by its identity, each of its addresses and each of its names."""
         peers: dict[str, OrderedSet[PeerName]] = {}
         for peer, key, attachment in self._context.facts.all(AttachmentRecord):
-            for text in (read_attachment_key(key)[0], *(cidr.partition("/")[0] for cidr in attachment.addresses)):
+            texts = (read_attachment_key(key)[0], *(cidr.partition("/")[0] for cidr in attachment.addresses))
+            for text in () if attachment.network else texts:
                 peers.setdefault(text, OrderedSet()).add(peer)
         for peer, _, name in self._context.facts.all(NameRecord):
             if name.container != EXPORTED and peer in peers.get(address_text(Address(name.address)), {}):
                 peers.setdefault(key_of(name.name), OrderedSet()).add(peer)
         return peers
+
+
+def _forms(name: NameRecord) -> tuple[str, ...]:
+    """Return the ways in which a target may refer to a name on a named network, each with a final dot."""
+    return key_of(name.name), key_of(f"{name.name.rsplit('.', 2)[0]}."), f"{address_text(Address(name.address))}."

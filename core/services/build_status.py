@@ -98,6 +98,11 @@ def _no_endpoint_message(record: ServiceRecord, attached: AttachedTargets) -> st
             f"no healthy endpoint for {targets}: it is attached on {hosts}, but has not passed its health check; "
             "check that its server listens on that port, and not only on localhost"
         )
+    if network := attached.named_network_of(record):
+        return (
+            f"no healthy endpoint for {targets}: it is on the Docker network {network}, which services do not reach; "
+            "its container must also join the network weave"
+        )
     return (
         f"no healthy endpoint for {targets}: attach a container with that name or address on any host, and start its "
         "server"

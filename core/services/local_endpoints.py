@@ -164,7 +164,8 @@ class _LocalAddresses:
         wanted: dict[Cidr, list[str]] = {}
         lost: OrderedSet[tuple[str, Address]] = OrderedSet()
         for key, record in facts.of(context.me, AttachmentRecord):
-            for cidr in map(cidr_of, record.addresses):
+            # The host has no address on named networks, so it can neither check nor reach their containers.
+            for cidr in map(cidr_of, () if record.network else record.addresses):
                 wanted.setdefault(cidr, []).append(key)
         for cidr, keys in wanted.items():
             self._cidrs[cidr.address] = cidr

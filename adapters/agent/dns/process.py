@@ -33,7 +33,7 @@ from adapters.shared.dns.resolv_conf import ResolvConf
 from adapters.shared.dns.sockets import SocketAddress, host_port_text, open_sockets, socket_names
 from adapters.shared.options.dns import ServerOptions
 from core.defaults import DNS_NO_RECURSION_ADDRESS
-from core.dns.answer_types import NameAnswers
+from core.dns.answer_types import NETWORK_KEY_PREFIX, NameAnswers
 from core.dns.status import STARTING, DnsServerStatus
 from core.effects import Effect, ServeNames
 from core.events import DnsServerStarted
@@ -378,5 +378,7 @@ def _row(answers: NameAnswers) -> tuple[object, ...]:
     if answers.is_in_projects:
         # Without records, the name exists only for the clients that `client_view.py` selects members for.
         return answers.key, (), (), (), (), members, *claims
-    is_plain = not any(claims) and all(member[3:] == (True, False, "", "") for member in members)
+    is_plain = not (any(claims) or answers.key.startswith(NETWORK_KEY_PREFIX)) and all(
+        member[3:] == (True, False, "", "") for member in members
+    )
     return answers.key, hosts, services, texts, aliased, () if is_plain else members, *claims

@@ -182,7 +182,14 @@ class Relays(AgentPart):
         if settings is None:
             self.remove(effect.holder)
             return
-        client = RelayClient(settings.cidrs, settings.name, settings.project, dict(settings.private_names))
+        client = RelayClient(
+            settings.cidrs,
+            settings.name,
+            settings.project,
+            dict(settings.private_names),
+            settings.networks,
+            settings.is_only_on_named,
+        )
         if self._store(effect.holder, Relay(settings.netns, DOCKER_DNS_SERVER, SERVERS, client, settings.dns_servers)):
             self._update_later(effect.holder)
 

@@ -75,6 +75,7 @@ class AttachRoutes(AgentPart):
             names,
             mac,
             is_by_hand=is_by_hand,
+            network=str(form.get("network", "")),
             workload=workload if workload.name else None,
         )
         return answer(await self._requests.submit(lambda number: replace(event, request=number)))

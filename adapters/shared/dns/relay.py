@@ -40,6 +40,10 @@ class RelayClient:
     """Its Compose project."""
     private_names: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """The names on its other Docker networks and of its links, in lower case, with their current addresses."""
+    networks: tuple[str, ...] = ()
+    """The names of its networks that span hosts by name."""
+    is_only_on_named: bool = False
+    """It is on no other of the plugin's networks, and so resolves none of their short names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,4 +107,7 @@ def client_of(values: Mapping[str, Any]) -> RelayClient:  # JSON or MessagePack
             str(name): tuple(str(ipaddress.ip_address(address)) for address in addresses)
             for name, addresses in values["private_names"].items()
         },
+        # An earlier version has not saved these.
+        tuple(map(str, values.get("networks", ()))),
+        bool(values.get("is_only_on_named")),
     )

@@ -90,7 +90,7 @@ class Describer:
         ours = {key: join.network for key, item in stored.networks.items() if _is_on(join, key, item)}
         endpoints = {item.network: item for item in self._endpoints(stored, {**networks, **ours}, join.sandbox)}
         name, has_relay = join.network.name, self.has_relay(join.network)
-        joining = endpoints.get(name, Endpoint(name, is_ours=True, has_relay=has_relay))
+        joining = endpoints.get(name, Endpoint(name, is_ours=True, has_relay=has_relay, is_named=join.is_named))
         endpoints[name] = replace(joining, holder=ENDPOINT + join.endpoint, netns=join.sandbox if has_relay else "")
         return self._description(stored, state, tuple(endpoints.values()))
 
@@ -141,6 +141,7 @@ class Describer:
                 aliases=tuple(map(_text, settings.aliases)),
                 links=tuple(map(_link, settings.links)),
                 has_relay=self.has_relay(network),
+                is_named=network.is_named,
             )
             if is_running(container) and (settings.address or network.is_ours):
                 endpoint = _connected(endpoint, settings, network, netns)

@@ -7,7 +7,9 @@ from typing import NamedTuple
 
 from adapters.shared.docker.container import Json
 
-DRIVERS = ("weave", "weavemesh")
+NAMED_DRIVER = "weavenet"
+"""The driver whose networks span hosts by their name."""
+DRIVERS = ("weave", NAMED_DRIVER, "weavemesh")
 """The names of the plugin's network drivers."""
 DNS = "works.weave.dns"
 """The network option that, if false, leaves DNS to Docker alone: containers get no relay."""
@@ -23,6 +25,8 @@ class Network(NamedTuple):
     is_ours: bool = False
     is_internal: bool = False
     wants_relay: bool = True
+    is_named: bool = False
+    """It spans hosts by its name."""
 
 
 class Join(NamedTuple):
@@ -38,17 +42,20 @@ class Join(NamedTuple):
     """The daemon's data directory, which has the container's configuration."""
     container: str = ""
     """The container's ID; empty while it is not identified."""
+    is_named: bool = False
 
     @property
     def network(self) -> Network:
         """The network, as far as the plugin knows it."""
-        return Network(self.network_name or self.network_id, is_ours=True, wants_relay=self.wants_relay)
+        name = self.network_name or self.network_id
+        return Network(name, is_ours=True, wants_relay=self.wants_relay, is_named=self.is_named)
 
 
 def network_of(details: Json, drivers: Collection[str] = DRIVERS) -> Network:
     """Return the properties of a network that Docker has inspected."""
     wants_relay = str((details.get("Options") or {}).get(DNS)) not in FALSE
-    return Network(str(details.get("Name")), is_ours(details, drivers), bool(details.get("Internal")), wants_relay)
+    name, is_named = str(details.get("Name")), details.get("Driver") == NAMED_DRIVER
+    return Network(name, is_ours(details, drivers), bool(details.get("Internal")), wants_relay, is_named)
 
 
 def is_ours(network: Json, drivers: Collection[str] = DRIVERS) -> bool:

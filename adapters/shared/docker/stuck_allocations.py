@@ -12,12 +12,10 @@ from collections.abc import Collection, Coroutine
 from typing import Any, TypeVar
 
 from adapters.shared.agent_client import Agent, AgentError
-from core.ipam.allocation.pending_reasons import Obstacle
+from core.ipam.allocation.pending_reasons import STUCK, Obstacle
 
 POLL_INTERVAL_S = 3.0
 """The interval between queries to the agent. Hosts that can grant an address do so within a second."""
-STUCK = (Obstacle.FULL, Obstacle.DISAGREED, Obstacle.ELSEWHERE, Obstacle.UNREACHABLE)
-"""Obstacles that need an operator. Requests keep waiting while hosts are forming a network or catching up."""
 
 _T = TypeVar("_T")
 

@@ -16,7 +16,7 @@ from core.types import IPV4
 
 SOCKETS = "/run/docker/plugins"
 """The directory in which Docker searches for the sockets of plugins."""
-DRIVER, MESH_DRIVER = DRIVERS
+DRIVER, NAMED_DRIVER, MESH_DRIVER = DRIVERS
 LOCAL, GLOBAL = "local", "global"
 STATE = "plugin.json"
 
@@ -123,6 +123,7 @@ class DockerPlugin(Feature):
         return PluginOptions(
             drivers=(
                 DriverSocket(DRIVER, GLOBAL, parsed.plugin_socket),
+                *_named_driver(parsed.plugin_mesh_socket),
                 DriverSocket(MESH_DRIVER, LOCAL, parsed.plugin_mesh_socket),
             ),
             docker=docker if is_local else "",
@@ -134,3 +135,10 @@ class DockerPlugin(Feature):
             relay_on_default=parsed.plugin_dns != "false",
             log_level=context.level,
         )
+
+
+def _named_driver(mesh_socket: str) -> tuple[DriverSocket, ...]:
+    """Return the driver `weavenet`; none if the drivers were renamed, as for a second agent of one Docker daemon."""
+    directory, name = os.path.split(mesh_socket)
+    path = os.path.join(directory, f"{NAMED_DRIVER}.sock")
+    return (DriverSocket(NAMED_DRIVER, LOCAL, path),) if name == f"{MESH_DRIVER}.sock" else ()

@@ -20,6 +20,7 @@ from core.facts.causes import Cause, Reason
 from core.facts.keys import home_key, takeover_key
 from core.facts.removed_peers import Position
 from core.facts.types import HomeRecord, LinkRecord, PeerRecord, RetiredRecord, RingClaim, TakeoverRecord, gone
+from core.ipam import slots
 from core.ipam.address_range import IPAM_DISABLED, unusable_subnet_reason
 from core.ipam.allocation import delayed_release, duplicate_address_detection, outside_waits, recovery
 from core.ipam.allocation.delayed_release import DelayedRelease, unattached
@@ -304,6 +305,10 @@ class Allocator(Component):
         """Drop a pending request; it leaves nothing behind. An unknown key is ignored."""
         if self._dequeue(key) is not None:
             self._serve_pending()
+
+    def delay(self, key: str) -> Delay:
+        """Return why a request is still pending."""
+        return self._delay_of({}, self._pending[key]) if key in self._pending else NO_DELAY
 
     def release(self, ident: str, addresses: tuple[Cidr, ...]) -> None:
         """Release addresses at once; those that the ident does not hold are ignored."""
@@ -604,7 +609,9 @@ class Allocator(Component):
         assert self._universe is not None, "there is no ring without a universe"
         for want, cidr in zip(allocation.wants, cidrs, strict=True):
             is_new = isinstance(want, Subnet) and self.leases.at(cidr.address) is None
-            if is_new and (subnet := next(self._nested.around(cidr), None)):
+            # Slots are in a subnet of their own, which has no containers.
+            narrower = (item for item in self._nested.around(cidr) if item != slots.slot_block(self._universe))
+            if is_new and allocation.ident != slots.HOLDER and (subnet := next(narrower, None)):
                 text = f"{allocation.ident} gets {cidr}, which is inside {subnet} and can reach its containers"
                 self._context.log(LogLevel.WARNING, f"{text}, because no host has granted another address; {REMEDY}")
             if cidr.address in self._universe:

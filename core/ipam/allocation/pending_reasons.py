@@ -37,6 +37,8 @@ class Obstacle(Enum):
     """No host has a free address, so waiting for other hosts does not help."""
 
 
+STUCK = (Obstacle.FULL, Obstacle.DISAGREED, Obstacle.ELSEWHERE, Obstacle.UNREACHABLE)
+"""Obstacles that need an operator. Requests keep waiting while hosts are forming a network or catching up."""
 _OBSTACLES = {obstacle.value: obstacle for obstacle in Obstacle}
 
 

@@ -73,8 +73,8 @@ class DockerContainers(AgentPart):
     async def _join(self, request: web.Request) -> web.Response:
         """Respond once the container has its names, as far as it is identified, and its DNS relay."""
         form = await request.post()
-        fields = {name: str(form.get(name, "")) for name in Join._fields if name != "wants_relay"}
-        join = Join(**fields, wants_relay=form.get("wants_relay") == "True")
+        fields = {name: str(form.get(name, "")) for name in Join._fields if name not in ("wants_relay", "is_named")}
+        join = Join(**fields, wants_relay=form.get("wants_relay") == "True", is_named=form.get("is_named") == "True")
         if not all(map(DOCKER_ID.fullmatch, (join.endpoint, join.container or join.endpoint))):
             return web.Response(status=400, text="the ID of the container or endpoint is malformed\n")
         if self._watcher is not None:

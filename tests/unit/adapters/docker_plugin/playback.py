@@ -98,7 +98,7 @@ class PluginHarness:
             scope,
             agent,
             self.networks,
-            ask_options=self.ask_options,
+            inspect=self.inspect,
             multicast=False,
             free_later=self.to_be_freed.append,
             on_discovered=self.agent.connect,
@@ -122,10 +122,10 @@ class PluginHarness:
     def write_log(self, level: LogLevel, text: str) -> None:
         self.notes.append(f"{level} {text}")
 
-    async def ask_options(self, network: str) -> Body:
+    async def inspect(self, network: str) -> Body:
         if network not in self.options:
             raise PluginError("cannot get them from Docker")
-        return self.options[network]
+        return {"Name": f"name-{network}", "Options": self.options[network]}
 
     async def call(self, method: str, body: object = None) -> tuple[int, dict[str, Any]]:
         """Call a plugin method the way Docker does."""

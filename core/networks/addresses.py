@@ -1,0 +1,212 @@
+"""Allocates the addresses of containers on named networks, from this host's slots (`core.ipam.slots`).
+
+No address is allocated twice as long as the ring gives no address to two hosts, because of three rules:
+
+- A host uses a slot only while it owns the slot's address in its current ring, and may allocate from that ring. A lease
+  outlives ownership, as after `weave rmpeer` or a change of the range, and is then released once no local
+  container has an address of that slot.
+- A host skips the addresses of all attachments that it knows, which may stem from an earlier holder of its slot.
+- The attachment is written in the step in which its address is chosen. It is the only record of that address.
+
+`core.attach.attachments` calls `wait_for`. A host keeps its slots, so only a first or further slot needs another host.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Protocol
+
+from core.component import Component
+from core.context import Context
+from core.defaults import NETWORK_PREFIX
+from core.facts.causes import Cause, Reason
+from core.facts.keys import address_key
+from core.facts.types import AddressRecord, AttachmentRecord
+from core.health.diagnostic import ReportedProblem
+from core.ipam.allocation.allocator import START_MS, Allocator
+from core.ipam.allocation.mode import Mode
+from core.ipam.allocation.pending_allocations import Callback
+from core.ipam.allocation.pending_reasons import STUCK, Obstacle
+from core.ipam.slots import HOLDER, RANGE_PREFIX_MAX, SLOT_SIZE, SLOTS_MAX, addresses_of_slot, slot_block
+from core.networks.claims import SUBNET_SIZE, Claims, overlaps
+from core.networks.conflicts import conflicts
+from core.types import Address, Cidr, cidr_of
+
+TIMER = "networks/patience"
+PATIENCE_MS = 4_000
+"""How long a request waits for a slot that no host can grant. An owner that has just started connects in that time."""
+LEASE = "networks/slot"
+"""The key of the allocator's request."""
+WHY = Reason(Cause.ALLOCATE)
+SAME_RANGE = "give all hosts the same range with 'weave set --network-range'"
+
+
+class CatchesUp(Protocol):
+    """See `core.dns.zone`."""
+
+    has_caught_up: bool
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    network: str
+    callback: Callback
+    since_ms: int
+
+
+class NetworkAddresses(Component):
+    """The requests that wait for an address on a named network."""
+
+    timers = (TIMER,)
+
+    def __init__(self, context: Context, allocator: Allocator, zone: CatchesUp) -> None:
+        self._context = context
+        self._allocator = allocator
+        self._zone = zone
+        self._block = slot_block(context.config.universe)
+        self._claims = Claims(context)
+        self._pending: dict[str, _Request] = {}
+        """`Attachments` limits their number."""
+        self._is_leasing = False
+        self._is_timer_set = False
+
+    def wait_for(self, key: str, network: str, callback: Callback) -> None:
+        """Call back once with an address or an error, now or later. The callback must write the attachment."""
+        if problem := self._unusable_reason():
+            callback(problem)
+            return
+        self._pending[key] = _Request(network, callback, self._context.at.mono_ms)
+        self.facts_changed()
+
+    def cancel_wait(self, key: str) -> None:
+        """Drop a pending request. An unknown key is ignored."""
+        self._pending.pop(key, None)
+
+    def facts_changed(self) -> None:
+        """Release the slots that this host has lost, and serve the pending requests. O(slots) without any."""
+        self._claims.refresh()
+        slots = self._usable_slots()
+        is_ready = slots is not None and self._zone.has_caught_up
+        for key, request in tuple(self._pending.items()) if is_ready else ():
+            if slots and key in self._pending and (result := self._choose(request.network, slots)):
+                self._pending.pop(key).callback(result)
+                self._claims.refresh()
+        if self._pending and (is_ready or self._allocator.mode is Mode.WAITING):
+            self._lease(is_further=is_ready)
+        elif self._is_leasing:
+            self._is_leasing = False
+            self._allocator.cancel_wait(LEASE)
+        if self._pending and not self._is_timer_set:
+            self._is_timer_set = True
+            self._context.timer(TIMER, PATIENCE_MS)
+
+    def timer(self, _name: str) -> None:
+        """Refuse the requests for which waiting does not help."""
+        self._is_timer_set = False
+        for key, request in tuple(self._pending.items()):
+            is_due = self._context.at.mono_ms >= request.since_ms + PATIENCE_MS
+            if is_due and key in self._pending and (problem := self._obstacle(request.network)):
+                self._pending.pop(key).callback(problem)
+
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the conflicts among the subnets and addresses of all hosts."""
+        self._claims.refresh()
+        return conflicts(self._context, self._claims.current())
+
+    def _unusable_reason(self) -> str:
+        universe, whole = self._context.config.universe, self._claims.range
+        if universe is None or self._block is None:
+            return (
+                f"the driver weavenet needs an IPv4 --ipalloc-range of /{RANGE_PREFIX_MAX} or larger, but this host "
+                f"has {universe or 'none'}: change it on all hosts with 'weave set --ipalloc-range'"
+            )
+        if any(overlaps(part, whole) for part in universe.parts):
+            return f"--network-range {whole} overlaps --ipalloc-range {universe}: {SAME_RANGE}, outside of it"
+        return ""
+
+    def _usable_slots(self) -> list[Address] | None:
+        """Return the slots that this host may allocate from; None while it must not allocate at all."""
+        allocator = self._allocator
+        if not (self._pending or allocator.held(HOLDER)) or allocator.mode is not Mode.ACTIVE:
+            return None
+        space, block = allocator.space, self._block
+        assert space is not None, "the allocator is active"
+        usable = []
+        for slot in allocator.held(HOLDER):
+            if slot.subnet == block and space.owns(slot.address):
+                usable.append(slot.address)
+            elif not self._protects_containers(slot.address):
+                self._context.mark("networks.slot-lost")
+                allocator.release(HOLDER, (slot,))
+        return usable
+
+    def _protects_containers(self, slot: Address) -> bool:
+        """Return whether the lease of a lost slot still keeps another host from the addresses of local containers."""
+        facts, ring = self._context.facts, self._allocator.ring
+        owner = None if ring is None else ring.view().owner_at(slot)
+        lease = None if owner is None else facts.get(owner, address_key(HOLDER, slot), AddressRecord)
+        if lease is not None and owner != self._context.me:
+            return False
+        records = (record for _, record in facts.of(self._context.me, AttachmentRecord) if record.network)
+        cidrs = (cidr_of(text) for record in records for text in record.addresses)
+        return any(cidr.address in addresses_of_slot(slot, cidr.subnet) for cidr in cidrs)
+
+    def _choose(self, network: str, slots: list[Address]) -> tuple[Cidr] | str | None:
+        """Return a free address, or an error; None if the slots have no free address in the network."""
+        subnet, whole = self._claims.subnet_for(network), self._claims.range
+        if subnet is None:
+            return (
+                f"--network-range {whole} has no free subnet for the network {network}: it holds "
+                f"{whole.size // SUBNET_SIZE} networks with containers, fewer if you have assigned its addresses "
+                f"manually; stop a project, or {SAME_RANGE}, a larger one"
+            )
+        if subnet.prefix != NETWORK_PREFIX or subnet.lo not in whole:
+            return (
+                f"the network {network} has the subnet {subnet}, which is outside this host's --network-range {whole}: "
+                f"{SAME_RANGE}, and stop the network's containers that were started with another one"
+            )
+        addresses = (Address(address) for slot in slots for address in addresses_of_slot(slot, subnet))
+        address = next((address for address in addresses if not self._claims.is_used(address)), None)
+        return None if address is None else (Cidr(address, subnet.prefix),)
+
+    def _lease(self, *, is_further: bool) -> None:
+        assert self._block is not None, "requests are refused without it"
+        if self._is_leasing:
+            return
+        self._is_leasing = True
+        if is_further:
+            unusable = Cidr(self._block.lo, self._block.prefix)
+            self._allocator.wait_for_replacement(LEASE, HOLDER, unusable, self._leased, WHY)
+        else:
+            # This has the ring created if there is none. It returns a slot that this host has, or will recover.
+            self._allocator.wait_for(LEASE, HOLDER, (self._block,), self._leased, WHY)
+
+    def _leased(self, result: tuple[Cidr, ...] | str) -> None:
+        self._is_leasing = False
+        if not isinstance(result, str):
+            self._context.mark("networks.slot-leased")
+            self.facts_changed()
+            return
+        while self._pending:
+            self._pending.pop(next(iter(self._pending))).callback(result)
+
+    def _obstacle(self, network: str) -> str:
+        """Return why a request needs an operator; empty if it may still succeed."""
+        context, allocator = self._context, self._allocator
+        if context.rejection and allocator.mode is Mode.WAITING:
+            return context.rejection
+        if allocator.is_suspended:
+            return allocator.suspension if context.at.mono_ms >= context.started_ms + START_MS else ""
+        delay, held = allocator.delay(LEASE), len(self._usable_slots() or ())
+        if delay.obstacle not in STUCK:
+            return ""
+        need = "this host needs a first slot of addresses for networks of the driver weavenet"
+        if held:
+            need = f"this host has used its {held * SLOT_SIZE} addresses in the network {network}, and needs a new slot"
+        if delay.obstacle is Obstacle.FULL:
+            return (
+                f"{need}, but all {SLOTS_MAX} slots ({self._block}) are in use. Each serves {SLOT_SIZE} containers per "
+                "network on one host: remove dead hosts with 'weave rmpeer', or use the network weave"
+            )
+        return f"{need}, which it leases from the owner of the addresses at the end of the range: {delay.why}"
