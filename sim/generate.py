@@ -75,7 +75,9 @@ division of the range, the sparse graph of large networks, ephemeral hosts under
 a reinstalled first host, the purging of departed hosts, the network lock, and a public server with machines on one LAN
 behind a NAT.
 """
-PROFILES = tuple(PROFILE_SHAPES)
+NETWORK_BASES = ("all", "all", "takeover", "rings", "reinstall", "ephemeral", "agreement", "policy")
+"""The profile `networks` adds containers on Docker networks that span hosts by name to one of these."""
+PROFILES = (*PROFILE_SHAPES, "networks")
 
 MISSING_PATHS_PROBABILITY = 0.3
 """Probability that some randomly chosen pairs of hosts have no path."""
@@ -131,6 +133,10 @@ HOME, OFFICE_PROBABILITY = "home", 0.3
 
 def draw(seed: int | str, profile: str = "all") -> Scenario:
     """Return the scenario of a seed, without steps. Generators add those during the run."""
+    if profile == "networks":
+        scenario = draw(seed, base_profile(seed, profile))
+        has_slots = scenario.universe.startswith(PROFILE_SHAPES["all"].universes)
+        return scenario if has_slots else replace(scenario, universe=SCARCE[0])
     entropy, shape = random.Random(f"{seed}/shape"), PROFILE_SHAPES[profile]
     count, ring = entropy.choice(shape.counts), entropy.choice(shape.rings)
     if profile == "autoscaling":
@@ -200,6 +206,11 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
         all_objects=profile == "edge",
         default_init=profile == "reinstall",
     )
+
+
+def base_profile(seed: int | str, profile: str) -> str:
+    """Return the profile that gives a run its hosts, its faults and its other users."""
+    return random.Random(f"{seed}/base").choice(NETWORK_BASES) if profile == "networks" else profile
 
 
 def autoscaling(seed: int | str, count: int) -> Scenario:

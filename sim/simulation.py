@@ -48,6 +48,8 @@ class Simulation:
         self.docker = DockerDaemons(world)
         self.plugin_containers: dict[int, tuple[str, ...]] = {}
         """All containers that were ever started on a Docker network, by host."""
+        self.has_named_networks = False
+        """Whether one of them was on a network that spans hosts by name."""
         self.on_reply: dict[tuple[int, RequestId], Callable[[Answer | None], None]] = {}
         """The clients that act on a response, by host and request. They get None if the agent exits first."""
         self.called_dead: OrderedSet[str] = OrderedSet()

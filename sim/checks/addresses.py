@@ -21,6 +21,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import read_address_key, read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord, parse
 from core.ipam.address_range import hosts_of
+from core.ipam.slots import slot_block
 from core.kernel.objects import ContainerAddress
 from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
@@ -87,13 +88,14 @@ class NestedSubnetChecks:
         if life != host.life or host.crash_plan is not None:
             return
         warnings = [item.text for item in effects if isinstance(item, EmitLog) and item.level is LogLevel.WARNING]
+        slots = slot_block(host.config.universe)
         for _, record in facts.of(host.config.peer, AddressRecord):
             cidr = Cidr(Address(record.address), record.prefix)
-            is_chosen = record.why.cause is Cause.ALLOCATE and not record.why.marks
+            is_chosen = record.why.cause is Cause.ALLOCATE and not record.why.marks and cidr.subnet != slots
             if cidr in before or not is_chosen:
                 continue
             narrower = OrderedSet(other.subnet for other in before if other in leases and other.prefix > cidr.prefix)
-            if not any(cidr.address in subnet for subnet in narrower):
+            if not any(cidr.address in subnet for subnet in narrower if subnet != slots):
                 continue
             if not any(str(cidr) in text for text in warnings):
                 raise Violation(f"I3: {host.name} allocated {cidr} inside a narrower subnet without a warning")

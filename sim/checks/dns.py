@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from core.dns.answer_types import NameAnswers
 from core.dns.reachability_hold import HOLD_DOWN_MS
-from core.dns.records import EXPORTED, IMPORTED
+from core.dns.records import EXPORTED, IMPORTED, zone_key
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, LinkRecord, NameRecord, PortRecord, TextRecord
 from core.ordered_set import OrderedSet
@@ -172,7 +172,7 @@ def _published(replica: Replica, peers: tuple[PeerName, ...]) -> Iterator[DnsRec
     """Yield the DNS records of some peers, according to a replica's facts."""
     for peer in peers:
         for _, name in replica.facts.of(peer, NameRecord):
-            yield name.name.lower(), address_text(Address(name.address))
+            yield zone_key(name), address_text(Address(name.address))
         for _, port in replica.facts.of(peer, PortRecord):
             yield f"{port.service}.{port.name}".lower(), f"{port.name}:{port.port}"
         for _, text in replica.facts.of(peer, TextRecord):

@@ -32,11 +32,13 @@ I23 A locked network gives no facts and no route to a host that it has not admit
     only while it is valid. No lock or revocation is ever forgotten.
 I24 A running container keeps its interface, its addresses and its names.
 I25 After faults end, hosts that have met on a LAN reconnect without a third host.
+I26 On Docker networks that span hosts by name, no address is allocated twice under the conditions of I2, a network
+    keeps its subnet, and every host reports the conflicts between networks that were created apart.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
-`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, and the
-others here, in `rings` and in `replicas`.
+`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
+`networks`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -51,6 +53,7 @@ from core.events import Event
 from core.facts.index import FactIndex
 from core.facts.keys import RETIRED_PREFIX
 from core.ipam.allocation.pending_reasons import Obstacle
+from core.ipam.slots import HOLDER
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import ContainerAddress, ContainerVeth, KernelObject, Op, OpResult, Verb
 from core.kernel.plan import EXPOSED
@@ -70,6 +73,7 @@ from sim.checks.lans import LanChecks
 from sim.checks.links import LinkChecks
 from sim.checks.lock import LockChecks
 from sim.checks.mobility import MobilityChecks
+from sim.checks.networks import NetworkChecks
 from sim.checks.policies import PolicyChecks
 from sim.checks.purge import PurgeChecks
 from sim.checks.reachability import ReachabilityChecks
@@ -116,6 +120,7 @@ class Checks:
         self._lock = LockChecks(simulation)
         self._lans = LanChecks(simulation)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
+        self._networks = NetworkChecks(simulation, self._duplicates)
 
     # Checks on each event.
 
@@ -203,6 +208,7 @@ class Checks:
         self._duplicates.record_decisions(host, effects)
         if reinstalls.is_isolated_after_reinstall(self._simulation, host):
             self._duplicates.record_isolated_founder(host)
+        self._networks.applied(host)
 
     def stepped(self, host: Host) -> None:
         """Record which peers the host reaches. `snapshot` checks whole stores."""
@@ -283,6 +289,7 @@ class Checks:
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))
         problems.extend(running_containers.unfinished(self._simulation, replicas))
+        problems.extend(self._networks.unfinished(replicas))
         problems.extend(serving.unfinished(self._simulation, replicas))
         problems.extend(misplaced_addresses(members, self._expected))
         if (is_exhaustive or not problems) and (difference := view_difference(replicas)):
@@ -389,7 +396,7 @@ class Checks:
             is_halted = status.ipam.is_removing
             excused += [wait.ident for wait in status.ipam.pending if is_halted or wait.obstacle in ACCEPTED_OBSTACLES]
         for request, pending in requests.items():
-            if pending.user not in excused:
+            if (HOLDER if pending.kind == "join-network" else pending.user) not in excused:
                 yield f"{host.name} has not answered request {request}: {pending}"
 
 

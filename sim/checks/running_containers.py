@@ -83,7 +83,7 @@ def _loss(replica: Replica, container: str, user: User, names: tuple[str, ...]) 
     held = [cidr.address for cidr in replica.allocator.held(user.name)]
     for text in user.addresses:
         address = address_of(text)
-        if address not in held:
+        if address not in held and not user.network:
             return f"its address {text}"
         for name in names:
             if facts.get(me, name_key(container, name, address), NameRecord) is None:

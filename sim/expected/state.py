@@ -38,6 +38,8 @@ class User:
     """If the Docker plugin holds the address for a container: the ID under which it attaches the interface."""
     names: tuple[str, ...] = ()
     """The DNS names of such a container; empty until it runs."""
+    network: str = ""
+    """The named network of such a container, on which it has no lease; empty for the network `weave`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +50,8 @@ class Pending:
     """Empty for an operator's command."""
     kind: str
     """`take`, `claim`, `claim-address`, `attach`, `detach`, `expose`, `hide`, `give-back`, `add-name`, `remove-name`,
-    `set-service`, `remove-service`, `label`, `create-endpoint`, `set-names`, `remove`, `reset`, `shut-down` or
-    `operate`."""
+    `set-service`, `remove-service`, `label`, `create-endpoint`, `join-network`, `set-names`, `remove`, `reset`,
+    `shut-down` or `operate`."""
     asked_us: int
     address: str = ""
     """The claimed address; empty if any address is acceptable."""

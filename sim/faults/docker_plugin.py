@@ -2,7 +2,8 @@
 
 The IPAM driver allocates the address under a holder name. The network driver then attaches the endpoint without a
 namespace path, and Docker moves the veth pair into the container, where it cannot be replaced. If a request fails or
-the agent exits, the container does not start. A periodic sweep releases whatever Docker no longer uses.
+the agent exits, the container does not start. A periodic sweep releases whatever Docker no longer uses. On a network
+that spans hosts by name there is no IPAM driver, and the agent chooses the address when it attaches the endpoint.
 
 The agent derives a container's names, labels and DNS relay from its descriptions. The plugin reports the first one, and
 Docker's own arrive late (`sim.world.docker`), so that of the created container may follow that of the starting one.
@@ -15,7 +16,7 @@ Source: `adapters/docker_plugin/`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from core.containers.description import READY, STOPPED, Description, Endpoint, Hostname
 from core.defaults import DOCKER_IDENT_PREFIX, DOCKER_NETWORK, ENDPOINT, IFNAME
@@ -47,6 +48,12 @@ EXITED = 0.3
 """Probability that a change stops a container."""
 RENAMED, SIGNALLED, ON_BRIDGE = 0.2, 0.1, 0.5
 """Probabilities that a change also renames or signals a container, and that a new one is also on `BRIDGE`."""
+NETWORKS = ("shop_default", "blog121_default", "proxy")
+"""The first two have the same hash, so they conflict if they are created apart."""
+REPLICAS, ON_NETWORKS_MAX = (1, 1, 1, 1, 1, 2, 2, 17), 20
+"""How many containers a host starts at once on a named network, and how many it runs on all of them."""
+TAKEN_DOWN = 0.25
+"""Probability that a change stops all containers of a named network."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +64,8 @@ class StartPluginContainer(HostAction):
     """Each name is used only once per host, like an endpoint's ID."""
     is_on_bridge: bool = False
     """It is also on a network of Docker's own."""
+    network: str = field(default="", repr=False)
+    """The name of a network of the driver `weavenet`, on which it is instead of `weave`."""
     tone = ActionCategory.USE
     phrases = ("a container starts on a Docker network", "{} containers start on a Docker network")
 
@@ -74,11 +83,15 @@ class StartPluginContainer(HostAction):
                 host, NEIGHBOUR, Description(NEIGHBOUR, NEIGHBOUR, READY, False, (endpoint,))
             )
         user = simulation.expected.users[host.index][holder]
-        user.endpoint = ENDPOINT + self.container
+        user.endpoint, user.network = ENDPOINT + self.container, self.network
+        simulation.has_named_networks |= bool(self.network)
         host.netns.add(netns_of(user.endpoint))
-        created = _created(self.container, is_on_bridge=self.is_on_bridge)
+        created = _created(self.container, self.network, is_on_bridge=self.is_on_bridge)
         simulation.docker.change_on_network(host, self.container, created)
-        _Start(simulation, host, user, created).allocate(str(subnets[0]))
+        if self.network:
+            _Start(simulation, host, user, created).join_network()
+        else:
+            _Start(simulation, host, user, created).allocate(str(subnets[0]))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -157,6 +170,14 @@ class _Start:
         command = Allocate(self.user.name, subnet)
         self._send("take", lambda request: CommandReceived(request, command), self._create_endpoint)
 
+    def join_network(self) -> None:
+        def joined(cidr: str) -> None:
+            self.user.addresses = (cidr.partition("/")[0],)
+            self._join(cidr)
+
+        event = AttachRequested(RequestId(0), self.user.endpoint, IFNAME, "", (), True, network=self.user.network)
+        self._send("join-network", lambda request: replace(event, request=request), joined)
+
     def _create_endpoint(self, cidr: str) -> None:
         name = self.user.endpoint
         self._send(
@@ -179,7 +200,7 @@ class _Start:
 
     def _await_names(self) -> None:
         """Promise the container's names once they are on disk. Before that, a crash loses them until Docker is read."""
-        replica, user, name = self.host.replica, self.user, name_of(self.created.id)
+        replica, user, name = self.host.replica, self.user, dns_name(self.created.id, self.user.network)
         if user.name not in self.simulation.expected.users[self.host.index]:
             return
         stream = replica.store.stream(replica.facts.me) if replica is not None else None
@@ -222,6 +243,20 @@ def changes(context: GeneratorContext) -> Iterator[Action]:
             yield action(HostIndex(host.index), context.entropy.choice(containers))
 
 
+def network_changes(context: GeneratorContext) -> Iterator[Action]:
+    """Start containers on a named network, at times more than a slot holds, or stop all of one network everywhere."""
+    simulation, entropy, network = context.simulation, context.entropy, context.entropy.choice(NETWORKS)
+    if entropy.random() < TAKEN_DOWN:
+        for host in simulation.world.hosts:
+            users = [user for user in simulation.expected.users[host.index].values() if user.network == network]
+            yield from (StopPluginContainer(HostIndex(host.index), it.endpoint.removeprefix(ENDPOINT)) for it in users)
+        return
+    for host in entropy.sample(simulation.world.hosts, entropy.randint(1, len(simulation.world.hosts))):
+        count = sum(bool(user.network) for user in simulation.expected.users[host.index].values())
+        for _ in range(min(entropy.choice(REPLICAS), ON_NETWORKS_MAX - count)):
+            yield StartPluginContainer(HostIndex(host.index), f"n{context.next('network container')}", network=network)
+
+
 def stop_all(simulation: Simulation) -> None:
     """Stop all running containers."""
     for host in simulation.world.hosts:
@@ -233,6 +268,11 @@ def running(simulation: Simulation, host: Host) -> dict[str, Description]:
     """Return the running containers of a host, by ID, as Docker describes them."""
     described = simulation.docker.on_networks(host)
     return {ident: described[ident] for ident in _containers(simulation, host) if described[ident].state == READY}
+
+
+def dns_name(name: str, network: str) -> str:
+    """Return a name as it is registered for a container on a named network, or with an empty one on `weave`."""
+    return f"{name}.{network}." if network else name_of(name)
 
 
 def dotted_alias(container: str) -> str:
@@ -256,8 +296,9 @@ def leftovers(simulation: Simulation, host: Host) -> tuple[list[str], list[str]]
     )
 
 
-def _created(container: str, *, is_on_bridge: bool) -> Description:
-    endpoints = [Endpoint(DOCKER_NETWORK, is_ours=True, aliases=(dotted_alias(container),), has_relay=True)]
+def _created(container: str, network: str, *, is_on_bridge: bool) -> Description:
+    name, aliases = network or DOCKER_NETWORK, (dotted_alias(container),)
+    endpoints = [Endpoint(name, is_ours=True, aliases=aliases, has_relay=True, is_named=bool(network))]
     endpoints += [Endpoint(BRIDGE)] if is_on_bridge else []
     return Description(
         container,

@@ -34,7 +34,7 @@ from sim.faults import (
     removals,
 )
 from sim.faults.generator import PAUSE_MS, Generator, GeneratorContext, Schedule
-from sim.generate import start_span
+from sim.generate import base_profile, start_span
 from sim.simulation import Simulation
 
 # Changing the order changes the run of every seed.
@@ -131,7 +131,7 @@ class FaultInjector:
     """Draws the kinds of fault for a run, and schedules them."""
 
     def __init__(self, simulation: Simulation, schedule: Schedule, seed: str, profile: str) -> None:
-        entropy = random.Random(f"{seed}/faults")
+        entropy, profile = random.Random(f"{seed}/faults"), base_profile(seed, profile)
         context = GeneratorContext(simulation, schedule, entropy)
         mix = MIXES.get(profile, Mix())
         loses_state = mix.forgetful > 0 and entropy.random() < mix.forgetful

@@ -13,6 +13,7 @@ from functools import partial
 from sim.action import Action
 from sim.faults import addresses, containers, docker_plugin, operators, policies, readiness, services, subnets
 from sim.faults.generator import GeneratorContext, Schedule
+from sim.generate import base_profile
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -25,6 +26,8 @@ MOVE_MS = (500, 20_000)
 """Interval between moves of an address to an already attached container."""
 PLUGIN_MS, SLOW_PLUGIN_MS = (200, 12_000), (1_000, 50_000)
 """Interval between starts and exits of containers on a Docker network."""
+NETWORKS_MS, LONG_RUN_MS = (500, 20_000), 300_000
+"""The same on named networks, and the duration of a run from which the slower rate applies."""
 SUBNET_MS = (1_000, 15_000)
 """Interval between allocations in subnets of the range."""
 SUBNET_PROFILES = ("all", "edge", "services", "policy")
@@ -40,6 +43,11 @@ class Workload:
     """Schedules the requests of all users."""
 
     def __init__(self, simulation: Simulation, schedule: Schedule, seed: str, profile: str = "all") -> None:
+        if profile == "networks":
+            named = GeneratorContext(simulation, schedule, random.Random(f"{seed}/named"))
+            pause_ms = NETWORKS_MS if simulation.scenario.until_ms < LONG_RUN_MS else SLOW_PLUGIN_MS
+            schedule.every(0, pause_ms, named.entropy, partial(docker_plugin.network_changes, named))
+        profile = base_profile(seed, profile)
         entropy = random.Random(f"{seed}/workload")
         self._context = context = GeneratorContext(simulation, schedule, entropy)
         has_kernels = simulation.scenario.kernels

@@ -11,7 +11,7 @@ from bench.mutants.mutant import Edit, Mutant, Outdated, changed, mutants, plant
 from sim.run import PROFILES
 
 COUNT_MIN = 20
-INVARIANTS = (*(f"I{number}" for number in range(1, 12)), "I15", "I22", "I23", "I24", "I25", "crash")
+INVARIANTS = (*(f"I{number}" for number in range(1, 12)), "I15", "I22", "I23", "I24", "I25", "I26", "crash")
 
 
 @pytest.mark.parametrize("mutant", mutants(), ids=lambda mutant: mutant.name)

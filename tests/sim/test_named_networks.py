@@ -1,0 +1,164 @@
+"""Tests the subnets, slots and conflicts of Docker networks that span hosts by name."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from core.defaults import ENDPOINT
+from core.health.problems import Problem
+from core.ipam.slots import SLOT_SIZE
+from core.types import Subnet, address_of, subnet_of
+from sim.actions import CutPower, Heal, HostIndex, Kill, RemovePeers, Split, Start
+from sim.faults.docker_plugin import NETWORKS, StartPluginContainer, StopPluginContainer
+from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
+
+SHOP, COLLIDING, PROXY = NETWORKS
+
+
+class Network(SimulatedNetwork):
+    """Three hosts, of which c owns the end of the range."""
+
+    def __init__(self, universe: str = "10.32.0.0/12") -> None:
+        super().__init__(THREE, universe=universe, kernels=True)
+        self._numbers = itertools.count()
+        self.wait(5_000)
+
+    def start(self, host: HostIndex, network: str, count: int = 1) -> None:
+        for _ in range(count):
+            assert self.perform(StartPluginContainer(host, f"n{next(self._numbers)}", network=network)) == [True]
+        self.wait(6_000)
+
+    def take_down(self, network: str, hosts: tuple[HostIndex, ...] = (A, B, C)) -> None:
+        for host in hosts:
+            users = [user for user in self.simulation.expected.users[host].values() if user.network == network]
+            self.perform(*(StopPluginContainer(host, user.endpoint.removeprefix(ENDPOINT)) for user in users))
+        self.wait(5_000)
+
+    def lease_slots(self) -> None:
+        for host in (A, B, C):
+            self.start(host, "earlier")
+        self.take_down("earlier")
+
+    def addresses(self, network: str) -> list[int]:
+        users = (user for users in self.simulation.expected.users for user in users.values())
+        return [address_of(text) for user in users if user.network == network for text in user.addresses]
+
+    def subnets(self, network: str) -> set[Subnet]:
+        return {Subnet(address >> 10 << 10, 22) for address in self.addresses(network)}
+
+    def kinds(self, host: HostIndex) -> list[str]:
+        return [problem.kind for problem in self.problems(host)]
+
+    def problems(self, host: HostIndex) -> list:
+        return list(self.world.hosts[host].replica.networks.problems())
+
+    def refusal(self, host: HostIndex) -> str:
+        return next(reply for reply in self.simulation.expected.replies[host] if reply.startswith("no join-network"))
+
+
+def test_hosts_with_a_slot_create_one_network_during_a_partition() -> None:
+    network = Network()
+    network.lease_slots()
+    network.perform(Split((A,)))
+    network.wait(20_000)
+    for host in (A, B):
+        network.start(host, SHOP, SLOT_SIZE)
+    assert len(set(network.addresses(SHOP))) == 2 * SLOT_SIZE
+    (subnet,) = network.subnets(SHOP)
+    assert subnet.lo in subnet_of("10.48.0.0/12")
+    network.settle()
+    assert not network.kinds(A)
+
+
+def test_a_host_leases_a_further_slot_when_one_is_used_up() -> None:
+    network = Network()
+    network.start(A, SHOP, SLOT_SIZE + 1)
+    assert len(set(network.addresses(SHOP))) == SLOT_SIZE + 1
+
+
+def test_a_first_slot_needs_its_owner_and_the_error_names_it() -> None:
+    network = Network()
+    network.perform(CutPower(C))
+    network.wait(40_000)
+    network.start(A, SHOP)
+    assert not network.addresses(SHOP)
+    assert "needs a first slot" in network.refusal(A)
+    assert "(c)" in network.refusal(A)
+
+
+def test_the_slots_of_a_removed_host_can_be_leased_again() -> None:
+    network = Network()
+    network.start(C, SHOP)
+    used = network.addresses(SHOP)
+    network.perform(CutPower(C))
+    network.wait(70_000)
+    network.perform(RemovePeers(A, (C,), force=False))
+    network.wait(20_000)
+    network.start(A, PROXY)
+    assert [address % 1024 for address in network.addresses(PROXY)] == [used[0] % 1024]
+
+
+def test_a_host_keeps_its_slot_through_a_reboot_alone() -> None:
+    network = Network()
+    network.start(A, SHOP)
+    before = network.addresses(SHOP)
+    network.perform(CutPower(A), Kill(B), Kill(C), Start(A))
+    network.wait(20_000)
+    network.start(A, SHOP)
+    assert network.addresses(SHOP) == before
+
+
+def test_names_with_one_hash_get_different_subnets() -> None:
+    network = Network()
+    network.start(A, SHOP)
+    network.start(B, COLLIDING)
+    assert len(network.subnets(SHOP) | network.subnets(COLLIDING)) == 2
+    assert not network.kinds(A)
+
+
+def test_networks_that_chose_one_subnet_apart_keep_it_until_one_is_recreated() -> None:
+    network = Network()
+    network.lease_slots()
+    network.perform(Split((A,)))
+    network.wait(20_000)
+    network.start(A, SHOP, 2)
+    network.start(B, COLLIDING)
+    network.perform(Heal())
+    network.wait(60_000)
+    assert network.kinds(A) == network.kinds(C) == [Problem.NETWORKS_OVERLAP]
+    assert network.problems(A)[0].subject == COLLIDING
+    network.start(C, SHOP)
+    assert network.subnets(SHOP) == network.subnets(COLLIDING)
+    network.take_down(COLLIDING)
+    network.start(B, COLLIDING)
+    assert network.subnets(SHOP) != network.subnets(COLLIDING)
+    assert not network.kinds(A)
+
+
+def test_a_network_with_two_subnets_raises_an_alarm() -> None:
+    network = Network()
+    network.lease_slots()
+    network.perform(Split((A,)))
+    network.wait(20_000)
+    network.start(B, COLLIDING)
+    for host in (A, B):
+        network.start(host, SHOP)
+    network.take_down(COLLIDING)
+    network.perform(Heal())
+    network.wait(60_000)
+    assert network.kinds(C) == [Problem.NETWORK_SPLIT]
+    network.take_down(SHOP, (B,))
+    network.start(B, SHOP)
+    assert not network.kinds(C)
+
+
+@pytest.mark.parametrize(
+    ("universe", "remedy"), [("10.32.0.0/25", "weave set --ipalloc-range"), ("10.0.0.0/8", "weave set --network-range")]
+)
+def test_an_unsuitable_range_is_refused_with_the_remedy(universe: str, remedy: str) -> None:
+    network = Network(universe)
+    network.start(A, SHOP)
+    assert not network.addresses(SHOP)
+    assert remedy in network.refusal(A)
