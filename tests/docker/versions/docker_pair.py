@@ -42,8 +42,8 @@ Pair = tuple[DockerHost, DockerHost]
 
 
 @contextmanager
-def docker_pair(kind: str, directory: Path) -> Iterator[Pair]:
-    """Run two connected hosts with one of `both_dockers.DOCKERS`."""
+def docker_pair(kind: str, directory: Path, *options: str) -> Iterator[Pair]:
+    """Run two connected hosts with one of `both_dockers.DOCKERS`, and further launch options."""
     with ExitStack() as stack:
         hosts = []
         for number in (1, 2):
@@ -63,7 +63,7 @@ def docker_pair(kind: str, directory: Path) -> Iterator[Pair]:
                 host("ip", "addr", "add", server, "dev", "lo")
                 host.spawn("python3", "-c", DNS_SERVER, server, log=directory / "dns.log")
             name = f"--name=7e:00:00:00:00:0{index + 1}"
-            host("weave", "launch", name, "--ipalloc-init=consensus=2", ADDRESSES[1 - index])
+            host("weave", "launch", name, "--ipalloc-init=consensus=2", *options, ADDRESSES[1 - index])
             eventually_contains(lambda: host("weave", "status", "connections"), "established")
 
         with ThreadPoolExecutor(2) as pool:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -48,9 +47,7 @@ def docker(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture(scope="module")
 def pair(docker: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    with docker_pair(docker, tmp_path_factory.mktemp("comparison")) as pair:
-        with ThreadPoolExecutor(2) as pool:
-            list(pool.map(lambda host: host("weave", "set", f"--share-labels={SHARED_PREFIX}"), pair))
+    with docker_pair(docker, tmp_path_factory.mktemp("comparison"), f"--share-labels={SHARED_PREFIX}") as pair:
         yield pair
 
 

@@ -11,6 +11,8 @@ stand-in image, so any published file will do. These extensions are optional:
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -50,7 +52,17 @@ def _weave_and_weavemesh(projects: Projects, project: str) -> Json:
     return networks
 
 
-LAYOUTS: dict[str, Layout] = {"weave": _weave_and_weavemesh}
+def _compose_override(projects: Projects, project: str) -> Json:
+    """Return what `weave compose-override` prints, without the networks that stay on their host."""
+    command = (Path(sys.executable).with_name("weave"), "compose-override")
+    override = subprocess.run(
+        command, input=json.dumps(projects[project]), stdout=subprocess.PIPE, text=True, check=True
+    )
+    local = [key for key, network in projects[project]["networks"].items() if network.get("x-local")]
+    return {key: network for key, network in yaml.safe_load(override.stdout)["networks"].items() if key not in local}
+
+
+LAYOUTS: dict[str, Layout] = {"weave": _weave_and_weavemesh, "weavenet": _compose_override}
 
 
 def load(directory: Path) -> Projects:

@@ -90,9 +90,9 @@ def differences(docker: Answers, ours: Answers, projects: Projects, containers: 
 
 
 def manual_rows() -> list[str]:
-    """Return the first cell of each row of the manual's table."""
+    """Return the first cell of each row of the manual's tables."""
     rows = [line.split("|")[1].strip() for line in MANUAL.read_text().splitlines() if line.startswith("| ")]
-    return rows[1:]
+    return [row for row in rows if row != "Subject"]
 
 
 def _reaches_another_project(it: Difference) -> bool:
@@ -169,6 +169,12 @@ def _uses_gateway_bridge(it: Difference) -> bool:
     return isinstance(it.docker, Identity) and isinstance(it.ours, str) and (it.ours == UNROUTED) == is_internal
 
 
+def _omits_bridges(it: Difference) -> bool:
+    if it.question.aspect != "networks":
+        return False
+    return it.ours == {row for row in it.docker if row[0] not in networks_with(it.projects, row[1].project, "x-local")}
+
+
 def _is_listed_under_weave(it: Difference) -> bool:
     """Bridges are left out, and the only network of ours, or the default network, is named `weave`."""
     if it.question.aspect != "networks":
@@ -192,22 +198,23 @@ def _is_not_shared(it: Difference) -> bool:
 
 
 DOCUMENTED = {
-    "Containers of other projects": Rule("reach", _reaches_another_project, ("weave",)),
-    "Names of other projects": Rule("A", _is_foreign_name, ("weave",)),
-    "A service without containers": Rule("A", _is_service_without_containers, ("weave",)),
-    "Names on additional networks": Rule("A", _is_name_in_additional_network, ("weave",)),
     "Unhealthy containers": Rule("A", _omits_unhealthy),
     "Container names of replicas": Rule("A", _is_name_of_local_replica),
-    "`NAME.NETWORK`": Rule("A", _is_qualified_by_network, ("weave",)),
-    "The short ID of a container with a `hostname`": Rule("A", _is_id_beside_hostname),
-    "Reverse lookups": Rule("PTR", _has_other_reverse_name),
     "The default route": Rule("route", _uses_gateway_bridge),
     "Listed containers": Rule("listing", _is_not_shared),
-    "Listed networks": Rule("listing", _is_listed_under_weave),
+    "Listed networks": Rule("listing", _omits_bridges, ("weavenet",)),
     "Listed labels and ports": Rule(
         "listing", lambda it: it.question.aspect in ("other labels", "published ports") and not it.ours
     ),
     "Listed health": Rule(
         "listing", lambda it: (it.question.aspect, it.docker, it.ours) == ("health", None, "healthy")
     ),
+    "Containers of other projects": Rule("reach", _reaches_another_project, ("weave",)),
+    "Names of other projects": Rule("A", _is_foreign_name, ("weave",)),
+    "A service without containers": Rule("A", _is_service_without_containers, ("weave",)),
+    "Names on additional networks": Rule("A", _is_name_in_additional_network, ("weave",)),
+    "`NAME.NETWORK`": Rule("A", _is_qualified_by_network, ("weave",)),
+    "The short ID of a container with a `hostname`": Rule("A", _is_id_beside_hostname, ("weave",)),
+    "Reverse lookups": Rule("PTR", _has_other_reverse_name, ("weave",)),
+    "Listed network names": Rule("listing", _is_listed_under_weave, ("weave",)),
 }
