@@ -25,16 +25,16 @@ def programs() -> Path:
 
 
 def add_traefik(machines: Machines, host: str, directory: Path) -> None:
-    machines.add_image(host, "traefik", _image_of(directory / "traefik"), 'ENTRYPOINT ["/program"]')
+    machines.add_image(host, "traefik", image_of(directory / "traefik"), 'ENTRYPOINT ["/program"]')
 
 
 def add_prometheus(machines: Machines, host: str, directory: Path) -> None:
     command = ["/program", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/dev/shm"]
-    image = _image_of(directory / "prometheus")
+    image = image_of(directory / "prometheus")
     machines.add_image(host, "prom/prometheus", image, "USER 65534:65534", f"CMD {json.dumps(command)}")
 
 
-def _image_of(program: Path) -> bytes:
+def image_of(program: Path) -> bytes:
     """Return an image with a program, and this machine's dynamic loader and C library."""
     linked = subprocess.run(("ldd", "/bin/sh", program), capture_output=True, text=True, check=False).stdout
     with io.BytesIO() as file:

@@ -1,0 +1,160 @@
+"""The driver `weavenet` with real daemons: its refusals, its isolation, and Traefik in front of two projects.
+
+`test_comparison.py` compares its names and its reachability with those of Docker's own networks.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from core.defaults import NETWORK_RANGE
+from core.networks.claims import candidates
+from core.types import subnet_of
+from datapath.netns import run_in
+from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.docker_pair import Pair, address_of, docker_pair, remove_containers
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docs import proxy_images
+from tests.support.busybox import IMAGE
+from tests.support.docker_host import DockerHost
+from tests.support.waiting import eventually, eventually_contains, eventually_equal
+
+CREATE = ("docker", "network", "create", "--driver=weavenet", "--ipam-driver=null")
+NETWORK = {"driver": "weavenet", "ipam": {"driver": "null"}}
+GROUP, PORT = "239.1.2.3", 5000
+
+
+@pytest.fixture(scope="module", params=DOCKERS)
+def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
+    with docker_pair(request.param, tmp_path_factory.mktemp("named"), "--share-labels=traefik.") as pair:
+        yield pair
+
+
+@pytest.fixture
+def pair(launched: Pair) -> Iterator[Pair]:
+    yield launched
+    remove_containers(launched)
+
+
+def start(host: DockerHost, name: str, network: str, *options: str) -> None:
+    host.try_run(*CREATE, network)
+    host("docker", "run", "-d", f"--name={name}", f"--net={network}", *options, IMAGE, "sleep", "1000")
+
+
+def refusal(host: DockerHost, *command: str) -> str:
+    result = host.try_run(*command)
+    assert result.returncode, f"{command} has succeeded"
+    return result.stderr
+
+
+def test_what_the_driver_cannot_do_is_refused_with_the_remedy(pair: Pair) -> None:
+    host = pair[0]
+    assert "--ipam-driver null" in refusal(host, *CREATE[:-1], "forgotten")
+    assert "use the driver weavemesh" in refusal(host, *CREATE[:-1], "--subnet=10.99.0.0/24", "fixed")
+    # With its null IPAM driver, Docker refuses these itself.
+    refusal(host, *CREATE, "--subnet=10.99.0.0/24", "fixed")
+    assert "ipv6" in refusal(host, *CREATE, "--ipv6", "six").lower()
+    host(*CREATE, "lan")
+    run = ("docker", "run", "--rm", "--net=lan")
+    refusal(host, *run, "--ip=10.48.0.5", IMAGE, "true")
+    subnet = str(next(candidates(subnet_of(NETWORK_RANGE), "lan")))
+    host("ip", "route", "add", subnet, "dev", "eth0")
+    try:
+        assert f"overlaps this host's route to {subnet}" in refusal(host, *run, IMAGE, "true")
+    finally:
+        host("ip", "route", "delete", subnet)
+    assert "inet 10." in host(*run, IMAGE, "ip", "address", "show", "eth0")
+    eventually_equal(lambda: json.loads(host("weave", "ps", "--json")), [])
+
+
+def test_broadcast_and_multicast_reach_only_the_members(pair: Pair) -> None:
+    one, two = pair
+    places = {"sender": (one, "shop"), "member": (two, "shop"), "near": (one, "blog"), "far": (two, "blog")}
+    with ExitStack() as stack:
+        sockets = {}
+        for name, (host, network) in places.items():
+            start(host, name, network)
+            sockets[name] = stack.enter_context(listen(host, name, address_of(host, name, network)))
+        broadcast = socket.inet_ntoa(
+            (int.from_bytes(socket.inet_aton(address_of(one, "sender", "shop"))) | 1023).to_bytes(4)
+        )
+        for destination in (GROUP, broadcast):
+            eventually(lambda to=destination: is_delivered(sockets["sender"], to, sockets["member"]), destination)
+        for name in ("near", "far"):
+            with pytest.raises(TimeoutError):
+                sockets[name].recv(100)
+
+
+def listen(host: DockerHost, container: str, address: str) -> socket.socket:
+    pid = host("docker", "inspect", "-f", "{{.State.Pid}}", container)
+    sock = run_in(Path(f"/proc/{host.pid}/root/proc/{pid}/ns/net"), lambda: socket.socket(type=socket.SOCK_DGRAM))
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
+    sock.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.inet_aton(GROUP) + socket.inet_aton(address))
+    sock.bind(("", PORT))
+    sock.settimeout(0.5)
+    return sock
+
+
+def is_delivered(sender: socket.socket, destination: str, receiver: socket.socket) -> bool:
+    sender.sendto(destination.encode(), (destination, PORT))
+    try:
+        while receiver.recv(100) != destination.encode():
+            pass
+    except TimeoutError:
+        return False
+    return True
+
+
+def test_commands_know_the_names_on_these_networks(pair: Pair) -> None:
+    one, two = pair
+    start(two, "db", "shop")
+    assert one("weave", "dns-lookup", "--wait", "db.shop") == address_of(two, "db", "shop")
+    exported = one.try_run("weave", "service", "export", "sql", "5432", "--to", "db.shop")
+    try:
+        eventually_contains(lambda: exported.stderr + one("weave", "service", "ls"), "also join the network weave")
+    finally:
+        one.try_run("weave", "service", "rm", "sql")
+
+
+def test_traefik_serves_two_projects_that_each_have_a_private_db(pair: Pair) -> None:
+    one, two = pair
+    one("docker", "import", "-", "traefik", data=proxy_images.image_of(proxy_images.programs() / "traefik"))
+    for host in pair:
+        host(*CREATE, "proxy")
+    for project, app_host, db_host in (("shop", two, one), ("blog", one, two)):
+        for host, service in ((db_host, "db"), (app_host, "app")):
+            program = ("docker", "compose") if host.succeeds("docker", "compose", "version") else ("docker-compose",)
+            host("tee", "/run/compose.yaml", data=json.dumps(project_file(project)).encode())
+            host(*program, "-p", project, "--file=/run/compose.yaml", "up", "-d", service)
+    options = ("--providers.docker.endpoint=unix:///discovery/docker.sock", "--entrypoints.web.address=:80")
+    mount = "--volume=/run/weave-discovery:/discovery:ro"
+    one("docker", "run", "-d", "--name=traefik", "--net=proxy", "-p", "80:80", mount, "traefik", "/program", *options)
+    for project in ("shop", "blog"):
+        get = ("busybox", "wget", "-qO-", f"--header=Host: {project}", "http://198.18.9.1/")
+        eventually_equal(lambda get=get: one.try_run(*get).stdout.strip(), f"data of {project}")
+
+
+def project_file(project: str) -> dict:
+    """Return a project whose `app` serves what it has fetched from `db`."""
+    serve = {"image": IMAGE, "stop_signal": "SIGKILL"}
+    labels = {f"traefik.http.routers.{project}.rule": f"Host(`{project}`)", "traefik.docker.network": "proxy"}
+    fetch = "until wget -qO /www/index.html db; do sleep 0.2; done"
+    return {
+        "services": {
+            "db": {**serve, "command": ["sh", "-c", f"echo data of {project} >/www/index.html; httpd -f -h /www"]},
+            "app": {
+                **serve,
+                "command": ["sh", "-c", f"{fetch}; httpd -f -h /www"],
+                "expose": [80],
+                "labels": labels,
+                "networks": ["default", "proxy"],
+            },
+        },
+        "networks": {"default": {**NETWORK, "internal": True}, "proxy": {"external": True}},
+    }
