@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.chaos.containers import ATTACHMENTS, PORT, ROLES, Container
+from tests.chaos.containers import ATTACHMENTS, NAMED, PORT, ROLES, Container
 from tests.chaos.hosts import EXTERNAL_NAME, PROCESSES, SERVICE, SERVICE_PORT, Cluster, Host
 from tests.chaos.probes import CLOSED_PORT, DENIED_TIMEOUT_S, RESPONSE_TIMEOUT_S, Namespace, get_json
 from tests.docker.versions.docker_pair import EXTERNAL
@@ -69,10 +69,12 @@ class _Expected:
         listed = sorted(cidr.partition("/")[0] for row in rows for cidr in row["Addresses"])
         exposed = host.namespace.overlay_addresses()
         yield from _compare(f"{host.name}: 'weave ps'", listed, sorted(own + exposed))
-        # A stopped container's address may still be reserved.
+        # A stopped container's address may still be reserved. All those on a named network share one slot.
         stopped = sum(each.host == host.name and each.status in ("created", "exited") for each in self.containers)
         allocated = json.loads(host.weave("status", "--json"))["IPAM"]["ActiveIPs"]
-        if not len(listed) <= allocated <= len(listed) + stopped:
+        named = sum(each.host == host.name and each.network == NAMED for each in self.attached)
+        needed = len(listed) - named + ("named" in self.cluster.features and host.supports("named"))
+        if not needed <= allocated <= needed + stopped:
             yield f"{host.name} has allocated {allocated} addresses for {listed} and {stopped} stopped containers"
         veths = (host.namespace.process / "net/dev").read_text().count("vethwe")
         yield from _compare(f"{host.name}: the number of veth pairs", veths, len(own))
@@ -82,16 +84,21 @@ class _Expected:
             yield from _compare(f"{host.name}: the number of {process} processes", len(host.pids(process)), count)
         if shares_labels:
             entries = get_json(host.namespace.root / "run/weave-discovery/docker.sock", "/containers/json")
-            pairs = [
-                (each["Names"][0][1:], each["NetworkSettings"]["Networks"]["weave"]["IPAddress"]) for each in entries
+            actual = [
+                (each["Names"][0][1:], name, network["IPAddress"])
+                for each in entries
+                for name, network in each["NetworkSettings"]["Networks"].items()
             ]
-            yield from _compare(f"{host.name}: the discovery socket", sorted(pairs), sorted(self.addresses.items()))
+            expected = [(each.name, each.network, self.addresses[each.name]) for each in self.attached]
+            yield from _compare(f"{host.name}: the discovery socket", sorted(actual), sorted(expected))
 
     def lookups(self, client: Container, names: Collection[str]) -> list[str]:
         """Resolve all names in a container, up to the first query that fails."""
-        expected = {name: [self.addresses[name]] if name in self.addresses else [] for name in names}
-        expected |= {role: self._replicas(role) for role in ROLES}
-        expected |= {f"{client.name}.weave.local": [self.addresses[client.name]], EXTERNAL_NAME: [EXTERNAL]}
+        expected: dict[str, list[str]] = {name: [] for name in names}
+        expected |= {each.name: [self.addresses[each.name]] for each in self.attached if each.network == client.network}
+        expected |= {role: self._replicas(role, client.network) for role in ROLES}
+        domain = f"{NAMED}.weave.local" if client.network == NAMED else "weave.local"
+        expected |= {f"{client.name}.{domain}": [self.addresses[client.name]], EXTERNAL_NAME: [EXTERNAL]}
         if "service" in self.cluster.features:
             expected[f"{SERVICE}.weave.local"] = self._replicas("web")
         found: list[str] = []
@@ -112,16 +119,18 @@ class _Expected:
             destination = self.addresses[target.name], CLOSED_PORT if target.status == "paused" else PORT
             is_open = "policy" not in features or target.role != "db"
             for client in self.attached:
-                yield client.name, client.namespace, destination, is_open or client.role == "web" or client is target
+                is_allowed = client.network == target.network and (is_open or client.role == "web" or client is target)
+                yield client.name, client.namespace, destination, is_allowed
             for host in hosts if "expose" in features else ():
-                yield host.name, host.namespace, destination, is_open or host.name == target.host
+                is_allowed = target.network != NAMED and (is_open or host.name == target.host)
+                yield host.name, host.namespace, destination, is_allowed
         for host in hosts if "service" in features else ():
             router = Namespace(Path(f"/proc/{host.router.pid}"))
             yield "the router", router, (host.address, SERVICE_PORT), bool(self._replicas("web"))
 
-    def _replicas(self, role: str) -> list[str]:
+    def _replicas(self, role: str, network: str = "weave") -> list[str]:
         """Return the addresses of a shared name: the ready containers, or all if none is ready."""
-        replicas = [each for each in self.attached if each.role == role]
+        replicas = [each for each in self.attached if (each.role, each.network) == (role, network)]
         ready = [each for each in replicas if each.status == "running"]
         return sorted(self.addresses[each.name] for each in ready or replicas)
 

@@ -12,6 +12,8 @@ ROLES = ("web", "db")
 """A container's role is a label, and a DNS name that it shares. The policy lets only `web` connect to `db`."""
 LABELS = "chaos."
 PORT = 80
+NAMED = "app"
+"""A network of the driver `weavenet`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +29,7 @@ class Attachment:
 
 ATTACHMENTS = {
     "plugin": Attachment("docker", "--net=weave --network-alias={role}", "weave"),
+    "named": Attachment("docker", f"--net={NAMED} --network-alias={{role}}", NAMED),
     "proxy": Attachment(f"docker -H {PROXY}", "--hostname={role}.weave.local", None),
 }
 
@@ -49,6 +52,11 @@ class Container:
         """Whether it must be on the overlay network now."""
         network = ATTACHMENTS[self.attachment].network
         return self.status in ("running", "paused") and (network is None or network in self.networks)
+
+    @property
+    def network(self) -> str:
+        """The network whose containers it reaches and resolves."""
+        return ATTACHMENTS[self.attachment].network or "weave"
 
     @property
     def is_busy(self) -> bool:

@@ -78,8 +78,10 @@ def _set(host: Host, _: int) -> None:
 
 
 def _upgrade(host: Host, _: int) -> None:
-    host.has_previous_release = False
+    had_driver, host.has_previous_release = host.supports("named"), False
     host.weave("upgrade", "--force")
+    if "named" in host.features and not had_driver:
+        host.create_named_network()
 
 
 def _restart_docker(host: Host, duration_s: int) -> None:

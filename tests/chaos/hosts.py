@@ -12,11 +12,12 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from tests.chaos.containers import LABELS, PORT, Container, inspect_all
+from tests.chaos.containers import LABELS, NAMED, PORT, Container, inspect_all
 from tests.chaos.probes import Namespace
 from tests.docker.versions.both_dockers import unstarted_host
 from tests.docker.versions.docker_pair import DNS_SERVER, EXTERNAL
 from tests.support import releases
+from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost
 from tests.support.machine import Machine
 from tests.support.namespace_machine import CONTROL_GROUPS
@@ -69,6 +70,7 @@ class Host:
     router: Router
     has_previous_release: bool
     directory: Path
+    features: Sequence[str]
 
     @property
     def address(self) -> str:
@@ -81,6 +83,15 @@ class Host:
     def weave(self, *args: str, data: bytes = b"") -> str:
         """Run a command of the installed release, which must succeed."""
         return self.machine(*(PREVIOUS_WEAVE if self.has_previous_release else ("weave",)), *args, data=data)
+
+    def supports(self, attachment: str) -> bool:
+        """Return whether the installed release can attach a container in this way."""
+        return attachment != "named" or not self.has_previous_release
+
+    def create_named_network(self) -> None:
+        """Also lease the first slot, which needs the other host."""
+        self.machine("docker", "network", "create", "--driver=weavenet", "--ipam-driver=null", NAMED)
+        self.machine("docker", "run", "--rm", f"--net={NAMED}", IMAGE, "true")
 
     def plug_in(self) -> None:
         """Configure the network of a host that has just booted."""
@@ -169,6 +180,8 @@ class Cluster:
         if "expose" in self.features:
             host.weave("expose")
         host.machine("docker", "network", "create", "local")
+        if "named" in self.features and host.supports("named"):
+            host.create_named_network()
 
 
 @contextmanager
@@ -186,7 +199,7 @@ def boot(docker: str, directory: Path, features: Sequence[str], previous_host: s
             machine.name += name
             machine.dockerd_options = ("--live-restore",) if "live-restore" in features else ()
             hosts[name] = host = Host(
-                name, stack.enter_context(machine), router, name == previous_host, directory / name
+                name, stack.enter_context(machine), router, name == previous_host, directory / name, features
             )
             stack.callback(host.crash)
             host.plug_in()

@@ -37,7 +37,8 @@ class Step:
         new_name = f"{prefix}{round_number}"
         container = next((container for container in containers if container.name.startswith(prefix)), None)
         if container is None:
-            return run_command(new_name, self.attachment, rng.choice(ROLES), rng.choice(("no", "unless-stopped")))
+            kind = "plugin" if is_previous_release and self.attachment == "named" else self.attachment
+            return run_command(new_name, kind, rng.choice(ROLES), rng.choice(("no", "unless-stopped")))
         name, attachment = container.name, ATTACHMENTS[container.attachment]
         choices = [f"rm -f {name}", f"rename {name} {new_name}"]
         if container.status == "paused":

@@ -44,9 +44,9 @@ class Namespace:
         return self.process / "root"
 
     def overlay_addresses(self) -> list[str]:
-        """Return the addresses of its interfaces that are in the default IP range."""
+        """Return the addresses of its interfaces that are in the default ranges for containers."""
         routes = (self.process / "net/fib_trie").read_text()
-        return sorted(set(re.findall(r"(10\.[34]\d\.\d+\.\d+)\n\s+/32 host LOCAL", routes)))
+        return sorted(set(re.findall(r"(10\.[3-6]\d\.\d+\.\d+)\n\s+/32 host LOCAL", routes)))
 
     def ping(self, address: str) -> None:
         """Send one echo request, and wait for the reply. Raises: OSError."""

@@ -36,6 +36,8 @@ class _Run:
         self._busy: list[str] = []
         for host_index, host in enumerate(cluster.hosts.values()):
             for index, attachment in enumerate(plan.attachments, host_index):
+                if not host.supports(attachment):
+                    continue
                 self._busy.append(f"{host.name}-busy-{attachment}")
                 host.machine(
                     *run_command(self._busy[-1], attachment, ROLES[index % len(ROLES)], "unless-stopped").split()
@@ -70,7 +72,7 @@ class _Run:
         """Check that all hosts can still attach containers, and that nothing is left when all are removed."""
         _print("finally: one more container of each kind, then none")
         for host in self._cluster.hosts.values():
-            for attachment in self._plan.attachments:
+            for attachment in filter(host.supports, self._plan.attachments):
                 host.machine(*run_command(f"{host.name}-last-{attachment}", attachment, "db", "no").split())
         self._await_agreement()
         # The doctor takes too long to run in every round.
