@@ -7,8 +7,9 @@ import itertools
 import pytest
 
 from core.defaults import ENDPOINT
+from core.events import Allocate
 from core.health.problems import Problem
-from core.ipam.slots import SLOT_SIZE
+from core.ipam.slots import SLOT_SIZE, SLOTS_MAX
 from core.types import Subnet, address_of, subnet_of
 from sim.actions import CutPower, Heal, HostIndex, Kill, RemovePeers, Split, Start
 from sim.faults.docker_plugin import NETWORKS, StartPluginContainer, StopPluginContainer
@@ -162,3 +163,24 @@ def test_an_unsuitable_range_is_refused_with_the_remedy(universe: str, remedy: s
     network.start(A, SHOP)
     assert not network.addresses(SHOP)
     assert remedy in network.refusal(A)
+
+
+def test_the_limit_of_slots_is_refused_with_the_remedy() -> None:
+    network = Network()
+    owner, block = network.world.hosts[C], "10.47.255.192/26"
+    for number in range(SLOTS_MAX):
+        network.simulation.new_user(owner, f"c{number}", is_attached=False)
+        network.simulation.command(owner, f"c{number}", "take", Allocate(f"c{number}", block))
+    network.wait(5_000)
+    network.start(A, SHOP)
+    assert f"all {SLOTS_MAX} slots ({block}) are in use" in network.refusal(A)
+    assert "weave rmpeer" in network.refusal(A)
+
+
+def test_the_limit_of_networks_is_refused_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("core.networks.claims.subnet_of", lambda _: subnet_of("10.48.0.0/22"))
+    network = Network()
+    network.start(A, SHOP)
+    network.start(A, PROXY)
+    assert "no free subnet for the network proxy" in network.refusal(A)
+    assert "weave set --network-range" in network.refusal(A)

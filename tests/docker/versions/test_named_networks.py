@@ -70,7 +70,7 @@ def test_what_the_driver_cannot_do_is_refused_with_the_remedy(pair: Pair) -> Non
     finally:
         host("ip", "route", "delete", subnet)
     assert "inet 10." in host(*run, IMAGE, "ip", "address", "show", "eth0")
-    eventually_equal(lambda: json.loads(host("weave", "ps", "--json")), [])
+    eventually(lambda: not any(row["Addresses"] for row in json.loads(host("weave", "ps", "--json"))), "the release")
 
 
 def test_broadcast_and_multicast_reach_only_the_members(pair: Pair) -> None:

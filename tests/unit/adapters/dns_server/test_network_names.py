@@ -9,7 +9,7 @@ from adapters.dns_server.client_view import Referral
 from adapters.dns_server.members import Member, Membership
 from core.containers.names import network_label
 from core.dns.records import network_key
-from tests.unit.adapters.dns_server.test_client_view import addresses_in, member, on_plugin_network, put, question
+from tests.unit.adapters.dns_server.clients import addresses_in, member, on_plugin_network, put, question
 
 BACK = {"networks": ("back",), "is_only_on_named": True}
 
@@ -43,7 +43,8 @@ def test_names_of_other_networks_are_left_to_the_upstream_server(table: Table, n
 @pytest.mark.parametrize("name", ["db", "db.back", "web.dev", "sql.example"])
 def test_containers_on_weave_notice_nothing(table: Table, name: str) -> None:
     assert on_plugin_network(table, name) is Referral.TABLE
-    assert table.answer(question(name)) == Table("weave.local.", 1, 1).answer(question(name))
+    query = question(name)
+    assert table.answer(query) == Table("weave.local.", 1, 1).answer(query)
 
 
 def test_the_full_name_resolves_for_everyone_until_it_is_removed(table: Table) -> None:

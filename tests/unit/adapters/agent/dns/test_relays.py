@@ -59,7 +59,18 @@ def test_next_agent_passes_the_saved_relays_to_its_dns_server(tmp_path: Path) ->
         assert list(messages) == [
             ["relays", ["web"], ["10.32.0.0/12"]],
             ["relay", "web", 0, ["192.0.2.53"]],
-            ["client", "web", {"cidrs": [], "name": "web", "project": "", "private_names": {}}],
+            [
+                "client",
+                "web",
+                {
+                    "cidrs": [],
+                    "name": "web",
+                    "project": "",
+                    "private_names": {},
+                    "networks": [],
+                    "is_only_on_named": False,
+                },
+            ],
         ]
         second.remove("web")
         assert list(messages) == [["relay", "web", 0, []], ["client", "web", None]]
