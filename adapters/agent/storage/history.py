@@ -224,6 +224,9 @@ class History:
             work()
         except (sqlite3.Error, OSError, _TooLarge) as error:
             self._fail(error)
+        except UnicodeError as error:
+            # SQLite's message quotes a corrupt schema, which Python has failed to decode.
+            self._fail(sqlite3.DatabaseError(error))
 
     def _fail(self, error: Exception) -> None:
         if self._database is not None and self._database.in_transaction:

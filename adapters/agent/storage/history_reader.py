@@ -110,7 +110,7 @@ def timeline(path: Path, now_ms: int, columns: int) -> Timeline:
         if not segments:
             raise HistoryError("the history is empty")
         begin_ms = min(segment[2] for segment in segments)
-        latest_ms = database.execute("SELECT max(at_ms) FROM entries").fetchone()[0]
+        (latest_ms,) = typed(database.execute("SELECT max(at_ms) FROM entries").fetchone(), int)
         end_ms = max(now_ms, latest_ms, begin_ms + 1)
         # A segment starts with a snapshot, in one or more entries, which do not count as changes.
         rows = database.execute(
@@ -231,5 +231,6 @@ def _open(path: Path) -> Iterator[sqlite3.Connection]:
             yield database
         finally:
             database.close()
-    except sqlite3.Error as error:
+    except (sqlite3.Error, UnicodeError) as error:
+        # SQLite's message may quote a corrupt schema, which Python then fails to decode.
         raise HistoryError(f"cannot read the history {path}: {error}") from None
