@@ -29,6 +29,8 @@ AGE_MAX_MS = 7 * 86_400_000
 SEGMENTS = 16
 """A segment is closed at this fraction of the maximum size or age. Only whole segments are deleted."""
 FINGERPRINT_SIZE = 16
+PAGE_SIZE = 1024
+"""For new files. A commit adds a few hundred bytes, but writes three whole pages, which wears out SD cards."""
 WAL_KEPT_SIZE = 1024 * 1024
 """The size to which the write-ahead log is truncated, in bytes."""
 ENTRY_OVERHEAD = 32
@@ -246,6 +248,7 @@ class History:
         database = sqlite3.connect(self._path, timeout=0.5, isolation_level=None, check_same_thread=False)
         try:
             self._database = database
+            database.execute(f"PRAGMA page_size = {PAGE_SIZE}")
             database.execute("PRAGMA journal_mode = WAL")
             database.execute("PRAGMA synchronous = NORMAL")
             database.execute(f"PRAGMA journal_size_limit = {WAL_KEPT_SIZE}")

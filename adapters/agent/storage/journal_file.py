@@ -36,9 +36,12 @@ INCARNATION_MAX = 1 << 40
 """In seconds. Neither a clock nor a counter reaches this, so a higher number is corrupt and must not be continued."""
 BUSY_S = 2.0
 """How long to wait if an administrator has a transaction open on the file."""
+PAGE_SIZE = 2048
+"""For new files. A commit changes a few hundred bytes, but writes several whole pages, which wears out SD cards. With
+smaller pages, many facts would need an overflow page."""
 WAL_KEPT_SIZE = 4 * 1024 * 1024
-"""The size to which the write-ahead log is truncated after a burst. SQLite's automatic checkpoints start at this
-size."""
+"""The size to which the write-ahead log is truncated after a burst. SQLite's automatic checkpoints start at 1,000
+pages, which is no more than this."""
 SET_ASIDE_MAX = 16
 """The number of corrupt files that are kept for analysis. Beyond that, the newest replaces the last one."""
 
@@ -418,6 +421,7 @@ def _open_or_create(path: Path, peer: PeerName, new_incarnation: int, notes: tup
 
 
 def _check_schema(path: Path, database: sqlite3.Connection) -> None:
+    database.execute(f"PRAGMA page_size = {PAGE_SIZE}")
     database.execute("PRAGMA journal_mode = WAL")
     database.execute(f"PRAGMA journal_size_limit = {WAL_KEPT_SIZE}")
     if database.execute("SELECT count(*) FROM sqlite_master").fetchone()[0] == 0:

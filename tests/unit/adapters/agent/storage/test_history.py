@@ -124,7 +124,7 @@ def make_foreign(path: Path) -> None:
 
 
 def truncate(path: Path) -> None:
-    path.write_bytes(path.read_bytes()[:6_000])
+    path.write_bytes(path.read_bytes()[: path.stat().st_size // 3])
 
 
 @pytest.mark.parametrize("corrupt", [damage, make_foreign, truncate])
