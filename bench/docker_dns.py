@@ -37,19 +37,19 @@ REMOTE = "elsewhere"
 
 
 class Host:
-    """A running host with Docker and an agent."""
+    """A running host with Docker."""
 
     def __init__(self, pid: int) -> None:
-        self._pid = pid
+        self.pid = pid
 
     def run(self, *args: str, data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         """Run a command on the host."""
-        command = ("nsenter", f"--target={self._pid}", "--mount", "--uts", "--net", "--pid", "env", "-u", "DOCKER_HOST")
+        command = ("nsenter", f"--target={self.pid}", "--mount", "--uts", "--net", "--pid", "env", "-u", "DOCKER_HOST")
         return subprocess.run((*command, *args), input=data, capture_output=True, timeout=TIMEOUT_S)
 
     def docker(self, method: str, path: str, body: object = None) -> Any:  # arbitrary JSON
         """Send a request to Docker's API, which avoids the startup time of its client."""
-        address, data = f"unix:///proc/{self._pid}/root/run/docker.sock", json.dumps(body).encode() if body else b""
+        address, data = f"unix:///proc/{self.pid}/root/run/docker.sock", json.dumps(body).encode() if body else b""
         response = exchange(address, method, path, data, JSON if body else "", timeout_s=TIMEOUT_S)
         return json.loads(checked(path, response) or "null")
 
@@ -73,7 +73,7 @@ class Host:
         """Return the median latency of a query from the container `resident`."""
         key = self.docker("GET", "/containers/resident/json")["NetworkSettings"]["SandboxKey"].removeprefix("/var")
         query, spans = b"\0\1\1\0\0\1" + bytes(6) + name_bytes(name) + A, []
-        with run_in(f"/proc/{self._pid}/root{key}", lambda: socket.socket(type=socket.SOCK_DGRAM)) as client:
+        with run_in(f"/proc/{self.pid}/root{key}", lambda: socket.socket(type=socket.SOCK_DGRAM)) as client:
             client.settimeout(TIMEOUT_S)
             client.connect((DOCKER_DNS_SERVER, DNS_PORT))
             for _ in range(QUERIES):
@@ -113,7 +113,7 @@ def docker_dns_lines(figures: dict[str, float]) -> list[str]:
 
 
 @contextmanager
-def _host(weave: str, *launch: str) -> Iterator[Host]:
+def docker_host() -> Iterator[Host]:
     """Run a host in its own namespaces. All its processes end with Docker, which is its init process."""
     mounts = "; ".join(f"mkdir -p {path}; mount -t tmpfs none {path}" for path in PRIVATE_DIRECTORIES)
     namespaces = ("--mount", "--uts", "--net", "--pid", "--mount-proc", "--fork", "--kill-child")
@@ -126,13 +126,19 @@ def _host(weave: str, *launch: str) -> Iterator[Host]:
             wait_for(lambda: Path(f"/proc/{children.read_text().strip()}/comm").read_text() == "dockerd\n", "the host")
             wait_for(lambda: not host.run("docker", "version").returncode, "dockerd")
             host.run("docker", "import", "-", IMAGE, data=busybox_image()).check_returncode()
-            host.run(weave, *launch).check_returncode()
-            host.run(weave, "dns-add", "10.47.0.1", "-h", f"{REMOTE}.weave.local").check_returncode()
-            host.docker("POST", f"{host.create('resident', 'sleep', '100000')}/start")
             yield host
-            host.docker("DELETE", "/containers/resident?force=1")
         finally:
             unshare.kill()
+
+
+@contextmanager
+def _host(weave: str, *launch: str) -> Iterator[Host]:
+    with docker_host() as host:
+        host.run(weave, *launch).check_returncode()
+        host.run(weave, "dns-add", "10.47.0.1", "-h", f"{REMOTE}.weave.local").check_returncode()
+        host.docker("POST", f"{host.create('resident', 'sleep', '100000')}/start")
+        yield host
+        host.docker("DELETE", "/containers/resident?force=1")
 
 
 def main() -> int:

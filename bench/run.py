@@ -46,6 +46,7 @@ from bench.networks import Network, compile_c, networks
 from bench.page import page_figures
 from bench.peers import peers
 from bench.policies import policies_figures
+from bench.small_host import small_host_figures
 from bench.table import agent_lines, networks_table
 
 ROUNDS = 5
@@ -80,6 +81,8 @@ def main() -> int:
             agent = measure_agent(lab)
         print("Network policy", flush=True)
         agent.update(policies_figures(Path(directory)))
+    print("Memory and disk writes", flush=True)
+    agent.update(small_host_figures())
     print("CNI", flush=True)
     agent.update(cni_figures())
     print("DNS", flush=True)
