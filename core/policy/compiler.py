@@ -111,6 +111,10 @@ class Tables:
 
     # Inputs.
 
+    def add_network(self, subnet: Subnet) -> None:
+        """Add a range in which all addresses belong to containers, known or not."""
+        self._network = tuple(dict.fromkeys((*self._network, subnet)))
+
     def set_policy(self, key: Hashable, policy: Policy | None) -> None:
         """Add, change or remove a policy."""
         before = self.policies.pop(key, None)

@@ -20,7 +20,7 @@ from core.policy.model import PROTOCOLS
 from core.policy.parse_network_policy import DEFAULT_NAMESPACE
 from core.policy.verdicts import NamedPort
 from core.policy.workloads import container_of, workload_of
-from core.types import Address, PeerName, address_of, cidr_of
+from core.types import Address, PeerName, address_of, cidr_of, subnet_of
 
 
 class Containers:
@@ -61,6 +61,9 @@ class Containers:
                     record = facts.get(peer, key, AttachmentRecord)
                     if record is not None:
                         interfaces[key] = record
+                        # For a host without such containers, the range may be an ordinary external network.
+                        if record.network and peer == self._context.me:
+                            self._tables.add_network(subnet_of(self._context.config.network_range))
                 if container:
                     changed.add((peer, container))
         self._changed_keys.clear()

@@ -10,8 +10,8 @@ from core.events import (
     PoliciesListed,
     PolicyRemove,
 )
-from core.facts.keys import policy_key
-from core.facts.types import put
+from core.facts.keys import attachment_key, policy_key
+from core.facts.types import AttachmentRecord, put
 from core.kernel.objects import ContainerVeth, Op, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
     ANY_CLASS,
@@ -20,6 +20,7 @@ from core.kernel.policy_objects import (
     PolicyPort,
     PolicyRule,
     SetId,
+    verdict,
 )
 from core.kernel.reconciler import SWEEP_TIMER
 from crdt.fact import Delta
@@ -304,3 +305,17 @@ def test_non_kubernetes_host_enforces_a_large_policy_from_a_cluster() -> None:
     assert host.allows_ingress("c2", "10.32.0.99", 80)
     assert not host.allows_ingress("c2", "10.33.0.99", 80)
     assert host.book.replica.policy.registry.digest == node.book.replica.policy.registry.digest
+
+
+def test_cluster_policy_denies_an_unknown_container_of_a_named_network_only_where_the_driver_is_used() -> None:
+    rule = {"action": "Deny", "from": [{"namespaces": {"matchLabels": {"kubernetes.io/metadata.name": "test"}}}]}
+    spec = {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}}, "ingress": [rule]}
+    head = {"apiVersion": "policy.networking.k8s.io/v1alpha2", "kind": "ClusterNetworkPolicy"}
+    host, entry = PolicyHost(), ("block", "10.48.0.0/12")
+    host.apply_policies(json.dumps({**head, "metadata": {"name": "no-test"}, "spec": spec}))
+    host.attach_with_labels("web")
+    assert entry not in host.kernel.policy
+    record = AttachmentRecord("02:57:0a:30:00:10", ("10.48.0.16/22",), "", False, "attach", 0, "shop")
+    host.book.replica.mesh._context.write(put(attachment_key("endpoint", "ethwe"), record))
+    host.attach_with_labels("db")
+    assert not verdict(host.kernel.policy, host.port("web").into, host.kernel.policy[entry].class_id, TCP, 80)
