@@ -21,7 +21,7 @@ from pathlib import Path
 from adapters.agent.doctor import ping
 from adapters.agent.doctor.container_checks import container_findings
 from adapters.agent.runtimes.cni import install
-from adapters.shared import etc_default_weave, systemd_unit
+from adapters.shared import etc_default_weave, saved_config, systemd_unit
 from adapters.shared.agent_client import AgentError, PermissionDenied, RouteNotFound, send_request
 from adapters.shared.agent_process import MARKER, last_options, running_pid
 from adapters.shared.agent_queries import fetch_peers
@@ -33,7 +33,8 @@ from adapters.shared.launch.dropped_options import relaunch_command
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
-from adapters.shared.problems import TIMEOUT_S, fetch_problems
+from adapters.shared.peer_name import JOURNAL_FILE
+from adapters.shared.problems import TIMEOUT_S, fetch_notices, fetch_problems
 from core.health.diagnostic import ERROR, OK, WARNING, Finding, ReportedProblem
 from core.views.problem_list import ports_text
 
@@ -74,7 +75,7 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
             text = f"the process is running, but does not respond on {settings.socket}"
             yield Finding(ERROR, "agent", text, f"unless it is still starting, {RESTART}")
         else:
-            yield Finding(WARNING, "agent", str(error), "start it with 'weave launch --resume'")
+            yield Finding(WARNING, "agent", str(error), _launch_advice(settings))
             yield from _ports(settings)
             yield from _sockets(settings.proxy.listen if settings.proxy else (), is_running=False)
     if settings.config.is_node:
@@ -84,6 +85,15 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
     yield from _dns(settings)
     yield _clock()
     yield _disk(settings)
+
+
+def _launch_advice(settings: Settings) -> str:
+    """Return how to start the agent. On a host that was never launched, `--resume` would start an open network."""
+    data = settings.data
+    is_unreadable = os.path.isdir(data) and not os.access(data, os.X_OK)
+    if is_unreadable or saved_config.exists(data) or os.path.exists(data / JOURNAL_FILE):
+        return "start it with 'weave launch --resume'"
+    return "start a new network with 'weave launch --secure', or run the command that 'weave token' prints on a member"
 
 
 def _running_agent(settings: Settings) -> Iterator[Finding]:

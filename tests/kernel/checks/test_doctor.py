@@ -34,7 +34,7 @@ def test_doctor_counts_passed_checks_and_lists_them_in_json(lab: Lab) -> None:
         assert what in good
     assert result.stdout.endswith(f"\n{len(good)} checks are ok\n")
     assert "look   agent: weave is not running" in result.stdout
-    assert "→ start it with 'weave launch --resume'" in result.stdout
+    assert "→ start a new network with 'weave launch --secure'" in result.stdout
 
 
 @pytest.mark.parametrize(

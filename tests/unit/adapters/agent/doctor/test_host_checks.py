@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.doctor.host_checks import check_pod_network
+from adapters.agent.doctor.host_checks import check_pod_network, host_findings
+from adapters.shared.options.settings import parse
+from adapters.shared.peer_name import JOURNAL_FILE
 from core.health.diagnostic import ERROR, OK, WARNING
 
 
@@ -27,3 +29,12 @@ def test_cni_config_check_reports_missing_shadowed_and_additional_configs(
     finding = check_pod_network(tmp_path)
     assert finding.verdict == verdict
     assert expected in finding.result
+
+
+def test_host_that_was_never_launched_is_advised_to_encrypt(tmp_path: Path) -> None:
+    def advice() -> str:
+        return next(host_findings(parse([f"--data-dir={tmp_path}"], {"WEAVE_RUNTIME_DIR": str(tmp_path)}))).advice
+
+    assert "'weave launch --secure'" in advice()
+    (tmp_path / JOURNAL_FILE).touch()
+    assert "'weave launch --resume'" in advice()
