@@ -67,7 +67,10 @@ def _nftables(bridge: str, *, has_edge: bool) -> Iterator[Finding]:
         if chain.get("policy") == "drop" and not _is_checked_elsewhere(chain):
             where = f"{chain['family']} {chain['table']} {chain['name']}"
             text = f"nftables chain {where} drops forwarded packets by default"
-            advice = f"add to that chain: iifname {bridge} accept; oifname {bridge} accept"
+            advice = (
+                f"add to that chain: iifname {bridge} accept; oifname {bridge} accept; and for containers on Docker "
+                "networks: iifname docker_gwbridge accept; ct status dnat accept"
+            )
             yield Finding(ERROR if has_edge else WARNING, "firewall", text, advice)
     if any((chain["family"], chain["table"]) == FIREWALLD for chain in chains):
         yield _firewalld(bridge, has_edge=has_edge)
