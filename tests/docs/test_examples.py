@@ -87,8 +87,9 @@ def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machin
         local, remote = json.loads(host2.run("weave ls --json"))
         assert (remote["NickName"], remote["Encrypted"], remote["Containers"][0]["Name"]) == ("host1", True, "web")
         assert [item["Name"] for item in local["NotAttached"]] == ["lost"]
-        assert re.search(r"weave attach lost.*\n\nhost1 \(connected.*\n  web +10\S+ +web.weave", host2.run("weave ls"))
-        assert "weave attach lost" in host2.run("weave doctor")
+        listed = host2.run("weave ls")
+        assert re.search(r"network connect weave lost.*\n\nhost1 \(connected.*\n  web +10\S+ +web.weave", listed)
+        assert "docker network connect weave lost" in host2.run("weave doctor")
         _check_messages(host1, host2, join)
 
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple
 
+from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.networks import is_ours
-from core.defaults import BUILTIN_NETWORKS, COMPOSE_PROJECT, ENDPOINT
+from core.defaults import BUILTIN_NETWORKS, COMPOSE_PROJECT, DOCKER_NETWORK, ENDPOINT
 
 UNCHANGED = "weave=unchanged"
 """A query parameter that makes the proxy return the unmodified inspect result. The daemon ignores it."""
@@ -75,26 +76,39 @@ def explain_unattached(
         return UnattachedContainer(inspected.id, inspected.name, why, remedy, is_intended=False, lost_holder=lost[1])
     if _is_attached(inspected, attached):
         return None
-    return UnattachedContainer(inspected.id, inspected.name, *_reason(inspected))
+    # Containers on our Docker networks are attached under the IDs of their endpoints, not under their own.
+    uses_proxy = any(map(DOCKER_ID.fullmatch, attached))
+    return UnattachedContainer(inspected.id, inspected.name, *_reason(inspected, uses_proxy=uses_proxy))
 
 
-def _reason(inspected: DockerContainer) -> tuple[str, str, bool]:
+def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, bool]:
     name, mode = inspected.name, inspected.network_mode or "default"
     attach = f"run 'weave attach {name}'"
     if mode == "host":
         return "it uses the host's network", "run 'weave expose' to put the host on the network", True
     if "WEAVE_CIDR=none" in inspected.env:
         return "it was created with WEAVE_CIDR=none", attach, True
+    if mode == DOCKER_NETWORK:
+        why = f"Docker's network {mode} was not created by weavenet"
+        return why, f"remove that network's containers, run 'docker network rm {mode}', and create them again", True
+    connect = f"run 'docker network connect {DOCKER_NETWORK} {name}', or create it with --net={DOCKER_NETWORK}"
+    if COMPOSE_PROJECT in inspected.labels:
+        connect = (
+            f"add the external network {DOCKER_NETWORK} to its service under 'networks:' in the Compose file, and run "
+            "'docker compose up -d'"
+        )
     if mode not in ("default", "bridge", "none"):
-        if COMPOSE_PROJECT in inspected.labels:
-            attach += ", or give its service 'network_mode: bridge' and start it after 'eval $(weave env)'"
-        return f"it is on Docker's network {mode}, which weavenet does not manage", attach, True
+        why = f"it is on Docker's network {mode}, which weavenet does not manage"
+        return why, f"{connect}; or {attach}" if uses_proxy else connect, True
     if inspected.entrypoint[:1] == ("/w/w",):
         return "it is waiting for an address, or was detached", f"see 'weave status ipam', or {attach}", False
     if mode == "none":
-        return "it was created with --net=none and without the proxy", attach, True
-    why = "it was created without the proxy (sudo, cron and new shells lack the DOCKER_HOST of 'weave env')"
-    return why, f"{attach}; 'weave set --all-containers' attaches all such containers", False
+        return "it was created with --net=none", attach, True
+    why = f"it was created without the network {DOCKER_NETWORK}"
+    if uses_proxy:
+        why += ", and without the proxy (sudo, cron and new shells lack the DOCKER_HOST of 'weave env')"
+        connect += f"; or {attach} ('weave set --all-containers' attaches all such containers)"
+    return why, connect, False
 
 
 def _is_attached(inspected: DockerContainer, attached: Collection[str]) -> bool:

@@ -43,9 +43,15 @@ def test_each_unattached_container_is_reported_with_a_reason_and_a_remedy() -> N
     unattached = {container.name: container for container in off_network(docker_get, ("attached", "endpoint-plugged"))}
     intended = {name: container.is_intended for name, container in unattached.items()}
     assert intended == {"cut": False, "declined": True, "detached": False, "lost": False, "monitor": True, "shop": True}
-    assert "without the proxy" in unattached["lost"].why
-    assert "'weave attach lost'" in unattached["lost"].remedy
-    assert "without the proxy" not in unattached["detached"].why
-    assert "network_mode: bridge" in unattached["shop"].remedy
+    assert "'docker network connect weave lost'" in unattached["lost"].remedy
+    assert "'networks:'" in unattached["shop"].remedy
+    assert not [item for item in unattached.values() if "proxy" in item.why + item.remedy]
     assert "weave expose" in unattached["monitor"].remedy
     assert unattached["cut"].remedy == "run 'docker restart cut'"
+
+
+def test_proxy_is_named_after_the_network_on_a_host_that_uses_it() -> None:
+    unattached = {container.name: container for container in off_network(docker_get, ("ab" * 32,))}
+    assert "without the proxy" in unattached["lost"].why
+    assert unattached["lost"].remedy.index("--net=weave") < unattached["lost"].remedy.index("'weave attach lost'")
+    assert "without the proxy" not in unattached["detached"].why
