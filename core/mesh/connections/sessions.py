@@ -436,7 +436,7 @@ class Sessions(Component):
         """Bring a session up, unless another one with that peer is to be kept."""
         if not session.outbound:
             session.dial, session.by_shared_subnet = hello.dial, SHARED_SUBNET in hello.transports.split()
-            self._forget_first_attempts(session)
+        self._forget_failed_attempts(session)
         existing = self.session(hello.peer)
         if existing is None and self.duplicate_peers.is_reserved(hello, session.remote):
             self._refuse(session, hello, self.duplicate_peers.refuse(hello, session.remote))
@@ -476,10 +476,10 @@ class Sessions(Component):
         for listener in self.listeners:
             listener.session_up(session.link, hello.peer)
 
-    def _forget_first_attempts(self, session: Session) -> None:
-        """Hide a client's failed attempts just before it connected: they used its other password."""
+    def _forget_failed_attempts(self, session: Session) -> None:
+        """Hide the failed attempts of a host that has connected: it has used its other password, or was corrected."""
         for closed in tuple(self._failed_inbound):
-            if closed.remote.host == session.remote.host and session.since_ms - closed.at_ms < ANSWER_MS:
+            if closed.remote.host == session.remote.host:
                 self._failed_inbound.remove(closed)
 
     def _probe_existing(self, existing: Session, session: Session, hello: Hello) -> None:
